@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Injects faults into the three-region cluster of compose.yaml while clients in both regions use it.
-# The checkers of the simulation then verify what the clients saw.
+# The checkers of the simulation then verify what the clients saw. The cluster archives all the
+# while, and at the end a restore must equal it.
 #
 #   deploy/chaos.sh --minutes 5 [--seed N] [--keep]
 #
@@ -9,8 +10,8 @@
 # creates its own cluster (project meridian-chaos, other ports than those of compose.yaml) and
 # removes it at the end; --keep keeps it with its volumes for inspection.
 #
-# MERIDIAN_IMAGE=NAME uses that image instead of building one, CHAOS_BIN=FILE that program. Needs
-# Docker with Compose (either version) and cargo.
+# MERIDIAN_IMAGE=NAME uses that image instead of building one, CHAOS_BIN=FILE and KV_CLI=FILE
+# those programs. Needs Docker with Compose (either version) and cargo.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -54,6 +55,10 @@ fi
 if [[ -z ${CHAOS_BIN:-} ]]; then
     (cd "$root" && cargo build --locked --release -p sim-tests --bin chaos)
     CHAOS_BIN=${CARGO_TARGET_DIR:-$root/target}/release/chaos
+fi
+if [[ -z ${KV_CLI:-} ]]; then
+    (cd "$root" && cargo build --locked --release -p kv-cli)
+    KV_CLI=${CARGO_TARGET_DIR:-$root/target}/release/kv-cli
 fi
 
 # Four ranges instead of two, alternating between north and south. They divide the keys that the
@@ -113,9 +118,32 @@ else
     echo "SKIPPED: there is no psql here, so PostgreSQL clients were not tried" >&2
 fi
 
+archive() {
+    timeout 300 "$KV_CLI" --endpoint "127.0.0.1:$MERIDIAN_NORTH_PORT" --certs "$work/certs" --user admin archive "$@"
+}
+
+tries=0
+until archive start /var/lib/meridian-archive 2>"$work/archive.log"; do
+    (($? != 124 && ++tries < 60)) || { cat "$work/archive.log" >&2; fail "the archive cannot be started"; }
+    sleep 1
+done
+
+# Restores a copy of the archive, which must have no gap, and compares it with the cluster.
+check_archive() {
+    archive stop 2>&1 | grep 'the archive reaches' &&
+        docker cp "$(cluster ps -q storage-north)":/var/lib/meridian-archive "$work/archive" >/dev/null &&
+        archive verify --archive "$work/archive" &&
+        [[ $(archive list --archive "$work/archive" --format csv | grep -c '^transactions') == 1 ]] &&
+        archive check --archive "$work/archive" --at latest --all
+} >&2
+
 result=0
 "$CHAOS_BIN" --project "$project" --minutes "$minutes" --seed "$seed" --history "$history" --certs "$work/certs" \
     --routers "north=127.0.0.1:$MERIDIAN_NORTH_PORT" "south=127.0.0.1:$MERIDIAN_SOUTH_PORT" >"$work/verdict" || result=$?
+if ((result == 0)) && ! check_archive; then
+    echo "FAILED: the archive does not restore the cluster" >>"$work/verdict"
+    result=1
+fi
 if ((result != 0)); then
     # Save the logs of the services beside the history of the clients.
     cluster logs --no-color --timestamps >"${history%.txt}.log" 2>&1 || true

@@ -79,7 +79,7 @@ services:
     <<: *service
     environment: {MERIDIAN_NODE: storage-north}
     networks: [north, between]
-    volumes: ["config:/etc/meridian:ro", "storage-north:/var/lib/meridian"]
+    volumes: ["config:/etc/meridian:ro", "storage-north:/var/lib/meridian", "archive:/var/lib/meridian-archive"]
     mem_limit: 1g
 
   query-north:
@@ -112,7 +112,7 @@ services:
     <<: *service
     environment: {MERIDIAN_NODE: storage-south}
     networks: [south, between]
-    volumes: ["config:/etc/meridian:ro", "storage-south:/var/lib/meridian"]
+    volumes: ["config:/etc/meridian:ro", "storage-south:/var/lib/meridian", "archive:/var/lib/meridian-archive"]
     mem_limit: 1g
 
   query-south:
@@ -143,6 +143,8 @@ networks:
 
 volumes:
   config:
+  # Empty until `kv-cli archive start /var/lib/meridian-archive`.
+  archive:
   journal-north:
   journal-south:
   journal-witness:

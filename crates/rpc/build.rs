@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 
 const PROTO_ROOT: &str = "../../proto";
-const FILES: [&str; 9] = [
+const FILES: [&str; 11] = [
     "meridian/v1/kv.proto",
     "meridian/v1/admin.proto",
     "meridian/v1/faults.proto",
     "meridian/v1/access.proto",
+    "meridian/v1/archive.proto",
     "meridian/internal/v1/journal.proto",
     "meridian/internal/v1/adjudicator.proto",
     "meridian/internal/v1/meta.proto",
     "meridian/internal/v1/storage.proto",
     "meridian/internal/v1/access.proto",
+    "meridian/internal/v1/archive.proto",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -6,6 +6,7 @@ LABEL org.opencontainers.image.title="Meridian" \
       org.opencontainers.image.licenses="Apache-2.0"
 # An empty volume takes the owner of the directory that it is mounted on.
 COPY --chown=65532:65532 data /var/lib/meridian
+COPY --chown=65532:65532 data /var/lib/meridian-archive
 COPY --chown=65532:65532 config /etc/meridian
 COPY meridian /meridian
 USER 65532:65532

@@ -61,8 +61,9 @@ launch() {
     # Remember where the log of this start begins.
     touch "$dir/$name.log"
     wc -c <"$dir/$name.log" >"$dir/$name.offset"
-    MERIDIAN_LOG=${MERIDIAN_LOG:-info} nohup "$binary" serve --config "$config" --node "$name" \
-        </dev/null >>"$dir/$name.log" 2>&1 &
+    # `wait_ready` needs a line of this module at any level of the log.
+    MERIDIAN_LOG=${MERIDIAN_LOG:-info},meridian::serve=info \
+        nohup "$binary" serve --config "$config" --node "$name" </dev/null >>"$dir/$name.log" 2>&1 &
     echo $! >"$dir/$name.pid"
 }
 

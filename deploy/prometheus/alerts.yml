@@ -255,3 +255,11 @@ groups:
           summary: 'the applier of {{ $labels.node }} is busy for {{ $value | humanizePercentage }} of the time'
           cause: 'The write load is near the limit of one storage node.'
           remedy: 'Use a faster disk, or storage nodes that each hold a part of the keys (`storage_keys`).'
+      - alert: MeridianArchiveBehind
+        expr: 'min(meridian_archive_data_loss_seconds) > 90'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'if everything burned now, {{ $value | humanizeDuration }} of data would be lost'
+          cause: 'The archive is unreachable or full, a range has no owner, or a checkpoint is still being written.'
+          remedy: 'Run `kv-cli status`: the state of the archivers names the cause. They catch up by themselves.'

@@ -8,7 +8,7 @@ mkdir -p "$2"
 kept=$(realpath "$2")
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/server.sh"
-command -v pgbench pgbouncer >/dev/null || install postgresql pgbouncer || {
+type pgbench pgbouncer &>/dev/null || install postgresql pgbouncer || {
     echo "SKIPPED: pools, because pgbench or pgbouncer cannot be installed here: $(tail -1 "$kept/apt.log")"
     exit
 }

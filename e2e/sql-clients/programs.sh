@@ -45,7 +45,7 @@ use_asyncpg() {
 
 # What pgjdbc finds out about a schema is what it finds out in PostgreSQL 15: metadata.txt.
 use_metadata() {
-    [[ -e $jdbc ]] && command -v java psql >/dev/null || { skip "pgjdbc's metadata" "$jdbc, java or psql" && return; }
+    [[ -e $jdbc ]] && type java psql &>/dev/null || { skip "pgjdbc's metadata" "$jdbc, java or psql" && return; }
     sql --file "$here/metadata.sql"
     java -cp "$jdbc" "$here/Metadata.java" "jdbc:postgresql:${url#postgres:}" postgres "" >"$dir/metadata.txt" ||
         fail "pgjdbc's metadata: $(tail -3 "$dir/metadata.txt")"
@@ -61,8 +61,10 @@ dump() {
 # Loads the dump of shop.sql from PostgreSQL 15. What is left out is in the errors. Then a dump of the
 # cluster must give the same database again, in both formats.
 use_dumps() {
-    command -v pg_dump pg_restore psql >/dev/null || { skip "pg_dump" "it" && return; }
-    psql --no-psqlrc --quiet --file "$here/shop.dump.sql" "$url" >/dev/null 2>"$dir/errors.txt" || true
+    type pg_dump pg_restore psql &>/dev/null || { skip "pg_dump" "it" && return; }
+    # After a COPY into a table that was left out, psql 15.18 takes its rows for statements.
+    sed -E '/^COPY public\.(contact|words) /,/^\\\.$/{/^[0-9]/d}' "$here/shop.dump.sql" >"$dir/shop.sql"
+    psql --no-psqlrc --quiet --file "$dir/shop.sql" "$url" >/dev/null 2>"$dir/errors.txt" || true
     sed -n 's/^psql:[^ ]* \(ERROR\|WARNING\):  //p' "$dir/errors.txt" >"$dir/skipped.txt"
     same "what is left out of a dump" "$here/shop.skipped.txt" "$dir/skipped.txt"
     dump --clean --if-exists >"$dir/first.sql"
@@ -70,9 +72,12 @@ use_dumps() {
     sql --file "$dir/first.sql" >/dev/null
     dump --clean --if-exists >"$dir/second.sql"
     same "a dump that was loaded with psql" "$dir/first.sql" "$dir/second.sql"
-    pg_restore --clean --if-exists --exit-on-error --dbname="$url" "$dir/first.dump"
-    dump --clean --if-exists >"$dir/second.sql"
-    same "a dump that was loaded with pg_restore" "$dir/first.sql" "$dir/second.sql"
+    local jobs
+    for jobs in 1 4; do
+        pg_restore --jobs=$jobs --clean --if-exists --exit-on-error --dbname="$url" "$dir/first.dump"
+        dump --clean --if-exists >"$dir/second.sql"
+        same "a dump that was loaded with pg_restore --jobs=$jobs" "$dir/first.sql" "$dir/second.sql"
+    done
     echo "$(pg_dump --version): loaded a dump of PostgreSQL without $(grep -c 'not supported' "$dir/skipped.txt") objects, and its own dumps"
 }
 

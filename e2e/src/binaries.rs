@@ -36,8 +36,17 @@ fn directory() -> &'static Path {
 fn build(directory: &Path) {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
-    // Build the whole workspace, so that dependencies get the same features as for the tests.
-    cargo.args(["build", "--quiet", "--locked", "--workspace", "--bins"]);
+    // With the whole workspace and a test, dependencies get the features of `cargo test
+    // --workspace`, whose build is then reused.
+    cargo.args([
+        "build",
+        "--quiet",
+        "--locked",
+        "--workspace",
+        "--bins",
+        "--test",
+        "end_to_end",
+    ]);
     // Cargo sets variables about this package. Remove them, because build scripts that read them
     // would run again.
     for (name, _) in std::env::vars_os() {

@@ -39,6 +39,11 @@ static ONE_CLUSTER: LazyLock<Arc<Mutex<()>>> = LazyLock::new(Arc::default);
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Waits until no other test runs a cluster, and keeps the others waiting.
+pub async fn alone() -> OwnedMutexGuard<()> {
+    ONE_CLUSTER.clone().lock_owned().await
+}
+
 impl Cluster {
     /// Creates a new cluster in one region and starts all of its processes.
     pub async fn start(layout: Layout) -> Self {
@@ -68,7 +73,7 @@ impl Cluster {
 
     /// [`Self::start`], with all connections to nodes passing the tap.
     pub async fn start_tapped(layout: Layout, is_secure: bool, tap: &Arc<Tap>) -> Self {
-        let permit = ONE_CLUSTER.clone().lock_owned().await;
+        let permit = alone().await;
         let mut cluster = Self::configured(new_directory(), one_region(layout), Some(permit));
         cluster.is_secure = is_secure;
         init(None, &cluster.config, if is_secure { &["--secure"] } else { &[] });
@@ -85,7 +90,7 @@ impl Cluster {
     }
 
     async fn start_configured(configured: Configured, program: Option<PathBuf>, init_args: &[&str]) -> Self {
-        let permit = ONE_CLUSTER.clone().lock_owned().await;
+        let permit = alone().await;
         let mut cluster = Self::configured(new_directory(), configured, Some(permit));
         init(program.as_deref(), &cluster.config, init_args);
         cluster.is_secure = init_args.contains(&"--secure");
@@ -100,7 +105,7 @@ impl Cluster {
     /// A cluster from an existing directory that contains `cluster.toml` and the data. Its nodes
     /// must be named `ROLE-N`. They get free addresses. Nothing is started.
     pub async fn found(directory: TempDir) -> Self {
-        let permit = ONE_CLUSTER.clone().lock_owned().await;
+        let permit = alone().await;
         let configured = readdressed(directory.path(), &[]);
         Self::configured(directory, configured, Some(permit))
     }

@@ -237,7 +237,7 @@ pub(crate) fn readdressed(directory: &Path, keep: &[&str]) -> Configured {
     let (mut text, mut nodes, mut sockets) = (String::new(), Vec::<Node>::new(), Vec::new());
     for line in found.lines() {
         if let Some(name) = value(line, "name") {
-            let role = ["journal", "adjudicator", "storage", "query", "router"];
+            let role = ["journal", "adjudicator", "storage", "query", "router", "archive"];
             let role = role.into_iter().find(|role| name.starts_with(role));
             nodes.push(Node {
                 name,

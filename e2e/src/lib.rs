@@ -12,7 +12,7 @@ pub mod region_loss;
 mod tap;
 
 pub use binaries::{kv_cli, meridian};
-pub use cluster::Cluster;
+pub use cluster::{Cluster, alone};
 pub use layout::{Layout, RegionLayout, preferred};
 pub use owners::{key_in, owners, owning_nodes, until_owned};
 pub use tap::Tap;

@@ -72,6 +72,10 @@ struct Args {
     /// Run the seeds of regressions.txt.
     #[arg(long, conflicts_with_all = ["mutation", "mutations", "minutes"])]
     regressions: bool,
+    /// With --regressions: leave out the seeds FIRST..END that have no options, because they have
+    /// run.
+    #[arg(long, value_parser = parse_range, requires = "regressions")]
+    except: Option<Range<u64>>,
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
@@ -215,7 +219,9 @@ fn all_mutations(args: &Args) -> Result<bool, String> {
 
 /// Whether every seed passed, and every seed with a mutation failed.
 fn all_regressions(args: &Args) -> Result<bool, String> {
-    let all = regressions::all()?;
+    let mut all = regressions::all()?;
+    let except = args.except.clone().unwrap_or_default();
+    all.retain(|regression| !regression.options.is_empty() || !except.contains(&regression.seed));
     let is_available =
         |regression: &&Regression| regression.mutation.is_none_or(|mutation| mutation.is_available());
     let ran: Vec<&Regression> = all.iter().filter(is_available).collect();

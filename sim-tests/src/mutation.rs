@@ -164,6 +164,11 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::RowsFirst => "SQL: a table is published before the rows that were loaded into it",
         Rule::EmptyTable => "SQL: a large load replaces rows that others add to its empty table meanwhile",
         Rule::DeletedRange => "I2: deleted ranges conflict with nothing",
+        Rule::CommitCut => "R21: transactions are archived as far as any one range is closed",
+        Rule::ArchiveHold => "archive: the journal trims what is not archived yet",
+        Rule::CheckpointEnd => "archive: a checkpoint counts from the moment at which it was begun",
+        Rule::CacheSpans => "storage: cached scans miss new keys",
+        Rule::Pins => "the balancer changes pinned ranges",
     }
 }
 

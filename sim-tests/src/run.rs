@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use meridian_archive::objects::MemoryObjects;
 use meridian_client::{Key, KeyRange, Timestamp};
 use meridian_storage::store::{Direction, HidingStore, VersionStore};
 use turmoil::Sim;
@@ -15,7 +16,7 @@ use crate::cluster::{Cluster, Role, Shared, distances};
 use crate::faults::{FARTHEST, Faults};
 use crate::history::{Outcome, Txn};
 use crate::invariants::clients::convergence::agree;
-use crate::invariants::{self, Content, Evidence, Violation};
+use crate::invariants::{self, Content, Evidence, Log, Violation, i10_archive};
 use crate::mutation::Mutation;
 use crate::plan::Plan;
 use crate::seams;
@@ -34,6 +35,8 @@ const AUDIT_LIMIT: Duration = Duration::from_secs(30);
 const CALM: Duration = Duration::from_millis(1_500);
 /// Storage nodes must hold the same data within this time after the audit.
 const CONVERGE_LIMIT: Duration = Duration::from_secs(30);
+/// Then the archive must reach the present within this time.
+const ARCHIVE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The result of a run.
 #[derive(Debug)]
@@ -121,6 +124,7 @@ fn simulate(plan: Plan, options: &trace::Options) -> turmoil::Result<Report> {
         cluster,
         workload,
         violations: Vec::new(),
+        archive_in_chaos: MemoryObjects::default(),
     };
     if let Err(violation) = world.phases() {
         world.violations.push(violation);
@@ -151,6 +155,8 @@ struct Simulation {
     cluster: Cluster,
     workload: Workload,
     faults: Faults,
+    /// The files of the archive when the last fault was injected.
+    archive_in_chaos: MemoryObjects,
     violations: Vec<Violation>,
 }
 
@@ -167,6 +173,9 @@ impl Simulation {
         tracing::info!("phase: chaos");
         self.faults.begin();
         self.until(self.shared.plan.chaos, || false)?;
+        self.archive_in_chaos
+            .files()
+            .clone_from(&self.shared.archived.files());
         tracing::info!("phase: calm");
         self.faults.end(&mut self.sim, &self.cluster);
         control.phase.set(Phase::Calm);
@@ -227,6 +236,22 @@ impl Simulation {
         let shards = self.shared.plan.shards.clone();
         // If they still differ, the convergence check reports it.
         self.until(CONVERGE_LIMIT, || agree(&shards, &contents(&nodes)))?;
+        self.wait_for_archive()
+    }
+
+    fn wait_for_archive(&mut self) -> Result<(), Violation> {
+        let newest = values(&self.cluster.nodes)
+            .into_keys()
+            .map(|(_, commit)| commit)
+            .max();
+        let end = self.shared.time.elapsed() + ARCHIVE_LIMIT;
+        while i10_archive::restorable_to(&self.shared.archived) < newest {
+            if self.shared.time.elapsed() >= end {
+                let what = format!("the archive does not reach the last commit within {ARCHIVE_LIMIT:?}");
+                return Err(Violation::new("liveness", what, []));
+            }
+            self.until(TICK * 100, || false)?;
+        }
         Ok(())
     }
 
@@ -287,6 +312,13 @@ impl Simulation {
             unreadable: &unreadable,
         };
         self.violations.extend(invariants::check(&evidence));
+        if is_done {
+            let (log, values) = (Log::new(&events, &map), values(&self.cluster.nodes));
+            for files in [&self.archive_in_chaos, &self.shared.archived] {
+                self.violations
+                    .extend(i10_archive::check(&self.shared.plan, &log, &values, files));
+            }
+        }
         for violation in &self.violations {
             tracing::error!(invariant = violation.invariant, what = violation.what, "VIOLATED");
         }
@@ -311,6 +343,20 @@ impl Simulation {
             lines,
         }
     }
+}
+
+/// All versions at any storage node. A run is shorter than their retention.
+fn values(nodes: &[Rc<crate::cluster::node::Node>]) -> i10_archive::Values {
+    let mut values = BTreeMap::new();
+    let storage = nodes.iter().filter(|node| node.role == Role::Storage);
+    for store in storage.filter_map(|node| node.disk.versions.store().ok()) {
+        // The check names the versions that cannot be read.
+        let _ = store.versions(None, usize::MAX, &mut |write| {
+            values.insert((write.key, write.timestamp), write.value);
+            ControlFlow::Continue(())
+        });
+    }
+    values
 }
 
 /// The newest versions at each storage node.

@@ -70,6 +70,7 @@ pub struct Account {
     read: Vec<KeyRange>,
     write: Vec<KeyRange>,
     has_status: bool,
+    has_archive: bool,
     is_admin: bool,
     pub(crate) verifier: String,
     pub(crate) password_version: u64,
@@ -82,6 +83,7 @@ impl std::fmt::Debug for Account {
             .field("read", &self.read)
             .field("write", &self.write)
             .field("has_status", &self.has_status)
+            .field("has_archive", &self.has_archive)
             .field("is_admin", &self.is_admin)
             .finish_non_exhaustive()
     }
@@ -96,6 +98,10 @@ impl Account {
                 Action::Write => account.write.push(keys(permission)),
                 Action::Status => account.has_status = true,
                 Action::Admin => account.is_admin = true,
+                Action::Archive => {
+                    account.has_archive = true;
+                    account.read.push(KeyRange::all());
+                }
                 // Granted by a newer version.
                 Action::Unspecified => {}
             }
@@ -127,7 +133,12 @@ impl Account {
 
     /// Whether the user may read status and metrics.
     pub fn has_status(&self) -> bool {
-        self.has_status || self.is_admin
+        self.has_status || self.has_archive()
+    }
+
+    /// Whether the user may start and stop the archive.
+    pub fn has_archive(&self) -> bool {
+        self.has_archive || self.is_admin
     }
 
     /// The SCRAM-SHA-256 verifier of the password. `None` if there is no password.
@@ -451,7 +462,7 @@ fn check_permission(permission: &Permission) -> KvResult<()> {
     let has_keys = !permission.start.is_empty() || !permission.end.is_empty();
     match permission.action() {
         Action::Unspecified => Err(KvError::invalid("the permission is not known to this version")),
-        Action::Status | Action::Admin if has_keys => Err(KvError::invalid(
+        Action::Status | Action::Admin | Action::Archive if has_keys => Err(KvError::invalid(
             "only the permissions to read and write have keys",
         )),
         _ if keys(permission).is_empty() => Err(KvError::invalid("the range of the permission is empty")),

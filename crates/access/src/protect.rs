@@ -163,6 +163,12 @@ fn admit<B>(access: &Access, request: &mut Request<B>) -> KvResult<()> {
         }
         (Requirement::User, _) => rights.exists()?,
         (Requirement::Status, _) => rights.status()?,
+        (Requirement::Archive, _) => {
+            rights.archive()?;
+            if !is_relayed {
+                rights.audit("admin", request.uri().path());
+            }
+        }
         (Requirement::Admin, _) => {
             rights.admin()?;
             if !is_relayed {

@@ -13,6 +13,8 @@ pub enum Requirement {
     Status,
     /// The permission ADMIN.
     Admin,
+    /// The permission ARCHIVE or ADMIN.
+    Archive,
     /// To be a node of the cluster. Users are refused whatever they may do.
     Node,
 }
@@ -31,6 +33,8 @@ const RPCS: &[(&str, Requirement)] = &[
     ("/meridian.v1.Access/ChangeAccess", Requirement::User),
     ("/meridian.v1.Admin/ClusterStatus", Requirement::Status),
     ("/meridian.v1.Admin/ChangeRanges", Requirement::Admin),
+    ("/meridian.v1.Archive/GetArchive", Requirement::Archive),
+    ("/meridian.v1.Archive/SetArchive", Requirement::Archive),
     ("/meridian.v1.Faults/Inject", Requirement::Admin),
     ("/meridian.v1.Kv/Session", Requirement::User),
     ("/meridian.v1.Kv/Begin", Requirement::User),

@@ -141,6 +141,11 @@ impl Rights {
         self.check(&"status", Account::has_status)
     }
 
+    /// Refuses callers who may not start and stop the archive.
+    pub(crate) fn archive(&self) -> KvResult<()> {
+        self.check(&"archive", Account::has_archive)
+    }
+
     /// Refuses callers who are not administrators.
     pub(crate) fn admin(&self) -> KvResult<()> {
         self.check(&"admin", Account::is_admin)

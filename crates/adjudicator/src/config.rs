@@ -79,6 +79,43 @@ pub struct Config {
     /// ready for this many milliseconds. It should be longer than an unstable region stays up. It
     /// doubles, up to a minute, each time that the range comes back to this node soon after.
     pub return_after_ms: u64,
+    /// When ranges change by themselves.
+    pub balance: Balance,
+}
+
+/// The settings of the balancer, which moves, splits and merges ranges to follow their load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Balance {
+    /// Whether it changes anything. The load is measured in any case.
+    pub enabled: bool,
+    /// The length of one measurement, in milliseconds.
+    pub interval_ms: u64,
+    /// From so many commits per second on, the adjudicators of a region share them.
+    pub busy_commits_per_s: u64,
+    /// Its splits are undone after both sides had no commit for so many seconds. The default
+    /// outlasts a weekend, because each split and merge makes the range map larger.
+    pub merge_after_s: u64,
+    /// It does not split if there are so many ranges. Each one needs memory at its owner.
+    pub max_ranges: usize,
+}
+
+impl Default for Balance {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            interval_ms: 4_000,
+            busy_commits_per_s: 5_000,
+            merge_after_s: 3 * 86_400,
+            max_ranges: 16,
+        }
+    }
+}
+
+impl Balance {
+    pub(crate) fn interval(&self) -> Duration {
+        Duration::from_millis(self.interval_ms)
+    }
 }
 
 /// How far ahead of the present transactions commit.
@@ -126,6 +163,7 @@ impl Default for Config {
             release_timeout_ms: 3_000,
             hand_over_bytes: 16 << 20,
             return_after_ms: 3_000,
+            balance: Balance::default(),
         }
     }
 }
@@ -146,6 +184,7 @@ impl Config {
             ("max_in_flight_bytes", self.max_in_flight_bytes as u64),
             ("outcome_bytes", self.outcome_bytes as u64),
             ("read_along_entries", self.read_along_entries),
+            ("balance.interval_ms", self.balance.interval_ms),
         ];
         match positive.into_iter().find(|(_, value)| *value == 0) {
             Some((setting, _)) => Err(ConfigError::Zero { setting }),

@@ -5,11 +5,12 @@ mod check;
 
 use std::sync::Arc;
 
+use futures::TryStreamExt;
+use meridian_rpc::direct::Messages;
 use meridian_rpc::internal::{DecideBatch, Decision, Refused};
 use meridian_types::StreamId;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
-use tonic::Streaming;
 
 use crate::context::Context;
 use crate::registry::Registry;
@@ -23,22 +24,23 @@ const QUEUE_FULL_DELAY_MS: u64 = 50;
 /// Reads requests until the connection ends or the process shuts down. Each open request keeps a
 /// reserved place in `answers`.
 ///
-/// `is_near`: the query processor is in this region. Its journal node does not learn of a commit
-/// earlier than the owner, so it gets no early message with the decision, unless the transaction is
-/// traced.
+/// `region`: that of the query processor. In this region its journal node does not learn of a
+/// commit earlier than the owner, so it gets no early message with the decision, unless the
+/// transaction is traced.
 pub(crate) async fn run(
     ctx: Arc<Context>,
     registry: Arc<Registry>,
-    mut requests: Streaming<DecideBatch>,
+    mut requests: Messages<DecideBatch>,
     answers: mpsc::Sender<Decision>,
-    is_near: bool,
+    region: String,
 ) {
+    let is_near = !region.is_empty() && region == ctx.env.region;
     loop {
         let batch = tokio::select! {
             biased;
             () = ctx.shutdown.cancelled() => return,
             () = answers.closed() => return,
-            batch = requests.message() => batch,
+            batch = requests.try_next() => batch,
         };
         let batch = match batch {
             Ok(Some(batch)) => batch,
@@ -52,13 +54,13 @@ pub(crate) async fn run(
             let Some(reply) = reserve(&ctx, &answers, request.id, request.trace, is_near).await else {
                 return;
             };
-            admit(&registry, check_decide(&ctx, request), reply);
+            admit(&registry, check_decide(&ctx, request), reply, &region);
         }
         for request in batch.prepares {
             let Some(reply) = reserve(&ctx, &answers, request.id, request.trace, is_near).await else {
                 return;
             };
-            admit(&registry, check_prepare(&ctx, request), reply);
+            admit(&registry, check_prepare(&ctx, request), reply, &region);
         }
     }
 }
@@ -85,7 +87,7 @@ async fn reserve(
 }
 
 /// Hands a checked request to its stream's task.
-fn admit(registry: &Registry, checked: Result<(StreamId, Checked), Refused>, reply: ReplyTo) {
+fn admit(registry: &Registry, checked: Result<(StreamId, Checked), Refused>, reply: ReplyTo, region: &str) {
     let (stream, checked) = match checked {
         Ok(checked) => checked,
         Err(refused) => {
@@ -103,7 +105,9 @@ fn admit(registry: &Registry, checked: Result<(StreamId, Checked), Refused>, rep
         reply.refused(overloaded(what, QUEUE_FULL_DELAY_MS));
         return;
     }
-    let (work, refused) = match stream.commits.try_send(checked.into_work(reply)) {
+    let work = checked.into_work(reply);
+    stream.meter.count(&work, region);
+    let (work, refused) = match stream.commits.try_send(work) {
         Ok(()) => return,
         Err(TrySendError::Full(work)) => (
             work,

@@ -11,6 +11,7 @@
 //! Invariant: an adjudicator does not depend on storage nodes, and keeps nothing on disk.
 #![forbid(unsafe_code)]
 
+mod balancer;
 pub mod config;
 mod connection;
 mod context;
@@ -46,7 +47,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
-pub use config::{Config, Lead};
+pub use config::{Balance, Config, Lead};
 pub use error::ConfigError;
 
 use context::Context;
@@ -150,6 +151,7 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
     let mut streams = JoinSet::new();
     streams.spawn(meta::open_if_unknown(ctx.clone(), registry.clone()));
     streams.spawn(maintenance::run(ctx.clone(), registry.clone()));
+    streams.spawn(balancer::run(ctx.clone(), registry.clone()));
     let mut map = ctx.map.clone();
     let mut failed = None;
     while failed.is_none() {

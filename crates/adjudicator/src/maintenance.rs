@@ -148,6 +148,15 @@ impl LastComplete {
     }
 }
 
+/// Whether all journal nodes answer, and none is being rebuilt.
+pub(crate) async fn has_all_replicas(ctx: &Context) -> bool {
+    let streams = ctx.streams().into_iter().map(|stream| stream.0).collect();
+    let answers = ask(ctx, streams, ctx.journals.len()).await;
+    answers
+        .iter()
+        .all(|answer| answer.as_ref().is_some_and(|answer| !answer.rejoining))
+}
+
 /// The disk ids of all journal nodes; `None` if one did not answer.
 fn disks(answers: Vec<Option<StateResponse>>) -> Option<Vec<Vec<u8>>> {
     answers

@@ -4,12 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::error::KvError;
+use meridian_rpc::internal::balancer_change::Change as Chosen;
 use meridian_rpc::internal::change_request::Change as Wanted;
+use meridian_rpc::internal::meta_client::MetaClient;
 use meridian_rpc::internal::meta_server::Meta;
-use meridian_rpc::internal::{ChangeRequest, ChangeResponse, StateResponse, StreamState};
+use meridian_rpc::internal::{
+    BalancerChange, ChangeRequest, ChangeResponse, LoadRequest, LoadResponse, StateResponse, StreamState,
+};
 use meridian_rpc::meta::{adjudicators_from_wire, sealed_from_wire};
+use meridian_rpc::v1::BalancerNote;
 use meridian_types::{
-    Adjudicators, ChangeRefused, Key, NodeName, RangeId, RangeMap, StreamEnd, StreamId, limits,
+    Adjudicators, ChangeRefused, Key, NodeName, RangeId, RangeMap, Rebalance, StreamEnd, StreamId, Timestamp,
+    limits,
 };
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
@@ -24,6 +30,8 @@ use crate::service::AdjudicatorService;
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often to check it otherwise.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long one node may take to answer a change: the meta stream may need a takeover first.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A change of the range map.
 #[derive(Clone, Debug)]
@@ -36,6 +44,9 @@ pub(crate) enum Change {
     Undrain(String),
     Adopt(Adjudicators),
     Settled(StreamId),
+    Pin(RangeId, bool),
+    /// The balancer's choice for this version of the map.
+    Balance(u64, Rebalance, BalancerNote),
 }
 
 /// A request to change the range map.
@@ -59,6 +70,10 @@ impl Change {
             Self::Undrain(region) => map.with_undrained(region),
             Self::Adopt(adjudicators) => map.with_adjudicators(adjudicators),
             Self::Settled(stream) => Ok(map.settled(*stream)),
+            Self::Pin(range, is_pinned) => map.with_pin(*range, *is_pinned),
+            Self::Balance(version, change, note) => {
+                map.rebalanced(*version, change, Timestamp(note.at), &note.reason)
+            }
         }
     }
 
@@ -86,9 +101,48 @@ impl Change {
             Some(Wanted::Undrain(region)) => Ok(Self::Undrain(region)),
             Some(Wanted::Adopt(adjudicators)) => Ok(Self::Adopt(adjudicators_from_wire(adjudicators))),
             Some(Wanted::Settled(stream)) => Ok(Self::Settled(StreamId(stream))),
-            None => Err(KvError::invalid("no change of the range map is named")),
+            Some(Wanted::Pin(range)) => Ok(Self::Pin(RangeId(range), true)),
+            Some(Wanted::Unpin(range)) => Ok(Self::Pin(RangeId(range), false)),
+            Some(Wanted::Balance(BalancerChange {
+                note,
+                change: Some(change),
+            })) => {
+                let change = match change {
+                    Chosen::Move(to) => Rebalance::Move(RangeId(to.range), NodeName(to.node)),
+                    Chosen::Split(at) => Rebalance::Split(key(at)?),
+                    Chosen::Merge(at) => Rebalance::Merge(key(at)?),
+                };
+                Ok(Self::Balance(
+                    request.known_version,
+                    change,
+                    note.unwrap_or_default(),
+                ))
+            }
+            Some(Wanted::Balance(_)) | None => Err(KvError::invalid("no change of the range map is named")),
         }
     }
+}
+
+/// Asks one adjudicator after another until the change is made. Otherwise returns the last refusal,
+/// or `None` if no owner of the meta stream has answered.
+pub(crate) async fn request_change(
+    ctx: &Context,
+    map: &RangeMap,
+    request: ChangeRequest,
+) -> Option<Result<(), ChangeRefused>> {
+    let mut refusal = None;
+    for node in map.adjudicators() {
+        let mut client = MetaClient::new(ctx.env.network.transport(node));
+        match tokio::time::timeout(CHANGE_TIMEOUT, client.change(request.clone())).await {
+            Ok(Ok(answer)) if answer.get_ref().version > 0 => return Some(Ok(())),
+            Ok(Ok(answer)) if !answer.get_ref().refused.is_empty() => {
+                refusal = Some(ChangeRefused(answer.into_inner().refused))
+            }
+            // Another node owns the meta stream, or none does yet.
+            _ => {}
+        }
+    }
+    refusal.map(Err)
 }
 
 /// Takes the meta stream over when no journal node knows how much of its log is committed.
@@ -159,5 +213,16 @@ impl Meta for MetaService {
             .await?;
         // Version 0: there was no answer, and it is not known whether the map has changed.
         Ok(Response::new(answer.unwrap_or_default()))
+    }
+
+    async fn load(&self, _: Request<LoadRequest>) -> Result<Response<LoadResponse>, Status> {
+        let streams = self.0.registry.streams();
+        Ok(Response::new(LoadResponse {
+            region: self.0.ctx.env.region.clone(),
+            streams: streams
+                .iter()
+                .filter_map(|(_, stream)| stream.meter.load())
+                .collect(),
+        }))
     }
 }

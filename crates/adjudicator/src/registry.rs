@@ -13,6 +13,7 @@ use meridian_types::{Epoch, LogBase, Position, StreamId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::balancer::Meter;
 use crate::exchange::PeerMessage;
 use crate::log_ahead::LogAhead;
 use crate::request::{Budget, CommitWork, KnownOwner, Question};
@@ -78,6 +79,7 @@ pub(crate) struct StreamHandle {
     /// Votes and decisions from other adjudicators.
     pub(crate) peer_messages: mpsc::Sender<PeerMessage>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) meter: Arc<Meter>,
     pub(crate) status: Arc<Mutex<OwnedRangeStatus>>,
     /// The epoch of a fence that this process has won, while it reads the log; 0: none.
     pub(crate) fenced_epoch: Arc<AtomicU64>,

@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt};
 use meridian_protocol::adjudication::HandedOver;
 use meridian_rpc::batch::Batches;
 use meridian_rpc::error::KvError;
-use meridian_rpc::guard::is_from_region;
+use meridian_rpc::guard::caller_region;
 use meridian_rpc::internal::adjudicator_server::{Adjudicator, AdjudicatorServer};
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::{
@@ -18,8 +18,8 @@ use meridian_rpc::internal::{
     OutcomeQuery, RaiseFloorRequest, RaiseFloorResponse, ReadyRequest, ReadyResponse,
 };
 use meridian_rpc::v1::{OwnedRangeStatus, ServiceStatus};
-use meridian_rpc::{Service, convert};
-use meridian_types::{Attempt, CommitToken, Lsn, NodeName, StreamId, Timestamp, limits};
+use meridian_rpc::{Service, convert, direct, meta};
+use meridian_types::{Attempt, CommitToken, Lsn, NodeName, RangeId, StreamId, Timestamp, limits};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -145,21 +145,14 @@ impl Adjudicator for AdjudicatorService {
         &self,
         request: Request<Streaming<DecideBatch>>,
     ) -> Result<Response<Self::DecideStream>, Status> {
-        let is_near = is_from_region(request.metadata().as_ref(), &self.ctx.env.region);
+        let region = caller_region(request.metadata().as_ref()).to_owned();
+        let (requests, responder) = direct::accept(request);
         let (answers, queue) = mpsc::channel(self.ctx.config.connection_requests);
         let (ctx, registry) = (self.ctx.clone(), self.registry.clone());
-        tokio::spawn(connection::run(
-            ctx,
-            registry,
-            request.into_inner(),
-            answers,
-            is_near,
-        ));
+        tokio::spawn(connection::run(ctx, registry, requests, answers, region));
         let size = |_: &Decision| 1;
         let batches = Batches::new(queue, MAX_ANSWERS, MAX_ANSWERS, size);
-        Ok(Response::new(Box::pin(
-            batches.map(|decisions| Ok(DecisionBatch { decisions })),
-        )))
+        Ok(responder.respond(Box::pin(batches.map(|decisions| Ok(DecisionBatch { decisions })))))
     }
 
     async fn close_through(
@@ -315,17 +308,20 @@ impl Service for AdjudicatorService {
         let handles = self.registry.streams();
         // The meta stream has no range: only its owner shows it, after the others.
         let is_shown = |status: &OwnedRangeStatus| status.stream != StreamId::META.0 || status.role == OWNER;
-        let mut ranges: Vec<OwnedRangeStatus> = handles
-            .iter()
-            .map(|(_, handle)| {
-                handle
-                    .status
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .clone()
-            })
-            .filter(is_shown)
-            .collect();
+        let map = self.ctx.map.borrow().clone();
+        let status_of = |(_, handle): &(StreamId, StreamHandle)| {
+            let status = handle
+                .status
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone();
+            OwnedRangeStatus {
+                load: handle.meter.by_region(),
+                pinned: map.balance.pinned.contains(&RangeId(status.range)),
+                ..status
+            }
+        };
+        let mut ranges: Vec<OwnedRangeStatus> = handles.iter().map(status_of).filter(is_shown).collect();
         ranges.sort_by_key(|status| (status.stream == StreamId::META.0, status.stream));
         let queued: usize = handles
             .iter()
@@ -344,6 +340,7 @@ impl Service for AdjudicatorService {
             role: crate::ROLE.to_owned(),
             state,
             ranges,
+            balancer_log: meta::balancer_log(&map),
             figures: figures.map(|(name, value)| (name.to_owned(), value)).into(),
             ..ServiceStatus::default()
         }

@@ -29,6 +29,7 @@ use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_types::StreamId;
 use tokio::sync::mpsc;
 
+use crate::balancer::Meter;
 use crate::context::Context;
 use crate::registry::{Registry, StreamHandle};
 use crate::request::Budget;
@@ -58,6 +59,7 @@ pub(crate) fn task(
         peer_messages,
         budget: Arc::new(Budget::new(ctx.config.queue_bytes)),
         status: Arc::new(Mutex::new(OwnedRangeStatus::default())),
+        meter: Arc::new(Meter::new(stream, ctx.env.rng())),
         fenced_epoch: Arc::default(),
         ahead: Arc::default(),
         successor: Arc::default(),

@@ -3,6 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::command::args::ProgramsArgs;
+use crate::command::balance::{self, BalanceArgs};
 use crate::command::compare::{self, CompareArgs, RunArgs};
 use crate::command::minimum::{self, MinimumArgs};
 use crate::command::overload::{self, OverloadArgs};
@@ -40,6 +41,8 @@ pub enum Action {
     Floors(MinimumArgs),
     /// Measure what Meridian costs as it grows: ranges, nodes, keys, open transactions, log.
     Scale(ScaleArgs),
+    /// Measure how soon ranges follow their load, if each region writes keys of its own.
+    Balance(BalanceArgs),
     /// Install the systems to compare with, or list them.
     #[command(subcommand)]
     Peers(PeersAction),
@@ -88,6 +91,7 @@ async fn run_action(action: Action) -> Result<()> {
         Action::Overload(args) => overload::run(&args).await,
         Action::Floors(args) => minimum::run(&args).await,
         Action::Scale(args) => scale::run(&args).await,
+        Action::Balance(args) => balance::run(&args).await,
         Action::Peers(PeersAction::Install(args)) => {
             let results = args.programs().install().await;
             results.into_iter().try_for_each(|done| print(&done?))

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use http::{Request, Response};
 use meridian_rpc::v1::access_client::AccessClient;
 use meridian_rpc::v1::admin_client::AdminClient;
+use meridian_rpc::v1::archive_client::ArchiveClient;
 use meridian_rpc::v1::change_access_request::Change as AccessChange;
 use meridian_rpc::v1::change_ranges_request::Change as RangeChange;
 use meridian_rpc::v1::faults_client::FaultsClient;
 use meridian_rpc::v1::{
-    ChangeAccessRequest, ChangeRangesRequest, ClusterStatusRequest, ClusterStatusResponse, FaultReport,
-    FaultRequest, ListAccessRequest, ListAccessResponse,
+    ArchiveSettings, ChangeAccessRequest, ChangeRangesRequest, ClusterStatusRequest, ClusterStatusResponse,
+    FaultReport, FaultRequest, GetArchiveRequest, ListAccessRequest, ListAccessResponse, SetArchiveRequest,
 };
 use meridian_rpc::{Backoff, KvError};
 use meridian_types::{CommitToken, Key, KeyRange, Timestamp, limits};
@@ -334,6 +335,31 @@ impl Client {
             AdminClient::new(transport).change_ranges(request.clone()).await
         });
         Ok(answer.await?.version)
+    }
+
+    /// Where the cluster archives to. `None` if it does not.
+    ///
+    /// # Errors
+    /// If no archiver answers, or the user lacks the permission `archive`.
+    pub async fn archive(&self) -> Result<Option<ArchiveSettings>> {
+        let answer = self.call_endpoints("asking for the archive", async |transport| {
+            ArchiveClient::new(transport)
+                .get_archive(GetArchiveRequest {})
+                .await
+        });
+        Ok(answer.await?.settings)
+    }
+
+    /// Starts to archive, or changes the settings. `None` stops, and leaves the files as they are.
+    ///
+    /// # Errors
+    /// [`KvError::Invalid`] if the archive cannot be used, or the configuration file names one.
+    pub async fn set_archive(&self, settings: Option<ArchiveSettings>) -> Result<()> {
+        let request = &SetArchiveRequest { settings };
+        let answer = self.call_endpoints("changing the archive", async |transport| {
+            ArchiveClient::new(transport).set_archive(request.clone()).await
+        });
+        answer.await.map(drop)
     }
 
     /// The users and roles of the cluster.

@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, TryFutureExt};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
+use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
@@ -24,7 +25,7 @@ use meridian_types::{Timestamp, TxnId, limits};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::budget::Random;
 use crate::options::millis;
@@ -131,12 +132,13 @@ impl Session {
                     ops: batch.into_iter().map(|item| item.op).collect(),
                 }
             });
+        let request = direct::request(requests.boxed());
         let mut kv = KvClient::new(target.transport())
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
         let greeted = async {
-            let mut replies = kv.session(requests).await?.into_inner();
-            let first = replies.message().await?;
+            let mut replies = direct::replies(kv.session(request).await?);
+            let first = replies.try_next().await?;
             Ok::<_, Status>((replies, first))
         };
         let name = &target.name;
@@ -442,9 +444,9 @@ impl Drop for PendingReply<'_> {
 
 /// Reads replies until the stream ends. That also happens after the session is dropped, because the
 /// server closes its side when ours is closed.
-async fn read(mut replies: Streaming<SessionResponse>, shared: Arc<Shared>) {
+async fn read(mut replies: Messages<SessionResponse>, shared: Arc<Shared>) {
     let why = loop {
-        match replies.message().await {
+        match replies.try_next().await {
             Ok(Some(batch)) => batch.replies.into_iter().for_each(|reply| shared.dispatch(reply)),
             Ok(None) => break "the server closed the session".to_owned(),
             Err(status) => break describe(&status),

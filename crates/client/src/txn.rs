@@ -311,6 +311,23 @@ impl Txn {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Bytes>>> {
+        self.read_batch(keys, false).await
+    }
+
+    /// Like [`Self::batch_get`], and the commit fails with a conflict if another transaction has
+    /// written one of the keys since the snapshot.
+    pub async fn batch_get_for_update<K: Into<Key>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<Option<Bytes>>> {
+        self.read_batch(keys, true).await
+    }
+
+    async fn read_batch<K: Into<Key>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        for_update: bool,
+    ) -> Result<Vec<Option<Bytes>>> {
         let mut wanted = Vec::new();
         for key in keys {
             let key = key.into();
@@ -322,7 +339,7 @@ impl Txn {
         let get = Op::BatchGet(v1::BatchGetRequest {
             transaction: Bytes::new(),
             keys: wanted,
-            for_update: false,
+            for_update,
         });
         match self.call(get, "reading a batch of keys").await? {
             Reply::Values(found) if found.values.len() == count => {

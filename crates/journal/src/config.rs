@@ -49,6 +49,13 @@ pub struct Config {
     /// configuration.
     #[serde(skip)]
     pub storage_nodes: Vec<NodeName>,
+    /// The nodes that write the archive, if the cluster has one. Follows from the cluster's
+    /// configuration.
+    #[serde(skip)]
+    pub archivers: Vec<NodeName>,
+    /// Transactions that are not archived yet stay until the log has this many bytes. Then they are
+    /// trimmed like others, so that commits go on, and the archive gets a gap.
+    pub archive_hold_bytes: u64,
     /// Whether a thread or a task writes the log.
     pub writer: Writer,
 }
@@ -80,6 +87,8 @@ impl Default for Config {
             replace_lost_disk: false,
             trim_min_age_ms: 900_000,
             storage_nodes: Vec::new(),
+            archivers: Vec::new(),
+            archive_hold_bytes: 8 << 30,
             writer: Writer::default(),
         }
     }

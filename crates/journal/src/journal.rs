@@ -9,6 +9,7 @@
 //! after the sync that covers them.
 
 mod append;
+mod archive;
 mod checkpoints;
 mod closures;
 mod commits;
@@ -90,6 +91,7 @@ struct JournalState {
     closures: RecentClosures,
     commits: CommittedStreams,
     checkpoints: Checkpoints,
+    holds: archive::Holds,
     /// The segment that is being written.
     active_segment: u32,
     phase: Phase,
@@ -201,6 +203,7 @@ impl Journal {
                 closures: RecentClosures::default(),
                 commits,
                 checkpoints: Checkpoints::new(&config.storage_nodes),
+                holds: archive::Holds::default(),
                 active_segment,
                 phase: Phase::Serving,
                 figures: Figures::default(),

@@ -9,11 +9,12 @@ mod watch;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
 use meridian_rpc::internal::{
     AppendBatch, AppendReplyBatch, CheckpointedRequest, CheckpointedResponse, FeedBatch, FeedRequest,
-    FenceRequest, FenceResponse, ReadRequest, ReadResponse, StateRequest, StateResponse, WatchBatch,
-    WatchRequest,
+    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, ReadRequest,
+    ReadResponse, StateRequest, StateResponse, WatchBatch, WatchRequest,
 };
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{KvError, Service};
@@ -47,6 +48,7 @@ impl Service for JournalService {
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         routes.add_service(server);
+        routes.add_service(CommitLogServer::new(self.clone()));
     }
 
     fn status(&self) -> ServiceStatus {
@@ -137,5 +139,17 @@ impl JournalRpc for JournalService {
             self.journal.clone(),
             request.get_ref(),
         )?))
+    }
+}
+
+#[tonic::async_trait]
+impl CommitLog for JournalService {
+    async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {
+        Ok(Response::new(self.journal.fetch_commits(request.get_ref())?))
+    }
+
+    async fn hold(&self, request: Request<HoldRequest>) -> Result<Response<HoldResponse>, Status> {
+        self.journal.hold(request.into_inner())?;
+        Ok(Response::new(HoldResponse {}))
     }
 }

@@ -209,6 +209,11 @@ fn recover(
         return Err("the log contains a record that belongs only at the end of a base file".to_owned());
     };
     let stream = streams.entry(id).or_insert_with(unseen);
+    if !location.is_in_base() {
+        // A mark that only the base file has stood in a trimmed segment, so the disk counted from
+        // the end of these on, as if the node had restarted there. A later mark replaces this.
+        stream.log.on_recovered_all();
+    }
     match record.body {
         Body::Entry(_, entry) => stream.recover(&entry, location)?,
         Body::Promise(_, epoch, owner) => {

@@ -6,6 +6,7 @@
 //! Invariants: the index has one slot per entry of the log. The tail holds every entry that is not
 //! written yet.
 
+mod block_queue;
 mod index;
 mod replaced;
 mod tail;

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use meridian_types::Lsn;
 use meridian_types::mutation::{Rule, is_broken};
 
+use crate::wal::Location;
+
 /// The most bytes that one trimming copies to the base file.
 pub const MAX_COPIED_BYTES: u64 = 64 << 20;
 /// The most bytes that one trimming frees.
@@ -27,8 +29,8 @@ pub struct TrimState {
     /// The last entry that every storage node has in its checkpoint. `None` until all have
     /// reported.
     pub checkpointed: Option<Lsn>,
-    /// The last committed `Commit` record that is old enough; 0 if there is none.
-    pub last_old_commit: Lsn,
+    /// The last committed `Commit` or `Lease` record that is old enough; 0 if there is none.
+    pub last_old: Lsn,
     /// The newest committed `Opened` or `Lease` record.
     pub newest_lease: Option<Lsn>,
     /// The first `Sealed` record.
@@ -48,7 +50,7 @@ pub fn trim_limit(known: &TrimState) -> Lsn {
         false => known.checkpointed.unwrap_or_default(),
     };
     let sealed = known.sealed.map_or(Lsn(u64::MAX), before);
-    let limits = [known.committed, before(known.last_old_commit), lease, sealed];
+    let limits = [known.committed, before(known.last_old), lease, sealed];
     limits.into_iter().fold(everywhere, Lsn::min)
 }
 
@@ -66,8 +68,23 @@ pub struct TrimCandidates {
 }
 
 impl TrimCandidates {
+    /// Adds the entries of one stream that must stay, in order. Stops where too much would have to
+    /// be copied: a busy log has millions of entries, and appends wait meanwhile.
+    pub fn add_needed(&mut self, entries: impl Iterator<Item = Location>) {
+        let last = self.first_kept().saturating_sub(1);
+        let mut copied = 0;
+        for entry in entries.take_while(|entry| entry.is_up_to(last)) {
+            let segment = if entry.is_in_base() { 0 } else { entry.segment };
+            *self.needed.entry(segment).or_default() += u64::from(entry.len);
+            copied += u64::from(entry.len);
+            if copied > MAX_COPIED_BYTES {
+                break;
+            }
+        }
+    }
+
     /// The first segment that certainly stays, because too much would have to be copied before it.
-    pub fn first_kept(&self) -> u32 {
+    fn first_kept(&self) -> u32 {
         let mut copied = 0;
         for (segment, bytes) in &self.needed {
             copied += bytes;
@@ -112,7 +129,7 @@ mod tests {
             newest_map: None,
             committed: Lsn(100),
             checkpointed: Some(Lsn(90)),
-            last_old_commit: Lsn(80),
+            last_old: Lsn(80),
             newest_lease: Some(Lsn(95)),
             sealed: None,
         }
@@ -165,14 +182,14 @@ mod tests {
             ),
             (
                 TrimState {
-                    last_old_commit: Lsn(30),
+                    last_old: Lsn(30),
                     ..known()
                 },
                 29,
             ),
             (
                 TrimState {
-                    last_old_commit: Lsn(0),
+                    last_old: Lsn(0),
                     ..known()
                 },
                 0,
@@ -247,5 +264,44 @@ mod tests {
     fn segments_beyond_the_copy_limit_are_not_considered() {
         assert_eq!(segments(&[(5, 10)]).first_kept(), 8);
         assert_eq!(segments(&[(4, MAX_COPIED_BYTES), (5, 1)]).first_kept(), 5);
+    }
+
+    fn large_segments() -> TrimCandidates {
+        TrimCandidates {
+            sizes: (1..=20).map(|segment| (segment, 64 << 20)).collect(),
+            ..TrimCandidates::default()
+        }
+    }
+
+    fn entry(segment: u32, mebibytes: u32) -> Location {
+        Location {
+            segment,
+            len: mebibytes << 20,
+            ..Location::default()
+        }
+    }
+
+    #[test]
+    fn a_long_log_is_not_read_to_its_end() {
+        let (mut segments, mut read) = (large_segments(), 0);
+        let entries = (0..1_000).map(|number| entry(5 + number / 64, 1));
+        segments.add_needed(entries.inspect(|_| read += 1));
+        assert_eq!((read, segments.choose()), (65, Some(5)));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn entries_that_are_not_read_do_not_change_the_choice(
+            streams in proptest::collection::vec(proptest::collection::vec((1..=20_u32, 1..30_u32), 0..12), 1..4),
+        ) {
+            let (mut partly, mut fully) = (large_segments(), large_segments());
+            for mut stream in streams {
+                stream.sort_unstable();
+                let entries = stream.iter().map(|(segment, size)| entry(*segment, *size));
+                partly.add_needed(entries.clone());
+                entries.for_each(|entry| *fully.needed.entry(entry.segment).or_default() += u64::from(entry.len));
+            }
+            proptest::prop_assert_eq!(partly.choose(), fully.choose());
+        }
     }
 }

@@ -169,7 +169,8 @@ impl Trimmer {
         let config = self.journal.config();
         let horizon = self
             .journal
-            .old_before(Duration::from_millis(config.trim_min_age_ms));
+            .old_before(Duration::from_millis(config.trim_min_age_ms))
+            .min(self.journal.held_from());
         let ids = self.journal.stream_ids();
         let candidate = |id| (id, self.journal.add_trim_candidates(id, horizon, &mut segments));
         let plan: TrimPlan = ids.into_iter().map(candidate).collect();

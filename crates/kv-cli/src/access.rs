@@ -87,6 +87,8 @@ pub enum What {
     Status,
     /// Change ranges, regions, users and roles.
     Admin,
+    /// Start, stop and check the archive. Includes status and reading all keys.
+    Archive,
     /// All permissions of a role.
     Role,
 }
@@ -104,11 +106,12 @@ impl GrantArgs {
         let what = match self.what {
             What::Read => permission(Action::Read, self.range.to_range()),
             What::Write => permission(Action::Write, self.range.to_range()),
-            What::Status | What::Admin if has_keys => {
+            What::Status | What::Admin | What::Archive if has_keys => {
                 return Err(Failure::usage("only read and write are granted for certain keys"));
             }
             What::Status => permission(Action::Status, KeyRange::all()),
             What::Admin => permission(Action::Admin, KeyRange::all()),
+            What::Archive => permission(Action::Archive, KeyRange::all()),
             What::Role => match &self.range {
                 RangeArgs {
                     start: Some(role),
@@ -197,6 +200,7 @@ fn shown(permissions: &[Permission]) -> String {
             Action::Write => "write",
             Action::Status => "status",
             Action::Admin => "admin",
+            Action::Archive => "archive",
             Action::Unspecified => "unknown",
         };
         let (start, end) = (&permission.start, &permission.end);

@@ -10,10 +10,15 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use meridian_client::{Key, RangeChange};
 
 use crate::access::{RoleAction, UserAction};
+use crate::address;
 use crate::command::{self, Command, Scan};
 use crate::failure::Failure;
 use crate::output::Format;
 use crate::text::parse_token;
+pub use crate::transfer::args::{Export, Import};
+use crate::value::Source;
+
+pub(crate) const DEFAULT_TIMEOUT_S: &str = "10";
 
 /// The Meridian shell and its one-shot commands.
 ///
@@ -34,8 +39,8 @@ pub struct Cli {
 /// Options of all commands.
 #[derive(Clone, Debug, Args)]
 pub struct Global {
-    /// Routers to connect to, as HOST:PORT; 127.0.0.1:7400 by default. Separate several with commas
-    /// or repeat the option. The first is preferred.
+    /// Routers to connect to, as HOST:PORT, or HOST for port 7400; 127.0.0.1 by default. Separate
+    /// several with commas or repeat the option. The first is preferred.
     #[arg(long, global = true, env = "MERIDIAN_ENDPOINT", value_delimiter = ',')]
     pub endpoint: Vec<String>,
     /// Routers of other regions, used only while no router of --endpoint works.
@@ -51,7 +56,8 @@ pub struct Global {
     #[arg(long, global = true, value_enum)]
     pub format: Option<Format>,
     /// The time limit of each command, in seconds (at most 60).
-    #[arg(long, global = true, env = "MERIDIAN_TIMEOUT", default_value = "10", value_parser = seconds)]
+    #[arg(long, global = true, env = "MERIDIAN_TIMEOUT", default_value = DEFAULT_TIMEOUT_S)]
+    #[arg(value_parser = seconds)]
     pub timeout: Duration,
     /// Use TLS, and trust servers with a certificate of this authority.
     #[arg(long, global = true, env = "MERIDIAN_CA", value_name = "FILE")]
@@ -93,6 +99,7 @@ pub enum Action {
     Postgres {
         /// Where they connect: an address that only this machine can reach.
         #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:5433")]
+        #[arg(value_parser = address::listen_postgres)]
         listen: SocketAddr,
     },
     /// Open the shell. Commands from a pipe or file are run, then the shell exits.
@@ -104,12 +111,7 @@ pub enum Action {
         keys: Vec<OsString>,
     },
     /// Set a key.
-    Put {
-        /// The key, taken literally.
-        key: OsString,
-        /// Its new value, taken literally.
-        value: OsString,
-    },
+    Put(Put),
     /// Delete keys, all in one transaction.
     Del {
         /// The keys, taken literally.
@@ -137,10 +139,17 @@ pub enum Action {
         #[command(flatten)]
         range: RangeArgs,
     },
-    /// Import records from a file. After a failure, run it again or continue with --skip.
+    /// Import records from CSV or JSON. After a failure it prints the command that continues.
     Import(Import),
     /// Export the records of one snapshot to a file.
     Export(Export),
+    /// Archive the cluster continuously, check the archive, and restore any moment of it.
+    #[cfg(feature = "embedded")]
+    #[command(subcommand)]
+    Archive(crate::archive::ArchiveAction),
+    /// Open a moment of the archive as a separate cluster in this process, without copying it.
+    #[cfg(feature = "embedded")]
+    Fork(crate::archive::Fork),
     /// Show all nodes, services, ranges and streams, how far each node lags, and alarms.
     Status {
         /// Repeat it every SECONDS (1 by default) until ^C.
@@ -163,16 +172,25 @@ pub enum Action {
         range: String,
         /// The name of the adjudicator's node.
         node: String,
+        /// When to return.
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Split a range in two.
     Split {
         /// The first key of the new range.
         key: OsString,
+        /// When to return.
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Merge a range into the one before it.
     Merge {
         /// The first key of the range.
         key: OsString,
+        /// When to return.
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Move all ranges and clients out of a region before maintenance, and back afterwards.
     #[command(subcommand)]
@@ -183,6 +201,16 @@ pub enum Action {
     /// It uses the configuration of the router that answers. Run it after that router has the new
     /// one.
     Adopt,
+    /// Keep the cluster from moving, splitting or merging a range by itself.
+    Pin {
+        /// The range, as `ranges` shows it: 1 or r1.
+        range: String,
+    },
+    /// Let a range follow its load again.
+    Unpin {
+        /// The range, as `ranges` shows it: 1 or r1.
+        range: String,
+    },
     /// Find out whether a transaction has committed. If it has not, it never will.
     Outcome {
         /// The token from the error message or the commit: TXN:START:HOME.
@@ -198,6 +226,37 @@ pub enum Action {
     Trace(Trace),
     /// Measure how fast single puts and gets are.
     Bench(Bench),
+    /// Print the script with which a Unix shell completes commands and options.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Print the man page.
+    Man {
+        /// Write it to this directory instead, with a page for each command.
+        #[arg(long)]
+        dir: Option<PathBuf>,
+    },
+}
+
+/// `put`.
+#[derive(Clone, Debug, Args)]
+pub struct Put {
+    /// The key, taken literally.
+    pub key: OsString,
+    /// Its new value. `-` reads it from standard input and `@FILE` from a file, except after `--`.
+    pub value: OsString,
+    /// Store the value as it is, even if it is `-` or begins with `@`.
+    #[arg(long)]
+    pub literal: bool,
+}
+
+/// Whether to wait for a change of ranges.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Wait {
+    /// Return when the change is recorded, without waiting until it is complete.
+    #[arg(long)]
+    pub no_wait: bool,
 }
 
 /// Which keys: all, a prefix, or from a start to an end.
@@ -216,7 +275,7 @@ pub struct Dev {
     #[arg(long, value_name = "DIR", default_value = "meridian-data")]
     pub data: PathBuf,
     /// Serve other clients at this address as well.
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", value_parser = address::listen)]
     pub listen: Option<SocketAddr>,
     /// Serve other clients with TLS and users, at 127.0.0.1:7400 if there is no --listen. Shows the
     /// commands to try.
@@ -224,7 +283,7 @@ pub struct Dev {
     pub secure: bool,
     /// Where PostgreSQL clients connect, and those of further regions on the following ports. By
     /// default 127.0.0.1:5433, or a free port if another program has that one.
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", value_parser = address::listen_postgres)]
     pub postgres: Option<SocketAddr>,
     /// Do not open the shell; serve until ^C.
     #[arg(long, conflicts_with = "execute")]
@@ -328,12 +387,7 @@ pub enum Traced {
         key: OsString,
     },
     /// Set a key.
-    Put {
-        /// The key, taken literally.
-        key: OsString,
-        /// Its new value, taken literally.
-        value: OsString,
-    },
+    Put(Put),
     /// Delete keys, all in one transaction.
     Del {
         /// The keys, taken literally.
@@ -361,10 +415,7 @@ impl Traced {
                 key: key(name)?,
                 for_update: false,
             },
-            Self::Put { key: name, value } => Command::Put {
-                key: key(name)?,
-                value: value.as_bytes().to_vec(),
-            },
+            Self::Put(put) => put.command()?,
             Self::Del { keys } => Command::Delete(keys.iter().map(key).collect::<Result<_, _>>()?),
             Self::Scan { range } => Command::Scan(Scan {
                 range: range.to_range(),
@@ -374,39 +425,6 @@ impl Traced {
         };
         command::traced(command)
     }
-}
-
-/// `import`.
-#[derive(Clone, Debug, Args)]
-pub struct Import {
-    /// A file in JSON lines or CSV; `-` is standard input.
-    pub file: PathBuf,
-    /// The field or column with the keys.
-    #[arg(long, default_value = "key", value_name = "NAME")]
-    pub key: String,
-    /// The field or column with the values. In JSON lines, a value that is not a string is stored
-    /// as JSON.
-    #[arg(long, default_value = "value", value_name = "NAME")]
-    pub value: String,
-    /// Skip this many records at the beginning, which an earlier run has imported.
-    #[arg(long, default_value_t = 0)]
-    pub skip: u64,
-    /// Records per transaction.
-    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..=10_000))]
-    pub batch: u64,
-    /// Transactions that run at the same time.
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=256))]
-    pub parallel: u64,
-}
-
-/// `export`.
-#[derive(Clone, Debug, Args)]
-pub struct Export {
-    /// The file: CSV if it ends with .csv, otherwise JSON lines; `-` is standard output.
-    pub file: PathBuf,
-    /// Export only keys with this prefix.
-    #[arg(long, default_value = "")]
-    pub prefix: OsString,
 }
 
 /// `bench`.
@@ -422,7 +440,8 @@ pub struct Bench {
     /// cluster that `dev` runs, also show the least time that its delays allow. Uses one client.
     #[arg(long, conflicts_with_all = ["clients", "keys", "value_bytes"])]
     pub by_region: bool,
-    /// The number of keys to write and read: bench/0, bench/1 and so on.
+    /// The number of keys to write and read: bench/0.RUN, bench/1.RUN and so on. They are deleted
+    /// afterwards.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: u64,
     /// Bytes per value.
@@ -443,10 +462,7 @@ impl Action {
                     })
                 })
                 .collect::<Result<_, Failure>>()?,
-            Self::Put { key: name, value } => vec![Command::Put {
-                key: key(name)?,
-                value: value.as_bytes().to_vec(),
-            }],
+            Self::Put(put) => vec![put.command()?],
             Self::Del { keys } => vec![Command::Delete(keys.iter().map(key).collect::<Result<_, _>>()?)],
             Self::Scan {
                 range,
@@ -472,24 +488,49 @@ impl Action {
                 action: fault.action.name().to_owned(),
                 target: fault.target.clone(),
             }],
-            Self::Move { range, node } => vec![command::move_range(range, node.clone())?],
-            Self::Split { key: at } => vec![Command::ChangeRanges(RangeChange::Split(key(at)?.0))],
-            Self::Merge { key: at } => vec![Command::ChangeRanges(RangeChange::Merge(key(at)?.0))],
+            Self::Move { range, node, wait } => vec![wait.command(command::move_range(range, node.clone())?)],
+            Self::Split { key: at, wait } => vec![wait.command(RangeChange::Split(key(at)?.0))],
+            Self::Merge { key: at, wait } => vec![wait.command(RangeChange::Merge(key(at)?.0))],
             Self::Region(RegionAction::Drain { region }) => vec![command::drain(region.clone())],
             Self::Region(RegionAction::Undrain { region }) => vec![command::undrain(region.clone())],
             Self::Adopt => vec![command::adopt()],
+            Self::Pin { range } => vec![command::pin(range, RangeChange::Pin)?],
+            Self::Unpin { range } => vec![command::pin(range, RangeChange::Unpin)?],
             Self::Trace(trace) => vec![trace.action.command()?],
             Self::Status { watch: Some(_) }
             | Self::Dev(_)
             | Self::Postgres { .. }
             | Self::Shell
+            | Self::Completions { .. }
+            | Self::Man { .. }
             | Self::Import(_)
             | Self::Export(_)
             | Self::User(_)
             | Self::Role(_)
             | Self::Bench(_) => return Ok(None),
+            #[cfg(feature = "embedded")]
+            Self::Archive(_) | Self::Fork(_) => return Ok(None),
         };
         Ok(Some(commands))
+    }
+}
+
+impl Put {
+    fn command(&self) -> Result<Command, Failure> {
+        let (key, value) = (key(&self.key)?, self.value.as_bytes().to_vec());
+        Ok(match Source::of(&value).filter(|_| !self.literal) {
+            Some(source) => Command::PutFrom { key, source },
+            None => Command::Put { key, value },
+        })
+    }
+}
+
+impl Wait {
+    fn command(self, change: RangeChange) -> Command {
+        match self.no_wait {
+            true => Command::ChangeRanges(change),
+            false => Command::CompleteChange(change),
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Parses the commands of the shell.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use meridian_client::proto::{AdoptAdjudicators, RangeMove};
@@ -7,7 +9,9 @@ use meridian_client::{CommitToken, Key, KeyRange, RangeChange};
 
 use crate::args::seconds;
 use crate::failure::Failure;
+pub use crate::help::HELP;
 use crate::text::{escape, parse_token};
+use crate::value::Source;
 use crate::words::Word;
 
 /// How long each measurement of `bench` runs by default.
@@ -47,6 +51,13 @@ pub enum Command {
         /// Its new value.
         value: Vec<u8>,
     },
+    /// Set one key to a value that has to be read first.
+    PutFrom {
+        /// The key.
+        key: Key,
+        /// Where its new value is.
+        source: Source,
+    },
     /// Delete keys.
     Delete(Vec<Key>),
     /// Delete all keys of a range.
@@ -76,6 +87,8 @@ pub enum Command {
     Bench(Duration),
     /// Change the key ranges.
     ChangeRanges(RangeChange),
+    /// Change the key ranges, and wait until the change is complete.
+    CompleteChange(RangeChange),
     /// Show where the time of transactions goes.
     Trace(Tracing),
     /// Show the help.
@@ -108,46 +121,6 @@ pub struct Scan {
     pub keys_only: bool,
 }
 
-/// The help of the shell.
-pub const HELP: &str = "\
-Data
-  get KEY [for update]               read a key (for update: the commit checks it for conflicts)
-  put KEY VALUE                      set a key
-  del KEY...                         delete keys
-  delrange PREFIX | START END        delete all keys of a range
-  scan [PREFIX | START END] [limit N] [reverse] [keys]
-                                     read a range (keys: without the values)
-  count [PREFIX | START END]         count the keys of a range
-
-Transactions
-  begin [serializable] [read only]   open a transaction
-  begin at TIMESTAMP                 open one that reads the past at this timestamp
-  begin stale SECONDS                open one that reads data up to this old, without waiting
-  commit | rollback                  end it
-  savepoint NAME | rollback to NAME  set a savepoint; undo the writes since then
-  outcome TOKEN                      find out whether a transaction has committed
-  trace COMMAND                      show where the time of one transaction goes, step by step
-  trace on | off                     show it for all transactions
-
-Cluster
-  doctor                             find problems and say what to do
-  status                             show nodes, services, ranges and alarms
-  ranges                             show the key ranges and their owners
-  region [NAME]                      read and write in another region; without NAME, list them
-  region drain | undrain NAME        move ranges and clients out of a region, or back
-  move RANGE NODE                    move a range to another adjudicator
-  adopt                              let the adjudicators of the configuration own ranges
-  split KEY | merge KEY              start a new range at KEY, or undo that
-  bench [SECONDS]                    measure reads and commits between regions
-  fault                              show links and stopped nodes (only with dev)
-  fault cut | heal LINK              cut a link or heal it: A-B, A>B, or all of a region
-  fault kill | restart NODE          stop and start a node, or all of a region
-
-  help | exit
-
-Outside a transaction each command is a transaction of its own. Write keys and values as bare words,
-'literally' or \"with escapes\": \\n \\t \\\\ \\\" \\xNN. Separate commands on one line with ;";
-
 /// The names of all commands, also for completion.
 pub const NAMES: &[&str] = &[
     "adopt",
@@ -159,12 +132,15 @@ pub const NAMES: &[&str] = &[
     "delrange",
     "doctor",
     "exit",
+    "export",
     "fault",
     "get",
     "help",
+    "import",
     "merge",
     "move",
     "outcome",
+    "pin",
     "put",
     "ranges",
     "region",
@@ -174,9 +150,10 @@ pub const NAMES: &[&str] = &[
     "split",
     "status",
     "trace",
+    "unpin",
 ];
 
-/// Parses one command.
+/// Parses one command that has no `--options`.
 pub fn parse(words: &[Word]) -> Result<Command, Failure> {
     let Some((name, rest)) = words.split_first() else {
         return Err(Failure::usage("the command is empty"));
@@ -197,10 +174,7 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
             key: rest.key()?,
             for_update: rest.take_both("for", "update")?,
         },
-        Some("put") => Command::Put {
-            key: rest.key()?,
-            value: rest.word("a value")?.bytes.clone(),
-        },
+        Some("put") => put(&mut rest)?,
         Some("del" | "delete") => Command::Delete(rest.keys()?),
         Some("delrange") if rest.words.is_empty() => {
             return Err(Failure::usage("delrange needs a prefix, or a start and an end")
@@ -227,6 +201,8 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
             region => Command::Region(region.map(str::to_owned)),
         },
         Some("adopt") => adopt(),
+        Some("pin") => pin(&rest.text("a range")?, RangeChange::Pin)?,
+        Some("unpin") => pin(&rest.text("a range")?, RangeChange::Unpin)?,
         Some("fault") => Command::Fault {
             action: rest
                 .optional_text("what to do")?
@@ -240,9 +216,11 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
             let time = time.map_or(Ok(BENCH_TIME), |text| seconds(&text));
             Command::Bench(time.map_err(Failure::usage)?)
         }
-        Some("move") => move_range(&rest.text("a range")?, rest.text("an adjudicator")?)?,
-        Some("split") => Command::ChangeRanges(RangeChange::Split(rest.key()?.0)),
-        Some("merge") => Command::ChangeRanges(RangeChange::Merge(rest.key()?.0)),
+        Some("move") => {
+            Command::CompleteChange(move_range(&rest.text("a range")?, rest.text("an adjudicator")?)?)
+        }
+        Some("split") => Command::CompleteChange(RangeChange::Split(rest.key()?.0)),
+        Some("merge") => Command::CompleteChange(RangeChange::Merge(rest.key()?.0)),
         Some("trace") => trace(&mut rest)?,
         Some("help") => Command::Help,
         Some("exit" | "quit") => Command::Exit,
@@ -255,6 +233,29 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
         None => Ok(command),
         Some(word) => Err(Failure::usage(format!("unexpected {}", escape(&word.bytes)))
             .advise("put a value that contains blanks in quotes; help lists the commands")),
+    }
+}
+
+/// `-` is an ordinary value here, because standard input may have the commands.
+fn put(rest: &mut Rest<'_>) -> Result<Command, Failure> {
+    let (key, word) = (rest.key()?, rest.word("a value")?);
+    Ok(match &word.bytes[..] {
+        [b'@', path @ ..] if word.starts_bare && !path.is_empty() => {
+            let source = Source::File(OsStr::from_bytes(&with_home(path)).into());
+            Command::PutFrom { key, source }
+        }
+        value => Command::Put {
+            key,
+            value: value.to_vec(),
+        },
+    })
+}
+
+/// Replaces `~/` at the start of a path, as a Unix shell does.
+pub(crate) fn with_home(path: &[u8]) -> Vec<u8> {
+    match (path, std::env::var_os("HOME")) {
+        ([b'~', b'/', ..], Some(home)) => [home.as_bytes(), &path[1..]].concat(),
+        _ => path.to_vec(),
     }
 }
 
@@ -281,6 +282,7 @@ pub fn traced(command: Command) -> Result<Command, Failure> {
         Command::Begin { .. }
         | Command::Get { .. }
         | Command::Put { .. }
+        | Command::PutFrom { .. }
         | Command::Delete(_)
         | Command::DeleteRange(_)
         | Command::Scan(_)
@@ -361,7 +363,7 @@ struct Rest<'a> {
 }
 
 /// Options that may follow a range. A key of this name has to be quoted.
-const OPTIONS: [&str; 3] = ["limit", "reverse", "keys"];
+pub(crate) const SCAN_KEYWORDS: [&str; 3] = ["limit", "reverse", "keys"];
 
 impl<'a> Rest<'a> {
     fn take(&mut self, keyword: &str) -> bool {
@@ -437,7 +439,7 @@ impl<'a> Rest<'a> {
 
     fn bound(&mut self) -> Option<Key> {
         let (word, rest) = self.words.split_first()?;
-        if OPTIONS.iter().any(|option| word.is(option)) {
+        if SCAN_KEYWORDS.iter().any(|option| word.is(option)) {
             return None;
         }
         self.words = rest;
@@ -461,15 +463,21 @@ pub fn adopt() -> Command {
 }
 
 /// `move r3 adjudicator-b`. The `r` may be left out.
-pub fn move_range(range: &str, node: String) -> Result<Command, Failure> {
+pub fn move_range(range: &str, node: String) -> Result<RangeChange, Failure> {
+    let range = range_number(range)?;
+    Ok(RangeChange::Move(RangeMove { range, node }))
+}
+
+/// `pin 1` and `unpin 1`
+pub(crate) fn pin(range: &str, change: fn(u64) -> RangeChange) -> Result<Command, Failure> {
+    Ok(Command::ChangeRanges(change(range_number(range)?)))
+}
+
+fn range_number(range: &str) -> Result<u64, Failure> {
     let number = range.strip_prefix('r').unwrap_or(range);
-    let range = number.parse().map_err(|_| {
+    number.parse().map_err(|_| {
         Failure::usage(format!(
             "{range} is not a range; ranges are called 1, 2 and so on"
         ))
-    })?;
-    Ok(Command::ChangeRanges(RangeChange::Move(RangeMove {
-        range,
-        node,
-    })))
+    })
 }

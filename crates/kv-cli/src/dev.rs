@@ -1,7 +1,7 @@
 //! `dev`: runs a whole cluster in this process, with a shell.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use meridian::embedded::{Cluster, Delay, Options};
@@ -12,6 +12,7 @@ use crate::failure::{Code, Failure};
 use crate::postgres;
 use crate::shell::regions::Regions;
 use crate::shell::{Shell, remark};
+use crate::text::unix_word;
 use crate::{printer, shell_on};
 
 /// Where PostgreSQL clients connect if no address is given.
@@ -21,10 +22,9 @@ const SECURE_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 
 /// Starts the cluster, runs the shell, stops the cluster.
 pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
+    check_directory(&args.data)?;
     let began = tokio::time::Instant::now();
-    let cluster = Cluster::start(options(args)?)
-        .await
-        .map_err(|error| Failure::new(Code::Failed, format!("the cluster did not start: {error}")))?;
+    let cluster = start(args).await?;
     let data = std::path::absolute(&args.data).unwrap_or_else(|_| args.data.clone());
     remark(&format!(
         "cluster ready in {:.2} s, data in {}",
@@ -43,7 +43,19 @@ pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
     result
 }
 
-fn options(args: &Dev) -> Result<Options, Failure> {
+async fn start(args: &Dev) -> Result<Cluster, Failure> {
+    let mut started = Cluster::start(options(args)?).await;
+    // Nobody has asked for the default port, so any other one will do. Testing it beforehand would
+    // fail if two clusters start at the same time.
+    if args.postgres.is_none() && matches!(started, Err(meridian::Error::Listen { .. })) {
+        let mut options = options(args)?;
+        options.postgres = Some(SocketAddr::new(POSTGRES_ADDRESS.ip(), 0));
+        started = Cluster::start(options).await;
+    }
+    started.map_err(|error| Failure::new(Code::Failed, format!("the cluster did not start: {error}")))
+}
+
+pub(crate) fn options(args: &Dev) -> Result<Options, Failure> {
     let mut options = Options::new(&args.data);
     options.listen = args.listen.or_else(|| args.secure.then_some(SECURE_ADDRESS));
     options.postgres = Some(postgres_address(args)?);
@@ -67,16 +79,48 @@ fn options(args: &Dev) -> Result<Options, Failure> {
     Ok(options)
 }
 
+/// Refuses to create a cluster among other files, as after `--data .` or a mistyped name.
+pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
+    // What an interrupted first start, a file system or a tool leaves in an unused directory.
+    const HARMLESS: [&str; 6] = [
+        "LOCK",
+        "CLUSTER.new",
+        "lost+found",
+        ".gitignore",
+        ".gitkeep",
+        ".DS_Store",
+    ];
+    if dir.join("CLUSTER").is_file() {
+        return Ok(());
+    }
+    // The start reports a directory that cannot be read.
+    let names = dir
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name());
+    let Some(foreign) = names
+        .filter(|name| !HARMLESS.iter().any(|harmless| name == harmless))
+        .min()
+    else {
+        return Ok(());
+    };
+    let what = format!(
+        "{} holds no cluster of dev, but other files, such as {}",
+        dir.display(),
+        foreign.display()
+    );
+    let inner = unix_word(dir.join("meridian-data").as_os_str().as_encoded_bytes());
+    Err(Failure::new(Code::Failed, what).advise(format!("use a new or empty directory: --data {inner}")))
+}
+
 /// Where PostgreSQL clients connect. Without users, only this machine may reach the address.
 fn postgres_address(args: &Dev) -> Result<SocketAddr, Failure> {
     match args.postgres {
         Some(address) if args.secure => Ok(address),
         Some(address) => postgres::check(address).map(|()| address),
-        // Nobody has asked for this port, so any other one will do.
-        None => Ok(match TcpListener::bind(POSTGRES_ADDRESS) {
-            Ok(_) => POSTGRES_ADDRESS,
-            Err(_) => SocketAddr::new(POSTGRES_ADDRESS.ip(), 0),
-        }),
+        None => Ok(POSTGRES_ADDRESS),
     }
 }
 

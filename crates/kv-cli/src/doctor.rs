@@ -17,6 +17,7 @@ use crate::ranges;
 use crate::status::{committed, services};
 use crate::text::grouped;
 
+pub(crate) mod archive;
 mod clocks;
 mod journal;
 mod probe;
@@ -92,6 +93,7 @@ pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     disks(&mut found, nodes);
     tls::examine(&mut found, nodes);
     storage(&mut found, nodes);
+    archive::examine(&mut found, nodes);
     found.0.sort_by_key(|finding| Reverse(finding.severity));
     found.0
 }
@@ -118,11 +120,11 @@ pub fn print(
             let rows: Vec<_> = found.iter().map(row).collect();
             printer.columns(None, &["severity", "kind", "what", "advice"], &rows)?;
         }
-        Format::Table if found.is_empty() => {
+        Format::Table | Format::Raw if found.is_empty() => {
             let nodes = status.nodes.len();
             printer.text(&format!("no problems found ({nodes} nodes checked)"))?;
         }
-        Format::Table => {
+        Format::Table | Format::Raw => {
             for finding in &found {
                 let Finding {
                     severity,

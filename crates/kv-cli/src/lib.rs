@@ -6,6 +6,9 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+mod address;
+#[cfg(feature = "embedded")]
+pub mod archive;
 pub mod args;
 mod bench;
 pub mod command;
@@ -14,21 +17,26 @@ mod dev;
 pub mod doctor;
 pub mod failure;
 pub mod faults;
+mod help;
+mod interrupt;
 pub mod login;
+mod manual;
 pub mod min_latency;
 pub mod output;
 mod postgres;
+mod range_change;
 pub mod ranges;
 mod region_bench;
 pub mod shell;
+mod statement;
 pub mod status;
 pub mod text;
 pub mod trace;
 pub mod transfer;
+pub mod value;
 mod watch;
 pub mod words;
 
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use futures::future::LocalBoxFuture;
@@ -37,6 +45,7 @@ use meridian_client::{Builder, Client};
 use crate::args::{Action, Cli, Global};
 use crate::command::Command;
 use crate::failure::{Code, Failure};
+use crate::interrupt::Interrupt;
 use crate::login::Credentials;
 use crate::output::{Format, Printer};
 use crate::shell::regions::Regions;
@@ -66,7 +75,18 @@ async fn run_command(cli: Cli) -> ExitCode {
 
 async fn act(cli: Cli) -> Result<(), Failure> {
     let Cli { mut global, action } = cli;
+    // These also work without a cluster, so they log in only when they have to.
+    #[cfg(feature = "embedded")]
+    let action = match action {
+        Some(Action::Fork(fork)) => return archive::fork(&fork, &global).await,
+        Some(Action::Archive(action)) if global.execute.is_none() => {
+            return or_interrupted(archive::run(action, &global)).await;
+        }
+        other => other,
+    };
     let credentials = match &action {
+        Some(Action::Completions { shell }) => return manual::completions(*shell),
+        Some(Action::Man { dir }) => return manual::man(dir.as_deref()),
         // It connects to the cluster that it starts.
         Some(Action::Dev(_)) => Credentials::default(),
         _ => global.complete()?,
@@ -86,13 +106,8 @@ async fn act(cli: Cli) -> Result<(), Failure> {
             remote(&global, &credentials),
             printer(&global),
         );
-        let all = async {
-            for command in commands {
-                shell.run(command).await?;
-            }
-            Ok(())
-        };
-        return or_interrupted(all).await;
+        shell.set_timeout(global.timeout);
+        return shell.run_all(commands, &mut Interrupt::listen()?).await;
     }
     match action {
         Action::Dev(dev) => run_dev(&dev, &global).await,
@@ -103,7 +118,13 @@ async fn act(cli: Cli) -> Result<(), Failure> {
         }
         Action::Import(import) => {
             let client = connect(&global, &credentials).await?;
-            transfer::import(&client, &import, global.format).await
+            transfer::import(
+                &client,
+                &import,
+                global.format,
+                transfer::Origin::CommandLine(&global),
+            )
+            .await
         }
         Action::Export(export) => {
             let client = connect(&global, &credentials).await?;
@@ -127,11 +148,11 @@ async fn act(cli: Cli) -> Result<(), Failure> {
                 remote(&global, &credentials),
                 printer(&global),
             );
-            or_interrupted(shell.run(Command::Bench(args.time))).await
+            shell.run(Command::Bench(args.time)).await
         }
         Action::Bench(args) => {
             let client = connect(&global, &credentials).await?;
-            or_interrupted(bench::bench(&client, &args, &mut printer(&global))).await
+            bench::bench(&client, &args, &mut printer(&global)).await
         }
         _ => {
             let shell = Shell::new(
@@ -159,21 +180,18 @@ async fn run_dev(_: &args::Dev, _: &Global) -> Result<(), Failure> {
 
 /// Runs the shell with the commands of `-e`, of piped input, or of the user at the terminal.
 async fn shell_on(mut shell: Shell, global: &Global) -> Result<(), Failure> {
+    shell.set_timeout(global.timeout);
     if let Some(text) = &global.execute {
-        return or_interrupted(script::run_text(&mut shell, text)).await;
+        return script::run_text(&mut shell, text).await;
     }
     if interactive::wanted() {
         return interactive::run(&mut shell).await;
     }
-    or_interrupted(script::run_lines(&mut shell, std::io::stdin().lock())).await
+    script::run_lines(&mut shell).await
 }
 
 async fn or_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    tokio::select! {
-        biased;
-        result = work => result,
-        _ = tokio::signal::ctrl_c() => Err(Failure::new(Code::Interrupted, "interrupted")),
-    }
+    Interrupt::listen()?.stops(work).await
 }
 
 /// The regions of the cluster at the endpoints.
@@ -207,21 +225,17 @@ async fn connect_with(
     builder.connect().await.map_err(|error| {
         let failure = Failure::from(error);
         match failure.code {
-            Code::Unavailable => Failure::new(Code::Unavailable, failure.what).advise(
-                "check that the cluster is running, and that --endpoint or MERIDIAN_ENDPOINT is its address",
-            ),
+            Code::Unavailable => {
+                let start = address::start_command(global.endpoint.first().map_or("", String::as_str));
+                Failure::new(Code::Unavailable, failure.what)
+                    .advise("is the cluster running, and is --endpoint or MERIDIAN_ENDPOINT its address?")
+                    .advise(format!("to start one on this machine: {start}"))
+            }
             _ => failure,
         }
     })
 }
 
 fn printer(global: &Global) -> Printer {
-    let stdout = std::io::stdout();
-    let format = global.format.unwrap_or(Format::Table);
-    let out: Box<dyn std::io::Write + Send> = if stdout.is_terminal() {
-        Box::new(stdout)
-    } else {
-        Box::new(std::io::BufWriter::with_capacity(64 << 10, stdout))
-    };
-    Printer::new(format, out)
+    Printer::standard(global.format.unwrap_or(Format::Table))
 }

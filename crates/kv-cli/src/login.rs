@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use meridian_client::Builder;
 use serde::Deserialize;
 
+use crate::address;
 use crate::args::Global;
 use crate::failure::Failure;
 
@@ -72,6 +73,9 @@ impl Global {
         let certs = self.certs.clone().or(profile.certs);
         let in_certs = |name: &str| certs.as_ref().map(|certs| certs.join(name));
         let ca = self.ca.clone().or(profile.ca).or_else(|| in_certs("ca.crt"));
+        for endpoint in self.endpoint.iter_mut().chain(&mut self.far_endpoint) {
+            *endpoint = address::endpoint(endpoint, ca.is_some())?;
+        }
         let certificate = match (&self.cert, &self.cert_key) {
             (Some(certificate), Some(key)) => Some((certificate.clone(), key.clone())),
             _ => profile

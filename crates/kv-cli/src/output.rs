@@ -5,7 +5,9 @@
 //! Timestamps are strings in JSON, because most JSON parsers cannot hold such large numbers
 //! exactly.
 
-use std::io::{self, Write};
+mod pairs;
+
+use std::io::{self, IsTerminal, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +17,9 @@ use comfy_table::{ContentArrangement, Table};
 use meridian_client::{Committed, Outcome, Row};
 use serde_json::{Map, Value, json};
 
-use crate::text::{escape, token_text};
+use crate::shell::remark;
+use crate::text::token_text;
+use pairs::Pairs;
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -26,21 +30,81 @@ pub enum Format {
     Json,
     /// CSV with a header.
     Csv,
+    /// Bare values for get and scan. With get, a key without a value gives exit code 1.
+    Raw,
 }
-
-/// How many rows are aligned together. Aligning all rows would need memory for all of them.
-const TABLE_CHUNK: usize = 1_000;
 
 /// Prints results.
 pub struct Printer {
     format: Format,
-    out: Box<dyn Write + Send>,
+    out: Out,
+    is_terminal: bool,
+}
+
+/// Puts a line break after a raw value if more follows it.
+struct Out {
+    bytes: Box<dyn Write + Send>,
+    is_after_raw: bool,
+}
+
+impl Out {
+    fn separate(&mut self) -> io::Result<()> {
+        match std::mem::take(&mut self.is_after_raw) {
+            true => self.bytes.write_all(b"\n"),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Write for Out {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.separate()?;
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.bytes.flush()
+    }
 }
 
 impl Printer {
     /// Prints to `out`.
     pub fn new(format: Format, out: Box<dyn Write + Send>) -> Self {
-        Self { format, out }
+        Self {
+            format,
+            out: Out {
+                bytes: out,
+                is_after_raw: false,
+            },
+            is_terminal: false,
+        }
+    }
+
+    /// Prints to standard output. If that is a terminal, tables shorten long values.
+    pub fn standard(format: Format) -> Self {
+        let stdout = io::stdout();
+        if stdout.is_terminal() {
+            return Self {
+                is_terminal: true,
+                ..Self::new(format, Box::new(stdout))
+            };
+        }
+        Self::new(format, Box::new(io::BufWriter::with_capacity(64 << 10, stdout)))
+    }
+
+    pub(crate) fn set_format(&mut self, format: Format) {
+        self.format = format;
+    }
+
+    /// Prints exactly these bytes. In a terminal it ends the line, or the prompt would erase it.
+    pub fn raw(&mut self, value: &[u8]) -> io::Result<()> {
+        self.out.separate()?;
+        self.out.write_all(value)?;
+        self.out.is_after_raw = true;
+        if self.is_terminal {
+            self.out.separate()?;
+        }
+        self.out.flush()
     }
 
     /// The format in which it prints.
@@ -56,10 +120,10 @@ impl Printer {
     /// Starts to print rows.
     pub fn rows(&mut self, keys_only: bool) -> Rows<'_> {
         Rows {
+            pairs: Pairs::new(self.is_terminal.then(terminal_columns), keys_only),
             printer: self,
             keys_only,
             begun: false,
-            chunk: Vec::new(),
         }
     }
 
@@ -72,14 +136,14 @@ impl Printer {
                 object.insert("value".to_owned(), Value::Null);
                 self.object(object)
             }
-            Format::Csv | Format::Table => self.rows(false).finish(),
+            Format::Csv | Format::Table | Format::Raw => self.rows(false).finish(),
         }
     }
 
     /// Prints a number with its name.
     pub fn number(&mut self, name: &str, number: u64) -> io::Result<()> {
         match self.format {
-            Format::Table => writeln!(self.out, "{number}")?,
+            Format::Table | Format::Raw => writeln!(self.out, "{number}")?,
             Format::Json => writeln!(self.out, "{}", json!({ name: number }))?,
             Format::Csv => writeln!(self.out, "{name}\n{number}")?,
         }
@@ -89,7 +153,7 @@ impl Printer {
     /// Prints that something was done to all keys, whose number is not known.
     pub fn all(&mut self, name: &str) -> io::Result<()> {
         match self.format {
-            Format::Table => writeln!(self.out, "all")?,
+            Format::Table | Format::Raw => writeln!(self.out, "all")?,
             Format::Json => writeln!(self.out, "{}", json!({ name: "all" }))?,
             Format::Csv => writeln!(self.out, "{name}\nall")?,
         }
@@ -115,8 +179,8 @@ impl Printer {
             Outcome::Forgotten => ("forgotten", String::new()),
         };
         match self.format {
-            Format::Table if timestamp.is_empty() => writeln!(self.out, "{name}")?,
-            Format::Table => writeln!(self.out, "{name} at {timestamp}")?,
+            Format::Table | Format::Raw if timestamp.is_empty() => writeln!(self.out, "{name}")?,
+            Format::Table | Format::Raw => writeln!(self.out, "{name} at {timestamp}")?,
             Format::Json if timestamp.is_empty() => writeln!(self.out, "{}", json!({ "outcome": name }))?,
             Format::Json => {
                 writeln!(self.out, "{}", json!({ "outcome": name, "timestamp": timestamp }))?;
@@ -145,7 +209,7 @@ impl Printer {
         if let Some(title) = title {
             writeln!(self.out, "{title}")?;
         }
-        write_table(&mut self.out, Some(header), rows)?;
+        write_table(&mut self.out, header, rows)?;
         self.out.flush()
     }
 
@@ -156,14 +220,20 @@ impl Printer {
     }
 }
 
-fn write_table(out: &mut dyn Write, header: Option<&[&str]>, rows: &[Vec<String>]) -> io::Result<()> {
+/// Asked for each table, because the window can change. Some terminals report 0.
+fn terminal_columns() -> usize {
+    match rustix::termios::tcgetwinsize(io::stdout()) {
+        Ok(size) if size.ws_col > 0 => size.ws_col.into(),
+        _ => 80,
+    }
+}
+
+fn write_table(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     let mut table = Table::new();
     table
         .load_style(NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
-    if let Some(header) = header {
-        table.set_header(header.iter().copied());
-    }
+    table.set_header(header.iter().copied());
     for row in rows {
         table.add_row(row);
     }
@@ -179,7 +249,7 @@ pub struct Rows<'a> {
     printer: &'a mut Printer,
     keys_only: bool,
     begun: bool,
-    chunk: Vec<Vec<String>>,
+    pairs: Pairs,
 }
 
 impl Rows<'_> {
@@ -188,13 +258,12 @@ impl Rows<'_> {
         let value = (!self.keys_only).then_some(row.value.as_ref());
         match self.printer.format {
             Format::Table => {
-                let mut cells = vec![escape(row.key.as_ref())];
-                cells.extend(value.map(escape));
-                self.chunk.push(cells);
-                if self.chunk.len() < TABLE_CHUNK {
-                    return Ok(());
-                }
-                self.flush_table()
+                self.pairs
+                    .add(&mut self.printer.out, row.key.as_ref(), value.unwrap_or_default())
+            }
+            Format::Raw => {
+                self.printer.out.write_all(value.unwrap_or(row.key.as_ref()))?;
+                writeln!(self.printer.out)
             }
             Format::Json => write_json(&mut self.printer.out, row.key.as_ref(), value),
             Format::Csv => {
@@ -207,19 +276,14 @@ impl Rows<'_> {
     /// Prints the remaining rows. Without this call the last ones may be missing.
     pub fn finish(mut self) -> io::Result<()> {
         match self.printer.format {
-            Format::Table if !self.chunk.is_empty() => self.flush_table()?,
+            Format::Table => self.pairs.flush(&mut self.printer.out)?,
             Format::Csv => self.csv_header()?,
-            Format::Table | Format::Json => {}
+            Format::Json | Format::Raw => {}
+        }
+        if self.pairs.has_shortened {
+            remark("long values are shortened; --format raw or json shows them in full");
         }
         self.printer.out.flush()
-    }
-
-    fn flush_table(&mut self) -> io::Result<()> {
-        let full = ["key", "value"];
-        let header = if self.keys_only { &full[..1] } else { &full };
-        let rows = std::mem::take(&mut self.chunk);
-        let begun = std::mem::replace(&mut self.begun, true);
-        write_table(&mut self.printer.out, (!begun).then_some(header), &rows)
     }
 
     fn csv_header(&mut self) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! `ranges`: prints the key ranges with their owners, and how far each region lags.
+//! `ranges`: prints the key ranges with their owners and their load, and how far each region lags.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,10 +7,10 @@ use meridian_client::proto::{ClusterStatusResponse, NodeStatus, OwnedRangeStatus
 
 use crate::output::{Format, Printer};
 use crate::status::{range_json, services};
-use crate::text::escape;
+use crate::text::{escape, utc};
 
-/// Prints the key ranges, one line each. A range without an owner is shown as a candidate for its
-/// takeover sees it. Ranges that a split or merge has replaced are left out.
+/// Prints the key ranges, one line each. A range without an owner is shown with the node that will
+/// take it. Ranges that a split or merge has replaced are left out.
 pub fn print(printer: &mut Printer, mut status: ClusterStatusResponse) -> io::Result<()> {
     status.nodes.sort_by(|a, b| a.node.cmp(&b.node));
     let views = best_views(&status.nodes);
@@ -25,7 +25,7 @@ pub fn print(printer: &mut Printer, mut status: ClusterStatusResponse) -> io::Re
                 .collect();
             printer.columns(Some("\ndrained regions"), &["region"], &rows)?;
         }
-        return Ok(());
+        return print_balancer_log(printer, &status.nodes);
     }
     for View { node, range } in views {
         let mut object = range_json(range);
@@ -36,6 +36,20 @@ pub fn print(printer: &mut Printer, mut status: ClusterStatusResponse) -> io::Re
     Ok(())
 }
 
+fn print_balancer_log(printer: &mut Printer, nodes: &[NodeStatus]) -> io::Result<()> {
+    let logs = services(nodes).map(|(_, service)| &service.balancer_log);
+    let newest = logs.max_by_key(|log| log.last().map(|note| note.at));
+    let rows: Vec<_> = newest
+        .into_iter()
+        .flatten()
+        .map(|note| vec![utc(note.at), note.reason.clone()])
+        .collect();
+    if printer.format() != Format::Table || rows.is_empty() {
+        return Ok(());
+    }
+    printer.columns(Some("\nautomatic changes"), &["time", "change"], &rows)
+}
+
 /// The regions that are drained, as their routers report.
 pub(crate) fn drained(nodes: &[NodeStatus]) -> BTreeSet<&str> {
     let drained = services(nodes).filter(|(_, service)| service.figures.get("region_drained") == Some(&1));
@@ -43,9 +57,9 @@ pub(crate) fn drained(nodes: &[NodeStatus]) -> BTreeSet<&str> {
 }
 
 /// The status of a range as one adjudicator reports it.
-struct View<'a> {
-    node: &'a NodeStatus,
-    range: &'a OwnedRangeStatus,
+pub(crate) struct View<'a> {
+    pub(crate) node: &'a NodeStatus,
+    pub(crate) range: &'a OwnedRangeStatus,
 }
 
 /// All ranges, each as reported by the adjudicator that knows most about it.
@@ -62,13 +76,14 @@ pub(crate) fn owned(nodes: &[NodeStatus]) -> impl Iterator<Item = (&str, &OwnedR
 }
 
 /// For each range the view of the adjudicator that knows most about it, in the order of the ranges.
-fn best_views(nodes: &[NodeStatus]) -> Vec<View<'_>> {
-    let rank = |range: &OwnedRangeStatus| {
+pub(crate) fn best_views(nodes: &[NodeStatus]) -> Vec<View<'_>> {
+    let rank = |node: &NodeStatus, range: &OwnedRangeStatus| {
         let role = ["owner", "recovering"]
             .iter()
             .position(|role| *role == range.role);
+        let preference = range.candidates.iter().rev().position(|name| *name == node.node);
         // An owner that was replaced without noticing it yet has a lower epoch.
-        (role.map_or(0, |index| 2 - index), range.epoch)
+        (role.map_or(0, |index| 2 - index), range.epoch, preference)
     };
     let all =
         || services(nodes).flat_map(|(node, service)| service.ranges.iter().map(move |range| (node, range)));
@@ -81,7 +96,7 @@ fn best_views(nodes: &[NodeStatus]) -> Vec<View<'_>> {
     for (node, range) in all() {
         if !retired.contains(&range.stream) {
             let known = best.get(&(range.range, range.stream));
-            if known.is_none_or(|known| rank(known.range) < rank(range)) {
+            if known.is_none_or(|known| rank(known.node, known.range) < rank(node, range)) {
                 best.insert((range.range, range.stream), View { node, range });
             }
         }
@@ -89,7 +104,7 @@ fn best_views(nodes: &[NodeStatus]) -> Vec<View<'_>> {
     best.into_values().collect()
 }
 
-const VIEW_COLUMNS: [&str; 11] = [
+const VIEW_COLUMNS: [&str; 13] = [
     "range",
     "from",
     "to",
@@ -101,6 +116,8 @@ const VIEW_COLUMNS: [&str; 11] = [
     "lead",
     "journals behind",
     "storage behind",
+    "commits/s",
+    "pinned",
 ];
 
 fn view_row(nodes: &[NodeStatus], View { node, range }: &View<'_>) -> Vec<String> {
@@ -142,20 +159,24 @@ fn view_row(nodes: &[NodeStatus], View { node, range }: &View<'_>) -> Vec<String
         escape(&range.start),
         escape(&range.end),
         range.stream.to_string(),
-        if is_owned {
-            node.node.clone()
-        } else {
-            format!("({})", range.role)
+        match range.role.as_str() {
+            "owner" => node.node.clone(),
+            "standby" => format!("{} (when used)", node.node),
+            role => format!("{} ({role})", node.node),
         },
-        if is_owned {
-            node.region.clone()
-        } else {
-            "-".to_owned()
-        },
+        node.region.clone(),
         range.epoch.to_string(),
         range.last_lsn.to_string(),
         format!("{:.1} ms", range.lead_ns as f64 / 1e6),
         shown(journals),
         shown(stores),
+        shown(
+            range
+                .load
+                .iter()
+                .map(|(region, rate)| (region.as_str(), *rate))
+                .collect(),
+        ),
+        if range.pinned { "yes" } else { "" }.to_owned(),
     ]
 }

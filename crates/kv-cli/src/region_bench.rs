@@ -7,9 +7,11 @@ use std::time::Duration;
 use meridian_client::proto::{ClusterStatusResponse, OwnedRangeStatus};
 use meridian_client::{Client, Error, Execute, Key};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::bench::{millis, quantile};
+use crate::bench::{conclude, delete, millis, quantile};
 use crate::failure::{Code, Failure};
+use crate::interrupt::Interrupt;
 use crate::min_latency::MinLatency;
 use crate::output::Printer;
 use crate::ranges;
@@ -94,6 +96,7 @@ struct Measurement {
 }
 
 /// Measures every combination one after another, each for `time`, with one operation under way.
+/// Deletes its keys at the end, also after ^C or a failure.
 pub async fn measure(
     clients: &BTreeMap<String, Client>,
     time: Duration,
@@ -103,9 +106,35 @@ pub async fn measure(
         .values()
         .next()
         .ok_or_else(|| Failure::new(Code::Failed, "the cluster has no active region"))?;
-    for range in ranges::all(&client.cluster_status().await?.nodes) {
+    let mut interrupt = Interrupt::listen()?;
+    let status = client.cluster_status().await?;
+    let all: Vec<_> = ranges::all(&status.nodes)
+        .map(|range| Target::new("", range))
+        .collect();
+    let measured = interrupt
+        .stops(measure_ranges(clients, client, &all, time, printer))
+        .await;
+    let keys = all
+        .iter()
+        .flat_map(|target| (0..KEYS).map(|number| target.key(number)));
+    let deleted = interrupt.stops(delete(client, keys)).await;
+    conclude(
+        measured,
+        deleted,
+        "the first key of each range, followed by \\x00bench/N",
+    )
+}
+
+async fn measure_ranges(
+    clients: &BTreeMap<String, Client>,
+    client: &Client,
+    all: &[Target],
+    time: Duration,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    for target in all {
         // An unused range has no owner and reports no lead.
-        client.put(Target::new("", range).key(0), "x").await?;
+        client.put(target.key(0), "x").await?;
     }
     let targets = one_per_region(&client.cluster_status().await?);
     let regions: Vec<String> = clients.keys().cloned().collect();
@@ -310,9 +339,8 @@ async fn run(
             .collect(),
         Operation::Read | Operation::Commit => Vec::new(),
     };
-    let measured = repeat(client, measurement, time).await;
-    background.iter().for_each(tokio::task::JoinHandle::abort);
-    measured
+    let _until_the_end: Vec<_> = background.into_iter().map(AbortOnDropHandle::new).collect();
+    repeat(client, measurement, time).await
 }
 
 /// Repeats the operation, and returns the latencies after the warm-up.

@@ -18,11 +18,14 @@ pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) ->
     match printer.format() {
         Format::Json => nodes.iter().try_for_each(|node| printer.object(node_json(node))),
         Format::Csv => printer.columns(None, &NODE_COLUMNS, &node_rows(nodes)),
-        Format::Table => {
+        Format::Table | Format::Raw => {
             printer.columns(None, &NODE_COLUMNS, &node_rows(nodes))?;
             printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes))?;
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
+            if let Some(archive) = doctor::archive::ArchiveStatus::of(nodes) {
+                printer.text(&format!("\n{archive}"))?;
+            }
             alarms(printer, nodes)
         }
     }
@@ -285,6 +288,8 @@ pub(crate) fn range_json(range: &OwnedRangeStatus) -> Map<String, Value> {
         "replicas": replicas,
         "candidates": range.candidates,
         "retired": range.retired,
+        "pinned": range.pinned,
+        "load": range.load.iter().collect::<std::collections::BTreeMap<_, _>>(),
     }));
     // Keys that are not UTF-8 become base64, as in all output.
     put_bytes(&mut object, "start", &range.start);

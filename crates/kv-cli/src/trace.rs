@@ -25,7 +25,7 @@ pub fn print(printer: &mut Printer, trace: &Trace) -> io::Result<()> {
             let rows: Vec<Vec<String>> = trace.hops.iter().map(record).collect();
             printer.columns(None, &header, &rows)
         }
-        Format::Table => {
+        Format::Table | Format::Raw => {
             let rows: Vec<Vec<String>> = trace.hops.iter().map(row).collect();
             printer.columns(None, &["step", "ms", "what it waited for"], &rows)?;
             match trace.left_out {

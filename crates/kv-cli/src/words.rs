@@ -2,7 +2,16 @@
 //!
 //! A statement ends at `;` or at the end of a line. Blanks separate words. Everything in `'...'` is
 //! literal. In `"..."` and in bare words a backslash escapes: `\n \r \t \0 \\ \" \' \; \ ` and
-//! `\xNN`. Quotes may span lines. `#` at the start of a word begins a comment.
+//! `\xNN`. Quotes may span lines. `#` at the start of a word begins a comment. JSON at the start of
+//! a word is kept as it is typed, with its quotes and blanks.
+
+use std::str::Chars;
+
+use serde::de::IgnoredAny;
+
+use crate::command::SCAN_KEYWORDS;
+use crate::failure::Failure;
+use crate::text::escape;
 
 /// A word. It holds bytes, because keys and values are bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,6 +20,8 @@ pub struct Word {
     pub bytes: Vec<u8>,
     /// Whether any part of it was quoted or escaped. Then it is not a keyword.
     pub quoted: bool,
+    /// Whether its first character was neither. Only then it can be an `--option` or a `@file`.
+    pub starts_bare: bool,
 }
 
 impl Word {
@@ -19,6 +30,7 @@ impl Word {
         Self {
             bytes: bytes.to_vec(),
             quoted: true,
+            starts_bare: false,
         }
     }
 
@@ -31,18 +43,27 @@ impl Word {
 /// Why input cannot be split into words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SplitError {
-    /// A quote is still open: more input is needed.
+    /// A quote, or a bracket of JSON, is still open: more input is needed.
     Incomplete,
     /// An escape is wrong. Holds the message.
     Malformed(String),
+}
+
+impl From<SplitError> for Failure {
+    fn from(error: SplitError) -> Self {
+        match error {
+            SplitError::Incomplete => Self::usage("a quote is not closed, or a bracket of JSON"),
+            SplitError::Malformed(why) => Self::usage(why),
+        }
+    }
 }
 
 /// The statements of some input. Empty ones are left out.
 pub fn split(input: &str) -> Result<Vec<Vec<Word>>, SplitError> {
     let mut statements = vec![];
     let mut statement = vec![];
-    let mut chars = input.chars().peekable();
-    while let Some(c) = chars.peek().copied() {
+    let mut chars = input.chars();
+    while let Some(c) = chars.clone().next() {
         match c {
             ';' | '\n' => {
                 chars.next();
@@ -51,7 +72,7 @@ pub fn split(input: &str) -> Result<Vec<Vec<Word>>, SplitError> {
             c if c.is_whitespace() => {
                 chars.next();
             }
-            '#' => while chars.next_if(|c| *c != '\n').is_some() {},
+            '#' => while next_if(&mut chars, |c| c != '\n').is_some() {},
             _ => statement.push(word(&mut chars)?),
         }
     }
@@ -60,14 +81,96 @@ pub fn split(input: &str) -> Result<Vec<Vec<Word>>, SplitError> {
     Ok(statements)
 }
 
-type Chars<'a> = std::iter::Peekable<std::str::Chars<'a>>;
+/// Input that is still being typed: the finished words of its last statement, and the offset and
+/// the content of the word after them.
+pub(crate) fn unfinished(input: &str) -> Option<(Vec<Word>, usize, Vec<u8>)> {
+    let (mut before, mut chars) = (Vec::new(), input.chars());
+    loop {
+        while let Some(c) = next_if(&mut chars, |c| c.is_whitespace() || c == ';') {
+            if matches!(c, ';' | '\n') {
+                before.clear();
+            }
+        }
+        let rest = chars.as_str();
+        match word(&mut chars) {
+            Ok(word) if !chars.as_str().is_empty() => before.push(word),
+            _ => {
+                let closed = |quote| word(&mut format!("{rest}{quote}").chars()).ok();
+                let begun = ["", "'", "\""].into_iter().find_map(closed)?;
+                return Some((before, input.len() - rest.len(), begun.bytes));
+            }
+        }
+    }
+}
+
+/// Bytes as one word, which is no keyword and no option.
+pub fn quote(bytes: &[u8]) -> String {
+    let text = escape(bytes);
+    let is_plain = text
+        .chars()
+        .all(|c| c.is_alphanumeric() || "-_./:=,+%@".contains(c))
+        && !(text.is_empty() || text.starts_with("--") || text.starts_with('@'))
+        && !SCAN_KEYWORDS
+            .iter()
+            .any(|keyword| text.eq_ignore_ascii_case(keyword));
+    if is_plain {
+        text
+    } else {
+        format!("\"{}\"", text.replace('"', "\\\""))
+    }
+}
+
+fn next_if(chars: &mut Chars<'_>, is_wanted: impl Fn(char) -> bool) -> Option<char> {
+    chars
+        .clone()
+        .next()
+        .filter(|c| is_wanted(*c))
+        .and_then(|_| chars.next())
+}
+
+/// The size of the object or list at the start of a text; 0 if there is none. A bracket alone stays
+/// an ordinary character, because `{` is the usual end of a range of lower-case keys.
+fn json_size(text: &str) -> Result<usize, SplitError> {
+    if !text.starts_with(['{', '[']) {
+        return Ok(0);
+    }
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    match values.next() {
+        Some(Ok(_)) => Ok(values.byte_offset()),
+        Some(Err(error)) if error.is_eof() && text.contains('"') => Err(SplitError::Incomplete),
+        _ => Ok(almost_json_size(text).unwrap_or_default()),
+    }
+}
+
+/// Text such as `{'x': 1}` keeps its quotes as well. `{\"x\":1}` is an ordinary word with escapes.
+fn almost_json_size(text: &str) -> Option<usize> {
+    let (mut depth, mut open_quote) = (0_usize, None);
+    let mut chars = text.char_indices();
+    loop {
+        let (at, c) = chars.next()?;
+        match (open_quote, c) {
+            (_, '\n') | (None, '\\' | ';') => return None,
+            (Some(_), '\\') => drop(chars.next()),
+            (Some(quote), _) if c == quote => open_quote = None,
+            (None, '"' | '\'') => open_quote = Some(c),
+            (None, '{' | '[') => depth += 1,
+            (None, '}' | ']') if depth > 1 => depth -= 1,
+            (None, '}' | ']') => return text[..at].contains(['"', '\'']).then_some(at + 1),
+            _ => {}
+        }
+    }
+}
 
 fn word(chars: &mut Chars<'_>) -> Result<Word, SplitError> {
+    let text = chars.as_str();
+    let (json, rest) = text.split_at(json_size(text)?);
+    *chars = rest.chars();
     let mut word = Word {
-        bytes: vec![],
+        bytes: json.into(),
         quoted: false,
+        starts_bare: !text.starts_with(['\'', '"', '\\']),
     };
-    while let Some(c) = chars.next_if(|c| !c.is_whitespace() && *c != ';') {
+    while let Some(c) = next_if(chars, |c| !c.is_whitespace() && c != ';') {
         match c {
             '\'' => {
                 word.quoted = true;
@@ -135,7 +238,7 @@ mod tests {
 
     fn texts(input: &str) -> Vec<Vec<String>> {
         let statements = split(input).unwrap();
-        let text = |word: Word| crate::text::escape(&word.bytes);
+        let text = |word: Word| escape(&word.bytes);
         statements
             .into_iter()
             .map(|words| words.into_iter().map(text).collect())

@@ -34,6 +34,17 @@ pub enum Command {
     /// Work with a configuration file.
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Print the script with which a Unix shell completes commands and options.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Print the man page.
+    Man {
+        /// Write it to this directory instead, with a page for each command.
+        #[arg(long)]
+        dir: Option<PathBuf>,
+    },
 }
 
 /// The subcommands of `meridian config`.

@@ -23,6 +23,7 @@
 mod client_routes;
 mod cluster_file;
 mod faults;
+mod fork;
 mod hub;
 mod links;
 mod listen;
@@ -48,7 +49,9 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use cluster_file::{Past, begin, past};
 pub use faults::Place;
+pub use fork::fork;
 pub use links::{Between, DEFAULT_DELAY, Delay, Link};
 pub use options::Options;
 pub use timer::Timer;
@@ -109,7 +112,8 @@ impl Cluster {
         let seed = options.seed.unwrap_or_else(rand::random);
         let mut seeds = StdRng::seed_from_u64(seed);
         let clock = serve::clock(CLOCK, &options.settings)?;
-        let (mut file, cluster) = cluster_file::open(&options, &clock, &mut seeds)?;
+        let (mut file, cluster) = cluster_file::open(&options, None, &clock, &mut seeds)?;
+        fork::attach(&options, &mut file).await?;
         fit_memory(&mut file);
         let regions: Vec<String> = file.regions().into_iter().map(str::to_owned).collect();
         let links = Links::new(&regions, &options.delays)?;
@@ -161,7 +165,11 @@ impl Cluster {
             self.inner.start_node(name).await?;
         }
         for node in self.inner.running() {
-            node::wait_ready(&node.health, self.inner.start_timeout).await?;
+            tokio::select! {
+                biased;
+                ready = node::wait_ready(&node.health, self.inner.start_timeout) => ready?,
+                failure = node.failed() => return Err(ServiceFailure::clone(&failure).into()),
+            }
         }
         for BoundSocket {
             router,

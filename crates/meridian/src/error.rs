@@ -54,3 +54,9 @@ pub enum Error {
         what: String,
     },
 }
+
+impl From<meridian_archive::Error> for Error {
+    fn from(error: meridian_archive::Error) -> Self {
+        Self::Usage(error.to_string())
+    }
+}

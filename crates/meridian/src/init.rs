@@ -127,6 +127,11 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
     Ok(report)
 }
 
+/// Draws an id from the operating system's randomness: ids of clusters and disks must be unique.
+pub fn random_id() -> Uuid {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid()
+}
+
 fn turns_on_tls(choice: SecurityChoice, file: &File) -> bool {
     let is_new = file.cluster.id.is_none();
     let is_reachable = || file.nodes.iter().any(|node| !is_loopback(&node.address));
@@ -368,6 +373,16 @@ impl IdFile {
     /// Sets the identity of a copy: its own id, and the id that its data carries.
     pub(crate) fn set_identity(&mut self, id: ClusterId, data_id: ClusterId) -> Result<(), Error> {
         self.set_in_cluster(&[("id", id), ("data_id", data_id)])
+    }
+
+    pub(crate) fn set_restored(&mut self, restored: &config::RestoredSection) -> Result<(), Error> {
+        let keys = restored.keys.iter().map(toml_edit::Array::from_iter);
+        let mut section = toml_edit::InlineTable::new();
+        section.insert("cluster", restored.cluster.as_str().into());
+        section.insert("at", restored.at.cast_signed().into());
+        section.insert("keys", keys.collect());
+        self.document["cluster"]["restored"] = value(section);
+        self.write()
     }
 
     fn set_in_cluster(&mut self, ids: &[(&str, ClusterId)]) -> Result<(), Error> {

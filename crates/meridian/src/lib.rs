@@ -1,9 +1,23 @@
 //! The `meridian` server, as a process and as a library.
 //!
+//! A program needs only this crate, whether it [embeds](embedded) a cluster or connects to one.
+//! [`client`] is the whole client library. Calls fail with [`ClientError`], and starting a cluster
+//! fails with [`Error`].
+//!
+//! ```no_run
+//! use meridian::{Client, ClientError, KeyRange, Row, ScanOptions};
+//!
+//! async fn accounts() -> Result<Vec<Row>, ClientError> {
+//!     let client = Client::connect(["127.0.0.1:7400"]).await?;
+//!     client.scan(KeyRange::prefix("account/".into()), ScanOptions::default()).await
+//! }
+//! ```
+//!
 //! - [`certificates`]: creates certificates for nodes and users.
 //! - [`config`]: the cluster's configuration file and the checks on it.
 //! - [`init`]: creates a cluster, once.
 //! - [`new_identity`]: gives a copy of a cluster its own identity.
+//! - [`restore`]: creates a cluster from an [`archive`].
 //! - [`node`]: starts and stops the services of one node, in any process.
 //! - [`security`]: the encryption and access control of a node.
 //! - [`serve`]: runs one node as a process, with health checks, reflection and a clean shutdown.
@@ -30,13 +44,21 @@ pub mod metrics;
 pub mod new_identity;
 pub mod node;
 pub mod probe;
+pub mod restore;
 pub mod security;
 pub mod serve;
 mod services;
 pub mod shutdown;
 pub mod status;
 
+pub use bytes::Bytes;
 pub use error::Error;
+pub use meridian_archive as archive;
+pub use meridian_client as client;
+pub use meridian_client::{
+    Client, CommitToken, Committed, Error as ClientError, Execute, Executed, Isolation, Key, KeyRange,
+    KvError, Outcome, Row, ScanOptions, Timestamp, Transaction, Txn, TxnOptions,
+};
 
 /// Compiles the examples of the README.
 #[cfg(doctest)]

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod cli;
+mod manual;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -17,7 +18,6 @@ use meridian::new_identity::{self, CopyOptions};
 use meridian::serve::{self, ServeOptions};
 use meridian::{logging, probe, shutdown};
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -32,6 +32,8 @@ fn main() -> ExitCode {
         Command::Health(args) => health(&args),
         Command::Cert(command) => certificate(command),
         Command::Config(ConfigCommand::Check(args)) => check(&args.config),
+        Command::Completions { shell } => manual::completions(shell),
+        Command::Man { dir } => manual::man(dir),
     };
     if let Err(error) = &done {
         logging::print(&format!("meridian: {error}"));
@@ -78,7 +80,7 @@ fn init(args: InitArgs) -> Result<(), Error> {
             config: args.config,
             node: args.node,
         };
-        return report(new_identity::assign(&options, new_id)?);
+        return report(new_identity::assign(&options, init::random_id)?);
     }
     let options = InitOptions {
         config: args.config,
@@ -93,7 +95,7 @@ fn init(args: InitArgs) -> Result<(), Error> {
         },
         now: SystemTime::now(),
     };
-    report(init::init(&options, new_id)?)
+    report(init::init(&options, init::random_id)?)
 }
 
 fn certificate(command: CertCommand) -> Result<(), Error> {
@@ -145,11 +147,6 @@ fn health(args: &HealthArgs) -> Result<(), Error> {
         args.at.as_deref(),
         &args.service,
     ))
-}
-
-/// Draws an id from the operating system's randomness: ids of clusters and disks must be unique.
-fn new_id() -> Uuid {
-    uuid::Builder::from_random_bytes(rand::random()).into_uuid()
 }
 
 fn check(path: &Path) -> Result<(), Error> {

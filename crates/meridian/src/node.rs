@@ -9,6 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use meridian_access::{Access, AccessService};
+use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{DESCRIPTORS, Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
@@ -114,7 +115,11 @@ impl Node {
         let draining = CancellationToken::new();
         let mut services = Vec::new();
         let mut roles = start.roles.to_vec();
+        if roles.contains(&start.file.archiving_role()) {
+            roles.push(Role::Archive);
+        }
         roles.sort();
+        roles.dedup();
         for role in roles {
             let stop = CancellationToken::new();
             match services::start(role, &start, &common, stop.clone()).await {
@@ -139,9 +144,14 @@ impl Node {
         .with_files(start.node.data_dir.clone())
         .with_tls(start.tls);
         let is_router = start.roles.contains(&Role::Router);
-        let logins = start.access.as_ref().filter(|_| is_router);
-        let logins = logins.map(|access| AccessService::new(access, &common.env, queries));
-        let routes = routes(&services, &health, &report, logins)?;
+        let mut public = RoutesBuilder::default();
+        if is_router {
+            public.add_service(public_service(common.env.network.clone(), start.file.archivers()));
+            if let Some(access) = &start.access {
+                public.add_service(AccessService::new(access, &common.env, queries).server());
+            }
+        }
+        let routes = routes(&services, &health, &report, public)?;
         let nodes = start.file.nodes.iter();
         let addresses = nodes.map(|node| (node.node_name(), node.address.clone()));
         let copy_detector = guard::CopyDetector::new(start.network.clone(), addresses.collect());
@@ -294,7 +304,7 @@ fn routes(
     services: &[RunningService],
     health: &NodeHealth,
     report: &NodeReport,
-    logins: Option<AccessService>,
+    mut routes: RoutesBuilder,
 ) -> Result<Routes, Error> {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
@@ -303,7 +313,6 @@ fn routes(
     };
     let broken = |error| Error::Usage(format!("the built-in protobuf descriptors are broken: {error}"));
     let is_also_query = services.iter().any(|running| running.role == Role::Query);
-    let mut routes = RoutesBuilder::default();
     let mut front = None;
     for running in services {
         if running.role == Role::Router && is_also_query {
@@ -316,9 +325,6 @@ fn routes(
     }
     routes.add_service(health.server());
     routes.add_service(report.server());
-    if let Some(logins) = logins {
-        routes.add_service(logins.server());
-    }
     routes.add_service(reflection().build_v1().map_err(broken)?);
     routes.add_service(reflection().build_v1alpha().map_err(broken)?);
     let routes = routes.routes();

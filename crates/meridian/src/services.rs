@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_archive::{Sizes, archiver};
 use meridian_journal::files::RealFiles;
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
@@ -39,6 +40,7 @@ pub(crate) async fn start(
         Role::Query => query(node, common, shutdown).await,
         Role::Router => router(node, common, shutdown).await,
         Role::Sql => sql(node, common, shutdown).await,
+        Role::Archive => archive(node, common, shutdown),
     }
 }
 
@@ -57,6 +59,7 @@ async fn journal(node: &NodeStart<'_>, env: &Env, shutdown: CancellationToken) -
     })?;
     let mut config = node.node.settings.journal(&node.file.cluster.settings);
     config.storage_nodes = node.file.with_role(Role::Storage);
+    config.archivers = node.file.archivers();
     let replicas = node.file.with_role(Role::Journal);
     let started = meridian_journal::start(config, env.clone(), identity, replicas, Arc::new(files), shutdown);
     Ok(started.await.map_err(ServiceFailure::from)?)
@@ -80,12 +83,15 @@ async fn storage(
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
     let dir = init::service_dir(node.node, Role::Storage).unwrap_or_default();
-    let config = meridian_storage::Config {
+    let mut config = meridian_storage::Config {
         cluster: Some(stored_id(node)),
         keys: node.node.storage_keys.range().unwrap_or_default(),
         peers: storage_peers(node),
         ..node.node.settings.storage(&node.file.cluster.settings, dir)
     };
+    if node.file.cluster.restored.is_some() {
+        config.origin = meridian_storage::Origin::Restored;
+    }
     let journals = nearest(node, Role::Journal);
     Ok(meridian_storage::start(config, env.clone(), owners, journals, shutdown).await?)
 }
@@ -186,6 +192,34 @@ async fn sql(
     let tls = node.tls.as_ref().map(|status| status.tls.clone());
     let started = meridian_sql_gateway::start(config, common.env.clone(), node.access.clone(), tls, shutdown);
     Ok(started.await?)
+}
+
+fn archive(
+    node: &NodeStart<'_>,
+    common: &SharedParts,
+    shutdown: CancellationToken,
+) -> Result<Started, Error> {
+    let dir = node.node.data_dir.clone().unwrap_or_default().join("archiver");
+    let config = archiver::Config {
+        cluster: node.cluster,
+        configured: node.file.cluster.archive.clone(),
+        files: Arc::new(RealFiles::new(&dir).map_err(|source| Error::Io {
+            what: "open the archiver's directory",
+            path: dir,
+            source,
+        })?),
+        archivers: node.file.archivers(),
+        journals: nearest(node, Role::Journal),
+        queries: nearest(node, Role::Query),
+        sizes: Sizes::default(),
+        simulated: None,
+    };
+    Ok(archiver::start(
+        config,
+        common.env.clone(),
+        common.owners.clone(),
+        shutdown,
+    )?)
 }
 
 /// The nodes with the role, the nearest first.

@@ -94,7 +94,12 @@ impl NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_bound: u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX),
             clock_healthy: self.clock.is_healthy(),
-            services: self.services.iter().map(|service| service.status()).collect(),
+            services: self
+                .services
+                .iter()
+                .filter(|service| !service.is_off())
+                .map(|service| service.status())
+                .collect(),
             address: self.address.clone(),
             clock_earliest: now.earliest.0,
             clock_latest: now.latest.0,

@@ -25,6 +25,7 @@ const ALL_ROLES: &[&str] = &[];
 const JOURNAL: &[&str] = &["journal"];
 const ADJUDICATOR: &[&str] = &["adjudicator"];
 const STORAGE: &[&str] = &["storage"];
+const ARCHIVE: &[&str] = &["archive"];
 const QUERY: &[&str] = &["query"];
 const ROUTER: &[&str] = &["router"];
 
@@ -35,6 +36,7 @@ const USES_TLS: &str = "the cluster uses TLS";
 const OWNS: &str = "it owns the range";
 const HAS_STREAM: &str = "it holds the stream";
 const FOLLOWS: &str = "the range map names the stream";
+const ARCHIVES: &str = "the cluster has an archive";
 
 /// Why a commit was retried: the labels of [`QUERY_RETRIES`].
 pub const RETRIES: &[&str] = &["another_owner", "given_up", "held", "not_ready", "not_sent"];
@@ -299,4 +301,10 @@ families! {
     STORAGE_CLOSED: GAUGE "meridian_storage_closed_lag_seconds" ["stream"] STORAGE FOLLOWS,
         "How far the closed timestamp of the stream's range is behind the present on this node; negative if it is \
          ahead. It grows while the range is not used.";
+
+    ARCHIVE_LOSS: GAUGE "meridian_archive_data_loss_seconds" [] ARCHIVE ARCHIVES,
+        "The data loss if everything burned now: the age of the last moment that can be restored. The lowest \
+         value of all archivers counts. Infinite until the archiver has seen a checkpoint.";
+    ARCHIVE_WRITING: GAUGE "meridian_archive_writing" [] ARCHIVE ARCHIVES,
+        "1 at the archiver that writes, 0 at those that stand by.";
 }

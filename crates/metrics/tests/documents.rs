@@ -47,6 +47,7 @@ fn tables_of_all() -> String {
         ("adjudicator", "Adjudicators"),
         ("journal", "Journal nodes"),
         ("storage", "Storage nodes"),
+        ("archive", "Archivers"),
     ];
     let mut text = String::new();
     for (role, title) in titles {

@@ -73,7 +73,8 @@ impl Interrupts {
             key: (process, secret),
             cancels,
             cancelled,
-            shutdown,
+            // Every poll locks the token, so connections do not share one.
+            shutdown: shutdown.child_token(),
         })
     }
 

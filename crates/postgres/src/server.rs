@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use meridian_sql::SqlError;
 use meridian_sql::error::state;
 use meridian_tls::NodeTls;
@@ -79,51 +80,53 @@ pub async fn serve(
 }
 
 /// Like [`serve`], with other limits.
-pub async fn serve_within(
+pub fn serve_within(
     limits: Limits,
     socket: TcpListener,
     gate: Arc<dyn Gate>,
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
-) -> io::Result<()> {
-    let mut key = [0; 32];
-    getrandom::fill(&mut key)?;
-    let server = Arc::new(Server {
-        gate,
-        login_key: hmac::Key::new(hmac::HMAC_SHA256, &key),
-        tls,
-        login_timeout: limits.login_timeout,
-        connections: Semaphore::new(limits.connections),
-        logins: Arc::new(Logins::new(limits.logins)),
-        cancels: Arc::default(),
-        shutdown: shutdown.clone(),
-    });
-    let mut open = JoinSet::new();
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => break,
-            Some(ended) = open.join_next() => {
-                if let Err(error) = ended {
-                    tracing::error!(%error, "a connection has failed");
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move {
+        let mut key = [0; 32];
+        getrandom::fill(&mut key)?;
+        let server = Arc::new(Server {
+            gate,
+            login_key: hmac::Key::new(hmac::HMAC_SHA256, &key),
+            tls,
+            login_timeout: limits.login_timeout,
+            connections: Semaphore::new(limits.connections),
+            logins: Arc::new(Logins::new(limits.logins)),
+            cancels: Arc::default(),
+            shutdown: shutdown.clone(),
+        });
+        let mut open = JoinSet::new();
+        loop {
+            tokio::select! {
+                () = shutdown.cancelled() => break,
+                Some(ended) = open.join_next() => {
+                    if let Err(error) = ended {
+                        tracing::error!(%error, "a connection has failed");
+                    }
                 }
+                accepted = socket.accept() => match accepted {
+                    Ok((stream, address)) => {
+                        open.spawn(connect(stream, address, server.clone()));
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "a connection cannot be accepted");
+                        sleep(ACCEPT_PAUSE).await;
+                    }
+                },
             }
-            accepted = socket.accept() => match accepted {
-                Ok((stream, address)) => {
-                    open.spawn(connect(stream, address, server.clone()));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "a connection cannot be accepted");
-                    sleep(ACCEPT_PAUSE).await;
-                }
-            },
         }
-    }
-    drop(socket);
-    let ended = async { while open.join_next().await.is_some() {} };
-    if timeout(SHUTDOWN_TIMEOUT, ended).await.is_err() {
-        tracing::warn!(connections = open.len(), "statements did not end in time");
-    }
-    Ok(())
+        drop(socket);
+        let ended = async { while open.join_next().await.is_some() {} };
+        if timeout(SHUTDOWN_TIMEOUT, ended).await.is_err() {
+            tracing::warn!(connections = open.len(), "statements did not end in time");
+        }
+        Ok(())
+    })
 }
 
 /// Serves one connection until it ends.

@@ -1,15 +1,17 @@
 //! Finds the recent writes that conflict with a transaction.
 //!
 //! [`RecentWrites`] remembers, for each key, the newest timestamp at which it was written or may
-//! yet be written. Its size is fixed. It forgets the oldest entries first and raises `window_low`
-//! to their timestamps. A start below `window_low` can no longer be checked. So forgetting may
-//! refuse a transaction that could have committed, but never lets a conflict pass.
+//! yet be written. Its size is fixed. It forgets the oldest entries first, keeps a summary of where
+//! they were, and raises `window_low` to their timestamps. A start below `window_low` can be
+//! checked only away from those places. So forgetting may refuse a transaction that could have
+//! committed, but never lets a conflict pass.
 //!
 //! It also protects what open attempts have read (R11). Deleted key ranges are in `deletions`.
 
 mod deletions;
 mod entry;
 mod holds;
+mod summary;
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -19,6 +21,7 @@ use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
 use deletions::Deletions;
 use entry::Entry;
 use holds::Holds;
+use summary::Summary;
 
 /// The newest write of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,11 +121,15 @@ const COMMITTED_WRITE_BYTES: usize = 64;
 /// The memory for an entry beside its key's bytes: its places in the table and in both sets, which
 /// are about two thirds full, and the allocations.
 const ENTRY_OVERHEAD_BYTES: usize = 320;
+/// The summary has one span for so many bytes of the limit, between these bounds.
+const BYTES_PER_SPAN: usize = 32 << 10;
+const MIN_SPANS: usize = 8;
+const MAX_SPANS: usize = 512;
 
 /// The newest write of each key, as far back as a fixed number of bytes allows.
 ///
 /// Invariant: `by_time` holds exactly the `(newest timestamp, key)` of `by_key`, and `in_order` its
-/// keys. Every write that was forgotten has a timestamp `<= window_low`.
+/// keys. Every write that was forgotten is in `summary` or has a timestamp `<= oldest_start`.
 #[derive(Clone, Debug)]
 pub struct RecentWrites {
     /// A hash table, because nearly all lookups are for single keys. No result depends on its
@@ -134,7 +141,9 @@ pub struct RecentWrites {
     deletions: Deletions,
     size_bytes: usize,
     limit_bytes: usize,
-    window_low: Timestamp,
+    summary: Summary,
+    /// Older starts are refused, whatever their keys.
+    oldest_start: Timestamp,
 }
 
 impl RecentWrites {
@@ -148,13 +157,27 @@ impl RecentWrites {
             deletions: Deletions::default(),
             size_bytes: 0,
             limit_bytes,
-            window_low,
+            summary: Summary::new((limit_bytes / BYTES_PER_SPAN).clamp(MIN_SPANS, MAX_SPANS)),
+            oldest_start: window_low,
         }
     }
 
-    /// A start below this cannot be checked: later writes may have been forgotten.
+    /// All writes after this timestamp are remembered one by one.
     pub fn window_low(&self) -> Timestamp {
-        self.window_low
+        self.oldest_start.max(self.summary.newest())
+    }
+
+    /// Whether every write after `start` of these keys and ranges is remembered. Once false, it
+    /// stays false.
+    pub fn can_check(&self, start: Timestamp, written: &[Key], ranges: [&[KeyRange]; 2]) -> bool {
+        let is_forgotten = || {
+            written.iter().any(|key| self.summary.may_hold(key, start))
+                || ranges
+                    .into_iter()
+                    .flatten()
+                    .any(|range| self.summary.may_overlap(range, start))
+        };
+        start >= self.window_low() || (start >= self.oldest_start && !is_forgotten())
     }
 
     /// How many keys are remembered.
@@ -177,7 +200,7 @@ impl RecentWrites {
     /// above them.
     pub fn newest_commits(&self, max_bytes: usize) -> (Vec<CommittedWrite>, Timestamp) {
         let mut writes = Vec::new();
-        let mut window_low = self.window_low.max(self.deletions.newest());
+        let mut window_low = self.window_low().max(self.deletions.newest());
         let mut bytes = 0;
         let committed = |key: &Key| self.by_key.get(key)?.committed();
         for (_, key) in self.by_time.iter().rev() {
@@ -198,7 +221,7 @@ impl RecentWrites {
     /// The keys written or promised after `since`, each once. `None` if some may be forgotten, if
     /// there are more than `most`, or if a whole range was deleted.
     pub fn written_since(&self, since: Timestamp, most: usize) -> Option<Vec<Key>> {
-        if since < self.window_low || self.deletions.reach_beyond(since) {
+        if since < self.window_low() || self.deletions.reach_beyond(since) {
             return None;
         }
         let newer = self.by_time.iter().rev().take_while(|(at, _)| *at > since);
@@ -211,12 +234,12 @@ impl RecentWrites {
 
     /// Refuses starts below this from now on.
     pub fn raise_window_low(&mut self, to: Timestamp) {
-        self.window_low = self.window_low.max(to);
+        self.oldest_start = self.oldest_start.max(to);
     }
 
     /// Looks for a write newer than `start` of a key that the transaction writes, deletes with a
     /// range or wants checked, and for protected reads of keys that it writes or deletes. Call it
-    /// only with `start >= window_low`. If there are several conflicts, it returns a committed
+    /// only if [`Self::can_check`]. If there are several conflicts, it returns a committed
     /// write rather than an open vote. Reads do not conflict with reads.
     ///
     /// `is_blind`: the transaction has read nothing, so it counts as begun just before it commits.
@@ -231,7 +254,7 @@ impl RecentWrites {
         deleted: &[KeyRange],
     ) -> Option<Conflict> {
         debug_assert!(
-            start >= self.window_low,
+            self.can_check(start, written, [reads, deleted]),
             "the caller must refuse starts that cannot be checked"
         );
         let with_reads = self.holds.check(txn, start, written);
@@ -353,8 +376,7 @@ impl RecentWrites {
     }
 
     /// Ends an attempt. Keys that it still protects count as written at `commit`, or as before if
-    /// it did not commit. Keys that were forgotten meanwhile count as written at `window_low`,
-    /// which is above the promise.
+    /// it did not commit. Keys that were forgotten meanwhile count as written at the promise.
     pub fn end<'a>(
         &mut self,
         keys: impl IntoIterator<Item = &'a Key>,
@@ -429,7 +451,8 @@ impl RecentWrites {
             self.in_order.remove(&key);
             self.size_bytes -= entry_bytes(&key);
             if !is_broken(Rule::WindowLow) {
-                self.raise_window_low(at);
+                let dropped = self.summary.add(key, at);
+                self.raise_window_low(dropped);
             }
         }
     }

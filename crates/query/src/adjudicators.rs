@@ -12,7 +12,7 @@ use meridian_rpc::internal::{
     AttemptQuery, DecideBatch, DecideRequest, LocateRequest, OutcomeAnswer, OutcomeQuery, PrepareRequest,
     ReadRange, decision,
 };
-use meridian_rpc::{Network, Transport};
+use meridian_rpc::{Network, Transport, direct};
 use meridian_types::{Attempt, CommitToken, NodeName, StreamId, Timestamp, limits};
 use prost::Message;
 use tokio::sync::oneshot;
@@ -90,9 +90,9 @@ impl Protocol for Decide {
             }
             batch
         });
-        let request = tonic::Request::new(batches);
+        let request = direct::request(batches.boxed());
         async move {
-            let replies = client(transport).decide(request).await?.into_inner();
+            let replies = direct::replies(client(transport).decide(request).await?);
             let replies = replies.map(|batch| {
                 let decisions = batch?.decisions.into_iter();
                 Ok(decisions.map(|decision| (decision.id, decision.result)).collect())

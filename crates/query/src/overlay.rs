@@ -47,6 +47,9 @@ impl Overlay {
         border: Option<&Key>,
         row: impl Fn(&Key, &bytes::Bytes) -> Option<Row>,
     ) -> Vec<Row> {
+        if self.own.is_empty() {
+            return stored;
+        }
         let reverse = self.reverse;
         let mut merged = Vec::with_capacity(stored.len());
         for stored in stored {

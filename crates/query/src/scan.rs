@@ -3,7 +3,6 @@
 //! A scan sees the transaction's own writes as they were when it began. Later writes do not affect
 //! it.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -82,7 +81,7 @@ pub(crate) struct Scan {
     /// The keys that have not been read yet.
     rest: KeyRange,
     /// Rows that were read but not returned yet.
-    ready: VecDeque<Row>,
+    ready: Vec<Row>,
     /// The number of rows read so far.
     found: u64,
     /// The number of rows returned so far, or counted if `count_only`.
@@ -110,7 +109,7 @@ impl Scan {
             txn,
             spec,
             checked,
-            ready: VecDeque::new(),
+            ready: Vec::new(),
             found: 0,
             handed_out: 0,
             _held: held,
@@ -218,7 +217,8 @@ impl Scan {
             }
             self.found += rows.len() as u64;
             if !self.spec.count_only {
-                self.ready.extend(rows);
+                debug_assert!(self.ready.is_empty(), "storage is asked only for lack of rows");
+                self.ready = rows;
             }
         }
         if self.checked {
@@ -264,15 +264,15 @@ impl Scan {
     }
 
     fn hand_out(&mut self, page_bytes: usize) -> ScanPage {
-        let mut rows = Vec::new();
         let mut bytes = 0;
-        while bytes < page_bytes {
-            let Some(row) = self.ready.pop_front() else {
-                break;
-            };
+        let fitting = self.ready.iter().take_while(|row| {
+            let has_room = bytes < page_bytes;
             bytes += row.key.len() + row.value.len() + ROW_OVERHEAD;
-            rows.push(row);
-        }
+            has_room
+        });
+        // Usually all fit, and the page from storage is handed on as it is.
+        let rest = self.ready.split_off(fitting.count());
+        let rows = std::mem::replace(&mut self.ready, rest);
         if self.spec.count_only {
             self.handed_out = self.found;
         } else {

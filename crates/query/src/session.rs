@@ -22,8 +22,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
+use meridian_rpc::direct::Messages;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
@@ -32,7 +33,7 @@ use meridian_rpc::v1::{
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::client::Client;
 use crate::processor::Processor;
@@ -52,7 +53,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(crate) fn open(
     processor: Arc<Processor>,
     client: Client,
-    input: Streaming<SessionRequest>,
+    input: Messages<SessionRequest>,
 ) -> KvResult<BoxStream<'static, Result<SessionResponse, Status>>> {
     processor.check_ready()?;
     let permit = processor.sessions.clone().try_acquire_owned().map_err(|_| {
@@ -105,7 +106,7 @@ struct Session {
 }
 
 impl Session {
-    async fn run(mut self, mut input: Streaming<SessionRequest>, _permit: OwnedSemaphorePermit) {
+    async fn run(mut self, mut input: Messages<SessionRequest>, _permit: OwnedSemaphorePermit) {
         let processor = self.processor.clone();
         let output = self.output.clone();
         let idle = Duration::from_millis(processor.config.session_idle_ms);
@@ -138,7 +139,7 @@ impl Session {
                         break;
                     }
                 }
-                message = input.message(), if reads_on => match message {
+                message = input.try_next(), if reads_on => match message {
                     Ok(Some(request)) => self.backlog.extend(request.ops),
                     Ok(None) => self.input_ended = true,
                     Err(status) => {

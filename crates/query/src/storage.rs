@@ -17,7 +17,7 @@ use meridian_rpc::internal::{
     storage_read_reply,
 };
 use meridian_rpc::shorten::ShortKey;
-use meridian_rpc::{KvError, Network, Transport, convert, v1};
+use meridian_rpc::{KvError, Network, Transport, convert, direct, v1};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, NodeName, Timestamp, limits};
 use tokio::time::Instant;
@@ -62,12 +62,12 @@ impl Protocol for Read {
         requests: Outgoing<StorageRead>,
     ) -> BoxFuture<'static, Result<Incoming<Self::Reply>, Status>> {
         let batches = requests.map(|reads| StorageReadBatch { reads });
-        let request = tonic::Request::new(batches);
+        let request = direct::request(batches.boxed());
         async move {
             let mut client = StorageClient::new(transport)
                 .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
-            let replies = client.read(request).await?.into_inner();
+            let replies = direct::replies(client.read(request).await?);
             let replies = replies.map(|batch| {
                 let replies = batch?.replies.into_iter();
                 Ok(replies

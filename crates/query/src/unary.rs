@@ -125,8 +125,9 @@ impl Kv for KvService {
         request: Request<Streaming<SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let client = Client::of(request.extensions());
-        let opened = crate::session::open(self.0.clone(), client, request.into_inner())?;
-        Ok(Response::new(opened))
+        let (requests, responder) = meridian_rpc::direct::accept(request);
+        let opened = crate::session::open(self.0.clone(), client, requests)?;
+        Ok(responder.respond(opened))
     }
 
     async fn begin(&self, request: Request<BeginRequest>) -> Result<Response<BeginResponse>, Status> {

@@ -106,6 +106,8 @@ fn to_internal(router: &Router, request: ChangeRangesRequest) -> KvResult<Change
             }
             Ok(Change::Undrain(region))
         }
+        Some(Wanted::Pin(range)) => Ok(Change::Pin(range)),
+        Some(Wanted::Unpin(range)) => Ok(Change::Unpin(range)),
         Some(Wanted::Adopt(_)) => Ok(Change::Adopt(adjudicators_to_wire(&adjudicators(router)))),
         None => Err(KvError::invalid("the request contains no change")),
     }

@@ -2,12 +2,18 @@
 //! while the previous one was being sent; there is no timer that waits for a batch to fill. Before
 //! it takes a batch, the sender yields once to tasks that are ready to run: most were woken by the
 //! same message as the task that queued the first item, and are about to queue more.
+//!
+//! A yield also wakes another thread, which only delays a single client. So after some yields that
+//! brought nothing, the sender tries only now and then.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures::Stream;
 use tokio::sync::mpsc;
+
+/// After so many batches that gained nothing from a yield, only one in so many yields.
+const FUTILE_BATCHES: u64 = 16;
 
 /// A stream of batches over a bounded queue. A batch ends when the queue is empty, when it holds
 /// `max_items`, or when the sum of `size` reaches `max_bytes`. It always holds at least one item.
@@ -16,8 +22,10 @@ pub struct Batches<T> {
     max_items: usize,
     max_bytes: usize,
     size: fn(&T) -> usize,
-    /// Other tasks have had a chance to run since the last batch.
-    has_yielded: bool,
+    /// The length of the queue before other tasks got their chance to add to the next batch.
+    before_yield: Option<usize>,
+    /// The batches since a yield last brought more items.
+    futile: u64,
 }
 
 impl<T> Batches<T> {
@@ -28,7 +36,8 @@ impl<T> Batches<T> {
             max_items,
             max_bytes,
             size,
-            has_yielded: false,
+            before_yield: None,
+            futile: 0,
         }
     }
 }
@@ -38,8 +47,9 @@ impl<T: Unpin> Stream for Batches<T> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Vec<T>>> {
         let this = self.get_mut();
-        if !this.has_yielded && !this.queue.is_empty() {
-            this.has_yielded = true;
+        let may_gain = this.futile < FUTILE_BATCHES || this.futile.is_multiple_of(FUTILE_BATCHES);
+        if may_gain && this.before_yield.is_none() && !this.queue.is_empty() {
+            this.before_yield = Some(this.queue.len());
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -57,7 +67,11 @@ impl<T: Unpin> Stream for Batches<T> {
                 Err(_) => break,
             }
         }
-        this.has_yielded = false;
+        let has_gained = this
+            .before_yield
+            .take()
+            .is_some_and(|before| batch.len() > before);
+        this.futile = if has_gained { 0 } else { this.futile + 1 };
         Poll::Ready(Some(batch))
     }
 }

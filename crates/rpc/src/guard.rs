@@ -93,10 +93,12 @@ impl Identity {
     }
 }
 
-/// Whether the caller says that it is in this region.
-pub fn is_from_region(headers: &HeaderMap, region: &str) -> bool {
-    let told = headers.get(REGION).map(HeaderValue::as_bytes);
-    !region.is_empty() && told == Some(region.as_bytes())
+/// The region that the caller says it is in; empty if it names none.
+pub fn caller_region(headers: &HeaderMap) -> &str {
+    headers
+        .get(REGION)
+        .and_then(|region| region.to_str().ok())
+        .unwrap_or_default()
 }
 
 /// Whether the caller is a node, of any cluster, and not a client. The guard checks the cluster.
@@ -242,13 +244,12 @@ mod tests {
     #[test]
     fn a_caller_is_in_this_region_only_if_both_name_it() {
         let headers = identity(1).headers();
-        assert!(is_from_region(&headers, "home"));
-        assert!(!is_from_region(&headers, "away"));
+        assert_eq!(caller_region(&headers), "home");
         let unnamed = Identity {
             region: String::new(),
             ..identity(1)
         };
-        assert!(!is_from_region(&unnamed.headers(), ""));
-        assert!(!is_from_region(&HeaderMap::new(), "home"));
+        assert_eq!(caller_region(&unnamed.headers()), "");
+        assert_eq!(caller_region(&HeaderMap::new()), "");
     }
 }

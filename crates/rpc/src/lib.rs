@@ -10,6 +10,7 @@ pub mod batch;
 pub mod committed;
 pub mod convert;
 pub mod descriptors;
+pub mod direct;
 mod env;
 pub mod error;
 pub mod fair;
@@ -23,6 +24,7 @@ pub mod owner;
 pub mod predicate;
 pub mod service;
 pub mod shorten;
+pub mod thread;
 pub mod write_set;
 
 pub use backoff::Backoff;

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_types::{
-    Adjudicators, Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, Reshape, Reshaping,
-    RetiredStream, StreamEnd, StreamId, StreamOrigin, Timestamp, TxnId, limits,
+    Adjudicators, Balance, Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, Reshape,
+    Reshaping, RetiredStream, StreamEnd, StreamId, StreamOrigin, Timestamp, TxnId, limits,
 };
 use prost::Message;
 use rand::Rng;
@@ -33,6 +33,7 @@ use crate::internal::{
     MapPosition, MapRange, MapRecord, MapReshape, MapRetired, MapSealed,
 };
 use crate::network::Network;
+use crate::v1::BalancerNote;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -181,8 +182,23 @@ pub fn encode(map: &RangeMap) -> Bytes {
         origins: origins.collect(),
         pending: pending.collect(),
         drained: drained.collect(),
+        unpinned: map
+            .entries
+            .iter()
+            .filter(|entry| !map.balance.pinned.contains(&entry.id))
+            .map(|entry| entry.id.0)
+            .collect(),
+        balancer_borders: map.balance.borders.iter().map(|key| key.0.clone()).collect(),
+        balancer_log: balancer_log(map),
     };
     record.encode_to_vec().into()
+}
+
+/// The last automatic changes of the map.
+pub fn balancer_log(map: &RangeMap) -> Vec<BalancerNote> {
+    let log = map.balance.log.iter().cloned();
+    log.map(|(at, reason)| BalancerNote { at: at.0, reason })
+        .collect()
 }
 
 /// Decodes the payload of a MAP entry. Fails if it is malformed or if the map has gaps or overlaps.
@@ -218,6 +234,12 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
         })
     });
     let pending: KvResult<_> = pending.collect();
+    let unpinned: BTreeSet<u64> = record.unpinned.into_iter().collect();
+    let ranges = record.ranges.iter().map(|range| range.range);
+    let pinned = ranges
+        .filter(|range| !unpinned.contains(range))
+        .map(RangeId)
+        .collect();
     let map = RangeMap {
         version: record.version,
         entries: record.ranges.into_iter().map(range_from_wire).collect(),
@@ -231,6 +253,15 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
             .into_iter()
             .map(|drained| (drained.region, drained.nodes.into_iter().map(NodeName).collect()))
             .collect(),
+        balance: Balance {
+            pinned,
+            borders: record.balancer_borders.into_iter().map(Key).collect(),
+            log: record
+                .balancer_log
+                .into_iter()
+                .map(|note| (Timestamp(note.at), note.reason))
+                .collect(),
+        },
     };
     if is_whole(&map) {
         Ok(map)
@@ -362,5 +393,29 @@ mod tests {
         map.entries.clear();
         assert!(decode(&encode(&map)).is_err());
         assert!(decode(b"\xff\xff").is_err());
+    }
+
+    #[test]
+    fn a_map_of_an_earlier_version_pins_all_ranges() {
+        let map = RangeMap::divided(["m".into()], |_| vec!["a".into()])
+            .with_pin(RangeId(2), true)
+            .unwrap();
+        let map = map
+            .rebalanced(
+                map.version,
+                &meridian_types::Rebalance::Split("c".into()),
+                Timestamp(1),
+                "why",
+            )
+            .unwrap();
+        assert_eq!(decode(&encode(&map)).unwrap(), map);
+        let earlier = MapRecord {
+            ranges: map.entries.iter().map(range_to_wire).collect(),
+            ..MapRecord::default()
+        };
+        assert_eq!(
+            decode(&earlier.encode_to_vec()).unwrap().balance.pinned,
+            [RangeId(1), RangeId(2)].into()
+        );
     }
 }

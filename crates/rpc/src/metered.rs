@@ -31,11 +31,17 @@ const OTHER: &str = "other";
 /// The services of a role, by their proto names.
 fn services_of(role: &str) -> &'static [&'static str] {
     match role {
-        "journal" => &["meridian.internal.v1.Journal"],
+        "journal" => &["meridian.internal.v1.Journal", "meridian.internal.v1.CommitLog"],
         "adjudicator" => &["meridian.internal.v1.Adjudicator", "meridian.internal.v1.Meta"],
-        "storage" => &["meridian.internal.v1.Storage"],
+        "storage" => &["meridian.internal.v1.Storage", "meridian.internal.v1.Archiver"],
+        "archive" => &["meridian.internal.v1.Archiver"],
         "query" => &["meridian.v1.Kv"],
-        "router" => &["meridian.v1.Kv", "meridian.v1.Admin", "meridian.v1.Access"],
+        "router" => &[
+            "meridian.v1.Kv",
+            "meridian.v1.Admin",
+            "meridian.v1.Access",
+            "meridian.v1.Archive",
+        ],
         _ => &[],
     }
 }

@@ -79,6 +79,14 @@ impl Owners {
         }
     }
 
+    /// Asks the stream's candidates even if an owner is cached, so that one of them opens it.
+    pub async fn find_again(&self, stream: StreamId) -> KvResult<Owner> {
+        if let Some(owner) = self.known(stream) {
+            self.forget(stream, owner.epoch);
+        }
+        self.owner(stream).await
+    }
+
     /// Records the owner that a refusal named. Ignores an older epoch than the known one; an empty
     /// name removes the entry.
     pub fn learn(&self, stream: StreamId, node: &str, epoch: Epoch) {

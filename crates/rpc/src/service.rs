@@ -22,6 +22,11 @@ pub trait Service: Send + Sync + 'static {
     /// Whether the service can do its work now. One that is starting, recovering or draining is
     /// alive but not ready.
     fn is_ready(&self) -> bool;
+
+    /// Whether it is switched off. The status of the node then leaves it out.
+    fn is_off(&self) -> bool {
+        false
+    }
 }
 
 /// A service and the tasks behind it.
@@ -35,7 +40,7 @@ pub struct Started {
 }
 
 /// Why a service cannot start or continue: what happened, to which file or node, and what to do.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{role}: {what}")]
 pub struct ServiceFailure {
     /// The role of the service.

@@ -6,11 +6,13 @@
 //! | `gate` | lets clients in |
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store` | the cluster as the engine's store |
+//! | `shared_reads` | reads the keys of several sessions in one request |
 //! | `service` | the role `sql` of a node |
 #![forbid(unsafe_code)]
 
 mod gate;
 mod service;
+mod shared_reads;
 mod store;
 mod token;
 mod users;
@@ -19,7 +21,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_sql::engine::{Clock, Engine, Engines, Options};
@@ -51,15 +53,17 @@ const EPOCH: i64 = 946_684_800;
 ///
 /// # Errors
 /// If connections can no longer be accepted.
-pub async fn serve(
+pub fn serve(
     socket: TcpListener,
     client: Client,
     access: Option<Access>,
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
-) -> io::Result<()> {
-    let engines = engines(client, access.as_ref(), Arc::new(now));
-    run(socket, engines, access, tls, shutdown).await
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move {
+        let engines = engines(client, access.as_ref(), Arc::new(now));
+        run(socket, engines, access, tls, shutdown).await
+    })
 }
 
 /// The engines of the databases of a cluster.

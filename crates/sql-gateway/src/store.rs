@@ -8,12 +8,13 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_client::{
-    Client, Error, Execute, Hop, Isolation, Key, KeyRange, KvError, ScanOptions, Timestamp, Txn, TxnOptions,
+    Client, Error, Hop, Isolation, Key, KeyRange, KvError, ScanOptions, Timestamp, Txn, TxnOptions,
 };
 use meridian_sql::error::{ErrorNames, state};
 use meridian_sql::store::{self, Begin, KeyValue, Outcome, Pages, Scan, Store, Transaction};
 use meridian_sql::{SqlError, SqlResult};
 
+use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
 
 /// How long the engine waits before it looks again for what others do.
@@ -23,14 +24,20 @@ const PAUSE: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How many keys one request reads.
 const BATCH: usize = 1_000;
+/// How many it reads for update. So many values of the largest size fit into an answer.
+const CHECKED_BATCH: usize = 8;
 
 /// A cluster as the store of the engine.
-pub struct ClientStore(Client);
+pub struct ClientStore {
+    client: Client,
+    reads: SharedReads,
+}
 
 impl ClientStore {
     /// The cluster that this client uses.
     pub fn new(client: Client) -> Self {
-        Self(client)
+        let reads = SharedReads::new(client.clone());
+        Self { client, reads }
     }
 }
 
@@ -45,10 +52,11 @@ impl Store for ClientStore {
                 },
                 read_only: begin.read_only,
                 idle_timeout: Some(IDLE_TIMEOUT),
+                min_start: begin.min_start.map(Timestamp),
                 trace: begin.is_traced,
                 ..TxnOptions::default()
             };
-            let txn = self.0.begin(options).await.map_err(error)?;
+            let txn = self.client.begin(options).await.map_err(error)?;
             let handle: Txn = (*txn).clone();
             let open = Mutex::new(Some(txn));
             let needs_commit = AtomicBool::new(begin.is_traced);
@@ -63,13 +71,8 @@ impl Store for ClientStore {
 
     fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
         async move {
-            let read = |execute: Execute, key| execute.get(Key(key));
-            let read = keys.into_iter().fold(Execute::new(), read);
-            match self.0.execute(&read).await {
-                Ok(executed) => {
-                    let values = executed.values.into_iter();
-                    Ok(Some(values.map(|found| found.map(|found| found.value)).collect()))
-                }
+            match self.reads.read(&keys).await {
+                Ok(values) => Ok(Some(values)),
                 // A transaction can read the rows in several steps.
                 Err(error) if matches!(error.kv(), Some(KvError::LimitExceeded { .. })) => Ok(None),
                 Err(failed) => Err(error(failed)),
@@ -93,7 +96,7 @@ impl Store for ClientStore {
                 SqlError::new(state::INVALID_TEXT_REPRESENTATION, what)
                     .hint("SHOW meridian.commit_token returns it before COMMIT.")
             })?;
-            Ok(match self.0.outcome(token).await.map_err(error)? {
+            Ok(match self.client.outcome(token).await.map_err(error)? {
                 meridian_client::Outcome::Committed(timestamp) => Outcome::Committed(micros(timestamp)),
                 meridian_client::Outcome::Aborted => Outcome::Aborted,
                 meridian_client::Outcome::Forgotten => Outcome::Forgotten,
@@ -141,9 +144,14 @@ impl Transaction for ClientTransaction {
                 return Ok(vec![read.map_err(error)?]);
             }
             if for_update {
-                let reads = keys.into_iter().map(|key| self.handle.get_for_update(Key(key)));
-                let all = futures::future::join_all(reads).await;
-                return all.into_iter().map(|read| read.map_err(error)).collect();
+                let read = |chunk: &[Bytes]| {
+                    let keys: Vec<Key> = chunk.iter().cloned().map(Key).collect();
+                    self.handle.batch_get_for_update(keys)
+                };
+                for read in futures::future::join_all(keys.chunks(CHECKED_BATCH).map(read)).await {
+                    found.extend(read.map_err(error)?);
+                }
+                return Ok(found);
             }
             for chunk in keys.chunks(BATCH) {
                 let read = self
@@ -285,13 +293,14 @@ fn error(error: Error) -> SqlError {
         return SqlError::new(state::CONNECTION_FAILURE, shown);
     };
     match kv {
-        KvError::Conflict { key, .. } => SqlError::new(
+        KvError::Conflict { key, with } => SqlError::new(
             state::SERIALIZATION_FAILURE,
             "could not serialize access due to concurrent update",
         )
         .hint("Run the transaction again.")
         .names(ErrorNames {
             key: Some(key.0.clone()),
+            written_at: Some(with.0),
             ..ErrorNames::default()
         }),
         KvError::SnapshotTooOld { .. } | KvError::Aborted { .. } => SqlError::new(

@@ -54,6 +54,7 @@ pub(crate) struct Ddl<'a> {
     may_build: bool,
     /// The indexes that were.
     building: Vec<Oid>,
+    completed_job: Option<Oid>,
     numbers: (u32, u32),
     changed: BTreeSet<Oid>,
     /// Objects of others that the user may change in this way.
@@ -70,6 +71,8 @@ pub(crate) struct Done {
     pub(crate) temporary: Vec<(Oid, bool)>,
     /// Indexes whose entries a job has to add after the commit.
     pub(crate) building: Vec<Oid>,
+    /// A job that the statement has done itself, and whose number the client gets.
+    pub(crate) completed_job: Option<Oid>,
 }
 
 impl<'a> Ddl<'a> {
@@ -93,6 +96,7 @@ impl<'a> Ddl<'a> {
             temporary: Vec::new(),
             may_build,
             building: Vec::new(),
+            completed_job: None,
             numbers: (0, 0),
             changed: BTreeSet::new(),
             permitted: BTreeSet::new(),
@@ -112,6 +116,7 @@ impl<'a> Ddl<'a> {
             notices: ddl.notices,
             temporary: ddl.temporary,
             building: ddl.building,
+            completed_job: ddl.completed_job,
         }))
     }
 

@@ -4,8 +4,12 @@
 //! |---|---|
 //! | `client` | [`Session`](crate::session::Session): what a client has open |
 //! | `statement`, `describe`, `portal` | runs statements, describes them, returns their rows |
+//! | `plans` | makes and keeps plans |
 //! | `at_once` | queries for single rows, without a transaction |
-//! | `transaction` | begins, commits and repeats transactions |
+//! | `transaction` | begins and repeats transactions |
+//! | `commit` | commits them, and decides when they run again |
+//! | `cached` | spares small transactions calls to the store |
+//! | `queues` | orders the commits that contend for a row |
 //! | `conflict` | names the row of a conflict |
 //! | `ahead` | large loads into new tables |
 //! | `limits` | the limits of Aurora DSQL, for tests |
@@ -26,7 +30,9 @@
 mod ahead;
 mod at_once;
 mod build;
+mod cached;
 mod client;
+mod commit;
 mod conflict;
 mod copy;
 mod cursor;
@@ -37,7 +43,9 @@ mod garbage;
 mod limits;
 mod loaded;
 mod modes;
+mod plans;
 mod portal;
+mod queues;
 mod set;
 mod settings;
 mod statement;
@@ -54,11 +62,14 @@ pub use client::EngineSession;
 pub use databases::Engines;
 pub use settings::SETTINGS;
 
+use futures::future::BoxFuture;
+
 use crate::catalog::{Catalog, Job};
 use crate::execute::{LeftLock, Sequences, SessionLocks, release_left};
 use crate::roles::SharedDirectory;
 use crate::store::Store;
 use crate::{Oid, SqlResult};
+use queues::Queues;
 use turns::Turns;
 
 /// Returns the time: microseconds since 2000-01-01 UTC.
@@ -102,6 +113,7 @@ pub struct Engine {
     catalog: Mutex<Arc<Catalog>>,
     sequences: Arc<Sequences>,
     turns: Turns,
+    queues: Queues,
     /// The schemas of temporary tables whose sessions have ended.
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
@@ -134,6 +146,7 @@ impl Engine {
             catalog: Mutex::new(Arc::new(Catalog::default())),
             sequences: Arc::new(Sequences::default()),
             turns: Turns::default(),
+            queues: Queues::default(),
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
             jobs: Mutex::default(),
@@ -182,17 +195,19 @@ impl Engine {
 
     /// Keeps the advisory locks of open sessions, and releases those of others. Must be called
     /// every few seconds.
-    pub async fn keep_locks(&self) -> SqlResult<()> {
-        release_left(&*self.store, &self.left_locks).await?;
-        let sessions: Vec<Arc<SessionLocks>> = {
-            let mut all = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-            all.retain(|locks| locks.strong_count() > 0);
-            all.iter().filter_map(Weak::upgrade).collect()
-        };
-        for locks in sessions {
-            locks.prolong(&*self.store, (self.clock)()).await?;
-        }
-        Ok(())
+    pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            release_left(&*self.store, &self.left_locks).await?;
+            let sessions: Vec<Arc<SessionLocks>> = {
+                let mut all = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+                all.retain(|locks| locks.strong_count() > 0);
+                all.iter().filter_map(Weak::upgrade).collect()
+            };
+            for locks in sessions {
+                locks.prolong(&*self.store, (self.clock)()).await?;
+            }
+            Ok(())
+        })
     }
 
     fn known_catalog(&self) -> Arc<Catalog> {

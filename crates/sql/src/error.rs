@@ -39,6 +39,8 @@ pub struct ErrorNames {
     pub routine: Option<&'static str>,
     /// The key of the store that two transactions have changed. The engine says which row it is.
     pub key: Option<bytes::Bytes>,
+    /// The store's timestamp of the other write in a conflict. Clients do not get it.
+    pub written_at: Option<u64>,
 }
 
 impl SqlError {

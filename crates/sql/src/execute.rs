@@ -66,7 +66,7 @@ use crate::{Datum, SqlResult};
 pub(crate) const BATCH: usize = 256;
 
 /// Rows, batch by batch.
-pub(crate) type Rows<'a> = BoxStream<'a, SqlResult<Vec<Row>>>;
+pub(crate) type Rows<'a, R = Row> = BoxStream<'a, SqlResult<Vec<R>>>;
 
 /// Everything that a running statement shares.
 pub struct Run {
@@ -102,16 +102,18 @@ pub struct Run {
     pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// Whether the transaction runs again after a conflict.
     pub is_repeated: bool,
+    /// What `setval` did in an earlier run still holds.
+    pub has_set_sequences: bool,
     /// Counts what the steps do, for EXPLAIN ANALYZE.
     pub measures: Option<Measures>,
 }
 
 /// Where a step writes its rows.
-pub(crate) struct Output(mpsc::Sender<Vec<Row>>);
+pub(crate) struct Output<R = Row>(mpsc::Sender<Vec<R>>);
 
-impl Output {
+impl<R> Output<R> {
     /// Hands on rows, and waits until the reader wants more.
-    pub(crate) async fn send(&mut self, rows: Vec<Row>) {
+    pub(crate) async fn send(&mut self, rows: Vec<R>) {
         let is_full = rows.len() >= BATCH;
         if !rows.is_empty() {
             // Without a reader, the step is dropped.
@@ -123,10 +125,10 @@ impl Output {
     }
 
     /// Hands on many rows in batches.
-    pub(crate) async fn send_all(&mut self, rows: impl IntoIterator<Item = Row>) {
+    pub(crate) async fn send_all(&mut self, rows: impl IntoIterator<Item = R>) {
         let mut rows = rows.into_iter();
         loop {
-            let batch: Vec<Row> = rows.by_ref().take(BATCH).collect();
+            let batch: Vec<R> = rows.by_ref().take(BATCH).collect();
             if batch.is_empty() {
                 return;
             }
@@ -151,7 +153,7 @@ pub(crate) async fn pause() {
 }
 
 /// The rows that `work` sends. It runs only while the stream is read.
-pub(crate) fn produce<'a, F>(work: impl FnOnce(Output) -> F) -> Rows<'a>
+pub(crate) fn produce<'a, R: Send + 'a, F>(work: impl FnOnce(Output<R>) -> F) -> Rows<'a, R>
 where
     F: Future<Output = SqlResult<()>> + Send + 'a,
 {
@@ -195,6 +197,9 @@ impl Run {
                 input.map(move |batch| keep(batch?, condition, &env)).boxed()
             }
             Plan::Project(input, exprs) => {
+                if let Some(scan) = self.fusible(input) {
+                    return self.map_scan(scan, env, false, |row, env| eval_all(exprs, row, env));
+                }
                 let input = self.rows(input, env.clone());
                 let project = move |batch: SqlResult<Vec<Row>>| {
                     batch?
@@ -309,7 +314,15 @@ fn keep(batch: Vec<Row>, condition: &Expr, env: &Env) -> SqlResult<Vec<Row>> {
 
 /// The values of expressions for a row.
 pub(crate) fn eval_all(exprs: &[Expr], row: &[Datum], env: &Env) -> SqlResult<Row> {
-    exprs.iter().map(|expr| expr.eval(row, env)).collect()
+    // `collect` would not know the length.
+    let mut values = Vec::with_capacity(exprs.len());
+    for expr in exprs {
+        match expr.at_hand(row, env) {
+            Some(value) => values.push(value.clone()),
+            None => values.push(expr.eval(row, env)?),
+        }
+    }
+    Ok(values)
 }
 
 /// The values to sort a row by.

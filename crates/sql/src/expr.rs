@@ -3,6 +3,8 @@
 //! An expression is computed without waiting: the values of subqueries are computed before, and are
 //! columns of the row.
 
+mod arrays;
+
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -11,8 +13,9 @@ use crate::error::state;
 use crate::functions::Call;
 use crate::system::SystemFunction;
 use crate::types::{cast, order};
-use crate::value::{Array, EnumValue};
+use crate::value::EnumValue;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
+use arrays::{array_of, subscript};
 
 /// A row of values.
 pub type Row = Vec<Datum>;
@@ -354,6 +357,15 @@ impl Expr {
                 args,
                 ..
             } => {
+                // Most calls compare or combine two values that are at hand.
+                if let [a, b] = args.as_slice()
+                    && let (Some(a), Some(b)) = (a.at_hand(row, env), b.at_hand(row, env))
+                {
+                    return match *is_strict && (a.is_null() || b.is_null()) {
+                        true => Ok(Datum::Null),
+                        false => (call.0)(&env.context, &[a.clone(), b.clone()]),
+                    };
+                }
                 let mut values = Vec::with_capacity(args.len());
                 for arg in args {
                     let value = arg.eval(row, env)?;
@@ -467,6 +479,17 @@ impl Expr {
         })
     }
 
+    /// The value, if it need not be computed.
+    #[inline]
+    pub(crate) fn at_hand<'a>(&'a self, row: &'a [Datum], env: &'a Env) -> Option<&'a Datum> {
+        match &self.kind {
+            Kind::Const(value) => Some(value),
+            Kind::Column(index) => row.get(*index),
+            Kind::Param(index) => env.params.get(*index),
+            _ => None,
+        }
+    }
+
     /// The columns of the row that it uses.
     pub fn columns(&self) -> Vec<usize> {
         let mut columns = Vec::new();
@@ -552,110 +575,4 @@ pub(crate) fn quantified(
     } else {
         Datum::Bool(is_all)
     })
-}
-
-/// An array of these values. Arrays become the next dimension.
-fn array_of(values: Vec<Datum>, ty: Oid) -> SqlResult<Datum> {
-    let mut inner: Option<Array> = None;
-    for value in &values {
-        if let Datum::Array(array) = value {
-            let lengths = |array: &Array| {
-                array
-                    .dimensions
-                    .iter()
-                    .map(|(_, length)| *length)
-                    .collect::<Vec<_>>()
-            };
-            match &mut inner {
-                None => inner = Some((**array).clone()),
-                Some(inner) if lengths(inner) == lengths(array) => {
-                    inner.values.extend(array.values.iter().cloned())
-                }
-                Some(_) => {
-                    return Err(SqlError::new(
-                        state::ARRAY_SUBSCRIPT_ERROR,
-                        "multidimensional arrays must have array expressions with matching dimensions",
-                    ));
-                }
-            }
-        }
-    }
-    let element = ty.element().unwrap_or(ty);
-    Ok(Datum::Array(Arc::new(match inner {
-        Some(mut inner) if !inner.values.is_empty() => {
-            inner.dimensions.insert(0, (1, values.len()));
-            inner
-        }
-        Some(_) => Array::new(element, Vec::new()),
-        None => Array::new(element, values),
-    })))
-}
-
-fn subscript(array: &Array, indexes: &[Subscript], row: &[Datum], env: &Env) -> SqlResult<Datum> {
-    let number = |expr: &Expr| Ok::<_, SqlError>(expr.eval(row, env)?.as_int());
-    let is_slice = indexes.iter().any(|index| matches!(index, Subscript::Slice(..)));
-    if !is_slice {
-        if indexes.len() != array.dimensions.len() {
-            return Ok(Datum::Null);
-        }
-        let mut at = 0;
-        for (index, (lower, length)) in indexes.iter().zip(&array.dimensions) {
-            let Subscript::Index(index) = index else { continue };
-            let offset = number(index)?.and_then(|index| usize::try_from(index - i64::from(*lower)).ok());
-            match offset.filter(|offset| offset < length) {
-                Some(offset) => at = at * length + offset,
-                None => return Ok(Datum::Null),
-            }
-        }
-        return Ok(array.values.get(at).cloned().unwrap_or_default());
-    }
-    let mut bounds = Vec::new();
-    for (position, (lower, length)) in array.dimensions.iter().enumerate() {
-        let last = i64::from(*lower) + i64::try_from(*length).unwrap_or(i64::MAX) - 1;
-        let (from, to) = match indexes.get(position) {
-            None => (i64::from(*lower), last),
-            // Beside slices, a single index means the part from 1 to it.
-            Some(Subscript::Index(index)) => match number(index)? {
-                Some(to) => (1, to),
-                None => return Ok(Datum::Null),
-            },
-            Some(Subscript::Slice(from, to)) => {
-                let bound = |expr: &Option<Expr>, default| match expr {
-                    None => Ok(Some(default)),
-                    Some(expr) => number(expr),
-                };
-                match (bound(from, lower.to_owned().into())?, bound(to, last)?) {
-                    (Some(from), Some(to)) => (from, to),
-                    _ => return Ok(Datum::Null),
-                }
-            }
-        };
-        let (from, to) = (from.max(i64::from(*lower)), to.min(last));
-        if from > to {
-            return Ok(Datum::Array(Arc::new(Array::new(array.element, Vec::new()))));
-        }
-        let offset = usize::try_from(from - i64::from(*lower)).unwrap_or_default();
-        bounds.push((offset, usize::try_from(to - from + 1).unwrap_or_default()));
-    }
-    let mut values = Vec::new();
-    cut(&array.values, &array.dimensions, &bounds, &mut values);
-    Ok(Datum::Array(Arc::new(Array {
-        element: array.element,
-        dimensions: bounds.iter().map(|(_, length)| (1, *length)).collect(),
-        values,
-    })))
-}
-
-/// Copies the part of an array that lies within the bounds of each dimension: offset and length.
-fn cut(values: &[Datum], dimensions: &[(i32, usize)], bounds: &[(usize, usize)], out: &mut Vec<Datum>) {
-    let (Some(((_, length), inner)), Some(((offset, count), inner_bounds))) =
-        (dimensions.split_first(), bounds.split_first())
-    else {
-        out.extend_from_slice(values);
-        return;
-    };
-    let size = values.len() / (*length).max(1);
-    for part in values.chunks(size.max(1)).skip(*offset).take(*count) {
-        cut(part, inner, inner_bounds, out);
-    }
 }

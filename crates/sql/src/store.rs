@@ -14,6 +14,8 @@ pub struct Begin {
     pub read_only: bool,
     /// Measure each step on the way through the cluster.
     pub is_traced: bool,
+    /// Wait until the snapshot has the commits up to this timestamp of the store.
+    pub min_start: Option<u64>,
 }
 
 /// What became of a transaction. Final: it never changes.
@@ -90,6 +92,10 @@ pub trait Transaction: Send + Sync {
     /// The values of keys, in their order. With `for_update`, the commit fails if another
     /// transaction has written one of them.
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>>;
+    /// Lets the commit fail if another transaction has written the key since the snapshot.
+    fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move { self.get(vec![key], true).await.map(drop) })
+    }
     /// Begins a scan. It does not see later writes.
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
     /// Sets a key.

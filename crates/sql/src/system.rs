@@ -2,6 +2,7 @@
 //! the functions that look into it.
 
 mod columns;
+mod dependencies;
 pub(crate) mod describe;
 mod expressions;
 mod functions;

@@ -1,12 +1,13 @@
 //! The settings of a storage node.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_types::{ClusterId, KeyRange, NodeName, limits};
 use serde::{Deserialize, Serialize};
 
-use crate::store::Engine;
+use crate::store::{Base, Engine};
 
 /// The configuration of a storage node. Nodes of one cluster may differ.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -26,6 +27,9 @@ pub struct Config {
     /// checkpoint if the journal was trimmed. Follows from the cluster's configuration.
     #[serde(skip)]
     pub peers: Vec<Peer>,
+    /// The data that the cluster began with. Follows from the cluster's configuration.
+    #[serde(skip)]
+    pub origin: Origin,
     /// The engine that keeps the versions: `fjall` or `sled`. Without this setting, the engine
     /// whose files are in the directory, and fjall if it is empty. Files of the other engine are
     /// refused.
@@ -33,7 +37,7 @@ pub struct Config {
     /// Memory for the engine's cached pages or blocks, in bytes.
     pub cache_bytes: u64,
     /// Memory for the newest versions of keys that are read, in bytes, about, in front of either
-    /// engine; 0 for none.
+    /// engine: half for single keys, half for scans. 0 for none.
     pub newest_cache_bytes: u64,
     /// The retention in milliseconds: older versions are removed, except the newest of each key.
     /// Not below the longest age of a transaction, or long transactions end with SNAPSHOT_TOO_OLD.
@@ -55,6 +59,9 @@ pub struct Config {
     pub max_reads: usize,
     /// The most bytes of requests that run or wait at once, over all connections.
     pub max_read_bytes: usize,
+    /// The most lookups that wait for the disk at once, each on a thread, for each query processor.
+    /// Used only while lookups are slow. With 0, reads wait for the disk one after another.
+    pub prefetch_threads: u8,
     /// The first pause before a broken feed is reopened, in milliseconds. It doubles up to
     /// `feed_backoff_max_ms`.
     pub feed_backoff_ms: u64,
@@ -88,6 +95,18 @@ pub struct Config {
     pub checkpoint_writer: Writer,
 }
 
+/// The data that a cluster held before the first entry of its journal.
+#[derive(Clone, Debug, Default)]
+pub enum Origin {
+    /// None.
+    #[default]
+    Empty,
+    /// Data that only checkpoints hold, so the journal alone can never fill a store.
+    Restored,
+    /// Data that is read from elsewhere when it is needed.
+    Fork(Arc<dyn Base>),
+}
+
 /// Another storage node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
@@ -115,9 +134,10 @@ impl Default for Config {
             cluster: None,
             keys: KeyRange::all(),
             peers: Vec::new(),
+            origin: Origin::Empty,
             engine: None,
             cache_bytes: 128 << 20,
-            newest_cache_bytes: 64 << 20,
+            newest_cache_bytes: 128 << 20,
             retention_ms: u64::try_from(limits::DEFAULT_RETENTION.as_millis()).unwrap_or(u64::MAX),
             sweep_interval_ms: 60_000,
             sweep_pause_ms: 2,
@@ -127,6 +147,7 @@ impl Default for Config {
             page_keys: 50_000,
             max_reads: 20_000,
             max_read_bytes: 64 << 20,
+            prefetch_threads: 16,
             feed_backoff_ms: 20,
             feed_backoff_max_ms: 1_000,
             feed_quiet_ms: 500,

@@ -34,12 +34,9 @@ async fn ask(shared: &Shared) {
         // just now.
         for stream in missing.intersection(&missed) {
             tracing::info!(node = %shared.node, %stream, "the end of a stream is not known to be committed");
-            if let Some(owner) = shared.owners.known(*stream) {
-                shared.owners.forget(*stream, owner.epoch);
-            }
             // A process that answers owns the stream, and reports to the journal nodes what is
             // committed.
-            if let Err(error) = shared.owners.owner(*stream).await {
+            if let Err(error) = shared.owners.find_again(*stream).await {
                 tracing::debug!(node = %shared.node, %stream, %error, "no owner found for a stream that has \
                                                                        ended");
             }

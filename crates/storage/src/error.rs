@@ -111,6 +111,9 @@ pub enum StoreError {
         /// The number of stores that were moved aside.
         count: usize,
     },
+    /// The data that a fork began with cannot be read.
+    #[error("the fork cannot read its past: {0}")]
+    Base(String),
     /// Another process has the store open.
     #[error("the versions in {} are in use by another process", .dir.display())]
     Locked {

@@ -38,7 +38,8 @@ mod shared;
 pub mod store;
 mod wanted_closures;
 
-pub use config::{Config, Peer, Writer};
+pub use checkpoint::InitialCheckpoint;
+pub use config::{Config, Origin, Peer, Writer};
 pub use error::{FeedFault, StoreError};
 pub use service::{run, start, start_with_store};
 pub use store::Engine;

@@ -16,6 +16,7 @@ use meridian_protocol::visibility::Horizon;
 use meridian_types::{KeyRange, RangeId, RangeMap, Timestamp};
 use tokio::time::{Instant, sleep};
 
+use crate::config::Origin;
 use crate::error::StoreError;
 use crate::shared::{Figures, Shared};
 use crate::store::Swept;
@@ -106,6 +107,10 @@ impl Retention {
 
     async fn sweep_all(&mut self) -> Result<(), StoreError> {
         self.move_horizon()?;
+        if matches!(self.shared.config.origin, Origin::Fork(_)) {
+            // Without its tombstones and deletions, a fork would show the keys of its past again.
+            return Ok(());
+        }
         let horizon = self.shared.horizon();
         let map = self.shared.owners.map();
         for range in &map.entries {

@@ -32,8 +32,6 @@ use crate::shared::Shared;
 use crate::store::{VersionStore, aside, engine};
 
 const ROLE: &str = "storage";
-/// The directory of the checkpoints, beside the store's files.
-const CHECKPOINTS: &str = "checkpoint";
 /// How long to wait for a previous instance to release the directory.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
@@ -62,7 +60,7 @@ async fn launch(
     shutdown: CancellationToken,
 ) -> Result<Started, ServiceFailure> {
     config.check().map_err(failure)?;
-    let dir = config.data_dir.join(CHECKPOINTS);
+    let dir = config.data_dir.join(checkpoint::DIRECTORY);
     let files =
         RealFiles::new(&dir).map_err(|error| failure(format!("cannot open {}: {error}", dir.display())))?;
     // Check the checkpoint before creating a store beside it.

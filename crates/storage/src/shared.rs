@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::checkpoint::{Checkpoints, holds};
-use crate::config::Config;
+use crate::config::{Config, Origin};
 use crate::error::StoreError;
 use crate::store::cached::{self, Lookups};
 use crate::store::{HidingStore, Progress, VersionStore};
@@ -130,7 +130,7 @@ impl Shared {
         checkpoints: Checkpoints,
         shutdown: CancellationToken,
     ) -> Result<Self, StoreError> {
-        let horizon = store.horizon()?;
+        let mut horizon = store.horizon()?;
         let applied = store
             .progress()?
             .into_iter()
@@ -138,12 +138,17 @@ impl Shared {
         let applied = applied.collect();
         let figures = Figures::default();
         let cached = cached::with_cache(store, config.newest_cache_bytes, figures.lookups.clone());
+        let mut store = HidingStore::new(cached)?;
+        if let Origin::Fork(base) = &config.origin {
+            store = store.over(base.clone());
+            horizon = horizon.max(base.at());
+        }
         Ok(Self {
             config,
             node: env.node.clone(),
             clock: env.clock.clone(),
             owners,
-            store: Arc::new(HidingStore::new(cached)?),
+            store: Arc::new(store),
             closed: watch::Sender::new(ClosedMap::new()),
             wanted: WantedClosures::default(),
             checkpoints,

@@ -24,6 +24,11 @@ impl Key {
         Self(next.into())
     }
 
+    /// How many bytes at the beginning of both keys are equal.
+    pub fn common_prefix_len(&self, other: &Self) -> usize {
+        self.0.iter().zip(&other.0).take_while(|(a, b)| a == b).count()
+    }
+
     /// Parses a key as it is displayed: text is taken as it is, except for `\xNN` (one byte), `\n`,
     /// `\r`, `\t`, `\\`, `\'` and `\"`. `None` if there is another escape.
     pub fn from_escaped(text: &str) -> Option<Self> {

@@ -19,8 +19,8 @@ pub use id::{
 };
 pub use key::{Key, KeyRange, Write};
 pub use range_map::{
-    Adjudicators, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Reshape, Reshaping,
-    RetiredStream, StreamEnd, StreamOrigin, candidates,
+    Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,
+    Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,
 };
 pub use tables::{TABLES_CATALOG, TABLES_PREFIX, is_table_key};
 pub use time::{Interval, Timestamp, TimestampOverflow};

@@ -141,11 +141,21 @@ pub enum Rule {
     EmptyTable,
     /// I2: a write conflicts with a deletion, after its start, of a range that holds its key.
     DeletedRange,
+    /// R21: transactions are read in commit order only as far as all ranges are closed.
+    CommitCut,
+    /// The journal keeps the commits that are not archived yet.
+    ArchiveHold,
+    /// A checkpoint of the archive counts only from the last moment at which its keys were read.
+    CheckpointEnd,
+    /// A new key is added to the cached span that it falls into.
+    CacheSpans,
+    /// The balancer leaves pinned ranges alone.
+    Pins,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 59] = [
+    pub const ALL: [Self; 64] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -205,6 +215,11 @@ impl Rule {
         Self::RowsFirst,
         Self::EmptyTable,
         Self::DeletedRange,
+        Self::CommitCut,
+        Self::ArchiveHold,
+        Self::CheckpointEnd,
+        Self::CacheSpans,
+        Self::Pins,
     ];
 
     /// Its name on the command line.
@@ -269,6 +284,11 @@ impl Rule {
             Self::RowsFirst => "rows-first",
             Self::EmptyTable => "empty-table",
             Self::DeletedRange => "deleted-range",
+            Self::CommitCut => "commit-cut",
+            Self::ArchiveHold => "archive-hold",
+            Self::CheckpointEnd => "checkpoint-end",
+            Self::CacheSpans => "cache-spans",
+            Self::Pins => "pins",
         }
     }
 }

@@ -1,11 +1,13 @@
 //! The range map: which stream orders which keys.
 
+mod balance;
 mod changes;
 mod ended;
 mod members;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use balance::{Balance, Rebalance};
 pub use changes::{
     ChangeRefused, MAX_CARRIED_BARS, Reshape, Reshaping, RetiredStream, StreamEnd, StreamOrigin,
 };
@@ -41,6 +43,8 @@ pub struct RangeMap {
     pub reshaping: Reshaping,
     /// The drained regions, each with its adjudicators.
     pub drained: BTreeMap<String, BTreeSet<NodeName>>,
+    /// Pins, and what the balancer has changed.
+    pub balance: Balance,
 }
 
 impl RangeMap {
@@ -78,6 +82,7 @@ impl RangeMap {
             entries: entries.collect(),
             reshaping: Reshaping::default(),
             drained: BTreeMap::new(),
+            balance: Balance::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod anomalies;
+mod archive;
 mod bank;
 mod closing;
 mod copies;

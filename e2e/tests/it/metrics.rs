@@ -39,7 +39,8 @@ async fn every_process_publishes_the_metrics_of_its_roles() {
         }
         only_metrics_are_served(cluster.metrics_address(&node)).await;
     }
-    let is_expected = |family: &&&Family| family.name != names::CERTIFICATE.name;
+    let is_expected =
+        |family: &&&Family| family.name != names::CERTIFICATE.name && family.roles != ["archive"];
     let all: BTreeSet<&str> = names::ALL
         .iter()
         .filter(is_expected)

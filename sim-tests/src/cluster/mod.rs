@@ -1,10 +1,11 @@
-//! The simulated cluster: five kinds of services, each in a process on a host of its own.
+//! The simulated cluster: all kinds of services, each in a process on a host of its own.
 
 pub mod clock;
 pub mod disk;
 pub mod distances;
 pub mod messages;
 pub mod node;
+pub mod object_store;
 pub mod points;
 pub mod process;
 pub mod sockets;
@@ -20,6 +21,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use meridian_archive::objects::MemoryObjects;
 use meridian_journal::{DiskIdentity, disk as registration};
 use meridian_types::{ClusterId, DiskId, NodeName, RangeMap};
 use rand::rngs::StdRng;
@@ -64,6 +66,8 @@ pub struct Shared {
     pub points: Points,
     /// The directory for stores on the real disk, created when needed. Nothing depends on its name.
     dir: PathBuf,
+    /// The files of the archive.
+    pub archived: MemoryObjects,
     /// Faults of single messages.
     pub messages: Messages,
     /// Violations that were noticed while the run went on.
@@ -93,6 +97,7 @@ impl Shared {
             time,
             trace,
             points: Points::default(),
+            archived: MemoryObjects::default(),
             alarms: Mutex::default(),
             newest_map: RefCell::new(Arc::new(first_map)),
             changes: RefCell::default(),
@@ -109,6 +114,15 @@ impl Shared {
     pub fn learnt(&self, map: &Arc<RangeMap>) {
         let mut newest = self.newest_map.borrow_mut();
         if map.version > newest.version {
+            if let Some(note) = map
+                .balance
+                .log
+                .last()
+                .filter(|note| Some(*note) != newest.balance.log.last())
+            {
+                let verb = note.1.split(' ').next().unwrap_or_default();
+                self.count_change(&format!("Balancer-{verb}"));
+            }
             newest.clone_from(map);
         }
     }

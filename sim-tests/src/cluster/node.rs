@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use meridian::status::NodeReport;
 use meridian_adjudicator::Lead;
+use meridian_archive::archiver;
 use meridian_journal::{DiskIdentity, Writer};
 use meridian_query::StorageNode;
 use meridian_router::NodeInfo;
@@ -395,6 +396,10 @@ impl Node {
                 let queries = self.in_region(Role::Query);
                 meridian_router::start(config, env, queries, all_nodes(&self.shared), map, stop).await
             }
+            Role::Archive => {
+                let config = self.archiver_config(&env);
+                archiver::start(config, env, owners, stop)
+            }
             Role::Sql => Err(ServiceFailure {
                 role: "sql",
                 what: "the simulated clients run the SQL engine themselves".to_owned(),
@@ -431,6 +436,9 @@ impl Node {
             segment_bytes: plan.segment_bytes,
             trim_min_age_ms: plan.trim_min_age_ms.unwrap_or(default.trim_min_age_ms),
             storage_nodes: self.shared.names(Role::Storage),
+            archivers: self.shared.names(Role::Archive),
+            archive_hold_bytes: plan.archive.hold_bytes.unwrap_or(default.archive_hold_bytes),
+            batch_bytes: plan.archive.batch_bytes,
             writer: Writer::Task,
             replace_lost_disk: self.loss.get() == DiskLoss::MayReplace,
             ..default
@@ -459,6 +467,20 @@ impl Node {
         }
     }
 
+    fn archiver_config(&self, env: &Env) -> archiver::Config {
+        let plan = &self.shared.plan.archive;
+        archiver::Config {
+            cluster: self.identity.cluster,
+            configured: Some(plan.settings.clone()),
+            files: self.disk.files(),
+            archivers: self.shared.names(Role::Archive),
+            journals: self.nearest(Role::Journal),
+            queries: self.nearest(Role::Query),
+            sizes: plan.sizes,
+            simulated: Some(Arc::new(super::object_store::connect(&self.shared, env.rng()))),
+        }
+    }
+
     fn adjudicator_config(&self) -> meridian_adjudicator::Config {
         let plan = &self.shared.plan;
         meridian_adjudicator::Config {
@@ -467,6 +489,7 @@ impl Node {
             recent_bytes: plan.recent_bytes,
             hand_over_bytes: plan.hand_over_bytes,
             return_after_ms: plan.return_after_ms,
+            balance: plan.balance,
             lead: match plan.lead_ms {
                 Some(ms) => Lead::Fixed { ms },
                 None => Lead::Auto {

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use meridian_rpc::FaultPoints;
 
 /// All places, by the names that services give them.
-pub const PLACES: [&str; 15] = [
+pub const PLACES: [&str; 17] = [
     "adjudicator: decided",
     "adjudicator: lease renewed",
     "adjudicator: voted",
@@ -25,6 +25,8 @@ pub const PLACES: [&str; 15] = [
     "storage: checkpoint synced",
     "storage: partly copied",
     "storage: partly loaded",
+    "archive: transactions read",
+    "archive: partly copied",
 ];
 
 /// A new owner has sent its `Opened` record, which is not committed yet.

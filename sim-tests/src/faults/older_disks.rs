@@ -130,7 +130,9 @@ impl Faults {
                 }
             }
             Stage::Parted(copy, witness, until) if until <= now => {
-                if is_same_process(cluster, witness) {
+                // Takeovers detect the copy stream by stream. The witness knows nothing of a stream
+                // that grew only while it was cut off, which the protocol does not cover.
+                if is_same_process(cluster, witness) && self.is_known_to_be_outdated(cluster, &copy) {
                     self.stop_all_but(cluster, witness, copy.node, now);
                     self.put_back_journal_disk(sim, cluster, copy)
                 } else {
@@ -161,6 +163,7 @@ impl Faults {
     /// each stream that grew since, and has promised as high an epoch.
     fn is_known_to_be_outdated(&self, cluster: &Cluster, copy: &JournalCopy) -> bool {
         let streams = |index: usize| cluster.nodes.get(index).map(|node| node.streams());
+        let name = cluster.nodes.get(copy.node).map(|node| node.name());
         let present = streams(copy.node).unwrap_or_default();
         let copied = |stream: u64| copy.last.get(&stream).copied().unwrap_or_default();
         let has_grown = present
@@ -176,7 +179,8 @@ impl Faults {
                         return false;
                     };
                     let copied = copied(*stream);
-                    let knows_more = known.committed_lsn > copied || status.last_lsn <= copied;
+                    let acked = name.and_then(|name| known.acked.get(name));
+                    let knows_more = acked.is_some_and(|acked| *acked > copied) || status.last_lsn <= copied;
                     known.promised_epoch >= status.promised_epoch && knows_more
                 })
             })

@@ -5,8 +5,10 @@
 //! logged ([`crate::events`]). They find a broken rule even if no client noticed, and show the
 //! events that prove it.
 
+pub mod balancer;
 pub mod clients;
 pub mod coverage;
+pub mod i10_archive;
 pub mod i1_recency;
 pub mod i2_first_committer_wins;
 pub mod i2s_serializable;
@@ -167,6 +169,7 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         journal_nodes::check,
         journal_trimming::check,
         range_changes::check,
+        balancer::check,
     ];
     let mut violations = coverage::check(evidence);
     violations.extend(rules.iter().flat_map(|check| check(&log)));

@@ -38,8 +38,9 @@ impl Mutation {
                 left_behind,
             ),
             Self::Rule(Rule::ForgottenPromise) => ("journal disks replaced by older copies", older_disks),
-            Self::Rule(Rule::TrimEarly) => ("trimming, in small segments", trimming),
+            Self::Rule(Rule::TrimEarly | Rule::ArchiveHold) => ("trimming, in small segments", trimming),
             Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", shared_keys),
+            Self::Rule(Rule::Pins) => ("an eager balancer, an operator who moves and pins", pins),
             Self::Rule(Rule::WindowLow) => ("little memory for recent writes", little_memory),
             Self::Rule(Rule::TakeoverFloor | Rule::ClosureLease) => (
                 "a tuned lead, a wide clock bound, a short lease, adjudicators crash",
@@ -248,6 +249,15 @@ fn clocks_apart(plan: &mut Plan) {
 fn shared_keys(plan: &mut Plan) {
     let rng = &mut StdRng::seed_from_u64(plan.seed);
     plan.shards = Shards::divided(rng, &plan.node_counts, &plan.regions, &plan.clients, plan.keys);
+}
+
+fn pins(plan: &mut Plan) {
+    plan.balance = crate::plan::EAGER_BALANCE;
+    plan.changes = Some(RangeChanges {
+        weights: [1, 0, 0],
+        every: Duration::from_secs(1),
+        ..RangeChanges::restless(&plan.clients, plan.keys)
+    });
 }
 
 fn little_memory(plan: &mut Plan) {

@@ -2,6 +2,7 @@
 //! faults at random rates (swarm testing), because a run with all faults at once hides what only a
 //! few of them reveal.
 
+mod archive;
 mod changes;
 mod clients;
 mod faults;
@@ -13,6 +14,7 @@ mod sql;
 
 use std::time::Duration;
 
+use meridian_adjudicator::Balance;
 use meridian_storage::Engine;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -22,6 +24,7 @@ use crate::mutation::Mutation;
 use crate::seams::derive;
 use crate::workload::OPERATOR;
 
+pub use archive::ArchivePlan;
 pub use changes::RangeChanges;
 pub use clients::{ClientHost, Clients, WorkloadKind};
 pub use faults::{Faults, MessageFaults};
@@ -36,6 +39,14 @@ const LEAST_RECENT_BYTES_FAR: usize = 64 << 10;
 
 /// The same if there are SQL clients, whose transactions take many round trips.
 const LEAST_RECENT_BYTES_SQL: usize = 1 << 20;
+/// With these settings the balancer finds any load too high.
+pub const EAGER_BALANCE: Balance = Balance {
+    enabled: true,
+    interval_ms: 400,
+    busy_commits_per_s: 1,
+    merge_after_s: 1,
+    max_ranges: Ranges::MOST,
+};
 
 /// The plan of one run.
 #[derive(Clone, Debug)]
@@ -56,6 +67,8 @@ pub struct Plan {
     pub shards: Shards,
     /// The engine of the storage nodes; `None` to keep versions in memory.
     pub engine: Option<Engine>,
+    /// The archive.
+    pub archive: ArchivePlan,
     /// How often storage nodes write checkpoints, and how many versions at a time.
     pub checkpoints: (Duration, usize),
     /// Clocks may exceed their bound by far during the faults. Then recency (I1) is not promised,
@@ -91,6 +104,8 @@ pub struct Plan {
     /// The memory of a storage node's cache of newest versions: too little for most of them, or
     /// enough for all.
     pub newest_cache_bytes: u64,
+    /// The settings of the balancer: the defaults, or ones with which it acts within seconds.
+    pub balance: Balance,
     /// The deadline of client calls.
     pub deadline: Duration,
     /// The clients of each workload.
@@ -138,6 +153,7 @@ impl Plan {
             shards: Shards::default(),
             // This name must stay, or the seeds would choose other engines.
             engine: engine(&mut part("sled")),
+            archive: ArchivePlan::new(&mut part("archive")),
             checkpoints: checkpoints(&mut part("checkpoints")),
             clocks_beyond_bound: part("clocks").random_bool(0.12),
             clock_bound: Duration::from_micros(*pick(rng, &[10, 500, 2_000, 10_000, 50_000])),
@@ -158,7 +174,8 @@ impl Plan {
             deadline: Duration::from_millis(*pick(rng, &[1_500, 4_000, 10_000])),
             read_along_entries: *pick(&mut part("standby"), &[1, 10, 100, 8_192]),
             page_bytes: *pick(&mut part("pages"), &[600, 4 << 10, 256 << 10]),
-            newest_cache_bytes: *pick(&mut part("newest cache"), &[1 << 10, 3 << 10, 64 << 20]),
+            newest_cache_bytes: *pick(&mut part("newest cache"), &[2 << 10, 6 << 10, 64 << 20]),
+            balance: *pick(&mut part("balance"), &[Balance::default(), EAGER_BALANCE]),
             clients: Clients::new(&mut part("clients")),
             sql: SqlClients::new(&mut part("sql")),
             keys: *pick(rng, &[3, 6, 20]),

@@ -44,6 +44,7 @@ impl NodeCounts {
             Role::Router => self.routers,
             // The simulated clients run the SQL engine themselves.
             Role::Sql => 0,
+            Role::Archive => 2,
         }
     }
 

@@ -15,19 +15,19 @@ use rand::rngs::StdRng;
 use super::notes::Notes;
 use super::session::{Session, integer};
 
-/// How many counters there are.
-const COUNTERS: i64 = 2;
+/// How many counters all processes increment. The others belong to `crowd`.
+pub(super) const COUNTERS: i64 = 2;
+pub(super) const INCREMENT: &str = "UPDATE counter SET n = n + 1 WHERE id = $1";
 
 pub(super) const SETUP: &str = "
     CREATE TABLE counter (id int PRIMARY KEY, n int NOT NULL);
-    INSERT INTO counter VALUES (0, 0), (1, 0);";
+    INSERT INTO counter VALUES (0, 0), (1, 0), (2, 0), (3, 0);";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let id = rng.random_range(0..COUNTERS);
     let result = match rng.random_bool(0.7) {
         true => {
-            let text = "UPDATE counter SET n = n + 1 WHERE id = $1";
-            let result = session.repeat(text, vec![Datum::Int8(id)]).await;
+            let result = session.repeat(INCREMENT, vec![Datum::Int8(id)]).await;
             // A node was lost before the commit, or while the engine ran the statement again.
             let is_lost = |error: &SqlError| {
                 let has = |text: &Option<String>, part| text.as_ref().is_some_and(|text| text.contains(part));

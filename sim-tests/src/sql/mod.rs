@@ -10,6 +10,7 @@
 //! | `names` | no two people have the same name |
 //! | `families` | every child has its parent |
 //! | `counters` | every increment counts once, and none has to be tried again by its client |
+//! | `crowd` | a read sees every increment that was acknowledged before it |
 //! | `forms` | all rows fit the present schema, and none went into a table that was gone |
 //! | `loads` | the rows of one COPY are seen together or not at all |
 //! | `piles` | a large load into an empty table loses no row of others |
@@ -24,6 +25,7 @@
 mod auditor;
 mod changes;
 mod counters;
+mod crowd;
 mod families;
 mod forms;
 mod loads;
@@ -183,6 +185,7 @@ pub fn start(
     notes: &Rc<Notes>,
     plan: &SqlClients,
 ) {
+    notes.may_miss_tables.set(shared.plan.clocks_beyond_bound);
     for (host, number) in plan.hosts.iter().zip(1..) {
         let name = format!("{SQL_HOST}{number}");
         let connector = Connector::new(&name, shared, host).for_sql();
@@ -190,6 +193,7 @@ pub fn start(
             number,
             seed: shared.plan.seed,
             think: shared.plan.think,
+            are_clocks_right: !shared.plan.clocks_beyond_bound,
             time: shared.time.clone(),
             control: control.clone(),
             notes: notes.clone(),
@@ -207,6 +211,8 @@ struct Process {
     number: usize,
     seed: u64,
     think: Duration,
+    /// Otherwise reads may miss recent commits.
+    are_clocks_right: bool,
     time: SimTime,
     control: Rc<Control>,
     notes: Rc<Notes>,
@@ -225,6 +231,13 @@ impl Process {
         let name = format!("{SQL_HOST}{}-changes", self.number);
         let session = Session::new(&name, &engine, self.rng(&format!("{name} session")))?;
         all.push(changes::run(self, session, self.rng(&name)).boxed_local());
+        if self.plan.works.contains(&Work::Counters) {
+            let name = format!("{SQL_HOST}{}-crowd", self.number);
+            let names = (0..crowd::SESSIONS).map(|number| format!("{name}-{number}"));
+            let sessions = names.map(|name| Session::new(&name, &engine, self.rng(&name)));
+            let sessions = sessions.collect::<SqlResult<_>>()?;
+            all.push(crowd::run(self, sessions, self.rng(&name)).boxed_local());
+        }
         if self.number == 1 {
             all.push(auditor::run(self, connector).boxed_local());
         }

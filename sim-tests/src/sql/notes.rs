@@ -15,6 +15,8 @@ use crate::invariants::Violation;
 pub struct Notes {
     /// The tables exist.
     pub(super) is_ready: Cell<bool>,
+    /// Clocks may exceed their bounds, so a snapshot can precede the creation of the tables (I1).
+    pub(super) may_miss_tables: Cell<bool>,
     /// The auditor has checked everything.
     pub(super) is_audited: Cell<bool>,
     /// The table `load` has had rows.
@@ -63,7 +65,8 @@ impl Notes {
             mistake,
         ];
         // Clocks may be wrong by more than they say.
-        let is_clock = error.message.contains("after this node's time");
+        let is_clock = error.message.contains("after this node's time")
+            || (error.code == state::UNDEFINED_TABLE && self.may_miss_tables.get());
         if !expected.contains(&error.code) && !is_clock {
             let what = format!("{who} got {}: {}", error.code, error.message);
             self.report("SQL: only expected errors", what);
@@ -91,6 +94,11 @@ impl Tallies {
             Err(error) if error.code == state::TRANSACTION_RESOLUTION_UNKNOWN => tally.unknown += 1,
             Err(_) => {}
         }
+    }
+
+    /// How many are known to have committed so far.
+    pub(super) fn acknowledged(&self, what: i64) -> i64 {
+        self.0.borrow().get(&what).map_or(0, |tally| tally.acknowledged)
     }
 
     /// Compares the counts with those in the cluster, and describes the first that cannot be.

@@ -67,6 +67,7 @@ impl Session {
                 prepared
             }
         };
+        self.session.expect_sync();
         self.execute(prepared, values, "").await
     }
 

@@ -1,5 +1,5 @@
-//! The operator: moves, splits and merges ranges, and drains regions, while clients run and faults
-//! are injected.
+//! The operator: moves, splits, merges and pins ranges, and drains regions, while clients run and
+//! faults are injected.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,6 +88,13 @@ fn choose(
     let kinds = [0_usize, 1, 2];
     let kind = kinds.choose_weighted(rng, |kind| changes.weights[*kind]).ok()?;
     match kind {
+        0 if rng.random_ratio(1, 4) => {
+            let range = map.entries.choose(rng)?.id;
+            Some(match map.balance.pinned.contains(&range) {
+                true => ("RangeUnpin", RangeChange::Unpin(range.0)),
+                false => ("RangePin", RangeChange::Pin(range.0)),
+            })
+        }
         0 if has_regions && rng.random_ratio(1, 3) => drain_or_undrain(rng, map),
         0 => {
             let range = map.entries.choose(rng)?;

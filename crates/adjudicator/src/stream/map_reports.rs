@@ -6,14 +6,11 @@ use std::time::Duration;
 
 use meridian_rpc::internal::ChangeRequest;
 use meridian_rpc::internal::change_request::Change;
-use meridian_rpc::internal::meta_client::MetaClient;
 use meridian_rpc::meta::sealed_to_wire;
 use meridian_types::{StreamEnd, StreamId};
 
 use crate::context::Context;
 
-/// How long one node may take to answer: the meta stream may need a takeover first.
-const META_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two rounds for a stream that has ended: its keys wait for the new map.
 const SEALED_PAUSE: Duration = Duration::from_millis(100);
 /// After a refusal.
@@ -65,20 +62,15 @@ async fn change_map(ctx: &Context, stream: StreamId, change: impl Fn() -> Option
             known_version: map.version,
             change: Some(change),
         };
-        for node in map.adjudicators() {
-            let mut client = MetaClient::new(ctx.env.network.transport(node));
-            match tokio::time::timeout(META_TIMEOUT, client.change(request.clone())).await {
-                Ok(Ok(answer)) if answer.get_ref().version > 0 => return,
-                Ok(Ok(answer)) if !answer.get_ref().refused.is_empty() => {
-                    // From this version on a map refuses it only for its size, and there may be
-                    // room later.
-                    let why = &answer.get_ref().refused;
-                    tracing::warn!(%stream, why, "a change of the range map that a stream needs is refused; retrying");
-                    tokio::time::sleep(REFUSED_PAUSE).await;
-                }
-                // Another node owns the meta stream, or none does yet.
-                _ => {}
+        match crate::meta::request_change(ctx, &map, request).await {
+            Some(Ok(())) => return,
+            Some(Err(why)) => {
+                // From this version on a map refuses it only for its size, and there may be room
+                // later.
+                tracing::warn!(%stream, %why, "a change of the range map that a stream needs is refused; retrying");
+                tokio::time::sleep(REFUSED_PAUSE).await;
             }
+            None => {}
         }
         tokio::time::sleep(pause).await;
     }

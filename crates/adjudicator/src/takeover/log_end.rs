@@ -30,6 +30,8 @@ pub(crate) struct LogEnd {
     /// or to forget; it never falls, though clocks may.
     horizon: Timestamp,
     first_commit: Option<Timestamp>,
+    /// The end of the first `Lease`.
+    first_lease: Option<Timestamp>,
     pub(super) commits: Commits,
     pub(super) barred: Vec<(TxnId, Lsn)>,
     pub(super) last_commit: Timestamp,
@@ -149,14 +151,17 @@ impl LogEnd {
 
     /// Transactions that began before this may have an outcome that was not read. A journal node
     /// keeps everything younger than the retention, but one whose clock runs ahead has trimmed
-    /// more. Then the limit is the first commit that is left: everything that was trimmed, `Barred`
-    /// records too, was appended before it.
+    /// more. Then the limit is the first commit or lease that is left: everything that was trimmed,
+    /// `Barred` records too, was appended before it.
     pub(super) fn outcome_low(&self) -> Timestamp {
         match self.base {
-            Some(base) => self
-                .horizon
-                .max(base.last_commit)
-                .max(self.first_commit.unwrap_or_default()),
+            Some(base) => self.horizon.max(base.last_commit).max(
+                self.first_commit
+                    .into_iter()
+                    .chain(self.first_lease)
+                    .min()
+                    .unwrap_or_default(),
+            ),
             None if self.first.0 <= 1 => Timestamp::ZERO,
             None => self.horizon,
         }
@@ -183,7 +188,11 @@ impl LogEnd {
                 }
             }
             (Kind::Barred, Some(txn)) => self.barred.push((txn, at.lsn)),
-            (Kind::Lease | Kind::Opened, None) => self.last_lease = Some(at.lsn),
+            (Kind::Lease, None) => {
+                self.first_lease.get_or_insert(timestamp);
+                self.last_lease = Some(at.lsn);
+            }
+            (Kind::Opened, None) => self.last_lease = Some(at.lsn),
             (Kind::Sealed, None) => self.sealed = Some((timestamp, at.lsn)),
             (Kind::Map, None) => self.last_map = Some(at.lsn),
             _ => {}
@@ -198,6 +207,36 @@ mod tests {
 
     use super::*;
     use crate::records;
+
+    #[test]
+    fn a_log_that_was_trimmed_up_to_an_old_lease_forgets_nothing_recent() {
+        let mut end = LogEnd {
+            commits: Commits::new(1_000),
+            ..LogEnd::default()
+        };
+        end.begin(
+            None,
+            Some(LogBase {
+                position: Position::new(1, 7),
+                ..LogBase::default()
+            }),
+        );
+        let lease = Entry {
+            epoch: 1,
+            lsn: 8,
+            kind: Kind::Lease.into(),
+            timestamp: 40,
+            ..Entry::default()
+        };
+        let commit = records::commit(
+            Position::new(1, 9),
+            TxnId::default(),
+            Timestamp(900),
+            Bytes::new(),
+        );
+        end.add(&[lease, commit]).unwrap();
+        assert_eq!(end.outcome_low(), Timestamp(40));
+    }
 
     #[test]
     fn forgotten_outcomes_stay_forgotten_when_the_clock_steps_back() {

@@ -175,8 +175,16 @@ impl Run {
             self.cluster.journals[journal].restart();
         }
         sleep(Duration::from_secs(5)).await;
-        let (owner, epoch) = self.cluster.locate("a1").await;
-        sleep(Duration::from_secs(2)).await;
+        // Once it is used again, the range may get a new epoch, or return to its first choice.
+        let mut known = self.cluster.locate("a1").await;
+        for _ in 0..3 {
+            sleep(Duration::from_secs(2)).await;
+            let before = std::mem::replace(&mut known, self.cluster.locate("a1").await);
+            if before == known {
+                break;
+            }
+        }
+        let (owner, epoch) = known;
         let fence = Txn::writing(self.cluster.new_txn(), self.cluster.now(), "end");
         self.cluster.open(&owner, epoch).await.commit(&fence).await;
         let log = self.cluster.journals[0].entries();

@@ -1,6 +1,7 @@
 //! The subcommands.
 
 pub mod args;
+pub mod balance;
 pub mod compare;
 pub mod minimum;
 pub mod overload;

@@ -19,6 +19,7 @@ pub(super) fn sample() -> ClusterStatusResponse {
             committed_lsn: 118,
             lease_end: LEASE_END,
             bytes: 65_536,
+            ..StreamStatus::default()
         });
     });
     let adjudicator = service("adjudicator", |service| {
@@ -36,6 +37,8 @@ pub(super) fn sample() -> ClusterStatusResponse {
             closed: LEASE_END - 2,
             replicas: HashMap::from([("n1".to_owned(), 120), ("n2".to_owned(), 115)]),
             candidates: vec!["n1".to_owned(), "n2".to_owned()],
+            load: HashMap::from([("a".to_owned(), 90), ("b".to_owned(), 7)]),
+            pinned: true,
             ..OwnedRangeStatus::default()
         });
     });

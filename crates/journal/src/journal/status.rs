@@ -134,6 +134,11 @@ impl Journal {
             committed_lsn: stream.log.committed().0,
             lease_end: stream.summary.lease_end.0,
             bytes: stream.index.bytes(),
+            acked: self
+                .acked_by_name(&stream.acked.1)
+                .into_iter()
+                .map(|acked| (acked.node, acked.lsn))
+                .collect(),
         });
         let is_rejoining = state
             .streams
@@ -146,6 +151,7 @@ impl Journal {
             ("records".to_owned(), state.figures.records),
             ("append_connections".to_owned(), state.connections.len() as u64),
             ("log_bytes".to_owned(), state.figures.log_bytes),
+            ("archive_hold_bytes".to_owned(), self.config.archive_hold_bytes),
             ("waiting_messages".to_owned(), state.pending.len() as u64),
         ]);
         ServiceStatus {

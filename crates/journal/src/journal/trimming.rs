@@ -50,15 +50,7 @@ impl Journal {
         let limit = trim_policy::trim_limit(&trim_state(&state, id, stream, horizon))
             .max(stream.index.base().position.lsn);
         segments.spans.extend(stream.replaced.spans(&stream.index));
-        let last = segments.first_kept().saturating_sub(1);
-        for (_, slot) in stream.index.from(limit.next()) {
-            if !slot.location.is_up_to(last) {
-                break;
-            }
-            let is_copy = slot.location.segment & Location::IN_BASE != 0;
-            let segment = if is_copy { 0 } else { slot.location.segment };
-            *segments.needed.entry(segment).or_default() += u64::from(slot.location.len);
-        }
+        segments.add_needed(stream.index.from(limit.next()).map(|(_, slot)| slot.location));
         limit
     }
 
@@ -142,13 +134,19 @@ fn trim_state(state: &JournalState, id: StreamId, stream: &Stream, horizon: Time
         .max(state.checkpoints.highest(id))
         .min(index.last());
     let last_old_commit = Lsn(index.first_from(horizon).0 - 1);
+    // An archive keeps all ranges in use. It also implies that no adjudicator is left of the
+    // versions that expect an old commit after the base.
+    let last_old_lease = state
+        .holds
+        .archived()
+        .and_then(|_| index.last_old_lease(last_old_commit, committed, horizon));
     TrimState {
         is_meta: id == StreamId::META,
         committed,
         checkpointed: state.checkpoints.of_all(id),
         // Uncommitted entries may be replaced by others with other timestamps.
-        last_old_commit: if last_old_commit <= committed {
-            last_old_commit
+        last_old: if last_old_commit <= committed {
+            last_old_lease.unwrap_or(last_old_commit)
         } else {
             Lsn(0)
         },

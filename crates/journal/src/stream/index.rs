@@ -1,11 +1,11 @@
 //! The location, timestamp and kind of each entry of a stream.
 
-use std::collections::VecDeque;
-
 use meridian_protocol::takeover::RecoveredLog;
 use meridian_rpc::internal::entry::Kind;
+use meridian_types::limits::OUTCOME_RETENTION;
 use meridian_types::{LogBase, Lsn, Timestamp};
 
+use super::block_queue::BlockQueue;
 use crate::wal::Location;
 
 /// One entry.
@@ -25,7 +25,7 @@ pub struct Slot {
 #[derive(Default)]
 pub struct Index {
     base: LogBase,
-    slots: VecDeque<Slot>,
+    slots: BlockQueue<Slot>,
     bytes: u64,
     /// The first `Sealed` record.
     sealed: Option<Lsn>,
@@ -66,7 +66,7 @@ impl Index {
         let skip = usize::try_from(lsn.0.saturating_sub(first)).unwrap_or(usize::MAX);
         let skip = skip.min(self.slots.len());
         let number = move |(offset, slot)| (Lsn(first + (skip + offset) as u64), slot);
-        self.slots.range(skip..).enumerate().map(number)
+        self.slots.range(skip..self.slots.len()).enumerate().map(number)
     }
 
     /// The first `Sealed` record.
@@ -114,13 +114,11 @@ impl Index {
         let Some(place) = self.place_of(base.position.lsn) else {
             return;
         };
-        for slot in self.slots.drain(..(place + 1).min(self.slots.len())) {
+        for slot in self.slots.range(0..place + 1) {
             self.bytes -= u64::from(slot.location.len);
         }
+        self.slots.remove_front(place + 1);
         self.base = base;
-        if self.slots.capacity() > 1_024 && self.slots.len() < self.slots.capacity() / 4 {
-            self.slots.shrink_to(self.slots.len() * 2);
-        }
         if self.sealed.is_some_and(|sealed| sealed <= base.position.lsn) {
             self.sealed = None;
         }
@@ -152,7 +150,8 @@ impl Index {
     pub fn cut_after(&mut self, lsn: Lsn) -> Vec<Slot> {
         let keep = lsn.0.saturating_sub(self.base.position.lsn.0);
         let keep = usize::try_from(keep).unwrap_or(usize::MAX).min(self.slots.len());
-        let removed: Vec<Slot> = self.slots.split_off(keep).into();
+        let removed: Vec<Slot> = self.slots.range(keep..self.slots.len()).copied().collect();
+        self.slots.truncate(keep);
         self.bytes -= removed
             .iter()
             .map(|slot| u64::from(slot.location.len))
@@ -184,6 +183,23 @@ impl Index {
             }
         }
         Lsn(self.base.position.lsn.0 + low as u64 + 1)
+    }
+
+    /// The last lease that ended before `horizon`, between `commit` and the next commit, and not
+    /// after `last`. A range that is read but never written appends nothing but leases.
+    pub fn last_old_lease(&self, commit: Lsn, last: Lsn, mut horizon: Timestamp) -> Option<Lsn> {
+        let after_bar = horizon.saturating_sub(OUTCOME_RETENTION);
+        let mut found = None;
+        for (lsn, slot) in self.from(commit.next()).take_while(|(lsn, _)| *lsn <= last) {
+            match slot.kind {
+                Kind::Lease if slot.timestamp < horizon => found = Some(lsn),
+                // A bar has no timestamp. It goes once a later lease shows that it has expired.
+                Kind::Barred => horizon = after_bar,
+                Kind::Opened | Kind::Released => {}
+                _ => break,
+            }
+        }
+        found
     }
 
     fn place_of(&self, lsn: Lsn) -> Option<usize> {

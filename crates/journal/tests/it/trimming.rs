@@ -7,11 +7,12 @@ use meridian_journal::files::{Fault, MemoryFiles};
 use meridian_journal::wal::{BASE_FILE, NEW_BASE_FILE, segment_name, segment_number};
 use meridian_journal::{Config, StartError, disk};
 use meridian_rpc::internal::append_reply::Result as Reply;
+use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{
-    AppendRequest, CheckpointedRequest, CommittedPosition, Entry, FeedRequest, FeedStart, LogBase,
-    ReadRequest, ReadResponse,
+    AppendRequest, CheckpointedRequest, CommittedPosition, Entry, FeedRequest, FeedStart, FetchRequest,
+    HoldRequest, LogBase, ReadRequest, ReadResponse,
 };
 use tonic::Code;
 
@@ -598,4 +599,88 @@ async fn a_replaced_disk_is_rebuilt_from_the_owners_base() {
     let _node = start(&world, &files).await;
     assert!(!world.fence("j1", 9, "a9").await.rejoining);
     assert_eq!(lsns(&world.read_all("j1").await), [101, 102]);
+}
+
+fn archiving(archive_hold_bytes: u64) -> Config {
+    Config {
+        archivers: vec!["s1".into()],
+        archive_hold_bytes,
+        ..config()
+    }
+}
+
+async fn hold(world: &World, archived: u64) -> CommitLogClient<meridian_rpc::Transport> {
+    let mut client = CommitLogClient::new(world.env("s1").network.transport(&"j1".into()));
+    let request = HoldRequest {
+        node: "s1".to_owned(),
+        archived: Some(archived),
+        changed: 0,
+    };
+    client.hold(request).await.unwrap();
+    client
+}
+
+/// Starts a node with this log, which is committed and in all checkpoints.
+async fn checkpointed(world: &World, config: Config, log: Vec<Entry>) -> Node {
+    let files = Arc::new(registered("j1", 1));
+    let node = world.try_start(config, "j1", files).await.unwrap();
+    world.fence("j1", 1, "a1").await;
+    let mut link = Link::open(world.client("j1"), "a1").await;
+    let mut prev = (0, 0);
+    for entry in log {
+        let lsn = entry.lsn;
+        assert_eq!(
+            link.append(append(1, prev, vec![entry], lsn)).await,
+            matched(1, lsn)
+        );
+        prev = (1, lsn);
+    }
+    report(world, "s1", 1, prev.1).await;
+    report(world, "s2", 1, prev.1).await;
+    node
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_leases_go_without_a_later_commit_but_a_recent_bar_stays() {
+    let entry = |lsn| match lsn {
+        1 => opened(1, 1),
+        200 => Entry {
+            kind: Kind::Barred.into(),
+            timestamp: 0,
+            ..commit(1, lsn, &[])
+        },
+        _ => Entry {
+            timestamp: NOW - AGE + lsn,
+            ..old_lease(1, lsn)
+        },
+    };
+    let world = World::default();
+    let _node = checkpointed(&world, archiving(1 << 20), (1..=400).map(entry).collect()).await;
+    hold(&world, NOW).await;
+    assert_eq!(trimmed(&world).await.position.unwrap().lsn, 198);
+}
+
+#[tokio::test(start_paused = true)]
+async fn commits_stay_for_the_archive_until_the_log_reaches_its_limit() {
+    let world = World::default();
+    let _node = checkpointed(&world, archiving(1 << 20), log()).await;
+    assert_untrimmed(&world).await;
+    let archived = NOW - AGE + 25;
+    let mut client = hold(&world, archived).await;
+    let base = trimmed(&world).await;
+    let mut fetch = async |after_commit| {
+        let request = FetchRequest {
+            stream: STREAM,
+            after_lsn: 0,
+            after_commit,
+        };
+        client.fetch(request).await.unwrap().into_inner()
+    };
+    assert_eq!(fetch(archived).await.entries[0].lsn, 26);
+    assert_eq!(fetch(base.last_commit).await.trimmed, None);
+    assert_eq!(fetch(base.last_commit - 1).await.trimmed, Some(base));
+
+    let world = World::default();
+    let _node = checkpointed(&world, archiving(10 << 10), log()).await;
+    assert!(trimmed(&world).await.last_commit > archived);
 }

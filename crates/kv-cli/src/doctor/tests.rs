@@ -210,6 +210,7 @@ fn every_finding_is_in_docs_alarms() {
     let alarms = include_str!("../../../../docs/alarms.md");
     let sources = [
         include_str!("../doctor.rs"),
+        include_str!("archive.rs"),
         include_str!("clocks.rs"),
         include_str!("journal.rs"),
         include_str!("probe.rs"),

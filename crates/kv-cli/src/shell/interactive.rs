@@ -1,65 +1,54 @@
-//! The shell at a terminal, with line editing, history, completion and timing.
+//! The shell at a terminal: runs what is typed, times it, and decides what ^C means.
 
 use std::io::IsTerminal;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use rustyline::completion::Completer;
-use rustyline::error::ReadlineError;
-use rustyline::highlight::Highlighter;
-use rustyline::hint::Hinter;
-use rustyline::history::FileHistory;
-use rustyline::validate::{ValidationContext, ValidationResult, Validator};
-use rustyline::{Config, Context, Editor, Helper};
 use tokio::time::Instant;
 
-use crate::command::{Command, NAMES, parse};
+use super::editor::{Editor, Typed};
+use super::script::Next;
+use crate::command::Command;
 use crate::failure::{Code, Failure};
+use crate::interrupt::Interrupt;
 use crate::shell::{Shell, remark};
-use crate::words::{SplitError, split};
-
-const HISTORY_LINES: usize = 10_000;
+use crate::statement::parse;
+use crate::words::split;
 
 /// Reads and runs commands until the user exits.
 pub async fn run(shell: &mut Shell) -> Result<(), Failure> {
-    let broken =
-        |error: ReadlineError| Failure::new(Code::Failed, format!("cannot use the terminal: {error}"));
-    let config = Config::builder()
-        .max_history_size(HISTORY_LINES)
-        .map_err(broken)?
-        .history_ignore_space(true)
-        .auto_add_history(true)
-        .build();
-    let mut editor: Editor<Assistant, FileHistory> = Editor::with_config(config).map_err(broken)?;
-    editor.set_helper(Some(Assistant));
-    let history = history_file();
-    if let Some(file) = &history {
-        // At the first start the file does not exist.
-        let _ = editor.load_history(file);
-    }
+    shell.reads_standard_input = true;
+    // From here on, a ^C between the prompt and a command does not kill the process.
+    Interrupt::listen()?;
+    let mut editor = Editor::open()?;
     remark("type help for the commands, ^D to exit");
-    let mut interrupted = false;
+    let mut has_warned = false;
     loop {
-        match editor.readline(&shell.prompt()) {
-            Ok(input) => {
-                interrupted = false;
-                if run_input(shell, &input).await? {
-                    break;
+        let was_warned = std::mem::take(&mut has_warned);
+        match editor.read(&shell.prompt(), &shell.client)? {
+            Typed::Input(input) => match run_input(shell, &input).await {
+                Ok(Next::Continue) => {}
+                Ok(Next::Exit) => break,
+                Err(failure) => {
+                    remark(&failure.to_string());
+                    if failure.code == Code::Interrupted {
+                        editor.discard_waiting_input()?;
+                    }
                 }
-            }
-            Err(ReadlineError::Interrupted) if !interrupted => {
-                interrupted = true;
-                remark("press ^C again or ^D to exit");
-            }
-            Err(ReadlineError::Interrupted | ReadlineError::Eof) => break,
-            Err(error) => return Err(broken(error)),
+            },
+            Typed::Cleared => {}
+            Typed::Interrupt => match cost_of_leaving(shell) {
+                Some(cost) if !was_warned => {
+                    remark(&format!(
+                        "leaving the shell {cost}; press ^C again or ^D to leave"
+                    ));
+                    has_warned = true;
+                }
+                _ => break,
+            },
+            Typed::End => break,
         }
     }
-    if let Some(file) = &history
-        && let Err(error) = editor.save_history(file)
-    {
-        remark(&format!("cannot save the history in {}: {error}", file.display()));
-    }
+    editor.save_history();
     if shell.in_transaction() {
         remark("rolling back the open transaction");
         let _ = shell.run(Command::Rollback).await;
@@ -67,37 +56,37 @@ pub async fn run(shell: &mut Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs the commands of one input until one fails. Returns true if the user wants to exit.
-async fn run_input(shell: &mut Shell, input: &str) -> Result<bool, Failure> {
-    let statements = match split(input) {
-        Ok(statements) => statements,
-        Err(SplitError::Incomplete) => return Ok(false),
-        Err(SplitError::Malformed(why)) => {
-            remark(&Failure::usage(why).to_string());
-            return Ok(false);
-        }
-    };
-    for words in statements {
-        let began = Instant::now();
-        let result = match parse(&words) {
-            Ok(Command::Exit) => return Ok(true),
-            Ok(command) => tokio::select! {
-                biased;
-                result = shell.run(command) => result,
-                // Dropping the command ends it on the server as well.
-                _ = tokio::signal::ctrl_c() => Err(Failure::new(Code::Interrupted, "interrupted")),
-            },
-            Err(failure) => Err(failure),
-        };
-        match result {
-            Ok(()) => remark(&format!("({})", duration(began.elapsed()))),
-            Err(failure) => {
-                remark(&failure.to_string());
-                break;
-            }
-        }
+fn cost_of_leaving(shell: &Shell) -> Option<&'static str> {
+    match (shell.in_transaction(), shell.regions.is_embedded()) {
+        (true, true) => Some("rolls back the open transaction and stops the cluster"),
+        (true, false) => Some("rolls back the open transaction"),
+        (false, true) => Some("stops the cluster (its data stays)"),
+        (false, false) => None,
     }
-    Ok(false)
+}
+
+/// Runs the commands of one input until one fails.
+async fn run_input(shell: &mut Shell, input: &str) -> Result<Next, Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let mut statements = split(input)?.into_iter();
+    while let Some(words) = statements.next() {
+        let with_rest = |failure: Failure| match statements.len() {
+            0 => failure,
+            1 => failure.advise("the command after it was not run"),
+            left => failure.advise(format!("the {left} commands after it were not run")),
+        };
+        let statement = parse(&words).map_err(with_rest)?;
+        if statement.is_exit() {
+            return Ok(Next::Exit);
+        }
+        let began = Instant::now();
+        shell
+            .run_statement(statement, &mut interrupt)
+            .await
+            .map_err(with_rest)?;
+        remark(&format!("({})", duration(began.elapsed())));
+    }
+    Ok(Next::Continue)
 }
 
 fn duration(elapsed: Duration) -> String {
@@ -107,105 +96,7 @@ fn duration(elapsed: Duration) -> String {
     }
 }
 
-/// The history file: `MERIDIAN_HISTORY`, or one in the home directory. `None` without either.
-fn history_file() -> Option<PathBuf> {
-    if let Some(file) = std::env::var_os("MERIDIAN_HISTORY") {
-        return Some(PathBuf::from(file)).filter(|file| !file.as_os_str().is_empty());
-    }
-    Some(PathBuf::from(std::env::var_os("HOME")?).join(".meridian_history"))
-}
-
 /// Whether a user types the commands.
 pub fn wanted() -> bool {
     std::io::stdin().is_terminal()
-}
-
-/// Completes commands, and continues the input on the next line while a quote is open.
-struct Assistant;
-
-impl Helper for Assistant {}
-impl Highlighter for Assistant {}
-
-impl Hinter for Assistant {
-    type Hint = String;
-}
-
-impl Validator for Assistant {
-    fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
-        Ok(match split(context.input()) {
-            Err(SplitError::Incomplete) => ValidationResult::Incomplete,
-            Ok(_) | Err(SplitError::Malformed(_)) => ValidationResult::Valid(None),
-        })
-    }
-}
-
-impl Completer for Assistant {
-    type Candidate = String;
-
-    fn complete(
-        &self,
-        line: &str,
-        position: usize,
-        _: &Context<'_>,
-    ) -> rustyline::Result<(usize, Vec<String>)> {
-        Ok(completions(line.get(..position).unwrap_or_default()))
-    }
-}
-
-/// Possible completions of the last word, and where that word begins.
-fn completions(typed: &str) -> (usize, Vec<String>) {
-    let statement = typed.rfind([';', '\n']).map_or(0, |end| end + 1);
-    let words: Vec<&str> = typed[statement..].split_whitespace().collect();
-    let begun = if typed.ends_with(char::is_whitespace) {
-        ""
-    } else {
-        words.last().copied().unwrap_or_default()
-    };
-    let before = words.len() - usize::from(!begun.is_empty());
-    let candidates: &[&str] = match (
-        before,
-        words.first().map(|name| name.to_ascii_lowercase()).as_deref(),
-    ) {
-        (0, _) => NAMES,
-        (_, Some("begin")) => &["serializable", "read only", "at", "stale"],
-        (1, Some("rollback")) => &["to"],
-        (1, Some("trace")) => &[
-            "on", "off", "begin", "get", "put", "del", "delrange", "scan", "count",
-        ],
-        (2, Some("get")) => &["for update"],
-        (_, Some("scan")) => &["limit", "reverse", "keys"],
-        _ => &[],
-    };
-    let fitting = candidates
-        .iter()
-        .filter(|candidate| candidate.starts_with(&begun.to_ascii_lowercase()))
-        .map(|candidate| format!("{candidate} "))
-        .collect();
-    (typed.len() - begun.len(), fitting)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::completions;
-
-    #[test]
-    fn commands_and_their_keywords_are_completed() {
-        let complete = |typed: &str| {
-            let (from, found) = completions(typed);
-            (
-                from,
-                found
-                    .iter()
-                    .map(|word| word.trim_end().to_owned())
-                    .collect::<Vec<_>>(),
-            )
-        };
-        assert_eq!(complete("sc"), (0, vec!["scan".to_owned()]));
-        assert_eq!(complete("put a b; GE"), (9, vec!["get".to_owned()]));
-        assert_eq!(complete("begin se"), (6, vec!["serializable".to_owned()]));
-        assert_eq!(complete("scan a limit 3 re"), (15, vec!["reverse".to_owned()]));
-        assert_eq!(complete("get k "), (6, vec!["for update".to_owned()]));
-        assert_eq!(complete("put k v"), (6, vec![]));
-        assert_eq!(complete("").1.len(), crate::command::NAMES.len());
-    }
 }

@@ -1,22 +1,23 @@
 //! Runs commands one after another, and keeps the transaction that is open between them.
 
+mod completion;
+mod data;
+mod editor;
 pub mod interactive;
 pub mod regions;
 pub mod script;
+mod statements;
 
 use std::io::Write;
 use std::time::Duration;
 
-use meridian_client::{
-    Client, Error, Execute, Key, KvError, Outcome, Row, ScanOptions, Timestamp, Trace, Transaction, Txn,
-    TxnOptions,
-};
+use meridian_client::{Client, Error, KvError, Outcome, Timestamp, Trace, Transaction, Txn, TxnOptions};
 
-use crate::command::{Command, HELP, Past, Scan, Tracing};
+use crate::command::{Command, HELP, Past, Tracing};
 use crate::failure::{Code, Failure};
 use crate::output::Printer;
 use crate::text::escape;
-use crate::{doctor, faults, ranges, region_bench, status, trace};
+use crate::{doctor, faults, range_change, ranges, region_bench, status, trace};
 use regions::Regions;
 
 /// A shell: its client, its output and the open transaction.
@@ -27,6 +28,10 @@ pub struct Shell {
     open: Option<OpenTxn>,
     /// Whether new transactions are traced.
     traces: bool,
+    /// How long a change of ranges may take.
+    timeout: Duration,
+    /// Whether the commands come from there, so that no command can read it.
+    reads_standard_input: bool,
 }
 
 struct OpenTxn {
@@ -45,7 +50,14 @@ impl Shell {
             printer,
             open: None,
             traces: false,
+            timeout: Duration::from_secs(10),
+            reads_standard_input: false,
         }
+    }
+
+    /// Sets how long `split`, `merge` and `move` wait for their change.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
     }
 
     /// The prompt: the region and the state of the transaction. `a via b` means that region b
@@ -93,6 +105,7 @@ impl Shell {
             Command::RollbackTo(name) => self.rollback_to(name).await,
             Command::Get { key, for_update } => self.get(key, for_update).await,
             Command::Put { key, value } => self.put(key, value).await,
+            Command::PutFrom { key, source } => self.put(key, source.read().await?).await,
             Command::Delete(keys) => self.delete(keys).await,
             Command::DeleteRange(range) => self.delete_range(range).await,
             Command::Scan(scan) => self.scan(scan).await,
@@ -118,6 +131,10 @@ impl Shell {
             }
             Command::ChangeRanges(change) => {
                 let version = self.client.change_ranges(change).await?;
+                Ok(self.printer.number("version", version)?)
+            }
+            Command::CompleteChange(change) => {
+                let version = range_change::complete(&self.client, &change, self.timeout).await?;
                 Ok(self.printer.number("version", version)?)
             }
             Command::Trace(tracing) => return self.trace(tracing).await,
@@ -152,15 +169,6 @@ impl Shell {
         match trace {
             Some(trace) => Ok(trace::print(&mut self.printer, trace)?),
             None => Ok(()),
-        }
-    }
-
-    /// A transaction in one call, traced if tracing is on.
-    fn execute(&self) -> Execute {
-        if self.traces {
-            Execute::new().traced()
-        } else {
-            Execute::new()
         }
     }
 
@@ -277,20 +285,6 @@ impl Shell {
         Ok(self.txn()?.rollback_to(name).await?)
     }
 
-    /// The transaction to read in: the open one, or a new one for this command.
-    async fn reader(&self) -> Result<Reader<'_>, Failure> {
-        Ok(match &self.open {
-            Some(open) => Reader::Open(&open.txn),
-            None => {
-                let options = TxnOptions {
-                    trace: self.traces,
-                    ..TxnOptions::read_only()
-                };
-                Reader::Own(self.client.begin(options).await?)
-            }
-        })
-    }
-
     async fn region(&mut self, region: Option<String>) -> Result<(), Failure> {
         let Some(region) = region else {
             let names = self.regions.names(&self.client).await?;
@@ -304,162 +298,6 @@ impl Shell {
         }
         self.client = self.regions.choose(&region, &self.client).await?;
         Ok(())
-    }
-
-    async fn get(&mut self, key: Key, for_update: bool) -> Result<(), Failure> {
-        let mut trace = None;
-        let value = match &self.open {
-            Some(open) if for_update => open.txn.get_for_update(key.clone()).await?,
-            Some(open) => open.txn.get(key.clone()).await?,
-            None if for_update => {
-                return Err(
-                    Failure::new(Code::Failed, "for update works only in a transaction")
-                        .advise("open one with begin"),
-                );
-            }
-            None => {
-                let executed = self.client.execute(&self.execute().get(key.clone())).await?;
-                trace = executed.trace;
-                let found = executed.values.into_iter().next().flatten();
-                found.map(|found| found.value)
-            }
-        };
-        self.print_snapshot_age();
-        match value {
-            Some(value) => {
-                let mut rows = self.printer.rows(false);
-                let row = Row {
-                    key,
-                    value,
-                    timestamp: Timestamp::ZERO,
-                };
-                rows.row(&row)?;
-                rows.finish()?;
-            }
-            None => {
-                remark(&format!("{} has no value", escape(key.as_ref())));
-                self.printer.no_value(key.as_ref())?;
-            }
-        }
-        self.print_trace(trace.as_ref())
-    }
-
-    async fn put(&mut self, key: Key, value: Vec<u8>) -> Result<(), Failure> {
-        match &mut self.open {
-            Some(open) => {
-                open.txn.put(key, value).await?;
-                open.writes += 1;
-                Ok(())
-            }
-            None => {
-                let executed = self.client.execute(&self.execute().put(key, value)).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
-            }
-        }
-    }
-
-    async fn delete(&mut self, keys: Vec<Key>) -> Result<(), Failure> {
-        match &mut self.open {
-            Some(open) => {
-                for key in keys {
-                    open.txn.delete(key).await?;
-                    open.writes += 1;
-                }
-                Ok(())
-            }
-            None => {
-                let deletes = keys
-                    .into_iter()
-                    .fold(self.execute(), |execute, key| execute.delete(key));
-                let executed = self.client.execute(&deletes).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
-            }
-        }
-    }
-
-    async fn delete_range(&mut self, range: meridian_client::KeyRange) -> Result<(), Failure> {
-        let mut trace = None;
-        let deleted = match &mut self.open {
-            Some(open) => {
-                let deleted = delete_all(&open.txn, &range).await?;
-                open.writes += deleted.unwrap_or(1);
-                deleted
-            }
-            None => {
-                let range = &range;
-                let options = TxnOptions {
-                    trace: self.traces,
-                    ..TxnOptions::default()
-                };
-                let work = |txn: Txn| async move { Ok((delete_all(&txn, range).await?, txn)) };
-                let (deleted, txn) = self.client.transact_with(options, work).await?;
-                trace = txn.trace();
-                deleted
-            }
-        };
-        match deleted {
-            Some(deleted) => self.printer.number("deleted", deleted)?,
-            None => self.printer.all("deleted")?,
-        }
-        self.print_trace(trace.as_ref())
-    }
-
-    async fn scan(&mut self, scan: Scan) -> Result<(), Failure> {
-        let options = ScanOptions {
-            limit: scan.limit,
-            reverse: scan.reverse,
-            keys_only: scan.keys_only,
-            ..ScanOptions::default()
-        };
-        let reader = self.reader().await?;
-        let mut found = reader.txn().scan(scan.range, options).await?;
-        // Dropping the transaction rolls it back, so keep it until all pages are read.
-        let own = match reader {
-            Reader::Open(_) => None,
-            Reader::Own(txn) => Some(txn),
-        };
-        let mut rows = self.printer.rows(scan.keys_only);
-        loop {
-            let page = match found.next_page().await {
-                Ok(page) => page,
-                Err(error) => {
-                    rows.finish()?;
-                    return Err(Failure::from(error).advise("the rows above are incomplete"));
-                }
-            };
-            if page.is_empty() {
-                break;
-            }
-            page.iter().try_for_each(|row| rows.row(row))?;
-        }
-        rows.finish()?;
-        self.print_snapshot_age();
-        let trace = match own {
-            Some(txn) => finish_reading(txn).await?,
-            None => None,
-        };
-        self.print_trace(trace.as_ref())
-    }
-
-    async fn count(&mut self, range: meridian_client::KeyRange) -> Result<(), Failure> {
-        let reader = self.reader().await?;
-        let count = reader.txn().count(range).await?;
-        let trace = match reader {
-            Reader::Open(_) => None,
-            Reader::Own(txn) => finish_reading(txn).await?,
-        };
-        self.print_snapshot_age();
-        self.printer.number("count", count)?;
-        self.print_trace(trace.as_ref())
-    }
-
-    /// Prints the age of the snapshot, if the open transaction reads the past.
-    fn print_snapshot_age(&self) {
-        if let Some(snapshot) = self.open.as_ref().and_then(|open| open.txn.snapshot()) {
-            remark(&format!("as of {}, {:?} ago", snapshot.timestamp, snapshot.age));
-        }
     }
 
     async fn outcome(&mut self, token: meridian_client::CommitToken) -> Result<(), Failure> {
@@ -486,45 +324,8 @@ impl Shell {
     }
 }
 
-/// Ends a transaction that has only read. A traced one is committed, because the answer contains
-/// the measurements.
-async fn finish_reading(txn: Transaction) -> Result<Option<Trace>, Failure> {
-    if txn.trace().is_none() {
-        return Ok(None);
-    }
-    let traced = Txn::clone(&txn);
-    txn.commit().await?;
-    Ok(traced.trace())
-}
-
-enum Reader<'a> {
-    Open(&'a Transaction),
-    Own(Transaction),
-}
-
-impl Reader<'_> {
-    fn txn(&self) -> &Txn {
-        match self {
-            Self::Open(txn) => txn,
-            Self::Own(txn) => txn,
-        }
-    }
-}
-
 /// Prints a line on standard error.
 pub fn remark(line: &str) {
     // If standard error is closed there is no place to report it.
     let _ = writeln!(std::io::stderr(), "{line}");
-}
-
-/// Deletes all keys of a range. Returns how many there were; `None` if there were too many to
-/// count.
-async fn delete_all(txn: &Txn, range: &meridian_client::KeyRange) -> meridian_client::Result<Option<u64>> {
-    match txn.delete_range(range.clone()).await {
-        Err(error) if matches!(error.kv(), Some(KvError::LimitExceeded { .. })) => {
-            txn.clear_range(range.clone()).await?;
-            Ok(None)
-        }
-        deleted => deleted.map(Some),
-    }
 }

@@ -52,6 +52,11 @@ impl Regions {
         }
     }
 
+    /// Whether the cluster runs in this process, and so ends with the shell.
+    pub(super) fn is_embedded(&self) -> bool {
+        self.is_complete
+    }
+
     /// The region as the prompt shows it. `serving` is the region that answers.
     pub(super) fn describe(&self, serving: Option<String>) -> String {
         match (&self.chosen, serving) {

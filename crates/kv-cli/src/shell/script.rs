@@ -1,25 +1,25 @@
 //! Runs commands from `-e` or from piped input in order, until one fails.
 
-use std::io::BufRead;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
-use crate::command::{Command, parse};
+use crate::command::Command;
 use crate::failure::{Code, Failure};
+use crate::interrupt::Interrupt;
 use crate::shell::Shell;
+use crate::statement::parse;
 use crate::words::{SplitError, Word, split};
 
 /// Runs the commands in a text.
 pub async fn run_text(shell: &mut Shell, text: &str) -> Result<(), Failure> {
-    let statements = match split(text) {
-        Ok(statements) => statements,
-        Err(SplitError::Incomplete) => return Err(Failure::usage("a quote is not closed")),
-        Err(SplitError::Malformed(why)) => return Err(Failure::usage(why)),
-    };
-    run_statements(shell, &statements).await?;
+    run_statements(shell, &split(text)?, &mut Interrupt::listen()?).await?;
     finish(shell).await
 }
 
-/// Runs the input line by line. Each line is run before the next one is read.
-pub async fn run_lines(shell: &mut Shell, mut input: impl BufRead) -> Result<(), Failure> {
+/// Runs standard input line by line, each line as soon as it has arrived.
+pub async fn run_lines(shell: &mut Shell) -> Result<(), Failure> {
+    shell.reads_standard_input = true;
+    let mut input = BufReader::new(tokio::io::stdin());
+    let mut interrupt = Interrupt::listen()?;
     let mut pending = String::new();
     let (mut number, mut first) = (0_u64, 0_u64);
     loop {
@@ -32,21 +32,24 @@ pub async fn run_lines(shell: &mut Shell, mut input: impl BufRead) -> Result<(),
             failure.what = format!("line {first}: {}", failure.what);
             failure
         };
-        let end = input
-            .read_line(&mut pending)
-            .map_err(|error| at_line(error.into()))?
-            == 0;
+        let read = async { Ok(input.read_line(&mut pending).await?) };
+        let end = interrupt.stops(read).await.map_err(at_line)? == 0;
+        if number == 1 && pending.starts_with('\u{feff}') {
+            pending.remove(0);
+        }
         match split(&pending) {
             Ok(statements) => {
                 pending.clear();
-                match run_statements(shell, &statements).await.map_err(at_line)? {
+                match run_statements(shell, &statements, &mut interrupt)
+                    .await
+                    .map_err(at_line)?
+                {
                     Next::Exit => break,
                     Next::Continue => {}
                 }
             }
             Err(SplitError::Incomplete) if !end => {}
-            Err(SplitError::Incomplete) => return Err(at_line(Failure::usage("a quote is not closed"))),
-            Err(SplitError::Malformed(why)) => return Err(at_line(Failure::usage(why))),
+            Err(error) => return Err(at_line(error.into())),
         }
         if end {
             break;
@@ -64,12 +67,17 @@ pub enum Next {
     Exit,
 }
 
-async fn run_statements(shell: &mut Shell, statements: &[Vec<Word>]) -> Result<Next, Failure> {
+async fn run_statements(
+    shell: &mut Shell,
+    statements: &[Vec<Word>],
+    interrupt: &mut Interrupt,
+) -> Result<Next, Failure> {
     for words in statements {
-        match parse(words)? {
-            Command::Exit => return Ok(Next::Exit),
-            command => shell.run(command).await?,
+        let statement = parse(words)?;
+        if statement.is_exit() {
+            return Ok(Next::Exit);
         }
+        shell.run_statement(statement, interrupt).await?;
     }
     Ok(Next::Continue)
 }

@@ -3,11 +3,8 @@
 //! A transaction may last five minutes and an export longer. So it reads in several read-only
 //! transactions at the same timestamp, as long as the cluster keeps the old versions.
 
-use std::ffi::OsString;
-use std::fs::File;
-use std::io::{BufWriter, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use meridian_client::{
@@ -20,8 +17,9 @@ use crate::args::Export;
 use crate::failure::{Code, Failure};
 use crate::output::{Format, write_csv, write_csv_header, write_json};
 use crate::shell::remark;
+use crate::transfer::Layout;
 use crate::transfer::progress::Progress;
-use crate::transfer::{Layout, is_standard};
+use crate::transfer::target::Target;
 
 /// The age at which a transaction is replaced by the next one.
 const TXN_AGE: Duration = Duration::from_secs(limits::MAX_TXN_AGE.as_secs() / 2);
@@ -32,17 +30,17 @@ const MAX_ERRORS: u32 = 5;
 pub async fn export(client: &Client, args: &Export, format: Option<Format>) -> Result<(), Failure> {
     let layout = Layout::named(&args.file, format)?.unwrap_or(Layout::JsonLines);
     let range = KeyRange::prefix(args.prefix.as_bytes().into());
-    let mut sink = Sink::open(&args.file, layout)?;
+    let mut sink = Sink::open(&args.file, layout).await?;
     let mut progress = Progress::new("exported", None);
     let result = copy(client, range, &mut sink, &mut progress).await;
     progress.finish();
     match result {
         Ok(at) => {
-            sink.finish()?;
+            sink.target.finish().await?;
             remark(&format!("{}, as of {at}", progress.summary()));
             Ok(())
         }
-        Err(failure) => Err(failure.advise(sink.abandon())),
+        Err(failure) => Err(failure.advise(sink.target.abandon().await)),
     }
 }
 
@@ -123,89 +121,49 @@ async fn copy_some(
         let Some(last) = rows.last() else {
             return Ok(true);
         };
-        let mut bytes = 0;
-        for row in &rows {
-            sink.write(row).map_err(|error| Stopped::Output(error.into()))?;
-            bytes += (row.key.0.len() + row.value.len()) as u64;
-        }
+        sink.write(&rows).await.map_err(Stopped::Output)?;
+        let bytes = rows
+            .iter()
+            .map(|row| (row.key.0.len() + row.value.len()) as u64)
+            .sum();
         range.start = last.key.successor();
         progress.add(rows.len() as u64, bytes, sink.bytes);
     }
     Ok(false)
 }
 
-/// The output. A file is written under another name and renamed when it is complete.
+/// Writes rows in the layout of the file.
 struct Sink {
     layout: Layout,
-    out: BufWriter<Box<dyn Write + Send>>,
+    target: Target,
     bytes: u64,
-    line: Vec<u8>,
-    file: Option<Partial>,
-}
-
-struct Partial {
-    handle: File,
-    path: PathBuf,
-    target: PathBuf,
 }
 
 impl Sink {
-    fn open(target: &Path, layout: Layout) -> Result<Self, Failure> {
-        let (out, file): (Box<dyn Write + Send>, _) = if is_standard(target) {
-            (Box::new(std::io::stdout()), None)
-        } else {
-            let mut name = OsString::from(target.as_os_str());
-            name.push(".partial");
-            let path = PathBuf::from(name);
-            let named = |error| Failure::new(Code::Failed, format!("{}: {error}", path.display()));
-            let handle = File::create(&path).map_err(named)?;
-            let written = handle.try_clone().map_err(named)?;
-            let target = target.to_owned();
-            (Box::new(written), Some(Partial { handle, path, target }))
-        };
-        let mut sink = Self {
-            layout,
-            out: BufWriter::with_capacity(256 << 10, out),
-            bytes: 0,
-            line: Vec::new(),
-            file,
-        };
+    async fn open(path: &Path, layout: Layout) -> Result<Self, Failure> {
+        let mut target = Target::open(path).await?;
         if layout == Layout::Csv {
-            write_csv_header(&mut sink.out, false)?;
+            let mut header = Vec::new();
+            write_csv_header(&mut header, false)?;
+            target.write(&header).await?;
         }
-        Ok(sink)
+        Ok(Self {
+            layout,
+            target,
+            bytes: 0,
+        })
     }
 
-    fn write(&mut self, row: &Row) -> std::io::Result<()> {
-        self.line.clear();
-        let (key, value) = (row.key.as_ref(), Some(row.value.as_ref()));
-        match self.layout {
-            Layout::JsonLines => write_json(&mut self.line, key, value)?,
-            Layout::Csv => write_csv(&mut self.line, key, value)?,
+    async fn write(&mut self, rows: &[Row]) -> Result<(), Failure> {
+        let mut lines = Vec::new();
+        for row in rows {
+            let (key, value) = (row.key.as_ref(), Some(row.value.as_ref()));
+            match self.layout {
+                Layout::JsonLines => write_json(&mut lines, key, value)?,
+                Layout::Csv => write_csv(&mut lines, key, value)?,
+            }
         }
-        self.bytes += self.line.len() as u64;
-        self.out.write_all(&self.line)
-    }
-
-    fn finish(mut self) -> Result<(), Failure> {
-        self.out.flush()?;
-        let Some(file) = &self.file else {
-            return Ok(());
-        };
-        let moved = file
-            .handle
-            .sync_all()
-            .and_then(|()| std::fs::rename(&file.path, &file.target));
-        moved.map_err(|error| Failure::new(Code::Failed, format!("{}: {error}", file.target.display())))
-    }
-
-    /// Ends an export that failed. Returns a message about the incomplete output.
-    fn abandon(mut self) -> String {
-        // An error here does not matter, because the output is incomplete anyway.
-        let _ = self.out.flush();
-        match &self.file {
-            Some(file) => format!("{} has the records until then", file.path.display()),
-            None => "the output is incomplete".to_owned(),
-        }
+        self.bytes += lines.len() as u64;
+        self.target.write(&lines).await
     }
 }

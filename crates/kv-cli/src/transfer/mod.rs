@@ -1,25 +1,34 @@
 //! `import` and `export`.
 
-mod csv;
+pub(crate) mod args;
+mod batches;
 mod export;
 mod import;
-mod json;
 mod progress;
-mod record;
+mod read;
+mod rejects;
+mod rerun;
+mod target;
 
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 pub use export::export;
 pub use import::import;
-pub use record::{Reader, Record};
+pub(crate) use progress::Progress;
+pub use read::{Options, Place, Problem, Reader, Record, Remedy};
+pub use rerun::Origin;
 
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::output::Format;
 
 /// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// One JSON object per line.
+    /// One JSON object per line. Other arrangements of JSON are read as well.
     JsonLines,
     /// CSV with a header.
     Csv,
@@ -32,7 +41,7 @@ impl Layout {
         match format {
             Some(Format::Json) => Ok(Some(Self::JsonLines)),
             Some(Format::Csv) => Ok(Some(Self::Csv)),
-            Some(Format::Table) => Err(Failure::usage("the format of a file is json or csv, not table")),
+            Some(Format::Table | Format::Raw) => Err(Failure::usage("the format of a file is json or csv")),
             None => Ok(extension
                 .filter(|extension| extension == "csv")
                 .map(|_| Self::Csv)),
@@ -41,6 +50,19 @@ impl Layout {
 }
 
 /// `-` stands for standard input or output.
-fn is_standard(file: &Path) -> bool {
+pub(crate) fn is_standard(file: &Path) -> bool {
     file.as_os_str() == "-"
+}
+
+fn file_failure(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(Code::Failed, format!("{}: {error}", path.display()))
+}
+
+fn metadata_of(stream: impl AsFd) -> io::Result<Metadata> {
+    File::from(stream.as_fd().try_clone_to_owned()?).metadata()
+}
+
+fn is_same_file(one: io::Result<Metadata>, other: &Path) -> bool {
+    let both = one.ok().zip(other.metadata().ok());
+    both.is_some_and(|(one, other)| (one.dev(), one.ino()) == (other.dev(), other.ino()))
 }

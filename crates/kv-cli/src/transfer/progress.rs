@@ -63,6 +63,14 @@ impl Progress {
         }
     }
 
+    /// Prints a line above the bar.
+    pub fn remark(&self, line: &str) {
+        match &self.bar {
+            Some(bar) => bar.suspend(|| remark(line)),
+            None => remark(line),
+        }
+    }
+
     /// Removes the bar. The caller then prints the result.
     pub fn finish(&self) {
         if let Some(bar) = &self.bar {

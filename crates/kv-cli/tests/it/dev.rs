@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::run_at;
+use crate::{advice, run_at, sh};
 
 const NOWHERE: &str = "127.0.0.1:1";
 
@@ -269,4 +269,73 @@ async fn other_processes_can_inject_faults_and_choose_regions() {
         let run = run_at(&address, wrong, b"").await;
         assert_eq!((run.code, run.stdout.as_str()), (1, ""), "{run:?}");
     }
+}
+
+#[tokio::test]
+async fn changes_of_ranges_are_complete_when_their_commands_return() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_child, address) = serve(dir.path().to_str().unwrap(), &[]).await;
+    for (script, expected) in [
+        ("help", "\n1,,,1,adjudicator-1"),
+        ("split m", "\n3,m,,3,adjudicator-"),
+        ("move 3 adjudicator-2", "\n3,m,,3,adjudicator-2,"),
+        ("move 3 adjudicator-1", "\n3,m,,3,adjudicator-1,"),
+        ("merge m", "\n4,,,4,adjudicator-"),
+        ("split f --no-wait; merge f", "\n7,,,7,adjudicator-"),
+    ] {
+        let script = format!("{script}; ranges --format csv");
+        let run = run_at(&address, &["--timeout", "60", "-e", &script], b"").await;
+        assert!(run.stdout.contains(expected), "{script}: {run:?}");
+    }
+    for (command, is_pinned) in [("unpin", false), ("pin", true)] {
+        assert_eq!(run_at(&address, &[command, "r7"], b"").await.code, 0);
+        let shown = async {
+            while run_at(&address, &["ranges", "--format", "csv"], b"")
+                .await
+                .stdout
+                .contains(",yes")
+                != is_pinned
+            {}
+        };
+        tokio::time::timeout(Duration::from_secs(60), shown)
+            .await
+            .unwrap();
+    }
+    let run = run_at(&address, &["-e", "pin 1"], b"").await;
+    assert!(run.stderr.contains("there is no range r1"), "{run:?}");
+}
+
+#[tokio::test]
+async fn a_directory_with_other_files_is_refused_and_logs_have_no_colours() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("thesis.tex"), "mine").unwrap();
+    let dev = "MERIDIAN_LOG=info \"$KV\" dev --listen localhost:0 --postgres localhost:0 -e count";
+    let run = sh(dir.path(), &format!("{dev} --data .")).await;
+    assert!(run.expect(1, "").contains("thesis.tex"), "{run:?}");
+    assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+    let run = sh(
+        dir.path(),
+        &format!("{dev} {}", advice(&run.stderr, "empty directory")),
+    )
+    .await;
+    assert!(
+        run.expect(0, "0\n").contains(" INFO ") && !run.stderr.contains('\x1b'),
+        "{run:?}"
+    );
+}
+
+#[tokio::test]
+async fn the_command_that_is_suggested_without_a_cluster_starts_one() {
+    // Bound without listening: it refuses connections, and no other test gets the port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    let run = run_at(&address, &["count"], b"").await;
+    let start = advice(run.expect(4, ""), "on this machine")
+        .strip_suffix(&address)
+        .unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    sh(dir.path(), &format!("{start} :0 --postgres :0 -e count"))
+        .await
+        .expect(0, "0\n");
 }

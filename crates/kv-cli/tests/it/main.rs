@@ -4,17 +4,25 @@
 mod commands;
 #[cfg(feature = "embedded")]
 mod dev;
+mod files;
 mod parser;
 mod printer;
+mod reader;
 mod scripts;
+#[cfg(target_os = "linux")]
+mod terminal;
 mod transfers;
+mod typing;
 
-use std::process::Stdio;
+use std::path::Path;
+use std::process::{Output, Stdio};
 
-use meridian_client::Client;
 use meridian_client::fake::FakeCluster;
+use meridian_client::{Client, KeyRange, ScanOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files");
 
 /// A cluster and the address where it listens.
 struct Server {
@@ -39,6 +47,19 @@ impl Server {
 
     fn client(&self) -> Client {
         self.cluster.client()
+    }
+
+    /// Everything in the cluster: `a=1 b=2`.
+    async fn stored(&self) -> String {
+        let rows = self
+            .client()
+            .scan(KeyRange::all(), ScanOptions::default())
+            .await
+            .unwrap();
+        let shown = rows
+            .iter()
+            .map(|row| format!("{}={}", row.key, String::from_utf8_lossy(&row.value)));
+        shown.collect::<Vec<_>>().join(" ")
     }
 
     /// Runs the binary with an empty standard input.
@@ -67,7 +88,31 @@ async fn run_at(endpoint: &str, args: &[&str], input: &[u8]) -> Run {
     // A program that does not read its input closes it early.
     let _ = stdin.write_all(input).await;
     drop(stdin);
-    let output = child.wait_with_output().await.unwrap();
+    finished(child.wait_with_output().await.unwrap())
+}
+
+/// Runs a script of the Unix shell, in which `$KV` is the binary. It must name its endpoint.
+async fn sh(dir: &Path, script: &str) -> Run {
+    let mut command = Command::new("sh");
+    command
+        .args(["-ec", script])
+        .current_dir(dir)
+        .stdin(Stdio::null());
+    command.envs([
+        ("KV", env!("CARGO_BIN_EXE_kv-cli")),
+        ("MERIDIAN_ENDPOINT", "none:0"),
+    ]);
+    finished(command.output().await.unwrap())
+}
+
+/// What a message suggests after these words and a colon.
+#[track_caller]
+fn advice<'a>(message: &'a str, when: &str) -> &'a str {
+    let (_, rest) = message.split_once(&format!("{when}: ")).expect(message);
+    rest.lines().next().unwrap()
+}
+
+fn finished(output: Output) -> Run {
     Run {
         code: output.status.code().unwrap(),
         stdout: String::from_utf8(output.stdout).unwrap(),

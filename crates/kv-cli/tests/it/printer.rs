@@ -56,7 +56,7 @@ async fn status_as_json_and_csv() {
          \"lease_end\":\"1700000000500000000\",\"owner\":\"n1\",\"promised_epoch\":3,\"stream\":1}]},\
          {\"applied\":[],\"figures\":{},\"ranges\":[{\"candidates\":[\"n1\",\"n2\"],\"closed\":\"1700000000499999998\",\"committed_lsn\":118,\
          \"end\":\"\",\"epoch\":3,\"floor\":\"1700000000499999999\",\"last_lsn\":120,\"lead_ns\":2000000,\
-         \"lease_end\":\"1700000000500000000\",\"range\":1,\"replicas\":{\"n1\":120,\"n2\":115},\
+         \"lease_end\":\"1700000000500000000\",\"load\":{\"a\":90,\"b\":7},\"pinned\":true,\"range\":1,\"replicas\":{\"n1\":120,\"n2\":115},\
          \"retired\":false,\"role\":\"owner\",\"start\":\"\",\"stream\":1,\"window_low\":\"1\"}],\"role\":\"adjudicator\",\"state\":\"ready\",\
          \"streams\":[]},{\"applied\":[{\"applied_lsn\":117,\"closed\":\"1700000000499999997\",\"stream\":1}],\
          \"figures\":{\"keys\":42},\"ranges\":[],\"role\":\"storage\",\"state\":\"ready\",\"streams\":[]}],\
@@ -75,8 +75,8 @@ async fn status_as_json_and_csv() {
     run.expect(
         0,
         "\
-range  from  to  stream  owner  region  epoch  lsn  lead    journals behind  storage behind
-1                1       n1     a       3      120  2.0 ms  a:5              a:1
+range  from  to  stream  owner  region  epoch  lsn  lead    journals behind  storage behind  commits/s  pinned
+1                1       n1     a       3      120  2.0 ms  a:5              a:1             a:90 b:7   yes
 ",
     );
 }

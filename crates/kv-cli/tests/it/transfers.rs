@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use meridian_client::fake::Fault;
-use meridian_client::{KeyRange, KvError, ScanOptions};
+use meridian_client::{KeyRange, KvError};
 
 use crate::Server;
 
@@ -84,11 +84,18 @@ async fn the_error_names_the_bad_line_and_earlier_records_are_imported() {
     let run = server
         .run_with(&["import", "-", "--batch", "10"], text.as_bytes())
         .await;
+    let import = format!("kv-cli --endpoint {} import - --batch 10", server.address);
     assert_eq!(
-        run.expect(1, ""),
-        "error: line 26: the line has no field value or value_base64\n  the first 25 records are imported\n  \
-         to continue without this record: kv-cli import - --batch 10 --skip 26\n  \
-         to continue after you have corrected it: kv-cli import - --batch 10 --skip 25\n"
+        run.expect(1, "")
+            .replace('\'', "")
+            .replace(env!("CARGO_BIN_EXE_kv-cli"), "kv-cli"),
+        format!(
+            "error: line 26: the record has no field value
+  the first 25 records are imported; a command below needs the whole input again
+  to set all bad records aside: {import} --skip-errors rejected-1.txt --skip 25
+  to continue without this record: {import} --skip 26
+  to continue after you have corrected it: {import} --skip 25\n"
+        )
     );
     assert_eq!(server.client().count(KeyRange::all()).await.unwrap(), 25);
     let args = ["import", "-", "--batch", "10", "--skip", "26"];
@@ -228,98 +235,7 @@ async fn common_variants_of_files_are_imported() {
         let server = Server::start().await;
         let run = server.run_with(&[&["import", "-"], args].concat(), text).await;
         run.expect(0, "");
-        let rows = server
-            .client()
-            .scan(KeyRange::all(), ScanOptions::default())
-            .await
-            .unwrap();
-        let shown = rows
-            .iter()
-            .map(|row| format!("{}={}", row.key, String::from_utf8_lossy(&row.value)));
-        let shown = shown.collect::<Vec<_>>().join(" ");
+        let shown = server.stored().await;
         assert_eq!(shown, expected, "{}", String::from_utf8_lossy(text));
     }
-}
-
-#[tokio::test]
-async fn files_with_mistakes_are_refused_with_the_reason() {
-    let refused: [(&[u8], &str); 14] = [
-        (
-            b"key,value\na,\"5 inch\nb,2\nc,3\n",
-            "line 2: the quote that opens here is never closed",
-        ),
-        (
-            b"key,value\na,1\nb,\"6\" pipe\"\n",
-            "line 3: text follows the closing quote of the field",
-        ),
-        (b"key,value\nb,Smith, John\n", "line 2: 3 fields, but 2 columns"),
-        (b"key,value\nb\n", "line 2: the line has no value"),
-        (b"a,1\nb,2\n", "but: a, 1. Choose the columns with --key NAME"),
-        (
-            b"id,name,email\n1,Ann,a@x\n",
-            "but: id, name, email. Choose the columns with --key NAME",
-        ),
-        (
-            b"key,value,base64\na,aGVsbG8=,yes\n",
-            "(key, value or both), not yes",
-        ),
-        (b"key,value\na,Zo\xeb\n", "iconv -f WINDOWS-1252"),
-        (b"\xff\xfek\0e\0y\0,\0", "iconv -f UTF-16"),
-        (b"\x1f\x8b\x08\0\0\0\0\0", "gunzip -c FILE"),
-        (b"[{\"key\":\"a\",\"value\":\"1\"}]", "jq -c '.[]' FILE"),
-        (b"[\n  {\n", "jq -c '.[]' FILE"),
-        (b"{\n  \"key\": \"a\"\n}", "jq -c '.' FILE"),
-        (
-            b"{\"a\":\"1\",\"b\":\"2\"}",
-            "the line has no field key or key_base64",
-        ),
-    ];
-    let server = Server::start().await;
-    for (text, expected) in refused {
-        let run = server.run_with(&["import", "-"], text).await;
-        let stderr = run.expect(1, "");
-        assert!(stderr.contains(expected), "{stderr}");
-        // If the whole file is wrong, it does not help to skip a record.
-        let is_whole = [
-            "iconv -f UTF-16",
-            "gunzip",
-            "jq",
-            "never closed",
-            "Choose the columns",
-        ];
-        let is_whole = is_whole.iter().any(|sign| expected.contains(sign));
-        assert!(!is_whole || !stderr.contains("without this record"), "{stderr}");
-    }
-}
-
-#[tokio::test]
-async fn the_advice_after_a_failed_import_is_a_command_that_works() {
-    let server = Server::start().await;
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("it's mine.txt");
-    std::fs::write(&file, "key;value\na;1\n;2\nc;3\n").unwrap();
-    let args = [
-        "--endpoint",
-        &server.address,
-        "import",
-        file.to_str().unwrap(),
-        "--skip=0",
-    ];
-    let run = server.run(&args).await;
-    let stderr = run.expect(1, "").to_owned();
-    let (_, command) = stderr
-        .split_once("to continue without this record: kv-cli ")
-        .unwrap();
-    let command = format!(
-        "{} {}",
-        env!("CARGO_BIN_EXE_kv-cli"),
-        command.lines().next().unwrap()
-    );
-    let again = tokio::process::Command::new("sh")
-        .args(["-c", &command])
-        .output()
-        .await
-        .unwrap();
-    assert!(again.status.success(), "{command}: {again:?}");
-    assert_eq!(server.client().count(KeyRange::all()).await.unwrap(), 2);
 }

@@ -4,6 +4,7 @@
 //! Reading a file has two steps: [`File::parse`] refuses unknown fields and wrong types, and
 //! [`check`](check::check) finds names, addresses, roles and limits that contradict each other.
 
+mod archive;
 pub mod check;
 mod lines;
 mod regions;
@@ -17,10 +18,11 @@ use std::str::FromStr;
 use meridian_types::{ClusterId, DiskId, Key, KeyRange, NodeName};
 use serde::{Deserialize, Deserializer};
 
+pub use archive::RestoredSection;
 pub use regions::{RangeSection, RegionKind, RegionSection};
 pub(crate) use security::default_dir;
 pub use security::{AuditSection, TlsMode, TlsSection};
-pub use settings::{AgreedSettings, ClockSource, Lead, ServiceSettings};
+pub use settings::{AgreedSettings, Balance, ClockSource, Lead, ServiceSettings};
 
 use crate::error::Error;
 
@@ -40,18 +42,21 @@ pub enum Role {
     Router,
     /// Serves PostgreSQL clients. Optional.
     Sql,
+    /// Writes the archive. If no node has this role, the storage nodes do it.
+    Archive,
 }
 
 impl Role {
     /// All roles, in the order in which a process starts them. It stops them in reverse order,
     /// because a service may need the earlier ones to stop cleanly.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Journal,
         Self::Adjudicator,
         Self::Storage,
         Self::Query,
         Self::Router,
         Self::Sql,
+        Self::Archive,
     ];
     /// The roles without which a cluster or an active region does not work.
     pub const NEEDED: [Self; 5] = [
@@ -71,12 +76,13 @@ impl Role {
             Self::Query => "query",
             Self::Router => "router",
             Self::Sql => "sql",
+            Self::Archive => "archive",
         }
     }
 
     /// Whether the role keeps files, and so needs a `data_dir`.
     pub fn keeps_files(self) -> bool {
-        matches!(self, Self::Journal | Self::Storage)
+        matches!(self, Self::Journal | Self::Storage | Self::Archive)
     }
 }
 
@@ -94,7 +100,7 @@ impl FromStr for Role {
             .into_iter()
             .find(|role| role.name() == text)
             .ok_or_else(|| {
-                format!("unknown role {text:?}: journal, adjudicator, storage, query, router and sql exist")
+                format!("unknown role {text:?}: journal, adjudicator, storage, query, router, sql and archive exist")
             })
     }
 }
@@ -138,6 +144,12 @@ pub struct ClusterSection {
     /// The audit log. Default: none.
     #[serde(default)]
     pub audit: Option<AuditSection>,
+    /// The continuous archive. Default: as `kv-cli archive start` says.
+    #[serde(default, deserialize_with = "archive::settings")]
+    pub archive: Option<meridian_archive::Settings>,
+    /// The data that the cluster began with, if it was restored from an archive.
+    #[serde(default)]
+    pub restored: Option<RestoredSection>,
 }
 
 impl ClusterSection {
@@ -268,6 +280,10 @@ impl Loaded {
         if let Some(tls) = &mut file.cluster.tls {
             tls.dir = base.join(&tls.dir);
             tls.user_ca = tls.user_ca.take().map(|path| base.join(path));
+        }
+        if let Some(archive) = &mut file.cluster.archive {
+            archive.url = meridian_archive::objects::resolve(&archive.url, base);
+            archive.key_file = archive.key_file.take().map(|path| base.join(path));
         }
         if let Some(audit) = &mut file.cluster.audit {
             audit.dir = audit.dir.take().map(|dir| base.join(dir));

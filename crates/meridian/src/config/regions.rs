@@ -48,8 +48,8 @@ pub struct RangeSection {
     /// single quotes, which keep backslashes). Empty, the default, for the first range.
     #[serde(default)]
     pub start: String,
-    /// The region whose adjudicators should own the range: the one that most of its writes come
-    /// from. Default: any.
+    /// The region whose adjudicators should own the range, which pins it. By default the range
+    /// follows its load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
 }
@@ -93,14 +93,21 @@ impl File {
         ranges.sort();
         let adjudicators = self.adjudicators();
         let starts: Vec<Key> = ranges.iter().map(|(start, _)| start.clone()).collect();
-        RangeMap::divided(starts, |index| {
+        let mut map = RangeMap::divided(starts, |index| {
             let preferred = ranges.get(index).and_then(|(_, region)| *region);
             // Count only ranges with the same preference. Otherwise ranges that alternate between
             // two regions would all get the same adjudicators.
             let earlier = ranges.iter().take(index);
             let rank = earlier.filter(|(_, region)| *region == preferred).count();
             candidates(rank, preferred, &adjudicators)
-        })
+        });
+        let placed = map
+            .entries
+            .iter()
+            .zip(&ranges)
+            .filter(|(_, (_, region))| region.is_some());
+        map.balance.pinned = placed.map(|(entry, _)| entry.id).collect();
+        map
     }
 
     /// All adjudicators with their regions, sorted by name.

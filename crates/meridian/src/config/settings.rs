@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use meridian_adjudicator::Lead;
+pub use meridian_adjudicator::{Balance, Lead};
 use meridian_clock::DEFAULT_ERROR;
 use meridian_types::limits;
 use serde::Deserialize;
@@ -27,6 +27,8 @@ pub struct AgreedSettings {
     pub lead: Lead,
     /// How long old versions are kept; the newest version of a key is always kept. Seconds.
     pub retention_s: u64,
+    /// When ranges move, split and merge by themselves.
+    pub balance: Balance,
 }
 
 impl Default for AgreedSettings {
@@ -38,6 +40,7 @@ impl Default for AgreedSettings {
             // One second more than the longest transaction plus the longest deadline: room for
             // clock errors.
             retention_s: limits::DEFAULT_RETENTION.as_secs() + 1,
+            balance: Balance::default(),
         }
     }
 }
@@ -148,7 +151,7 @@ pub struct ServiceSettings {
 
 /// Fields of the services' configurations that may not be set per node: service, field, and where
 /// the value comes from.
-pub(super) const AGREED: [(&str, &str, &str); 6] = [
+pub(super) const AGREED: [(&str, &str, &str); 7] = [
     (
         "journal",
         "max_ahead_ms",
@@ -165,6 +168,7 @@ pub(super) const AGREED: [(&str, &str, &str); 6] = [
         "belongs in cluster.settings.lease_ms",
     ),
     ("adjudicator", "lead", "belongs in cluster.settings.lead"),
+    ("adjudicator", "balance", "belongs in cluster.settings.balance"),
     ("storage", "data_dir", "follows from the node's data_dir"),
     (
         "storage",
@@ -189,6 +193,7 @@ impl ServiceSettings {
         let mut config = self.adjudicator.clone();
         config.lease_length_ms = agreed.lease_ms;
         config.lead = agreed.lead;
+        config.balance = agreed.balance;
         config
     }
 

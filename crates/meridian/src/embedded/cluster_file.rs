@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use meridian_archive::Location;
 use meridian_clock::SharedClock;
 use meridian_journal::{StartError, disk};
 use meridian_types::{ClusterId, DiskId};
@@ -18,12 +19,13 @@ use uuid::Uuid;
 use super::{CLOCK, Options};
 use crate::config::check::check_regions;
 use crate::config::{
-    ClusterSection, File, KeysSection, NodeSection, RangeSection, RegionKind, RegionSection, Role,
-    ServiceSettings,
+    ClusterSection, File, KeysSection, NodeSection, RangeSection, RegionKind, RegionSection, RestoredSection,
+    Role, ServiceSettings,
 };
 use crate::error::Error;
 use crate::files::write_durably;
-use crate::init;
+use crate::lock::DirectoryLock;
+use crate::{init, restore, serve};
 
 const STATE_FILE: &str = "CLUSTER";
 const FORMAT: u32 = 1;
@@ -65,24 +67,57 @@ struct ClusterFile {
     regions: Vec<RegionSection>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ranges: Vec<RangeSection>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    past: Option<Past>,
+}
+
+/// The data that a cluster began with.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Past {
+    pub restored: RestoredSection,
+    /// Where a fork reads it. `None`: it was copied to the storage nodes.
+    pub archive: Option<Location>,
+}
+
+/// The past of the cluster in this directory.
+pub(crate) fn past(dir: &Path) -> Result<Option<Past>, Error> {
+    Ok(read(&dir.join(STATE_FILE))?.and_then(|state| state.past))
+}
+
+/// Creates a cluster with this past, unless the directory holds it already.
+pub(crate) fn begin(options: &Options, past: Past) -> Result<(File, DirectoryLock), Error> {
+    init::create_dir(&options.data_dir)?;
+    let lock = DirectoryLock::acquire(&options.data_dir)?;
+    let clock = serve::clock(CLOCK, &options.settings)?;
+    Ok((open(options, Some(past), &clock, &mut rand::rng())?.0, lock))
 }
 
 /// Reads the configuration of the cluster in the directory. Creates the cluster if the directory is
 /// new.
 pub(super) fn open(
     options: &Options,
+    past: Option<Past>,
     clock: &SharedClock,
     random: &mut dyn RngCore,
 ) -> Result<(File, ClusterId), Error> {
     let path = options.data_dir.join(STATE_FILE);
     let mut state = match read(&path)? {
+        Some(state) if past.is_some() && past != state.past => {
+            let found = state.past.as_ref().map(|past| &past.restored);
+            return Err(restore::occupied(
+                &options.data_dir,
+                found,
+                "use another directory",
+            ));
+        }
         Some(state) => {
             check_unchanged(&options.regions, &state.regions, "regions", &path)?;
             check_unchanged(&options.ranges, &state.ranges, "ranges", &path)?;
             state
         }
         None => {
-            let state = create(options, clock, random);
+            let state = create(options, past, clock, random);
             check(&configuration(options, &state))?;
             write(&path, &state)?;
             state
@@ -117,7 +152,12 @@ fn check(file: &File) -> Result<(), Error> {
     }
 }
 
-fn create(options: &Options, clock: &SharedClock, random: &mut dyn RngCore) -> ClusterFile {
+fn create(
+    options: &Options,
+    past: Option<Past>,
+    clock: &SharedClock,
+    random: &mut dyn RngCore,
+) -> ClusterFile {
     let mut new_id = || {
         let mut bytes = [0; 10];
         random.fill_bytes(&mut bytes);
@@ -134,6 +174,7 @@ fn create(options: &Options, clock: &SharedClock, random: &mut dyn RngCore) -> C
         disks: journals.map(|node| (node.name, new_id())).collect(),
         regions,
         ranges: options.ranges.clone(),
+        past,
     }
 }
 
@@ -196,6 +237,12 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
             settings: options.settings.clone(),
             tls: None,
             audit: None,
+            archive: None,
+            restored: state
+                .past
+                .clone()
+                .filter(|past| past.archive.is_none())
+                .map(|past| past.restored),
         },
         nodes: layout(&state.regions).into_iter().map(node).collect(),
     }

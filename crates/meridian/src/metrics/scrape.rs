@@ -75,6 +75,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("storage", "fills", &names::STORAGE_FILLS, &[]),
     ("storage", "newest_hits", &names::STORAGE_HITS, &[]),
     ("storage", "newest_misses", &names::STORAGE_MISSES, &[]),
+    ("archive", "writing", &names::ARCHIVE_WRITING, &[]),
 ];
 
 /// The status in the text format of Prometheus.
@@ -112,6 +113,13 @@ fn record(status: &NodeStatus) {
         match service.role.as_str() {
             "adjudicator" => record_ranges(&service.ranges, status),
             "journal" => record_streams(service),
+            "archive" => {
+                let figure = |name| service.figures.get(name).copied().unwrap_or_default();
+                names::ARCHIVE_LOSS.gauge(&[]).set(match figure("restorable_to") {
+                    0 => f64::INFINITY,
+                    _ => figure("data_loss_ms") as f64 / 1e3,
+                });
+            }
             "storage" => {
                 record_applied(service, status);
                 record_checkpoint(service, status);

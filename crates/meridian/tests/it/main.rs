@@ -1,6 +1,7 @@
 //! Tests of the server: creating clusters, the command line, the embedded cluster.
 #![allow(clippy::unwrap_used)]
 
+mod balancer;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod command;

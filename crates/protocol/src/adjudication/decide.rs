@@ -149,7 +149,10 @@ impl Adjudication {
         if is_too_far_ahead(start, now, self.limits.max_clock_error) {
             return Err(Refusal::StartTooFarAhead { latest: now.latest });
         }
-        if start < self.recent.window_low() {
+        if !self
+            .recent
+            .can_check(start, request.written, [request.reads, request.deleted])
+        {
             return Err(Refusal::SnapshotTooOld {
                 window_low: self.recent.window_low(),
             });

@@ -45,6 +45,8 @@ pub(super) fn divided(time: Duration, count: usize) -> Duration {
 #[derive(Clone, Debug)]
 struct Generation {
     by_txn: HashMap<TxnId, (Timestamp, Lsn)>,
+    /// Most ids begin with their time, so a new one is not looked up in old generations.
+    highest_txn: Option<TxnId>,
     newest: Timestamp,
     newest_lsn: Lsn,
 }
@@ -87,6 +89,7 @@ impl Commits {
         // Repeated requests come soon, so look at the newest generation first.
         let newest_first = self.generations.iter().rev();
         newest_first
+            .filter(|generation| Some(txn) <= generation.highest_txn)
             .filter_map(|generation| generation.by_txn.get(&txn))
             .next()
             .copied()
@@ -101,6 +104,7 @@ impl Commits {
         if let Some(generation) = self.generations.back_mut() {
             generation.newest = generation.newest.max(commit);
             generation.newest_lsn = lsn;
+            generation.highest_txn = generation.highest_txn.max(Some(txn));
             generation.by_txn.insert(txn, (commit, lsn));
             self.len += 1;
         }
@@ -111,6 +115,7 @@ impl Commits {
         let wanted = before.map_or(SMALLEST, |generation| generation.by_txn.capacity() * 2);
         self.generations.push_back(Generation {
             by_txn: HashMap::with_capacity(wanted.min(self.largest)),
+            highest_txn: None,
             newest: at,
             newest_lsn: Lsn(0),
         });

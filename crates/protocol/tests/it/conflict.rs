@@ -103,6 +103,28 @@ fn forgetting_a_promise_raises_window_low_to_it() {
 }
 
 #[test]
+fn an_old_start_can_be_checked_away_from_forgotten_keys() {
+    let mut recent = RecentWrites::new(400, Timestamp(10));
+    for row in 0..100 {
+        recent.commit(
+            [&Key::from(format!("load/{row:02}").as_str())],
+            txn(9),
+            Timestamp(60 + row),
+        );
+    }
+    let can_check = |start, key: &str, prefix: &str| {
+        recent.can_check(
+            Timestamp(start),
+            &[key.into()],
+            [&[], &[KeyRange::prefix(prefix.into())]],
+        )
+    };
+    assert!(can_check(10, "catalog", "other") && can_check(158, "load/07", "l"));
+    assert!(!can_check(9, "catalog", "other"));
+    assert!(!can_check(10, "load/07", "other") && !can_check(10, "catalog", "l"));
+}
+
+#[test]
 fn a_transaction_larger_than_the_memory_is_forgotten_safely() {
     let mut recent = RecentWrites::new(100, Timestamp(10));
     recent.commit([&Key::from("a"), &Key::from("b")], txn(9), Timestamp(60));

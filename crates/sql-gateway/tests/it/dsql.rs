@@ -95,3 +95,34 @@ async fn conflicts_reach_the_program() {
     let conflict = error(&a, "COMMIT").await;
     assert!(conflict.message().contains("OC001"), "{conflict}");
 }
+
+#[tokio::test]
+async fn a_constraint_is_validated_as_a_job() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    // The word is no keyword.
+    rows(
+        &client,
+        "CREATE TABLE async (n int); INSERT INTO async VALUES (0)",
+    )
+    .await;
+    rows(
+        &client,
+        "ALTER TABLE async ADD CONSTRAINT c CHECK (n > 0) NOT VALID",
+    )
+    .await;
+    let validate = "ALTER TABLE ASYNC async VALIDATE CONSTRAINT c";
+    for text in [validate, "ALTER TABLE async VALIDATE CONSTRAINT c"] {
+        assert_eq!(code(&client, text).await, SqlState::CHECK_VIOLATION);
+    }
+    rows(&client, "UPDATE async SET n = 1").await;
+    let job: String = client.query_one(validate, &[]).await.unwrap().get("job_id");
+    rows(&client, &format!("CALL sys.wait_for_job('{job}')")).await;
+    let jobs = rows(&client, "SELECT job_id, status, job_type FROM sys.jobs").await;
+    assert_eq!(jobs, [format!("{job}|completed|VALIDATE_CONSTRAINT")]);
+    let is_valid = "SELECT convalidated FROM pg_constraint WHERE conname = 'c'";
+    assert_eq!(rows(&client, is_valid).await, ["t"]);
+    rows(&client, LIMITS).await;
+    let mixed = format!("BEGIN; UPDATE async SET n = 2; {validate}");
+    assert_eq!(code(&client, &mixed).await, SqlState::FEATURE_NOT_SUPPORTED);
+}

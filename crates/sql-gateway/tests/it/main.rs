@@ -10,3 +10,4 @@ mod limits;
 mod locks;
 mod server;
 mod sessions;
+mod shortcuts;

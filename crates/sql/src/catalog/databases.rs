@@ -26,7 +26,8 @@ struct Record {
 }
 
 impl Database {
-    fn read(key: &[u8], value: &[u8]) -> SqlResult<Self> {
+    /// Decodes the record of a database.
+    pub fn read(key: &[u8], value: &[u8]) -> SqlResult<Self> {
         let damaged = || SqlError::internal("the record of a database is damaged");
         let name = keys::database_name(key).ok_or_else(damaged)?;
         let record: Record = serde_json::from_slice(value).map_err(|_| damaged())?;

@@ -33,6 +33,9 @@ pub struct Job {
     /// Whether the index replaces another one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replacement: bool,
+    /// Whether it has validated a constraint instead. Then `index` is only the number of the job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_validation: bool,
     /// When it began. Only for people: the clocks of processes differ.
     pub began: i64,
     /// When it last changed.
@@ -73,6 +76,7 @@ impl Job {
             rows_done: 0,
             rows_total: 0,
             is_replacement: false,
+            is_validation: false,
             began: now,
             changed: now,
         }

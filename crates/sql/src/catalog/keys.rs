@@ -126,7 +126,9 @@ pub fn inner(number: u32, key: &Bytes) -> Bytes {
 
 /// The version of the catalogue.
 pub fn catalog_version() -> Bytes {
-    key(b'c', &[]).into()
+    // Every transaction reads it, so it is not allocated.
+    const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'c'];
+    Bytes::from_static(KEY)
 }
 
 /// The descriptor of an object.
@@ -235,6 +237,11 @@ pub fn table_version(storage: u32) -> Bytes {
 /// The beginning of all entries of an index.
 pub fn index(storage: u32, index: u32) -> Vec<u8> {
     key(b't', &[storage, index])
+}
+
+/// The ranges of everything but the content of tables and of other databases.
+pub fn without_rows() -> [(Bytes, Bytes); 3] {
+    [b"bc", b"cd", b"et"].map(|[start, end]| (key(*start, &[]).into(), key(*end, &[]).into()))
 }
 
 /// The range of everything that a table stores.

@@ -1,11 +1,11 @@
 //! The forms of ALTER that sqlparser does not know.
 
-use sqlparser::ast::{GeneratedAs, Ident, ObjectName, SequenceOptions};
+use sqlparser::ast::{AlterTableOperation, GeneratedAs, Ident, ObjectName, SequenceOptions};
 
 use super::create::{bounds, check_sequence};
 use super::{Ddl, integer, shortened};
 use crate::bind::{Found, ident, object_name};
-use crate::catalog::{Identity, Object, PartComment, Sequence, Table};
+use crate::catalog::{Identity, Job, JobState, Object, PartComment, Sequence, Table};
 use crate::error::state;
 use crate::syntax::{Extension, RelationChange, TableChange};
 use crate::{Oid, SqlError, SqlResult};
@@ -59,6 +59,10 @@ impl Ddl<'_> {
                 }
                 "ALTER TABLE"
             }
+            Extension::ValidateAsync { table, name } => {
+                self.validate_as_job(table, name).await?;
+                "ALTER TABLE"
+            }
             Extension::CommentOnConstraint { name, table, comment } => {
                 let table = self.binder().table(table)?;
                 let name = ident(name);
@@ -84,6 +88,21 @@ impl Ddl<'_> {
             | Extension::Missing(_)
             | Extension::SetConstraints { .. } => return Ok(None),
         }))
+    }
+
+    /// Validates a constraint at once, and leaves the job for which programs for DSQL wait.
+    async fn validate_as_job(&mut self, table: &ObjectName, name: &Ident) -> SqlResult<()> {
+        let table = self.binder().table(table)?;
+        let validate = AlterTableOperation::ValidateConstraint { name: name.clone() };
+        self.alter((*table).clone(), &validate).await?;
+        let number = self.oid().await?;
+        self.completed_job = Some(number);
+        let job = Job {
+            state: JobState::Done,
+            is_validation: true,
+            ..Job::new(number, table.oid, ident(name), self.context.statement_time)
+        };
+        job.store(&*self.run.txn).await
     }
 
     /// Sets or removes the comment on an index or a constraint.

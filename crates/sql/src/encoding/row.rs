@@ -94,6 +94,7 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Begins a row.
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> SqlResult<Self> {
         let mut reader = Self { bytes, next: None };
         reader.advance(0)?;
@@ -107,15 +108,29 @@ impl<'a> Reader<'a> {
 
     /// The next value.
     pub fn take(&mut self) -> SqlResult<Datum> {
-        let Some((column, kind)) = self.next else {
-            return Ok(Datum::Null);
-        };
-        let value = take_value(kind, &mut self.bytes)?;
-        self.advance(column)?;
+        let mut value = Datum::Null;
+        self.take_into(&mut value)?;
         Ok(value)
     }
 
+    /// Replaces `value` by the next one.
+    #[inline]
+    pub(crate) fn take_into(&mut self, value: &mut Datum) -> SqlResult<()> {
+        let Some((column, kind)) = self.next else {
+            *value = Datum::Null;
+            return Ok(());
+        };
+        match (kind, value) {
+            // Moving a whole `Datum` takes longer than reading an integer.
+            (4, Datum::Int4(number)) => *number = take_number(&mut self.bytes)?,
+            (5, Datum::Int8(number)) => *number = take_signed(&mut self.bytes)?,
+            (_, value) => *value = take_value(kind, &mut self.bytes)?,
+        }
+        self.advance(column)
+    }
+
     /// Passes over the next value.
+    #[inline]
     pub fn skip(&mut self) -> SqlResult<()> {
         let Some((column, kind)) = self.next else {
             return Ok(());
@@ -124,6 +139,7 @@ impl<'a> Reader<'a> {
         self.advance(column)
     }
 
+    #[inline]
     fn advance(&mut self, before: u32) -> SqlResult<()> {
         if self.bytes.is_empty() {
             self.next = None;

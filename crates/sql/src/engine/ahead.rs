@@ -42,7 +42,7 @@ const FIRST: u32 = 1 << 31;
 
 /// A transaction that can commit rows ahead.
 pub(super) struct Ahead {
-    main: Box<dyn Transaction>,
+    main: Arc<dyn Transaction>,
     store: Arc<dyn Store>,
     clock: Clock,
     state: Mutex<State>,
@@ -76,7 +76,7 @@ struct Rows {
 }
 
 impl Ahead {
-    pub(super) fn new(main: Box<dyn Transaction>, store: Arc<dyn Store>, clock: Clock) -> Self {
+    pub(super) fn new(main: Arc<dyn Transaction>, store: Arc<dyn Store>, clock: Clock) -> Self {
         Self {
             main,
             store,
@@ -222,6 +222,17 @@ impl Transaction for Ahead {
             match keys.first() {
                 Some(key) if self.is_ahead(key).await => self.reading().await?.get(keys, false).await,
                 _ => self.main.get(keys, for_update).await,
+            }
+        }
+        .boxed()
+    }
+
+    fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            match self.is_ahead(&key).await {
+                // No other transaction knows the number.
+                true => Ok(()),
+                false => self.main.check_at_commit(key).await,
             }
         }
         .boxed()

@@ -3,23 +3,55 @@
 //! A query must use the catalogue of its snapshot. Nearly always that is the one that this process
 //! knows. So a query that is alone and has a plan for it reads its rows together with the version
 //! of the catalogue, in one step. If the version is another one, the query runs in a transaction.
+//!
+//! In the same way, a transaction reads the rows of its first statement together with the version.
 
 use std::sync::Arc;
 
 use futures::StreamExt;
+use meridian_types::mutation::{Rule, is_broken};
 use sqlparser::ast;
 
+use super::cached::Expected;
 use super::client::EngineSession;
 use super::portal::OpenPortal;
 use super::statement::Kind;
 use super::transaction::Checksum;
-use crate::catalog::{is_current, keys};
+use crate::catalog::{Catalog, is_current, keys};
 use crate::execute::point;
 use crate::expr::Env;
+use crate::plan::Plan;
 use crate::session::{Execution, Prepared};
 use crate::{Datum, SqlResult};
 
 impl EngineSession {
+    /// What a statement needs first, if the catalogue is still the one that this process knows.
+    pub(super) fn expected(&self, prepared: &Arc<Prepared>, params: &[Datum]) -> Option<Expected> {
+        let catalog = self.engine.known_catalog();
+        let plan = self.known_plan(prepared, &catalog)?;
+        let env = self.guessed_env(catalog, prepared, params)?;
+        let checks = match &*plan {
+            Plan::Modify(modify) if !is_broken(Rule::TableVersion) => {
+                vec![keys::table_version(modify.table.storage)]
+            }
+            _ => Vec::new(),
+        };
+        let reads = point::first_keys(&plan, &env).unwrap_or_default();
+        Some(Expected { reads, checks })
+    }
+
+    /// `None` stands for all errors, because with an old catalogue they may be wrong.
+    fn guessed_env(&self, catalog: Arc<Catalog>, prepared: &Prepared, params: &[Datum]) -> Option<Env> {
+        let values = params.iter().cloned().zip(&prepared.parameters);
+        let values = values.map(|(value, ty)| catalog.parameter(value, *ty, &self.context).ok());
+        Some(Env {
+            params: values.collect::<Option<_>>()?,
+            context: self.context.clone(),
+            catalog,
+            outer: Vec::new(),
+        })
+    }
+
     /// Runs a query that is the only statement of its transaction. `None`: it needs a transaction.
     pub(super) async fn run_at_once(
         &mut self,
@@ -37,17 +69,8 @@ impl EngineSession {
         };
         let context = Arc::make_mut(&mut self.context);
         context.transaction_time = context.statement_time;
-        let values = params.iter().cloned().zip(&prepared.parameters);
-        let values = values.map(|(value, ty)| catalog.parameter(value, *ty, &self.context));
-        // With an old catalogue, errors may be wrong.
-        let Ok(params) = values.collect::<SqlResult<Arc<[Datum]>>>() else {
+        let Some(env) = self.guessed_env(catalog, prepared, params) else {
             return Ok(None);
-        };
-        let env = Env {
-            context: self.context.clone(),
-            catalog,
-            params,
-            outer: Vec::new(),
         };
         let Ok(Some(mut wanted)) = point::keys(&plan, &env) else {
             return Ok(None);

@@ -27,6 +27,8 @@ mod step;
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 
+use futures::future::BoxFuture;
+
 use self::step::Step;
 use super::Engine;
 use super::turns::PATIENCE;
@@ -154,33 +156,35 @@ impl Engine {
 
     /// Continues the building of indexes whose builders have died, and forgets old jobs. To be
     /// called every few seconds: a job that has not moved since the last call has no builder.
-    pub async fn continue_building(&self) -> SqlResult<()> {
-        let open = self.open(Begin::default()).await?;
-        let jobs = Job::load_all(&*open.txn).await?;
-        let now = (self.clock)();
-        let is_old =
-            |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;
-        if jobs.iter().any(is_old) {
-            for job in jobs.iter().filter(|job| is_old(job)) {
-                open.txn.delete(crate::catalog::keys::job(job.index)).await?;
+    pub fn continue_building(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let open = self.open(Begin::default()).await?;
+            let jobs = Job::load_all(&*open.txn).await?;
+            let now = (self.clock)();
+            let is_old =
+                |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;
+            if jobs.iter().any(is_old) {
+                for job in jobs.iter().filter(|job| is_old(job)) {
+                    open.txn.delete(crate::catalog::keys::job(job.index)).await?;
+                }
+                open.txn.commit().await?;
+            } else {
+                open.txn.rollback().await;
             }
-            open.txn.commit().await?;
-        } else {
-            open.txn.rollback().await;
-        }
-        let running = jobs.into_iter().filter(|job| job.state == JobState::Running);
-        let running: BTreeMap<Oid, Job> = running.map(|job| (job.index, job)).collect();
-        let before = {
-            let mut known = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
-            std::mem::replace(&mut *known, running.clone())
-        };
-        for (index, job) in running {
-            if job.builder == 0 || before.get(&index) == Some(&job) {
-                // An error about the rows is kept in the job.
-                let _ = self.build(index, true).await;
+            let running = jobs.into_iter().filter(|job| job.state == JobState::Running);
+            let running: BTreeMap<Oid, Job> = running.map(|job| (job.index, job)).collect();
+            let before = {
+                let mut known = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+                std::mem::replace(&mut *known, running.clone())
+            };
+            for (index, job) in running {
+                if job.builder == 0 || before.get(&index) == Some(&job) {
+                    // An error about the rows is kept in the job.
+                    let _ = self.build(index, true).await;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 

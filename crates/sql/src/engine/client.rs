@@ -10,12 +10,13 @@ use futures::future::BoxFuture;
 use sqlparser::ast::TransactionIsolationLevel;
 
 use super::Engine;
+use super::cached::Expected;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
 use super::limits;
+use super::plans::Planned;
 use super::portal::OpenPortal;
 use super::settings::Settings;
-use super::statement::Planned;
 use super::transaction::Open;
 use crate::catalog::Catalog;
 use crate::error::state;
@@ -54,6 +55,7 @@ pub struct EngineSession {
     pub(super) notices: Vec<Notice>,
     pub(super) changed_settings: Vec<String>,
     pub(super) sequences: Arc<Mutex<SequenceState>>,
+    has_failed_commit: bool,
     /// The indexes that the running statement builds.
     pub(super) building: Vec<Oid>,
     pub(super) locks: Arc<SessionLocks>,
@@ -112,6 +114,7 @@ impl EngineSession {
             notices: Vec::new(),
             changed_settings: changed.map(|setting| setting.name.to_owned()).collect(),
             sequences: Arc::default(),
+            has_failed_commit: false,
             building: Vec::new(),
             plans: HashMap::new(),
             is_alone: false,
@@ -136,6 +139,7 @@ impl EngineSession {
     /// Begins a statement.
     pub(super) fn begin_statement(&mut self) -> SqlResult<()> {
         Arc::make_mut(&mut self.context).statement_time = (self.engine.clock)();
+        self.publish_modes();
         self.follow_roles()
     }
 
@@ -157,22 +161,28 @@ impl EngineSession {
     /// The transaction, which begins now if there is none.
     pub(super) async fn transaction(&mut self) -> SqlResult<&mut Open> {
         if self.open.is_none() {
-            let now = (self.engine.clock)();
-            let context = Arc::make_mut(&mut self.context);
-            context.transaction_time = now;
-            context.statement_time = now;
-            if self.settings_before.is_none() {
-                self.settings_before = Some((self.settings.clone(), self.context.clone()));
-            }
-            let mut open = self.engine.open_for(self.begin, &self.locks).await?;
-            if self.has_limits() {
-                open.limit();
-            }
-            self.open = Some(open);
+            Box::pin(self.begin_transaction(Expected::default())).await?;
         }
         self.open
             .as_mut()
             .ok_or_else(|| SqlError::internal("no transaction"))
+    }
+
+    /// Begins a transaction, while there is none.
+    pub(super) async fn begin_transaction(&mut self, expected: Expected) -> SqlResult<()> {
+        let now = (self.engine.clock)();
+        let context = Arc::make_mut(&mut self.context);
+        context.transaction_time = now;
+        context.statement_time = now;
+        if self.settings_before.is_none() {
+            self.settings_before = Some((self.settings.clone(), self.context.clone()));
+        }
+        let mut open = self.engine.open_for(self.begin, &self.locks, expected).await?;
+        if self.has_limits() {
+            open.limit();
+        }
+        self.open = Some(open);
+        Ok(())
     }
 
     /// Drops the temporary tables that end with the transaction.
@@ -234,7 +244,8 @@ impl EngineSession {
         let has_unread = self.portals.values().any(|portal| portal.step.is_some());
         self.portals.clear();
         self.copies.clear();
-        if let Err(error) = Box::pin(self.drop_ending()).await {
+        let has_ending = self.open.as_ref().is_some_and(|open| !open.ending.is_empty());
+        if has_ending && let Err(error) = Box::pin(self.drop_ending()).await {
             self.undo().await;
             return Err(error);
         }
@@ -242,7 +253,15 @@ impl EngineSession {
             None => Ok(()),
             Some(mut open) => {
                 open.is_replayable &= !has_unread;
-                self.engine.commit(open, &self.context, &self.sequences).await
+                let committed = Box::pin(self.engine.commit(
+                    open,
+                    &self.context,
+                    &self.sequences,
+                    self.has_failed_commit,
+                ))
+                .await;
+                self.has_failed_commit = committed.is_err();
+                committed
             }
         };
         if result.is_err() {
@@ -376,7 +395,9 @@ impl Session for EngineSession {
             if self.status != TransactionStatus::Idle {
                 return Ok(());
             }
-            self.cancel_building().await;
+            if !self.building.is_empty() {
+                Box::pin(self.cancel_building()).await;
+            }
             self.commit().await
         }
         .boxed()

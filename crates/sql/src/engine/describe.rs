@@ -5,8 +5,10 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::client::EngineSession;
-use super::statement::{Kind, bind, ends_transaction};
+use super::plans::bind;
+use super::statement::{Kind, ends_transaction};
 use super::transaction::failed;
+use super::utility::text_column;
 use crate::bind::{Binder, ident};
 use crate::plan::QueryColumn;
 use crate::session::{Prepared, ResultColumn, Statement, TransactionStatus};
@@ -32,6 +34,7 @@ impl EngineSession {
                 }) if self.status != TransactionStatus::Failed => {
                     Some(self.cursor_named(&ident(cursor))?.columns.clone())
                 }
+                Some(Extension::ValidateAsync { .. }) => Some(vec![text_column("job_id")]),
                 _ => None,
             };
             return Ok(Arc::new(Prepared {

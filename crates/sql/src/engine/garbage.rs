@@ -3,6 +3,7 @@
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use super::Engine;
 use crate::SqlResult;
@@ -16,21 +17,23 @@ const CHUNK: u64 = 1_000;
 impl Engine {
     /// Deletes what dropped and truncated tables have left. Transactions that began before still
     /// read it.
-    pub async fn collect_garbage(self: &Arc<Self>) -> SqlResult<()> {
-        self.drop_temporary().await?;
-        loop {
-            let more = match self.collect_some().await {
-                Ok(false) => self.collect_entries().await,
-                more => more,
-            };
-            match more {
-                Ok(true) => {}
-                Ok(false) => return Ok(()),
-                // Another process is at it.
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(()),
-                Err(error) => return Err(error),
+    pub fn collect_garbage(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            self.drop_temporary().await?;
+            loop {
+                let more = match self.collect_some().await {
+                    Ok(false) => self.collect_entries().await,
+                    more => more,
+                };
+                match more {
+                    Ok(true) => {}
+                    Ok(false) => return Ok(()),
+                    // Another process is at it.
+                    Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(()),
+                    Err(error) => return Err(error),
+                }
             }
-        }
+        })
     }
 
     /// Deletes some entries of a dropped index. Returns whether there are more.

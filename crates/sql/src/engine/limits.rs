@@ -41,6 +41,15 @@ pub(super) struct Done {
     rows: bool,
 }
 
+impl Done {
+    fn by(tree: &Tree) -> Self {
+        Self {
+            schema: is_schema_change(tree),
+            rows: is_planned(tree) && is_change(tree) || matches!(tree, Tree::Copy { to: false, .. }),
+        }
+    }
+}
+
 impl EngineSession {
     /// Whether the limits of DSQL hold.
     pub(super) fn has_limits(&self) -> bool {
@@ -52,6 +61,12 @@ impl EngineSession {
         if !self.has_limits() {
             return Ok(());
         }
+        check(tree)?;
+        self.admit(Done::by(tree))
+    }
+
+    /// Adds a statement to the transaction, if DSQL allows it there.
+    fn admit(&mut self, next: Done) -> SqlResult<()> {
         if self.open.is_none() && self.status == TransactionStatus::Idle {
             self.done = Done::default();
         }
@@ -59,15 +74,18 @@ impl EngineSession {
             let what = "the transaction is older than 300 s, the limit of Aurora DSQL";
             return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
         }
-        check(tree)?;
-        self.done = follow(self.done, tree)?;
+        self.done = follow(self.done, next)?;
         Ok(())
     }
 
     /// The same for statements that sqlparser does not know.
-    pub(super) fn check_limits_of(&self, extension: &Extension) -> SqlResult<()> {
+    pub(super) fn check_limits_of(&mut self, extension: &Extension) -> SqlResult<()> {
         match extension {
             Extension::Reindex { .. } if self.has_limits() => Err(refused("REINDEX")),
+            Extension::ValidateAsync { .. } if self.has_limits() => self.admit(Done {
+                schema: true,
+                rows: false,
+            }),
             _ => Ok(()),
         }
     }
@@ -101,19 +119,16 @@ fn refused(what: &str) -> SqlError {
 }
 
 /// A transaction changes the schema once, or rows.
-fn follow(done: Done, tree: &Tree) -> SqlResult<Done> {
-    let is_planned = is_planned(tree);
-    let changes_schema = is_schema_change(tree);
-    if changes_schema && done.schema {
+fn follow(done: Done, next: Done) -> SqlResult<Done> {
+    if next.schema && done.schema {
         return Err(refused("several changes of the schema in one transaction"));
     }
-    let changes_rows = is_planned && is_change(tree) || matches!(tree, Tree::Copy { to: false, .. });
-    if changes_schema && done.rows || changes_rows && done.schema {
+    if next.schema && done.rows || next.rows && done.schema {
         return Err(refused("changes of the schema and of rows in one transaction"));
     }
     Ok(Done {
-        schema: done.schema || changes_schema,
-        rows: done.rows || changes_rows,
+        schema: done.schema || next.schema,
+        rows: done.rows || next.rows,
     })
 }
 

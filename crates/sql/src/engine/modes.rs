@@ -1,5 +1,7 @@
 //! How transactions are isolated, and whether they may write.
 
+use std::sync::Arc;
+
 use sqlparser::ast::{TransactionAccessMode, TransactionIsolationLevel, TransactionMode};
 
 use super::client::EngineSession;
@@ -20,11 +22,29 @@ impl EngineSession {
 
     /// The name of the isolation level. As in PostgreSQL, it is what the client has named, even if
     /// the transaction is isolated better.
-    pub(super) fn isolation(&self) -> SqlResult<String> {
+    pub(super) fn isolation(&self) -> &str {
         match self.isolation {
-            Some(level) => Ok(level.to_string().to_lowercase()),
-            None if self.begin.serializable => Ok("serializable".to_owned()),
-            None => self.settings.get("default_transaction_isolation"),
+            _ if self.begin.serializable => "serializable",
+            Some(TransactionIsolationLevel::ReadUncommitted) => "read uncommitted",
+            Some(TransactionIsolationLevel::ReadCommitted) => "read committed",
+            Some(_) => "repeatable read",
+            None => self.settings.text("default_transaction_isolation"),
+        }
+    }
+
+    /// Lets `current_setting()` tell the modes of the transaction, as SHOW does.
+    pub(super) fn publish_modes(&mut self) {
+        let modes = [
+            ("transaction_isolation", self.isolation()),
+            (
+                "transaction_read_only",
+                if self.begin.read_only { "on" } else { "off" },
+            ),
+        ];
+        let published = |name: &str| self.context.settings.get(name).map(String::as_str);
+        if modes.iter().any(|(name, value)| published(name) != Some(value)) {
+            let modes = modes.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            Arc::make_mut(&mut Arc::make_mut(&mut self.context).settings).extend(modes);
         }
     }
 

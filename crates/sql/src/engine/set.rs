@@ -23,7 +23,7 @@ impl EngineSession {
                     .collect()
             }
             "meridian.commit_token" => vec![vec![Datum::text(self.commit_token().await?)]],
-            "transaction_isolation" => vec![vec![Datum::text(self.isolation()?)]],
+            "transaction_isolation" => vec![vec![Datum::text(self.isolation())]],
             "transaction_read_only" if self.begin.read_only => vec![vec![Datum::text("on")]],
             name => vec![vec![Datum::text(self.settings.get(name)?)]],
         };

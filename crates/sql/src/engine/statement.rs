@@ -7,17 +7,16 @@ use sqlparser::ast;
 
 use super::Engine;
 use super::client::EngineSession;
+use super::plans::plan;
 use super::portal::OpenPortal;
 use super::transaction::{Checksum, Open, Step, checksum_of, failed};
 use crate::bind::Binder;
 use crate::catalog::{Catalog, keys};
 use crate::ddl::{Ddl, Done};
-use crate::error::{ErrorNames, state};
+use crate::error::state;
 use crate::execute::{Rows, Run, produce};
 use crate::expr::Env;
 use crate::plan::Plan;
-use crate::planner::optimize;
-use crate::roles::Roles;
 use crate::session::{Execution, Prepared, Statement, TransactionStatus};
 use crate::syntax::Extension;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
@@ -77,21 +76,6 @@ impl Kind {
     }
 }
 
-/// A plan that is kept for the next execution.
-pub(super) struct Planned {
-    pub(super) prepared: std::sync::Weak<Prepared>,
-    /// For this catalogue. Its version would not do: two transactions may give the same one to
-    /// different catalogues, and only one of them can commit.
-    pub(super) catalog: std::sync::Weak<Catalog>,
-    pub(super) search_path: Arc<[Oid]>,
-    /// Privileges were checked for these.
-    pub(super) roles: Arc<Roles>,
-    pub(super) plan: Arc<Plan>,
-}
-
-/// The most plans that a session keeps.
-const MAX_PLANS: usize = 500;
-
 impl EngineSession {
     pub(super) async fn run_statement(
         &mut self,
@@ -102,7 +86,7 @@ impl EngineSession {
         let statement = prepared.statement.clone();
         let Some(tree) = &statement.tree else {
             return match &statement.extension {
-                Some(extension) => self.run_extension(&prepared, extension).await,
+                Some(extension) => Box::pin(self.run_extension(&prepared, extension)).await,
                 None => Ok(Execution::Done(String::new())),
             };
         };
@@ -110,11 +94,13 @@ impl EngineSession {
             return Err(failed());
         }
         self.begin_statement()?;
-        if let Some(execution) = self.utility(tree, &statement.text, &params).await? {
-            return Ok(execution);
-        }
+        self.check_limits(tree)?;
         if !is_planned(tree) {
-            return self.run_change(&prepared).await;
+            // Boxed, because every query would otherwise allocate and move their large futures.
+            return match Box::pin(self.utility(tree, &statement.text, &params)).await? {
+                Some(execution) => Ok(execution),
+                None => Box::pin(self.run_change(&prepared)).await,
+            };
         }
         if is_alone && let Some(execution) = self.run_at_once(&prepared, tree, &params).await? {
             return Ok(execution);
@@ -130,7 +116,7 @@ impl EngineSession {
         match (self.run_planned(&prepared, tree, params, false).await, again) {
             // Too many rows, unless they can be committed ahead.
             (Err(error), Some(params)) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
-                match self.begin_load(tree).await? {
+                match Box::pin(self.begin_load(tree)).await? {
                     true => self.run_planned(&prepared, tree, params, true).await,
                     false => Err(error),
                 }
@@ -172,8 +158,13 @@ impl EngineSession {
         params: Vec<Datum>,
         is_load: bool,
     ) -> SqlResult<Execution> {
-        let context = self.context.clone();
+        if self.open.is_none() {
+            let expected = self.expected(prepared, &params).unwrap_or_default();
+            Box::pin(self.begin_transaction(expected)).await?;
+        }
         let catalog = self.transaction().await?.catalog.clone();
+        // Only now does it have the time of the transaction.
+        let context = self.context.clone();
         let values = params.into_iter().zip(&prepared.parameters);
         let params: Arc<[Datum]> = values
             .map(|(value, ty)| catalog.parameter(value, *ty, &context))
@@ -186,6 +177,7 @@ impl EngineSession {
         let run = engine.run(open, &sequences, Vec::new());
         let step = Step {
             prepared: prepared.clone(),
+            plan: Some((Arc::downgrade(&plan), Arc::downgrade(&catalog))),
             params: params.clone(),
             context: context.clone(),
             search_path,
@@ -247,8 +239,8 @@ impl EngineSession {
         }
         self.read_ahead().await;
         let may_build = self.may_build(&prepared.statement);
-        let context = self.context.clone();
         let catalog = self.transaction().await?.catalog.clone();
+        let context = self.context.clone();
         let search_path = self.search_path(&catalog);
         let (engine, sequences) = (self.engine.clone(), self.sequences.clone());
         let open = self.transaction().await?;
@@ -260,6 +252,7 @@ impl EngineSession {
         self.apply_requested_settings()?;
         let step = Step {
             prepared: prepared.clone(),
+            plan: None,
             params: Arc::new([]),
             context,
             search_path,
@@ -268,6 +261,11 @@ impl EngineSession {
             is_load: false,
         };
         self.record(step, checksum_of(&done.tag), &run);
+        if let Some(job) = done.completed_job {
+            // The job would get another number.
+            self.transaction().await?.is_replayable = false;
+            return Ok(self.rows(vec![vec![Datum::text(job.to_string())]], "ALTER TABLE"));
+        }
         match done.building.is_empty() {
             true => Ok(Execution::Done(done.tag)),
             false => self.build(prepared, done.building, done.tag).await,
@@ -304,47 +302,6 @@ impl EngineSession {
             step.checksum = checksum;
             step.taken.append(&mut taken.1);
         }
-    }
-
-    /// The plan of a statement from an earlier execution.
-    pub(super) fn known_plan(&self, prepared: &Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<Arc<Plan>> {
-        let planned = self.plans.get(&(Arc::as_ptr(prepared) as usize))?;
-        let is_valid = std::ptr::eq(planned.catalog.as_ptr(), Arc::as_ptr(catalog))
-            && planned.prepared.strong_count() > 0
-            && Arc::ptr_eq(&planned.roles, &self.context.roles)
-            && planned.search_path == self.search_path(catalog);
-        is_valid.then(|| planned.plan.clone())
-    }
-
-    /// The plan of a statement; kept for its next execution.
-    fn plan(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        tree: &ast::Statement,
-        catalog: &Arc<Catalog>,
-    ) -> SqlResult<Arc<Plan>> {
-        if let Some(plan) = self.known_plan(prepared, catalog) {
-            return Ok(plan);
-        }
-        let search_path = self.search_path(catalog);
-        let key = Arc::as_ptr(prepared) as usize;
-        let plan = Arc::new(plan(prepared, tree, catalog, &self.context, &search_path)?);
-        if self.plans.len() >= MAX_PLANS {
-            self.plans
-                .retain(|_, planned| planned.prepared.strong_count() > 0);
-            if self.plans.len() >= MAX_PLANS {
-                self.plans.clear();
-            }
-        }
-        let planned = Planned {
-            prepared: Arc::downgrade(prepared),
-            catalog: Arc::downgrade(catalog),
-            search_path,
-            roles: self.context.roles.clone(),
-            plan: plan.clone(),
-        };
-        self.plans.insert(key, planned);
-        Ok(plan)
     }
 
     /// Remembers temporary relations.
@@ -424,56 +381,6 @@ pub(super) fn ends_transaction(tree: &ast::Statement) -> bool {
         tree,
         ast::Statement::Rollback { .. } | ast::Statement::Commit { .. }
     )
-}
-
-pub(super) fn bind(binder: &mut Binder<'_>, tree: &ast::Statement) -> SqlResult<crate::plan::Query> {
-    match tree {
-        ast::Statement::Query(query) => binder.query(query),
-        other => binder.modify(other),
-    }
-}
-
-fn plan(
-    prepared: &Prepared,
-    tree: &ast::Statement,
-    catalog: &Catalog,
-    context: &Arc<Context>,
-    search_path: &[Oid],
-) -> SqlResult<Plan> {
-    let mut binder = Binder::new(
-        catalog,
-        context,
-        search_path,
-        &prepared.statement.text,
-        prepared.parameters.clone(),
-    );
-    let mut query = bind(&mut binder, tree)?;
-    if let Some(known) = &prepared.columns {
-        let now = query.columns.iter().map(|column| (&column.name, column.ty));
-        if !now.eq(known.iter().map(|column| (&column.name, column.ty))) {
-            // Drivers prepare the statement again if the error has this name.
-            let what = "cached plan must not change result type";
-            return Err(
-                SqlError::new(state::FEATURE_NOT_SUPPORTED, what).names(ErrorNames {
-                    routine: Some("RevalidateCachedQuery"),
-                    ..ErrorNames::default()
-                }),
-            );
-        }
-    }
-    // Clients see names instead of the numbers of objects.
-    let mut exprs = Vec::new();
-    let mut has_names = false;
-    for (place, column) in query.columns.iter().enumerate() {
-        let expr = crate::expr::Expr::column(place, column.ty);
-        let shown = binder.shown(expr)?;
-        has_names |= !matches!(shown.kind, crate::expr::Kind::Column(_));
-        exprs.push(shown);
-    }
-    if has_names {
-        query.plan = Plan::Project(Box::new(query.plan), exprs);
-    }
-    Ok(optimize(query.plan))
 }
 
 async fn start_plan(
@@ -573,17 +480,23 @@ fn read_only(statement: &Statement) -> SqlError {
 
 impl Engine {
     /// Runs a statement of a transaction again.
-    pub(super) async fn start(
-        &self,
-        open: &mut Open,
-        run: Arc<Run>,
-        prepared: &Prepared,
-        params: &Arc<[Datum]>,
-        context: &Arc<Context>,
-        search_path: &[Oid],
-    ) -> SqlResult<Outcome> {
+    pub(super) async fn start(&self, open: &mut Open, run: Arc<Run>, step: &Step) -> SqlResult<Outcome> {
+        let Step {
+            prepared,
+            params,
+            context,
+            search_path,
+            ..
+        } = step;
         if let Some(tree) = prepared.statement.tree.as_ref().filter(|tree| is_planned(tree)) {
-            let plan = Arc::new(plan(prepared, tree, &open.catalog, context, search_path)?);
+            let known = step
+                .plan
+                .as_ref()
+                .filter(|(_, catalog)| std::ptr::eq(catalog.as_ptr(), &*open.catalog));
+            let plan = match known.and_then(|(plan, _)| plan.upgrade()) {
+                Some(plan) => plan,
+                None => Arc::new(plan(prepared, tree, &open.catalog, context, search_path)?),
+            };
             return start_plan(&run, plan, open.catalog.clone(), params, context, tree).await;
         }
         let statement = &prepared.statement;

@@ -7,35 +7,32 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::Engine;
 use super::ahead::Ahead;
-use super::conflict::explained;
+use super::cached::{Cached, Expected};
 use super::loaded::Loaded;
 use super::statement::{Outcome, load_ahead};
-use super::turns;
 use crate::catalog::keys::AdvisoryLock;
 use crate::catalog::{self, Catalog, Object};
 use crate::error::state;
 use crate::execute::{Memory, PendingCheck, Run, SequenceState, SessionLocks};
 use crate::expr::Env;
+use crate::plan::Plan;
 use crate::session::Prepared;
 use crate::store::{Begin, Transaction};
 use crate::types::order;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
-/// How often a transaction is run again.
-const REPLAYS: usize = 100;
-/// Transactions with more statements are not run again.
-const MAX_STEPS: usize = 1_000;
-
 /// A statement of a transaction, with what the client has seen of its result.
 #[derive(Clone)]
 pub(super) struct Step {
     pub(super) prepared: Arc<Prepared>,
+    /// Its plan, while the session keeps it, with the catalogue for which it was made.
+    pub(super) plan: Option<(Weak<Plan>, Weak<Catalog>)>,
     pub(super) params: Arc<[Datum]>,
     pub(super) context: Arc<Context>,
     pub(super) search_path: Arc<[Oid]>,
@@ -52,6 +49,8 @@ pub(super) struct Open {
     pub(super) txn: Arc<dyn Transaction>,
     /// The same, to keep rows while the transaction runs again.
     pub(super) ahead: Arc<Ahead>,
+    /// The same, for the keys that it has used.
+    pub(super) cached: Arc<Cached>,
     pub(super) begin: Begin,
     pub(super) catalog: Arc<Catalog>,
     /// The catalogue at the beginning.
@@ -72,6 +71,8 @@ pub(super) struct Open {
     pub(super) locks: Arc<SessionLocks>,
     /// Those that it held when the transaction began.
     pub(super) locked: Vec<AdvisoryLock>,
+    /// What `currval` and `lastval` knew before its first statement.
+    sequences_before: OnceLock<SequenceState>,
 }
 
 /// What a savepoint remembers besides the writes, which the store keeps.
@@ -86,20 +87,31 @@ impl Engine {
     /// Begins a transaction of the engine's own.
     pub(super) async fn open(&self, begin: Begin) -> SqlResult<Open> {
         let locks = Arc::new(SessionLocks::new(self.left_locks.clone()));
-        self.open_for(begin, &locks).await
+        self.open_for(begin, &locks, Expected::default()).await
     }
 
     /// Begins a transaction of a session, which has these advisory locks.
-    pub(super) async fn open_for(&self, begin: Begin, locks: &Arc<SessionLocks>) -> SqlResult<Open> {
+    pub(super) async fn open_for(
+        &self,
+        begin: Begin,
+        locks: &Arc<SessionLocks>,
+        mut expected: Expected,
+    ) -> SqlResult<Open> {
         let locked = locks.all();
-        let main = self.store.begin(begin).await?;
-        let ahead = Arc::new(Ahead::new(main, self.store.clone(), self.clock.clone()));
+        let cached = Arc::new(Cached::new(self.store.begin(begin).await?, begin.read_only));
+        let version = catalog::keys::catalog_version();
+        if !expected.reads.contains(&version) {
+            expected.reads.insert(0, version);
+        }
+        cached.fetch(expected).await?;
+        let ahead = Arc::new(Ahead::new(cached.clone(), self.store.clone(), self.clock.clone()));
         let txn: Arc<dyn Transaction> = ahead.clone();
         let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
         self.learn(&catalog);
         Ok(Open {
             txn,
             ahead,
+            cached,
             begin,
             before: catalog.clone(),
             catalog,
@@ -114,6 +126,7 @@ impl Engine {
             ending: Vec::new(),
             locks: locks.clone(),
             locked,
+            sequences_before: OnceLock::new(),
         })
     }
 
@@ -132,6 +145,8 @@ impl Engine {
     /// What a statement of the transaction shares. `taken`: values for sequences from an earlier
     /// run.
     pub(super) fn run(&self, open: &Open, state: &Arc<Mutex<SequenceState>>, taken: Vec<i64>) -> Arc<Run> {
+        open.sequences_before
+            .get_or_init(|| state.lock().unwrap_or_else(PoisonError::into_inner).clone());
         Arc::new(Run {
             txn: open.txn.clone(),
             store: self.store.clone(),
@@ -149,78 +164,9 @@ impl Engine {
             locks: open.locks.clone(),
             clock: self.clock.clone(),
             is_repeated: false,
+            has_set_sequences: false,
             measures: None,
         })
-    }
-
-    /// Commits a transaction. After a conflict it is run again, if the client cannot notice.
-    pub(super) async fn commit(
-        self: &Arc<Self>,
-        mut open: Open,
-        context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
-    ) -> SqlResult<()> {
-        let mut replays = 0;
-        let mut tables = open
-            .written_tables
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        let has_written = !tables.is_empty();
-        if !Arc::ptr_eq(&open.catalog, &open.before) {
-            tables.insert(turns::SCHEMA);
-        }
-        self.turns.pass(&tables).await;
-        let mut turn = None;
-        loop {
-            let mut checked = self.check_deferred(&open, &[], context, sequences).await;
-            if checked.is_ok() && has_written {
-                checked = open.locks.check(&*open.txn, &open.locked).await;
-            }
-            if let Err(error) = checked {
-                open.txn.rollback().await;
-                return Err(error);
-            }
-            let conflict = match open.txn.commit().await {
-                Ok(()) => {
-                    self.learn(&open.catalog);
-                    return Ok(());
-                }
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => {
-                    explained(error, &open.catalog, context)
-                }
-                Err(error) => return Err(error),
-            };
-            let again = loop {
-                replays += 1;
-                match turns::is_due(replays) {
-                    false => turn = None,
-                    true if turn.is_none() => turn = Some(self.turns.take(&tables).await),
-                    true => {}
-                }
-                if replays > REPLAYS || !open.is_replayable || open.steps.len() > MAX_STEPS {
-                    break Err(conflict);
-                }
-                match self.replay(&open, sequences).await {
-                    Ok(Some(again)) => break Ok(again),
-                    Ok(None) => {
-                        break Err(conflict.hint(
-                            "Run the transaction again. The server could not do so, because a result that it \
-                             has sent would be different now.",
-                        ));
-                    }
-                    Err(error) if error.code == state::SERIALIZATION_FAILURE => {}
-                    Err(error) => {
-                        break Err(conflict.hint(format!(
-                            "Run the transaction again. The server has tried to, and could not finish: {error}"
-                        )));
-                    }
-                }
-            };
-            // Deletes rows that were committed ahead, unless the next run has taken them over.
-            open.txn.rollback().await;
-            open = again?;
-        }
     }
 
     /// Checks foreign keys that wait for the end of the transaction: these, or all.
@@ -257,7 +203,17 @@ impl Engine {
         old: &Open,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<Option<Open>> {
-        let mut open = self.open_for(old.begin, &old.locks).await?;
+        let mut expected = old.cached.expected_again();
+        if old.begin.serializable {
+            // The commit would check these keys even if this run does not read them.
+            expected.reads.clear();
+        }
+        // The session keeps its own values unless this run replaces the old one.
+        let rewound = old.sequences_before.get().map_or_else(
+            || sequences.clone(),
+            |before| Arc::new(Mutex::new(before.clone())),
+        );
+        let mut open = self.open_for(old.begin, &old.locks, expected).await?;
         let mut loaded = old.loaded.iter().peekable();
         for place in 0..=old.steps.len() {
             while let Some(load) = loaded.next_if(|load| load.place == place) {
@@ -276,20 +232,14 @@ impl Engine {
                 open.txn.rollback().await;
                 return Ok(None);
             }
-            let mut run = self.run(&open, sequences, step.taken.clone());
+            let mut run = self.run(&open, &rewound, step.taken.clone());
             if let Some(run) = Arc::get_mut(&mut run) {
                 run.is_repeated = true;
+                // A change of the schema may create or restart a sequence.
+                run.has_set_sequences =
+                    old.catalog.version == old.before.version && open.catalog.version == old.before.version;
             }
-            let result = self
-                .start(
-                    &mut open,
-                    run.clone(),
-                    &step.prepared,
-                    &step.params,
-                    &step.context,
-                    &step.search_path,
-                )
-                .await;
+            let result = self.start(&mut open, run.clone(), step).await;
             let outcome = match result {
                 Ok(outcome) => outcome,
                 Err(error) => {
@@ -320,6 +270,8 @@ impl Engine {
             old.ahead.hand_over(load.table.storage, &open.ahead).await;
         }
         open.loaded.clone_from(&old.loaded);
+        let reached = rewound.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        *sequences.lock().unwrap_or_else(PoisonError::into_inner) = reached;
         Ok(Some(open))
     }
 }

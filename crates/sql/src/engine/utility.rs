@@ -35,7 +35,7 @@ const EMPTY_EXTENSIONS: [&str; 8] = [
     "unaccent",
 ];
 
-fn text_column(name: &str) -> ResultColumn {
+pub(super) fn text_column(name: &str) -> ResultColumn {
     ResultColumn {
         name: name.to_owned(),
         ty: Oid::TEXT.into(),
@@ -72,7 +72,6 @@ impl EngineSession {
         params: &[Datum],
     ) -> SqlResult<Option<Execution>> {
         let done = |tag: &str| Ok(Some(Execution::Done(tag.to_owned())));
-        self.check_limits(tree)?;
         match tree {
             Tree::StartTransaction { modes, .. } => {
                 if self.status == TransactionStatus::Open {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use super::Engine;
 use crate::bind::rules;
@@ -17,21 +18,23 @@ impl Engine {
     /// Describes each entry of an index that has no row, and each row that lacks an entry in a
     /// complete index, in one snapshot of all tables. Keeps a whole table in memory: meant for
     /// tests.
-    pub async fn verify(&self) -> SqlResult<Vec<String>> {
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
-        let txn = self.store.begin(begin).await?;
-        let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
-        let mut wrong = Vec::new();
-        for table in catalog.tables() {
-            let stored = read_range(&*txn, keys::table(table.storage)).await?;
-            let stored = stored.into_iter().collect();
-            wrong.extend(compare(&catalog, table, &stored)?);
-        }
-        txn.rollback().await;
-        Ok(wrong)
+    pub fn verify(&self) -> BoxFuture<'_, SqlResult<Vec<String>>> {
+        Box::pin(async move {
+            let begin = Begin {
+                read_only: true,
+                ..Begin::default()
+            };
+            let txn = self.store.begin(begin).await?;
+            let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
+            let mut wrong = Vec::new();
+            for table in catalog.tables() {
+                let stored = read_range(&*txn, keys::table(table.storage)).await?;
+                let stored = stored.into_iter().collect();
+                wrong.extend(compare(&catalog, table, &stored)?);
+            }
+            txn.rollback().await;
+            Ok(wrong)
+        })
     }
 }
 

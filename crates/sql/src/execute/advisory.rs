@@ -264,7 +264,9 @@ impl Run {
         let void = Datum::text("");
         let number = |place: usize| args.get(place).and_then(Datum::as_int);
         if name == "pg_advisory_unlock_all" {
-            self.locks.release_all(&*self.store).await?;
+            if !self.is_repeated {
+                self.locks.release_all(&*self.store).await?;
+            }
             return Ok(void);
         }
         let lock = match (number(0), number(1)) {

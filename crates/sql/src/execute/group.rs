@@ -3,8 +3,6 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use futures::TryStreamExt;
-
 use super::memory::Held;
 use super::sort::{HashKey, compare};
 use super::{Rows, Run, eval_all, eval_keys, produce};
@@ -41,17 +39,33 @@ impl State {
         {
             return Ok(());
         }
-        let args = eval_all(&call.args, row, env)?;
+        // Most aggregates have one argument, which needs no allocation.
+        let (one, several);
+        let args: &[Datum] = match call.args.as_slice() {
+            [] => &[],
+            [arg] => match arg.at_hand(row, env) {
+                Some(value) => std::slice::from_ref(value),
+                None => {
+                    one = [arg.eval(row, env)?];
+                    &one
+                }
+            },
+            args => {
+                several = eval_all(args, row, env)?;
+                &several
+            }
+        };
         if call.function.is_strict && args.iter().any(Datum::is_null) {
             return Ok(());
         }
-        if call.is_distinct && !self.seen.insert(HashKey(args.clone())) {
+        if call.is_distinct && !self.seen.insert(HashKey(args.to_vec())) {
             return Ok(());
         }
         if call.order.is_empty() {
-            return self.accumulator.add(&args);
+            return self.accumulator.add(args);
         }
-        self.ordered.push((eval_keys(&call.order, row, env)?, args));
+        self.ordered
+            .push((eval_keys(&call.order, row, env)?, args.to_vec()));
         Ok(())
     }
 
@@ -103,46 +117,42 @@ impl Run {
             let mut held = self.memory.hold();
             let mut places: HashMap<(usize, HashKey), usize> = HashMap::new();
             let mut groups: Vec<(usize, Row, Vec<State>)> = Vec::new();
-            let mut input = self.rows(&grouping.input, env.clone());
             // One group needs no keys.
             let is_single = grouping.keys.is_empty() && grouping.sets.len() == 1;
             if is_single {
                 groups.push((0, Row::new(), begin()));
             }
-            while let Some(batch) = input.try_next().await? {
+            let add_row = |row: &[Datum]| {
                 if is_single && let Some((_, _, states)) = groups.first_mut() {
-                    for row in &batch {
-                        add(states, grouping, row, &env, &mut held)?;
-                    }
-                    continue;
+                    return add(states, grouping, row, &env, &mut held);
                 }
-                for row in batch {
-                    let keys = eval_all(&grouping.keys, &row, &env)?;
-                    for (number, set) in grouping.sets.iter().enumerate() {
-                        let key = keys
-                            .iter()
-                            .enumerate()
-                            .map(|(place, value)| match set.contains(&place) {
-                                true => value.clone(),
-                                false => Datum::Null,
-                            });
-                        let key: Row = key.collect();
-                        let place = match places.get(&(number, HashKey(key.clone()))) {
-                            Some(place) => *place,
-                            None => {
-                                held.add(2 * super::memory::size(&key) + 128 * grouping.aggregates.len())?;
-                                places.insert((number, HashKey(key.clone())), groups.len());
-                                groups.push((number, key, begin()));
-                                groups.len() - 1
-                            }
-                        };
-                        let Some((_, _, states)) = groups.get_mut(place) else {
-                            continue;
-                        };
-                        add(states, grouping, &row, &env, &mut held)?;
-                    }
+                let keys = eval_all(&grouping.keys, row, &env)?;
+                for (number, set) in grouping.sets.iter().enumerate() {
+                    let key = keys
+                        .iter()
+                        .enumerate()
+                        .map(|(place, value)| match set.contains(&place) {
+                            true => value.clone(),
+                            false => Datum::Null,
+                        });
+                    let key: Row = key.collect();
+                    let place = match places.get(&(number, HashKey(key.clone()))) {
+                        Some(place) => *place,
+                        None => {
+                            held.add(2 * super::memory::size(&key) + 128 * grouping.aggregates.len())?;
+                            places.insert((number, HashKey(key.clone())), groups.len());
+                            groups.push((number, key, begin()));
+                            groups.len() - 1
+                        }
+                    };
+                    let Some((_, _, states)) = groups.get_mut(place) else {
+                        continue;
+                    };
+                    add(states, grouping, row, &env, &mut held)?;
                 }
-            }
+                Ok(())
+            };
+            self.for_each_row(&grouping.input, env.clone(), add_row).await?;
             // A set without keys has a group even if there are no rows.
             for (number, set) in grouping.sets.iter().enumerate() {
                 if set.is_empty() && !groups.iter().any(|(other, ..)| *other == number) {

@@ -8,7 +8,7 @@ use super::scan::{Part, parts};
 use super::{BATCH, eval_all, keep};
 use crate::SqlResult;
 use crate::expr::{Env, Row};
-use crate::plan::{Plan, TableScan};
+use crate::plan::{Operation, Plan, TableScan};
 
 /// The only table that a plan reads, if all of its other steps take one row after another.
 fn table(plan: &Plan) -> Option<&TableScan> {
@@ -43,6 +43,20 @@ pub(crate) fn keys(plan: &Plan, env: &Env) -> SqlResult<Option<Vec<Bytes>>> {
         true => parts.into_iter().map(key).collect(),
         false => None,
     })
+}
+
+/// The keys that any plan reads before all others, if it begins with single rows.
+pub(crate) fn first_keys(plan: &Plan, env: &Env) -> Option<Vec<Bytes>> {
+    match plan {
+        Plan::Scan(_) => keys(plan, env).ok()?,
+        Plan::Filter(input, _) | Plan::Project(input, _) | Plan::Lock(input, _) => first_keys(input, env),
+        Plan::Join(join) => first_keys(&join.left, env),
+        Plan::Modify(modify) => match &modify.operation {
+            Operation::Update { input, .. } | Operation::Delete { input } => first_keys(input, env),
+            Operation::Insert { .. } => None,
+        },
+        _ => None,
+    }
 }
 
 /// The result of a query from the rows with these keys.

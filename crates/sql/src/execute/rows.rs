@@ -51,6 +51,21 @@ pub(crate) fn row_key_of(table: &Table, rest: &[u8]) -> Bytes {
     out.into()
 }
 
+/// The same for many entries, in one buffer.
+pub(super) fn row_keys_of(table: &Table, rests: &[Bytes]) -> Vec<Bytes> {
+    let prefix = row_key_of(table, &[]);
+    let mut all = Vec::with_capacity(rests.iter().map(|rest| prefix.len() + rest.len()).sum());
+    for rest in rests {
+        all.extend_from_slice(&prefix);
+        all.extend_from_slice(rest);
+    }
+    let mut all = Bytes::from(all);
+    rests
+        .iter()
+        .map(|rest| all.split_to(prefix.len() + rest.len()))
+        .collect()
+}
+
 /// All entries for a row.
 pub(crate) fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> SqlResult<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
@@ -139,15 +154,28 @@ pub(crate) fn decode_some(
     catalog: &Catalog,
     needed: Option<&[bool]>,
 ) -> SqlResult<Row> {
+    let mut values = Row::new();
+    decode_into(&mut values, table, bytes, catalog, needed)?;
+    Ok(values)
+}
+
+/// The same into a row that is empty, or that holds an earlier result for the same columns.
+pub(super) fn decode_into(
+    values: &mut Row,
+    table: &Table,
+    bytes: &[u8],
+    catalog: &Catalog,
+    needed: Option<&[bool]>,
+) -> SqlResult<()> {
     let mut reader = row::Reader::new(bytes)?;
     let known = match reader.column() {
         Some(0) => reader.take()?.as_int().unwrap_or(0),
         _ => 0,
     };
-    let mut values = Vec::with_capacity(table.columns.len());
-    for (place, column) in table.columns.iter().enumerate() {
+    values.reserve_exact(table.columns.len() - values.len());
+    values.resize_with(table.columns.len(), Datum::default);
+    for (place, (column, value)) in table.columns.iter().zip(values).enumerate() {
         if needed.is_some_and(|needed| needed.get(place) != Some(&true)) {
-            values.push(Datum::Null);
             continue;
         }
         // Columns are stored and listed in the order of their ids. Those between were dropped, or
@@ -155,18 +183,17 @@ pub(crate) fn decode_some(
         while reader.column().is_some_and(|id| id < column.id) {
             reader.skip()?;
         }
-        let mut value = match &column.missing {
-            _ if reader.column() == Some(column.id) => reader.take()?,
+        match &column.missing {
+            _ if reader.column() == Some(column.id) => reader.take_into(value)?,
             // The row is older than the column.
-            Some(missing) if i64::from(column.id) >= known => decode_value(missing)?,
-            _ => Datum::Null,
-        };
-        if column.ty.oid.0 >= FIRST_OID {
-            add_labels(&mut value, catalog);
+            Some(missing) if i64::from(column.id) >= known => *value = decode_value(missing)?,
+            _ => *value = Datum::Null,
         }
-        values.push(value);
+        if column.ty.oid.0 >= FIRST_OID {
+            add_labels(value, catalog);
+        }
     }
-    Ok(values)
+    Ok(())
 }
 
 /// Labels are not stored with values, because they can be renamed.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, future};
 
-use super::rows::{append, as_stored, decode_some, row_key, row_key_of};
+use super::rows::{append, as_stored, decode_into, row_key, row_keys_of};
 use super::sort::count;
 use super::{Output, Rows, Run, produce};
 use crate::catalog::keys::{self, prefix_end};
 use crate::expr::{Env, Row};
-use crate::plan::{RowLock, TableScan};
+use crate::plan::{Plan, RowLock, TableScan};
 use crate::store::Scan;
 use crate::{Datum, SqlError, SqlResult};
 
@@ -28,6 +29,74 @@ impl Run {
     /// The rows of a table that fit. With `for_update`, the commit fails if others change what was
     /// read.
     pub(crate) fn scan<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>, for_update: bool) -> Rows<'a> {
+        self.map_scan(scan, env, for_update, |row, _| Ok(std::mem::take(row)))
+    }
+
+    /// The scan that a step may read row by row, without a batch of decoded rows between them.
+    /// EXPLAIN ANALYZE needs these batches to count them.
+    pub(super) fn fusible<'a>(&self, input: &'a Plan) -> Option<&'a TableScan> {
+        match input {
+            Plan::Scan(scan) if self.measures.is_none() => Some(scan),
+            _ => None,
+        }
+    }
+
+    /// What `map` makes of each row that fits. All rows are decoded into the same memory, unless
+    /// `map` takes it.
+    pub(super) fn map_scan<'a, R: Send + 'a>(
+        &'a self,
+        scan: &'a TableScan,
+        env: Arc<Env>,
+        for_update: bool,
+        mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
+    ) -> Rows<'a, R> {
+        let mut row = Row::new();
+        let mapped = self.stored(scan, env.clone(), for_update).map(move |batch| {
+            let batch = batch?;
+            let mut results = Vec::with_capacity(batch.len());
+            for stored in &batch {
+                decode_into(
+                    &mut row,
+                    &scan.table,
+                    stored,
+                    &env.catalog,
+                    scan.needed.as_deref(),
+                )?;
+                if let Some(filter) = &scan.filter
+                    && !filter.holds(&row, &env)?
+                {
+                    continue;
+                }
+                results.push(map(&mut row, &env)?);
+            }
+            Ok(results)
+        });
+        mapped
+            .try_filter(|results| future::ready(!results.is_empty()))
+            .boxed()
+    }
+
+    /// Calls `visit` for each row of a plan.
+    pub(super) async fn for_each_row(
+        &self,
+        plan: &Plan,
+        env: Arc<Env>,
+        mut visit: impl FnMut(&[Datum]) -> SqlResult<()> + Send,
+    ) -> SqlResult<()> {
+        if let Some(scan) = self.fusible(plan) {
+            let mut batches = self.map_scan(scan, env, false, |row, _| visit(row));
+            while batches.try_next().await?.is_some() {}
+            return Ok(());
+        }
+        let mut batches = self.rows(plan, env);
+        while let Some(batch) = batches.try_next().await? {
+            batch.iter().try_for_each(|row| visit(row))?;
+        }
+        Ok(())
+    }
+
+    /// The rows that the index names, as they are stored.
+    fn stored<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>, for_update: bool) -> Rows<'a, Bytes> {
         produce(move |mut out| async move {
             let mut keys = Vec::new();
             for part in parts(scan, &env)? {
@@ -41,7 +110,7 @@ impl Run {
             for keys in keys.chunks(super::BATCH) {
                 let found = self.txn.get(keys.to_vec(), for_update).await?;
                 let found = found.into_iter().flatten().collect();
-                self.emit(scan, found, &env, for_update, &mut out).await?;
+                self.emit(scan, found, for_update, &mut out).await?;
             }
             Ok(())
         })
@@ -55,7 +124,7 @@ impl Run {
         mut end: Bytes,
         env: &Env,
         for_update: bool,
-        out: &mut Output,
+        out: &mut Output<Bytes>,
     ) -> SqlResult<()> {
         let mut most = 0;
         for expr in &scan.most {
@@ -84,7 +153,7 @@ impl Run {
                 last = Some(key.clone());
                 read += u64::try_from(page.len()).unwrap_or_default();
                 let values = page.into_iter().map(|(_, value)| value).collect();
-                self.emit(scan, values, env, for_update, out).await?;
+                self.emit(scan, values, for_update, out).await?;
             }
             let (true, Some(last)) = (limit > 0 && read >= limit, last) else {
                 return Ok(());
@@ -98,17 +167,16 @@ impl Run {
         }
     }
 
-    /// Hands on the rows of these entries that fit.
+    /// Hands on the rows of these entries.
     async fn emit(
         &self,
         scan: &TableScan,
         mut values: Vec<Bytes>,
-        env: &Env,
         for_update: bool,
-        out: &mut Output,
+        out: &mut Output<Bytes>,
     ) -> SqlResult<()> {
         if scan.index > 0 {
-            let keys = values.iter().map(|rest| row_key_of(&scan.table, rest)).collect();
+            let keys = row_keys_of(&scan.table, &values);
             let rows = self.txn.get(keys, for_update).await?;
             let missing = || {
                 SqlError::internal(format!(
@@ -121,18 +189,7 @@ impl Run {
                 .map(|row| row.ok_or_else(missing))
                 .collect::<SqlResult<_>>()?;
         }
-        let mut rows = Vec::with_capacity(values.len());
-        for value in values {
-            let row = decode_some(&scan.table, &value, &env.catalog, scan.needed.as_deref())?;
-            if scan
-                .filter
-                .as_ref()
-                .map_or(Ok(true), |filter| filter.holds(&row, env))?
-            {
-                rows.push(row);
-            }
-        }
-        out.send(rows).await;
+        out.send(values).await;
         Ok(())
     }
 

@@ -32,7 +32,7 @@ struct Block {
 }
 
 /// The values that a session has seen.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct SequenceState {
     current: BTreeMap<Oid, i64>,
     last: Option<Oid>,
@@ -285,7 +285,10 @@ impl Run {
                     return Err(SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what));
                 }
                 let is_called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
-                self.sequences.set(&*self.store, oid, value, is_called).await?;
+                // Setting it again would hand out twice what others have taken since the first run.
+                if !self.has_set_sequences {
+                    self.sequences.set(&*self.store, oid, value, is_called).await?;
+                }
                 if !is_called {
                     return Ok(Datum::Int8(value));
                 }

@@ -472,7 +472,7 @@ impl Run {
             .insert(table.storage);
         if is_new && !is_broken(Rule::TableVersion) {
             self.txn
-                .get(vec![keys::table_version(table.storage)], true)
+                .check_at_commit(keys::table_version(table.storage))
                 .await?;
         }
         Ok(())

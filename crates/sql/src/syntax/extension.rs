@@ -62,6 +62,13 @@ pub enum Extension {
         /// The changes, in their order.
         changes: Vec<TableChange>,
     },
+    /// ALTER TABLE ASYNC … VALIDATE CONSTRAINT of Aurora DSQL.
+    ValidateAsync {
+        /// The table.
+        table: ObjectName,
+        /// The constraint.
+        name: Ident,
+    },
     /// COMMENT ON CONSTRAINT.
     CommentOnConstraint {
         /// The constraint.
@@ -170,6 +177,9 @@ pub(super) fn parse(parser: &mut Parser<'_>) -> Parsed<Option<Extension>> {
             });
         }
         ("ALTER", "TABLE") => {
+            if let Some(found) = parser.maybe_parse(validate_async)? {
+                return Ok(Some(found));
+            }
             // Others may follow.
             let relation = parser.maybe_parse(|parser| match alter_relation(parser)? {
                 found if is_end(parser) => Ok(found),
@@ -285,6 +295,15 @@ fn reindex(parser: &mut Parser<'_>) -> Parsed<Extension> {
         name: parser.parse_object_name(false)?,
         is_concurrent,
     })
+}
+
+fn validate_async(parser: &mut Parser<'_>) -> Parsed<Extension> {
+    expect(parser, &["ALTER", "TABLE", "ASYNC"])?;
+    accept(parser, &["ONLY"]);
+    let table = parser.parse_object_name(false)?;
+    expect(parser, &["VALIDATE", "CONSTRAINT"])?;
+    let name = parser.parse_identifier()?;
+    Ok(Extension::ValidateAsync { table, name })
 }
 
 fn comment_on_constraint(parser: &mut Parser<'_>) -> Parsed<Extension> {

@@ -2,8 +2,8 @@
 
 use super::{ARRAY_IN, OWNER, RELATIONS, Record, describe, expressions, int2_array, roles, vector};
 use crate::catalog::{
-    Action, Column, FIRST_OID, INFORMATION_SCHEMA, Identity, Index, Job, JobState, Object, PG_CATALOG,
-    PUBLIC, Table,
+    Action, Column, FIRST_OID, ForeignKey, INFORMATION_SCHEMA, Identity, Index, Job, JobState, Object,
+    PG_CATALOG, PUBLIC, Table,
 };
 use crate::engine::Options;
 use crate::expr::Env;
@@ -11,10 +11,9 @@ use crate::types::{BUILT_IN, Category};
 use crate::{Datum, Oid, Type};
 
 /// The number of pg_class, where comments on relations belong.
-const PG_CLASS: Oid = Oid(1259);
-const PG_ATTRDEF: Oid = Oid(2604);
+pub(super) const PG_CLASS: Oid = Oid(1259);
 const PG_NAMESPACE: Oid = Oid(2615);
-const PG_CONSTRAINT: Oid = Oid(2606);
+pub(super) const PG_CONSTRAINT: Oid = Oid(2606);
 /// The only database.
 const DATABASE: Oid = Oid(5);
 const HEAP: Oid = Oid(2);
@@ -32,7 +31,7 @@ pub(super) fn records(name: &str) -> fn(&Env) -> Vec<Record> {
         "pg_constraint" => constraints,
         "pg_attrdef" => defaults,
         "pg_enum" => enums,
-        "pg_depend" => dependencies,
+        "pg_depend" => super::dependencies::records,
         "pg_sequence" => sequences,
         "pg_description" => descriptions,
         "pg_database" => databases,
@@ -65,11 +64,11 @@ pub(super) fn records(name: &str) -> fn(&Env) -> Vec<Record> {
     }
 }
 
-fn text(value: impl Into<std::sync::Arc<str>>) -> Datum {
+pub(super) fn text(value: impl Into<std::sync::Arc<str>>) -> Datum {
     Datum::text(value)
 }
 
-fn oid(value: Oid) -> Datum {
+pub(super) fn oid(value: Oid) -> Datum {
     Datum::Oid(value)
 }
 
@@ -108,7 +107,7 @@ fn namespaces(env: &Env) -> Vec<Record> {
 }
 
 /// Indexes that users know of.
-fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
+pub(super) fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
     let is_hidden = table.columns.iter().any(|column| column.is_hidden);
     table.indexes.iter().skip(usize::from(is_hidden))
 }
@@ -463,13 +462,17 @@ fn constraints(env: &Env) -> Vec<Record> {
                 ("conkey", int2_array(key.columns.iter().copied())),
                 ("confkey", int2_array(key.to_columns.iter().copied())),
             ]);
-            let parent = env.catalog.table(key.to);
-            let index = parent.and_then(|parent| parent.indexes.get(parent.unique_over(&key.to_columns)?));
-            record.push(("conindid", oid(index.map_or(Oid(0), |index| index.oid))));
+            record.push(("conindid", oid(referenced_index(env, key).unwrap_or(Oid(0)))));
             all.push(record);
         }
     }
     all
+}
+
+/// The unique index in which a foreign key finds its rows.
+pub(super) fn referenced_index(env: &Env, key: &ForeignKey) -> Option<Oid> {
+    let parent = env.catalog.table(key.to)?;
+    Some(parent.indexes.get(parent.unique_over(&key.to_columns)?)?.oid)
 }
 
 fn defaults(env: &Env) -> Vec<Record> {
@@ -501,56 +504,8 @@ fn defaults(env: &Env) -> Vec<Record> {
 }
 
 /// The number of a column's default.
-fn default_number(table: &Table, column: &Column) -> Oid {
+pub(super) fn default_number(table: &Table, column: &Column) -> Oid {
     Oid(table.oid.0.wrapping_mul(2_048).wrapping_add(column.id))
-}
-
-/// What tools need for the right order: sequences with their columns, and defaults with sequences.
-fn dependencies(env: &Env) -> Vec<Record> {
-    let dependency = |(class, object): (Oid, Oid), (to, column): (Oid, u32), kind: &str| {
-        vec![
-            ("classid", oid(class)),
-            ("objid", oid(object)),
-            ("refclassid", oid(PG_CLASS)),
-            ("refobjid", oid(to)),
-            (
-                "refobjsubid",
-                Datum::Int4(i32::try_from(column).unwrap_or_default()),
-            ),
-            ("deptype", text(kind)),
-        ]
-    };
-    let mut all = Vec::new();
-    for object in env.catalog.objects() {
-        match &**object {
-            Object::Sequence(sequence) => {
-                let Some((table, id)) = sequence.owned_by else {
-                    continue;
-                };
-                let column = env.catalog.table(table).and_then(|table| table.column(id));
-                let is_identity = column.is_some_and(|column| column.identity.is_some());
-                let kind = if is_identity { "i" } else { "a" };
-                all.push(dependency((PG_CLASS, sequence.oid), (table, id), kind));
-            }
-            Object::Table(table) => {
-                for column in table.columns.iter().filter(|column| column.identity.is_none()) {
-                    let Some(default) = &column.default else { continue };
-                    let number = (PG_ATTRDEF, default_number(table, column));
-                    all.push(dependency(number, (table.oid, column.id), "a"));
-                    for sequence in describe::named_relations(default) {
-                        all.push(dependency(number, (sequence, 0), "n"));
-                    }
-                }
-            }
-            Object::View(view) => {
-                // So that dumps create a view after its tables.
-                let used = view.uses.iter().filter(|used| **used != view.oid);
-                all.extend(used.map(|used| dependency((PG_CLASS, view.oid), (*used, 0), "n")));
-            }
-            _ => {}
-        }
-    }
-    all
 }
 
 fn enums(env: &Env) -> Vec<Record> {
@@ -809,13 +764,17 @@ fn jobs(env: &Env) -> Vec<Record> {
                 ("failed", Some(parts.collect::<Vec<_>>().join(" ")))
             }
         };
+        let (kind, object) = match job.is_validation {
+            true => ("VALIDATE_CONSTRAINT", job.table),
+            false => ("INDEX_BUILD", job.index),
+        };
         vec![
             ("job_id", text(job.index.to_string())),
             ("status", text(status)),
             ("details", details.map_or(Datum::Null, text)),
-            ("job_type", text("INDEX_BUILD")),
+            ("job_type", text(kind)),
             ("class_id", oid(PG_CLASS)),
-            ("object_id", oid(job.index)),
+            ("object_id", oid(object)),
             ("object_name", text(job.name.as_str())),
             ("start_time", Datum::TimestampTz(job.began)),
             ("update_time", Datum::TimestampTz(job.changed)),

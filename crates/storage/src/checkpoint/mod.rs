@@ -9,6 +9,7 @@
 //! what checkpoints are for.
 
 mod format;
+mod initial;
 mod kept;
 mod reader;
 mod report;
@@ -36,6 +37,7 @@ use crate::shared::Figures;
 use crate::store::describe_keys;
 
 pub(crate) use format::{CheckpointId, FORMAT, Footer, Header};
+pub use initial::InitialCheckpoint;
 pub(crate) use reader::{Next, Reader};
 pub(crate) use report::report_to_journals;
 pub(crate) use schedule::{CheckpointScheduler, spawn};
@@ -43,6 +45,8 @@ pub(crate) use serve::{PartStream, serve};
 pub(crate) use throttle::Throttle;
 pub(crate) use writer::{WriteError, has_news, write_now};
 
+/// The directory of the checkpoints, beside the store's files.
+pub(crate) const DIRECTORY: &str = "checkpoint";
 /// The name of the checkpoint.
 const CHECKPOINT: &str = "checkpoint";
 /// The name of the next checkpoint while it is written.

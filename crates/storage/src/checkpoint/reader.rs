@@ -67,6 +67,11 @@ impl Reader {
         self.size
     }
 
+    /// The checksums of the frames read so far.
+    pub fn sums(&self) -> Checksums {
+        self.sums
+    }
+
     /// Reads the next frame. Do not call it again after the end.
     pub fn next(&mut self) -> Result<Next, CheckpointFault> {
         let (body, crc) = self.frame()?;

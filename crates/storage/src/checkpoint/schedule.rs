@@ -5,14 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_rpc::Env;
+use meridian_rpc::thread::run_on_thread;
 use meridian_types::Timestamp;
 use rand::Rng;
 use rand::rngs::StdRng;
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 use super::Throttle;
 use super::writer::{self, WriteError};
@@ -37,25 +35,9 @@ pub(crate) fn spawn(workers: &mut JoinSet<()>, worker: CheckpointScheduler) {
         workers.spawn(worker.run());
         return;
     }
-    let (ended, end) = oneshot::channel::<()>();
-    let (runtime, shared) = (Handle::current(), worker.shared.clone());
-    // A dropped runtime drops its tasks first. The thread ends with them, before the timers are
-    // gone.
-    let dropped = CancellationToken::new();
-    let guard = dropped.clone().drop_guard();
-    let body = move || {
-        runtime.block_on(dropped.run_until_cancelled(worker.run()));
-        let _ = ended.send(());
-    };
-    let thread = std::thread::Builder::new().name("storage-checkpoint".to_owned());
-    let spawned = thread.spawn(body);
+    let shared = worker.shared.clone();
     workers.spawn(async move {
-        let _guard = guard;
-        let ended = match spawned {
-            // If the thread sent nothing, it panicked.
-            Ok(_) => end.await.map_err(|_| "ended unexpectedly".to_owned()),
-            Err(error) => Err(error.to_string()),
-        };
+        let ended = run_on_thread("storage-checkpoint", Box::pin(worker.run())).await;
         if let Err(why) = ended {
             shared.fail(format!("the thread that writes checkpoints: {why}"));
         }

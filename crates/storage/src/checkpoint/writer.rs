@@ -211,15 +211,15 @@ fn new_id(env: &Env, rng: &mut StdRng) -> CheckpointId {
 }
 
 /// Writes the frames of a checkpoint.
-struct FrameWriter {
-    file: Arc<dyn File>,
-    at: u64,
-    synced: u64,
-    sums: Checksums,
+pub(super) struct FrameWriter {
+    pub file: Arc<dyn File>,
+    pub at: u64,
+    pub synced: u64,
+    pub sums: Checksums,
 }
 
 impl FrameWriter {
-    fn frame(&mut self, body: &[u8]) -> io::Result<()> {
+    pub fn frame(&mut self, body: &[u8]) -> io::Result<()> {
         let (frame, crc) = format::frame(body);
         self.sums.add(crc);
         let bytes = frame.len() as u64;
@@ -228,7 +228,7 @@ impl FrameWriter {
         Ok(())
     }
 
-    fn sync_if_due(&mut self) -> io::Result<()> {
+    pub fn sync_if_due(&mut self) -> io::Result<()> {
         if self.at - self.synced >= SYNC_BYTES {
             self.file.sync_data()?;
             self.synced = self.at;

@@ -11,12 +11,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use meridian_protocol::clock_rules::is_too_far_ahead;
 use meridian_protocol::events;
 use meridian_protocol::visibility::Consulted;
 use meridian_rpc::KvError;
 use meridian_rpc::convert::range_from_bytes;
+use meridian_rpc::direct::Messages;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
@@ -28,9 +29,11 @@ use meridian_types::{RangeId, Timestamp, limits};
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-use tonic::{Status, Streaming};
+use tokio_util::task::TaskTracker;
+use tonic::Status;
 
 use super::job::{Job, Step, ranges_of};
+use super::prefetch::{Prefetcher, SLOW_CHUNK, SLOW_KEY};
 use super::waiting::{DelayedAnswer, Wait, WaitingReads};
 use crate::shared::{Figures, ReadPermit, Shared};
 
@@ -54,6 +57,8 @@ pub(super) struct Reading {
     deadline: Instant,
     ranges: BTreeSet<RangeId>,
     job: Job,
+    /// Whether the data of the next step was fetched from the disk.
+    is_prefetched: bool,
     /// Set if the read is traced.
     measured: Option<TraceTimes>,
     _permit: ReadPermit,
@@ -82,6 +87,7 @@ pub(super) struct Connection {
     shared: Arc<Shared>,
     waiting: WaitingReads,
     running: VecDeque<Reading>,
+    prefetcher: Prefetcher<Reading>,
     out: Output,
     replies: Vec<StorageReadReply>,
     reply_bytes: usize,
@@ -91,8 +97,9 @@ pub(super) struct Connection {
 struct ReaderGone;
 
 impl Connection {
-    pub fn new(shared: Arc<Shared>, out: Output) -> Self {
+    pub fn new(shared: Arc<Shared>, tasks: TaskTracker, out: Output) -> Self {
         Self {
+            prefetcher: Prefetcher::new(shared.store.clone(), tasks, shared.config.prefetch_threads),
             shared,
             waiting: WaitingReads::default(),
             running: VecDeque::new(),
@@ -103,7 +110,7 @@ impl Connection {
     }
 
     /// Answers reads until the reader disconnects, everything is answered, or the node shuts down.
-    pub async fn run(mut self, mut input: Streaming<StorageReadBatch>) {
+    pub async fn run(mut self, mut input: Messages<StorageReadBatch>) {
         let shutdown = self.shared.shutdown.clone();
         let out = self.out.clone();
         let ended = tokio::select! {
@@ -122,14 +129,14 @@ impl Connection {
         }
     }
 
-    async fn serve(&mut self, input: &mut Streaming<StorageReadBatch>) -> Result<(), ReaderGone> {
+    async fn serve(&mut self, input: &mut Messages<StorageReadBatch>) -> Result<(), ReaderGone> {
         let mut is_open = true;
         let mut closed = self.shared.closed.subscribe();
         let mut map = self.shared.owners.map_changes();
         loop {
             self.resume_ready();
             self.flush().await?;
-            if !is_open && self.running.is_empty() && self.waiting.is_empty() {
+            if !is_open && self.running.is_empty() && self.waiting.is_empty() && self.prefetcher.is_empty() {
                 return Ok(());
             }
             let wake = self.next_wake();
@@ -146,7 +153,14 @@ impl Connection {
                     Some(Err(_)) => return Err(ReaderGone),
                     None => is_open = false,
                 },
+                fetched = self.prefetcher.next(), if !self.prefetcher.is_empty() => self.running.extend(fetched),
                 () = tokio::task::yield_now(), if is_busy => {}
+            }
+            // Also if new requests never cease.
+            while !self.prefetcher.is_empty()
+                && let Some(fetched) = self.prefetcher.next().now_or_never()
+            {
+                self.running.extend(fetched);
             }
             self.run_slice();
         }
@@ -221,7 +235,7 @@ impl Connection {
         self.shared.admit(at)?;
         let permit = self.shared.permit_read(bytes)?;
         let (job, ranges) = Job::new(read, &map, &self.shared.config)?;
-        for keys in job.keys() {
+        if let Some(keys) = job.span() {
             self.shared.check_held(&keys)?;
         }
         let timeout = match timeout_ms {
@@ -236,6 +250,7 @@ impl Connection {
             deadline: came + timeout,
             ranges,
             job,
+            is_prefetched: false,
             measured: trace.then_some(TraceTimes {
                 closed: came,
                 evaluated: came,
@@ -353,23 +368,26 @@ impl Connection {
         while steps < SLICE_STEPS
             && self.reply_bytes < OUT_BATCH_BYTES
             && self.waiting.held_bytes() < MAX_HELD_BYTES
-            && let Some(mut reading) = self.running.pop_front()
+            && let Some(reading) = self.running.pop_front()
         {
             if reading.deadline <= now {
                 self.expire(&reading, "reading".to_owned());
                 continue;
             }
-            let (stepped, cost) = match &mut reading.job {
+            let Some(mut reading) = self.unless_on_disk(reading) else {
+                continue;
+            };
+            let (chunk, cost, slow) = match &reading.job {
                 Job::Get(get) => {
-                    let cost = get.remaining().clamp(1, SLICE_STEPS - steps);
-                    (reading.job.step(&*self.shared.store, reading.at, cost), cost)
+                    let keys = get.remaining().clamp(1, SLICE_STEPS - steps);
+                    (keys, keys, SLOW_KEY * u32::try_from(keys).unwrap_or(u32::MAX))
                 }
                 // The work of a scan is hard to predict: count one chunk as a quarter of a slice.
-                Job::Scan(_) => (
-                    reading.job.step(&*self.shared.store, reading.at, SLICE_STEPS),
-                    SLICE_STEPS / 4,
-                ),
+                Job::Scan(_) => (SLICE_STEPS, SLICE_STEPS / 4, SLOW_CHUNK),
             };
+            let began = Instant::now();
+            let stepped = reading.job.step(&*self.shared.store, reading.at, chunk);
+            self.prefetcher.note_step(began.elapsed() > slow);
             steps += cost;
             match stepped {
                 Ok(Step::More) => self.running.push_back(reading),
@@ -382,6 +400,21 @@ impl Connection {
             }
         }
         self.shared.figures.times.read.record(now.elapsed());
+    }
+
+    /// Returns the read, or hands it to the prefetcher if its next step would wait for the disk.
+    fn unless_on_disk(&mut self, mut reading: Reading) -> Option<Reading> {
+        if std::mem::take(&mut reading.is_prefetched) || !self.prefetcher.is_needed() {
+            return Some(reading);
+        }
+        let (at, deadline) = (reading.at, reading.deadline);
+        let lookups = reading.job.lookups(&*self.shared.store, at, SLICE_STEPS);
+        if lookups.is_empty() {
+            return Some(reading);
+        }
+        reading.is_prefetched = true;
+        self.prefetcher.start(reading, lookups, at, deadline);
+        None
     }
 
     /// Answers a read if R6 still allows it, and as soon as R4 does.

@@ -18,6 +18,7 @@ use meridian_rpc::v1::{GetResponse, Predicate, Row};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, RangeId, RangeMap, Timestamp, limits};
 
+use super::prefetch::Lookup;
 use crate::config::Config;
 use crate::error::StoreError;
 use crate::store::{Direction, VersionStore};
@@ -68,13 +69,18 @@ impl Job {
     pub fn ranges(&self, map: &RangeMap) -> KvResult<BTreeSet<RangeId>> {
         match self {
             Self::Get(get) => {
-                let ranges = get.keys.iter().map(|key| {
-                    let key = Key(key.clone());
-                    map.lookup(&key)
-                        .map(|range| range.id)
-                        .ok_or_else(|| uncovered(&key))
-                });
-                ranges.collect()
+                let mut ranges = BTreeSet::new();
+                let mut last: Option<&KeyRange> = None;
+                for key in &get.keys {
+                    // Most keys are in the range of the one before them.
+                    if last.is_none_or(|last| !last.contains(key)) {
+                        let key = Key(key.clone());
+                        let range = map.lookup(&key).ok_or_else(|| uncovered(&key))?;
+                        ranges.insert(range.id);
+                        last = Some(&range.keys);
+                    }
+                }
+                Ok(ranges)
             }
             Self::Scan(scan) => ranges_of(map, &scan.remaining),
         }
@@ -89,11 +95,33 @@ impl Job {
         is_free || (is_broken(Rule::InFlight) && closed.reach(range) >= at)
     }
 
-    /// The keys that remain to be read, as ranges.
-    pub fn keys(&self) -> Box<dyn Iterator<Item = KeyRange> + '_> {
+    /// The smallest range with all keys that remain to be read.
+    pub fn span(&self) -> Option<KeyRange> {
         match self {
-            Self::Get(get) => Box::new(get.keys.iter().map(|key| KeyRange::point(Key(key.clone())))),
-            Self::Scan(scan) => Box::new(std::iter::once(scan.remaining.clone())),
+            Self::Get(get) => {
+                let (first, last) = (get.keys.iter().min()?, get.keys.iter().max()?);
+                Some(KeyRange::new(Key(first.clone()), Key(last.clone()).successor()))
+            }
+            Self::Scan(scan) => Some(scan.remaining.clone()),
+        }
+    }
+
+    /// What the next [`Self::step`] may have to read from the disk.
+    pub fn lookups(&self, store: &dyn VersionStore, at: Timestamp, steps: usize) -> Vec<Lookup> {
+        match self {
+            Self::Get(get) => {
+                let missing = get
+                    .keys
+                    .iter()
+                    .take(steps)
+                    .filter(|key| !store.is_cached(key, at));
+                missing.cloned().map(Lookup::Key).collect()
+            }
+            Self::Scan(scan) => vec![Lookup::Chunk {
+                keys: scan.remaining.clone(),
+                direction: scan.direction,
+                steps: steps.min(usize::try_from(scan.rows_wanted).unwrap_or(usize::MAX)),
+            }],
         }
     }
 

@@ -2,10 +2,12 @@
 
 mod connection;
 mod job;
+mod prefetch;
 mod waiting;
 
 use std::sync::Arc;
 
+use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::internal::storage_server::Storage;
 use meridian_rpc::internal::{CheckpointRequest, StorageReadBatch, StorageReadReplyBatch};
 use tokio::sync::mpsc;
@@ -31,16 +33,17 @@ pub(crate) struct Reads {
 
 #[tonic::async_trait]
 impl Storage for Reads {
-    type ReadStream = ReceiverStream<Result<StorageReadReplyBatch, Status>>;
+    type ReadStream = Messages<StorageReadReplyBatch>;
 
     async fn read(
         &self,
         request: Request<Streaming<StorageReadBatch>>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let (out, answers) = mpsc::channel(OUT_BATCHES);
-        let connection = Connection::new(self.shared.clone(), out);
-        self.tasks.spawn(connection.run(request.into_inner()));
-        Ok(Response::new(ReceiverStream::new(answers)))
+        let connection = Connection::new(self.shared.clone(), self.tasks.clone(), out);
+        let (requests, responder) = direct::accept(request);
+        self.tasks.spawn(connection.run(requests));
+        Ok(responder.respond(Box::pin(ReceiverStream::new(answers))))
     }
 
     type CheckpointStream = PartStream;

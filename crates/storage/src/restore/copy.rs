@@ -101,7 +101,13 @@ pub(super) async fn from_peers(
         tracing::warn!(node = %shared.node, %peer, why, "copying a peer's checkpoint failed");
         let after = copy.as_ref().map(Copy::key);
         if after.is_none() || after == before {
-            shared.set_restore_status(Some(format!("asking for a checkpoint; {peer} answers: {why}")));
+            let advice = match trimmed {
+                TrimmedStream::NOTHING => ". If no node has one, run the same `kv-cli archive restore` again",
+                _ => "",
+            };
+            shared.set_restore_status(Some(format!(
+                "asking for a checkpoint; {peer} answers: {why}{advice}"
+            )));
             peer = peers.next().copied().unwrap_or(peer);
             sleep(PAUSE).await;
         }
@@ -109,6 +115,13 @@ pub(super) async fn from_peers(
 }
 
 fn no_peer(shared: &Shared, trimmed: TrimmedStream) -> String {
+    if trimmed == TrimmedStream::NOTHING {
+        return format!(
+            "storage node {} lacks the data that the cluster was restored with, and no other storage node holds \
+             all of its keys: run the same `kv-cli archive restore` again, then start the node",
+            shared.node
+        );
+    }
     format!(
         "storage node {}: the journal was trimmed up to {} in stream {}, the node has no checkpoint in {} \
          that reaches that far and fits the journal, and no other storage node is configured that holds all \

@@ -25,6 +25,7 @@ use tokio::time::sleep;
 use crate::checkpoint::{
     Checkpoint, Header, Next, Reader, Throttle, WriteError, has_news, lsn_of, write_now,
 };
+use crate::config::Origin;
 use crate::error::{CheckpointFault, StoreError};
 use crate::history::{HistoryMatch, JournalHistory};
 use crate::shared::{Figures, Shared};
@@ -32,6 +33,9 @@ use crate::store::AppliedBatch;
 
 /// The pause after a failed attempt.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How much of a checkpoint the engine gets at once, as bytes for each version of
+/// `checkpoint_chunk`: 8 MB by default. fjall makes a file of each run.
+const RUN_BYTES_PER_CHUNK_VERSION: u64 = 8 << 10;
 
 /// Why the store cannot be restored. The node stops.
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +77,14 @@ pub(crate) struct TrimmedStream {
     pub base: Position,
 }
 
+impl TrimmedStream {
+    /// Every checkpoint reaches this far.
+    const NOTHING: Self = Self {
+        stream: StreamId::META,
+        base: Position::START,
+    };
+}
+
 impl StoreRestorer {
     pub fn new(shared: Arc<Shared>, env: Env, history: JournalHistory) -> Self {
         Self { shared, env, history }
@@ -83,7 +95,9 @@ impl StoreRestorer {
     pub async fn at_start(&self) -> Result<bool, RestoreError> {
         let shared = &self.shared;
         let _turn = shared.checkpoints.lock_for_restore().await;
-        let is_incomplete = shared.store.is_incomplete()?;
+        // A store that has applied no entry yet may also lack the data that the cluster began with.
+        let lacks_origin = self.is_of_restored_cluster() && shared.store.progress()?.is_empty();
+        let is_incomplete = lacks_origin || shared.store.is_incomplete()?;
         if !is_incomplete && !shared.is_behind_checkpoint()? {
             return Ok(false);
         }
@@ -100,9 +114,9 @@ impl StoreRestorer {
             None if is_incomplete => {
                 tracing::warn!(
                     node = %shared.node,
-                    "the store was being restored, but the checkpoint is gone: starting with an empty store"
+                    "the store was being restored, but the checkpoint is gone: starting anew"
                 );
-                self.start_empty().await?;
+                self.start_anew().await?;
                 true
             }
             None => false,
@@ -145,7 +159,7 @@ impl StoreRestorer {
         self.keep_all().await?;
         match self.find_kept(None).await? {
             Some(checkpoint) => self.load(&checkpoint).await?,
-            None => self.start_empty().await?,
+            None => self.start_anew().await?,
         }
         shared.set_restore_status(None);
         Ok(())
@@ -222,8 +236,17 @@ impl StoreRestorer {
         result.map_err(|error| RestoreError::Io { dir: dir(), error })
     }
 
-    /// Empties the store, so that it follows the journal from the beginning.
-    async fn start_empty(&self) -> Result<(), StoreError> {
+    fn is_of_restored_cluster(&self) -> bool {
+        matches!(self.shared.config.origin, Origin::Restored)
+    }
+
+    /// Empties the store, so that it follows the journal from the beginning. In a restored cluster,
+    /// loads the checkpoint of another node instead.
+    async fn start_anew(&self) -> Result<(), RestoreError> {
+        if self.is_of_restored_cluster() {
+            let copied = copy::from_peers(&self.shared, &self.env, &self.history, TrimmedStream::NOTHING);
+            return self.load(&*copied.await?).await;
+        }
         self.clear_store().await?;
         self.shared.store.end_restore(&BTreeMap::new(), Timestamp::ZERO)?;
         self.shared.set_applied(&BTreeMap::new());
@@ -236,6 +259,8 @@ impl StoreRestorer {
         let node = &shared.node;
         self.clear_store().await?;
         let (_, mut reader) = Reader::open(checkpoint.file.clone())?;
+        let run_bytes = RUN_BYTES_PER_CHUNK_VERSION.saturating_mul(shared.config.checkpoint_chunk as u64);
+        let (mut run, mut loaded) = (Vec::new(), 0);
         let footer = loop {
             let keys = &shared.config.keys;
             let versions = match reader.next()? {
@@ -253,16 +278,18 @@ impl StoreRestorer {
             let ours = versions
                 .into_iter()
                 .filter(|write| keys.contains(write.key.as_ref()));
-            let batch = AppliedBatch {
-                versions: ours.collect(),
-                ..AppliedBatch::default()
-            };
-            store.apply(&batch)?;
+            run.extend(ours);
             let (at, size) = (reader.at(), reader.size());
+            if at - loaded >= run_bytes {
+                store.load(&run)?;
+                run.clear();
+                loaded = at;
+            }
             shared.set_restore_status(Some(format!("loaded {at} of {size} bytes of its checkpoint")));
             self.env.reached("storage: partly loaded").await;
             yield_now().await;
         };
+        store.load(&run)?;
         // Raise the horizon before any read is answered.
         shared.raise_horizon(footer.horizon);
         store.end_restore(&checkpoint.header.progress, footer.horizon)?;

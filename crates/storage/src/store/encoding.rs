@@ -128,10 +128,12 @@ pub(super) fn version_place(encoded: &[u8]) -> Option<(&[u8], Timestamp)> {
 /// Decodes the key from a prefix.
 pub(super) fn key(prefix: &[u8]) -> Option<Key> {
     let escaped = prefix.strip_prefix(&[VERSIONS])?.strip_suffix(&TERMINATOR)?;
-    if !escaped.contains(&0) {
+    let zeros = escaped.iter().filter(|byte| **byte == 0).count();
+    if zeros == 0 {
         return Some(Key(Bytes::copy_from_slice(escaped)));
     }
-    let mut key = Vec::with_capacity(escaped.len());
+    // A vector with spare room would need a second allocation to become `Bytes`.
+    let mut key = Vec::with_capacity(escaped.len() - zeros);
     let mut rest = escaped.iter();
     while let Some(byte) = rest.next() {
         key.push(*byte);

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
-use fjall::config::RestartIntervalPolicy;
+use fjall::config::{FilterPolicy, RestartIntervalPolicy};
 use fjall::{
     AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
     Slice,
@@ -123,6 +123,8 @@ fn create(dir: &Path, path: &Path, cache_bytes: u64) -> fjall::Result<()> {
 fn options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(TABLE_BYTES)
+        // Versions are found by range, for which fjall consults no Bloom filter.
+        .filter_policy(FilterPolicy::disabled())
         .data_block_restart_interval_policy(RestartIntervalPolicy::all(KEYS_TO_A_RESTART))
 }
 
@@ -205,6 +207,17 @@ impl Tree for FjallTree {
     fn commit(&self, batch: OwnedWriteBatch) -> fjall::Result<()> {
         self.wait_for_room()?;
         batch.commit()
+    }
+
+    /// Writes a sorted file, without the log and the table in memory. fjall writes out that table
+    /// first and then gives the file the next sequence number, so no earlier removal hides it.
+    fn ingest(&self, records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> fjall::Result<()> {
+        self.wait_for_room()?;
+        let mut file = self.versions.start_ingestion()?;
+        for (key, value) in records {
+            file.write(key, value)?;
+        }
+        file.finish()
     }
 
     fn flush(&self) -> fjall::Result<()> {

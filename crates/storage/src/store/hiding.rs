@@ -17,7 +17,9 @@ use meridian_protocol::deletions::{LiveDeletions, RangeDeletion, hide};
 use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
-use super::{AppliedBatch, Direction, Progress, Swept, VersionStore, Visit, VisitVersion};
+use super::{
+    AppliedBatch, Base, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion, base,
+};
 use crate::error::StoreError;
 
 type Result<T> = std::result::Result<T, StoreError>;
@@ -25,6 +27,8 @@ type Result<T> = std::result::Result<T, StoreError>;
 /// A store whose reads respect deletions of key ranges.
 pub struct HidingStore {
     store: Arc<dyn VersionStore>,
+    /// The past of a fork, which deletions hide too.
+    base: Option<Arc<dyn Base>>,
     live: RwLock<Arc<LiveDeletions>>,
     /// Whether there are live deletions. Spares other reads the lock.
     has_live: AtomicBool,
@@ -38,7 +42,40 @@ impl HidingStore {
             has_live: AtomicBool::new(!live.is_empty()),
             live: RwLock::new(Arc::new(live)),
             store,
+            base: None,
         })
+    }
+
+    /// Lets reads find the keys of `base` where the store has no version.
+    #[must_use]
+    pub fn over(self, base: Arc<dyn Base>) -> Self {
+        Self {
+            base: Some(base),
+            ..self
+        }
+    }
+
+    /// [`VersionStore::newest`] without regard to deletions.
+    fn newest_stored(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
+        match (self.store.newest(key, at)?, &self.base) {
+            (None, Some(older)) => base::get(&**older, key),
+            (found, _) => Ok(found),
+        }
+    }
+
+    /// [`VersionStore::walk`] without regard to deletions.
+    fn walk_stored(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        direction: Direction,
+        max_steps: usize,
+        visit: &mut Visit<'_>,
+    ) -> Result<Option<Key>> {
+        match &self.base {
+            Some(older) => base::walk(&*self.store, &**older, range, at, direction, max_steps, visit),
+            None => self.store.walk(range, at, direction, max_steps, visit),
+        }
     }
 
     /// The live deletions; `None` if there are none.
@@ -66,10 +103,14 @@ impl VersionStore for HidingStore {
 
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
         let Some(live) = self.live() else {
-            return self.store.newest(key, at);
+            return self.newest_stored(key, at);
         };
-        let newest = self.store.newest(key, at)?;
+        let newest = self.newest_stored(key, at)?;
         Ok(newest.map(|version| hide(version, live.newest(key, at))))
+    }
+
+    fn is_cached(&self, key: &[u8], at: Timestamp) -> bool {
+        self.base.is_none() && self.store.is_cached(key, at)
     }
 
     fn walk(
@@ -81,14 +122,13 @@ impl VersionStore for HidingStore {
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
         let Some(live) = self.live() else {
-            return self.store.walk(range, at, direction, max_steps, visit);
+            return self.walk_stored(range, at, direction, max_steps, visit);
         };
         let deleted = live.of_range(range, at);
-        self.store
-            .walk(range, at, direction, max_steps, &mut |key, version| {
-                let deleted = deleted.get(key.as_ref());
-                visit(key, hide(version, deleted))
-            })
+        self.walk_stored(range, at, direction, max_steps, &mut |key, version| {
+            let deleted = deleted.get(key.as_ref());
+            visit(key, hide(version, deleted))
+        })
     }
 
     fn sweep(
@@ -138,6 +178,10 @@ impl VersionStore for HidingStore {
 
     fn clear(&self, max_steps: usize) -> Result<bool> {
         self.store.clear(max_steps)
+    }
+
+    fn load(&self, sorted: &[VersionWrite]) -> Result<()> {
+        self.store.load(sorted)
     }
 
     fn end_restore(&self, progress: &BTreeMap<StreamId, Progress>, horizon: Timestamp) -> Result<()> {

@@ -10,6 +10,7 @@
 //! invisible at every timestamp that may still be read (R6).
 
 pub(crate) mod aside;
+mod base;
 pub(crate) mod cached;
 mod encoding;
 pub(crate) mod engine;
@@ -31,6 +32,7 @@ use meridian_types::{Key, KeyRange, Position, StreamId, Timestamp};
 
 use crate::error::StoreError;
 
+pub use base::Base;
 pub(crate) use encoding::{decode_key_range, key_range as encode_key_range};
 pub use engine::Engine;
 pub use fjall_store::FjallStore;
@@ -118,6 +120,11 @@ pub trait VersionStore: Send + Sync + 'static {
     /// R6: the newest version with `timestamp <= at`, which may be a tombstone.
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>, StoreError>;
 
+    /// Whether [`Self::newest`] is known to need no disk for this key. Only a hint.
+    fn is_cached(&self, _key: &[u8], _at: Timestamp) -> bool {
+        false
+    }
+
     /// Visits each key of the range in order, with the version that is visible at `at`, until the
     /// visitor breaks or about `max_steps` versions were examined. Returns `None` at the end of the
     /// range, otherwise where to continue: the start of the rest, or in reverse its exclusive end.
@@ -181,6 +188,15 @@ pub trait VersionStore: Send + Sync + 'static {
 
     /// Deletes about `max_steps` versions of any kind. Returns whether none is left.
     fn clear(&self, max_steps: usize) -> Result<bool, StoreError>;
+
+    /// Adds versions while the store is being restored. They are in the order of
+    /// [`Self::versions`], so an engine can write them straight into its files.
+    fn load(&self, sorted: &[VersionWrite]) -> Result<(), StoreError> {
+        self.apply(&AppliedBatch {
+            versions: sorted.to_vec(),
+            ..AppliedBatch::default()
+        })
+    }
 
     /// Ends restoring: the store is complete up to these positions, for reads at or after the
     /// horizon.

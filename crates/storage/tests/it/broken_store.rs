@@ -1,10 +1,12 @@
-//! A failing store stops its node with an error. The node never gives a wrong answer.
+//! A failing store stops its node with an error. The node never gives a wrong answer. A slow store
+//! delays only the reads that need it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
@@ -16,7 +18,7 @@ use meridian_storage::store::{
 };
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
-use crate::world::{BOUND, NOW, World, eventually};
+use crate::world::{BOUND, NOW, World, eventually, get, got};
 
 /// A store that works until a test breaks it.
 #[derive(Default)]
@@ -27,6 +29,10 @@ struct Fragile {
     panics: AtomicBool,
     /// Writes block until this is dropped.
     hangs: Mutex<Option<Receiver<()>>>,
+    /// How long each lookup takes.
+    latency: Duration,
+    /// Lookups of the key `stuck` block until this is set.
+    unstuck: OnceLock<()>,
 }
 
 fn check(broken: &AtomicBool) -> Result<(), StoreError> {
@@ -55,6 +61,10 @@ impl VersionStore for Fragile {
 
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>, StoreError> {
         check(&self.is_read_broken)?;
+        std::thread::sleep(self.latency);
+        if key == b"stuck" {
+            self.unstuck.wait();
+        }
         self.inner.newest(key, at)
     }
 
@@ -154,7 +164,7 @@ async fn a_failing_disk_stops_the_node_until_it_is_restarted() {
     assert_eq!(reader.get("k", NOW).await.unwrap(), None);
     store.is_read_broken.store(true, Ordering::SeqCst);
     // Read another key, because the first one is cached.
-    let ids = reader.send(vec![crate::world::get("other", NOW)]).await;
+    let ids = reader.send(vec![get("other", NOW)]).await;
     // An answer may come before the stream ends, but never a value.
     match reader.answers.message().await {
         Ok(Some(batch)) => {
@@ -222,8 +232,30 @@ async fn a_failed_node_stops_although_its_engine_hangs() {
     .await;
     store.is_read_broken.store(true, Ordering::SeqCst);
     let mut reader = node.reader().await;
-    reader.send(vec![crate::world::get("k", NOW)]).await;
+    reader.send(vec![get("k", NOW)]).await;
     let failure = node.started.stopped.await.unwrap().unwrap_err().to_string();
     assert!(failure.contains("the disk fails"), "{failure}");
     drop(end);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_overtake_one_that_waits_for_the_disk() {
+    let world = World::new();
+    let store = Arc::new(Fragile {
+        latency: Duration::from_millis(1),
+        ..Fragile::default()
+    });
+    let node = world.start_on("st1", world.config(), store.clone());
+    world.commit(NOW - 2 * BOUND, &[("k", Some("v")), ("stuck", Some("late"))]);
+    world.close(NOW);
+    let mut reader = node.reader().await;
+    for number in 0..10 {
+        assert_eq!(reader.get(&format!("slow {number}"), NOW).await.unwrap(), None);
+    }
+    let stuck = reader.send(vec![get("stuck", NOW)]).await[0];
+    let other = tokio::time::timeout(Duration::from_secs(30), reader.get("k", NOW)).await;
+    store.unstuck.set(()).unwrap();
+    assert_eq!(other.unwrap().unwrap().as_deref(), Some("v"));
+    let late = got(reader.answer(stuck).await.unwrap());
+    assert_eq!(late.values[0].value.as_deref(), Some(&b"late"[..]));
 }

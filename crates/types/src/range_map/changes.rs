@@ -80,6 +80,13 @@ pub struct Reshape {
     pub sealed: BTreeMap<StreamId, StreamEnd>,
 }
 
+impl Reshape {
+    /// The key at which it splits; `None` for a merge.
+    fn split_key(&self) -> Option<&Key> {
+        self.targets.get(1).map(|right| &right.keys.start)
+    }
+}
+
 /// The reason why a change of the map is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -90,8 +97,8 @@ pub(super) fn refused<T>(why: impl Into<String>) -> Result<T, ChangeRefused> {
 }
 
 impl RangeMap {
-    /// Makes the node the preferred owner of the range. The present owner then hands the range
-    /// over.
+    /// Makes the node the preferred owner of the range, and pins it there. The present owner then
+    /// hands the range over.
     pub fn moved(&self, range: RangeId, to: &NodeName) -> Result<Self, ChangeRefused> {
         if self.is_drained(to) {
             return refused(format!("{to} is in a region that is drained"));
@@ -104,6 +111,7 @@ impl RangeMap {
             return refused(format!("{to} is not an adjudicator that may own range {range}"));
         };
         entry.candidates[..=place].rotate_right(1);
+        next.balance.pinned.insert(range);
         Ok(next)
     }
 
@@ -112,6 +120,9 @@ impl RangeMap {
         let Some(source) = self.lookup(at) else {
             return refused("no range holds the key");
         };
+        if let Some(pending) = self.pending_of(source.stream) {
+            return self.blocked_by(pending);
+        }
         if source.keys.start == *at {
             return refused(format!("range {} begins with this key already", source.id));
         }
@@ -127,7 +138,7 @@ impl RangeMap {
     }
 
     /// Begins to merge the range that begins with the key into the one before it, whose candidates
-    /// will own the result.
+    /// will own the result. That is pinned.
     pub fn merge(&self, at: &Key) -> Result<Self, ChangeRefused> {
         let Some(place) = self
             .entries
@@ -135,6 +146,10 @@ impl RangeMap {
             .skip(1)
             .position(|entry| entry.keys.start == *at)
         else {
+            let mut pending = self.reshaping.pending.iter();
+            if let Some(split) = pending.find(|reshape| reshape.split_key() == Some(at)) {
+                return self.blocked_by(split);
+            }
             return refused("no range but the first begins with this key");
         };
         let [left, right] = &self.entries[place..place + 2] else {
@@ -144,13 +159,29 @@ impl RangeMap {
             start: left.keys.start.clone(),
             end: right.keys.end.clone(),
         };
-        self.reshaped(&[left, right], vec![keys])
+        let mut next = self.reshaped(&[left, right], vec![keys])?;
+        next.balance.pinned.insert(left.id);
+        Ok(next)
+    }
+
+    /// `kv-cli` knows this refusal by its last words, and tries again.
+    fn blocked_by(&self, pending: &Reshape) -> Result<Self, ChangeRefused> {
+        let last_source = self
+            .entries
+            .iter()
+            .rfind(|entry| pending.sources.contains(&entry.stream));
+        let change = match (pending.split_key(), last_source) {
+            (Some(key), _) => format!("the split at {key}"),
+            (None, Some(right)) => format!("the merge at {}", right.keys.start),
+            (None, None) => "a merge".to_owned(),
+        };
+        refused(format!("{change} has to finish first"))
     }
 
     fn reshaped(&self, sources: &[&RangeMapEntry], keys: Vec<KeyRange>) -> Result<Self, ChangeRefused> {
         for source in sources {
-            if self.pending_of(source.stream).is_some() {
-                return refused(format!("range {} is being split or merged already", source.id));
+            if let Some(pending) = self.pending_of(source.stream) {
+                return self.blocked_by(pending);
             }
         }
         let candidates = sources.first().map(|source| source.candidates.clone());
@@ -193,6 +224,7 @@ impl RangeMap {
 
     fn finish(&mut self, place: usize) {
         let done = self.reshaping.pending.remove(place);
+        self.pass_on_balance(&done);
         let floors = done.sealed.values().map(|end| end.floor);
         let barred = done.sealed.values().flat_map(|end| end.barred.iter().copied());
         let mut origin = StreamOrigin {
@@ -334,6 +366,20 @@ mod tests {
             "reported twice"
         );
         assert!(done.sealed(StreamId(2), end(9, 5)).is_err());
+    }
+
+    #[test]
+    fn a_refusal_names_the_change_under_way() {
+        let splitting = map().split(&"f".into()).unwrap();
+        let blocked = refused("the split at f has to finish first");
+        assert_eq!(splitting.split(&"g".into()), blocked);
+        assert_eq!(splitting.merge(&"f".into()), blocked);
+        assert_eq!(splitting.merge(&"m".into()), blocked);
+        let merging = map().merge(&"m".into()).unwrap();
+        assert_eq!(
+            merging.split(&"m".into()),
+            refused("the merge at m has to finish first")
+        );
     }
 
     #[test]

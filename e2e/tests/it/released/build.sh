@@ -32,7 +32,8 @@ if [[ ! -x $kept/meridian ]]; then
     unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}"
     ours=$target/debug/meridian
     [[ ! -e $ours ]] || mv "$ours" "$kept/ours"
-    CARGO_TARGET_DIR=$target cargo build --quiet --locked --package meridian --bin meridian >&2
+    CARGO_TARGET_DIR=$target cargo build --quiet --locked --package meridian --bin meridian \
+        --config 'profile.dev.package."*".debug=false' >&2
     cp "$ours" "$kept/built"
     [[ ! -e $kept/ours ]] || mv "$kept/ours" "$ours"
     mv "$kept/built" "$kept/meridian"

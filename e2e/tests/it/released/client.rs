@@ -61,6 +61,7 @@ async fn users(client: &Client) -> Result<()> {
         user: String::from("alice"),
         verifier,
     };
+    Client::set_archive(client, Client::archive(client).await?).await?;
     Client::change_access(client, AccessChange::SetPassword(password)).await
 }
 
@@ -105,6 +106,8 @@ async fn calls(client: &Client, token: CommitToken) -> Result<()> {
         RangeChange::Drain("a".to_owned()),
         RangeChange::Undrain("a".to_owned()),
         RangeChange::Adopt(AdoptAdjudicators {}),
+        RangeChange::Pin(1),
+        RangeChange::Unpin(1),
     ];
     for change in changes {
         let _: u64 = Client::change_ranges(client, change).await?;
@@ -148,6 +151,7 @@ async fn operations(txn: &Txn) -> Result<()> {
         let _: (Bytes, Timestamp) = (value, timestamp);
     }
     let _: Vec<Option<Bytes>> = Txn::batch_get(txn, ["a", "b"]).await?;
+    let _: Vec<Option<Bytes>> = Txn::batch_get_for_update(txn, ["a", "b"]).await?;
     let _: u64 = Txn::count(txn, KeyRange::all()).await?;
     Txn::put(txn, "key", "value").await?;
     Txn::delete(txn, "key").await?;
@@ -300,6 +304,7 @@ fn keys() {
     let key = Key::from(bytes);
     let _: &[u8] = key.as_ref();
     let _: Key = Key::successor(&key);
+    let _: usize = Key::common_prefix_len(&key, &key);
     let _: [Option<Key>; 2] = [Key::from_escaped("\\x00"), Key::prefix_end(&key)];
     let range = KeyRange::new("a".into(), "b".into());
     let KeyRange { start, end } = range.clone();

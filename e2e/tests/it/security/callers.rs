@@ -70,9 +70,12 @@ impl Caller {
             Self::Node => true,
             Self::User => !matches!(
                 requirement,
-                Requirement::Status | Requirement::Admin | Requirement::Node
+                Requirement::Status | Requirement::Admin | Requirement::Archive | Requirement::Node
             ),
-            Self::Watcher => !matches!(requirement, Requirement::Admin | Requirement::Node),
+            Self::Watcher => !matches!(
+                requirement,
+                Requirement::Admin | Requirement::Archive | Requirement::Node
+            ),
             Self::Admin => requirement != Requirement::Node,
         }
     }

@@ -55,6 +55,10 @@ pub struct LoadArgs {
     /// Clients and times.
     #[command(flatten)]
     pub rounds: RoundsArgs,
+    /// Make each measurement this many times in a row, with a result for each. Shows the spread,
+    /// and how a system changes under lasting load.
+    #[arg(long, default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
+    pub repeat: u16,
     /// Open loop: start this many operations per second in each region, at fixed times.
     #[arg(long, value_parser = rate)]
     pub rate: Option<f64>,

@@ -62,7 +62,8 @@ pub async fn measure_all(
     let timer = ArrivalTimer::Exact(timer::exact()?);
     let (mut results, mut number) = (Vec::new(), 0);
     for workload in &load.workload {
-        for clients in &load.rounds.clients {
+        let repeated = |clients| std::iter::repeat_n(clients, load.repeat.into());
+        for clients in load.rounds.clients.iter().flat_map(repeated) {
             let measurement = Measurement {
                 workload: workload.name(),
                 clients: *clients as usize,

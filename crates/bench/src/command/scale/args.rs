@@ -23,6 +23,9 @@ pub enum Part {
     /// The time until writes work again after the owner of their range is killed, with more and
     /// more recent transactions.
     Takeover,
+    /// Loading many keys, reading them from the disk, and restarting. Needs 800 bytes of disk for
+    /// each key.
+    Large,
 }
 
 /// Flags of `kv-bench scale`.
@@ -66,6 +69,9 @@ pub struct ScaleArgs {
     /// Numbers of transactions that committed before an owner is killed.
     #[arg(long, value_delimiter = ',', default_value = "10000,100000,1000000")]
     pub recent: Vec<u64>,
+    /// Number of keys of the part `large`.
+    #[arg(long, default_value = "30000000", value_parser = clap::value_parser!(u64).range(1_000_000..=10_000_000_000))]
+    pub large_keys: u64,
     /// Length of values, in bytes. Those of the log have 1,000.
     #[arg(long, default_value = "100", value_parser = clap::value_parser!(u32).range(20..=100_000))]
     pub value_bytes: u32,

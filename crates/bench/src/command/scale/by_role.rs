@@ -42,7 +42,7 @@ impl ByRole {
             Role::Query => self.query,
             Role::Router => self.router,
             // Not part of the measured clusters.
-            Role::Sql => 0.0,
+            Role::Sql | Role::Archive => 0.0,
         }
     }
 

@@ -98,10 +98,15 @@ impl Cluster {
         self.processes.remove(name);
     }
 
+    /// The directories of all nodes with one of these roles.
+    pub fn dirs(&self, roles: &[Role]) -> Vec<PathBuf> {
+        let nodes = self.nodes.iter().filter(|(_, role)| roles.contains(role));
+        nodes.map(|(name, _)| self.dir.path().join(name)).collect()
+    }
+
     /// Removes the files of all nodes with this role. They must not be running.
     pub fn remove_files(&self, of: Role) -> Result<()> {
-        for (name, _) in self.nodes.iter().filter(|(_, role)| *role == of) {
-            let dir = self.dir.path().join(name);
+        for dir in self.dirs(&[of]) {
             fs::remove_dir_all(&dir).map_err(Error::io("remove the directory", &dir))?;
         }
         Ok(())

@@ -91,7 +91,7 @@ impl Layout {
             Role::Storage => self.storages,
             Role::Query => self.queries,
             Role::Router => 1,
-            Role::Sql => 0,
+            Role::Sql | Role::Archive => 0,
         };
         let of = |role: Role| (1..=count(role)).map(move |number| (format!("{role}-{number}"), role));
         Role::ALL.into_iter().flat_map(of).collect()

@@ -11,15 +11,18 @@
 //! transactions   the same cluster: more and more open transactions
 //! recovery       one cluster: a longer and longer log; each time all processes are killed, and then the storage node loses its files
 //! takeover       one cluster: more and more recent transactions; each time the range's owner is killed, and comes back
+//! large          one cluster: load many keys, read them with and without the page cache, restart
 //! ```
 
 mod args;
 mod by_role;
 mod cluster;
 mod growth;
+mod large;
 mod launcher;
 mod layout;
 mod memory;
+mod page_cache;
 mod recovery;
 mod result;
 mod tables;
@@ -31,6 +34,7 @@ use std::path::Path;
 pub use args::{Part, ScaleArgs};
 
 use self::launcher::Launcher;
+use self::layout::Layout;
 use self::result::Measurement;
 use crate::error::Result;
 use crate::output::{note, print};
@@ -58,6 +62,12 @@ pub async fn run(args: &ScaleArgs) -> Result<()> {
     }
     if args.has(Part::Takeover) {
         show(&takeover::measure_takeover(&launcher, args).await?, args)?;
+    }
+    if args.has(Part::Large) {
+        let mut cluster = launcher.start(Layout::default()).await?;
+        show(&large::measure_loading(&cluster, args).await?, args)?;
+        show(&large::measure_reads(&cluster, args).await?, args)?;
+        show(&large::measure_restarts(&mut cluster, args).await?, args)?;
     }
     note_load_average();
     Ok(())

@@ -66,7 +66,7 @@ pub(super) async fn measure_recovery(launcher: &Launcher, args: &ScaleArgs) -> R
 }
 
 /// The time until the key that was written last can be read. `None`: more than a minute.
-async fn time_to_read(cluster: &Cluster, began: Instant, loaded: u64) -> Result<Option<f64>> {
+pub(super) async fn time_to_read(cluster: &Cluster, began: Instant, loaded: u64) -> Result<Option<f64>> {
     let client = cluster.client(1)?;
     let key = keys::user(loaded.saturating_sub(1));
     while began.elapsed() < TIMEOUT {
@@ -85,7 +85,7 @@ async fn time_to_read(cluster: &Cluster, began: Instant, loaded: u64) -> Result<
 }
 
 /// The time until a write is acknowledged. `None`: more than a minute.
-async fn time_to_write(cluster: &Cluster, began: Instant) -> Result<Option<f64>> {
+pub(super) async fn time_to_write(cluster: &Cluster, began: Instant) -> Result<Option<f64>> {
     let client = cluster.client(1)?;
     while began.elapsed() < TIMEOUT {
         if let Ok(Ok(_)) = timeout(ATTEMPT_TIMEOUT, client.put("recovered", "yes")).await {

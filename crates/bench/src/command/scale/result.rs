@@ -27,6 +27,12 @@ pub enum Measurement {
     Recovery(RecoveryTimes),
     /// The loss and the return of a range's owner.
     Takeover(TakeoverTimes),
+    /// One part of a large load.
+    Loading(LoadingRate),
+    /// Random reads of a large store.
+    LargeReads(ReadTimes),
+    /// A restart with a large store.
+    Restart(RestartTimes),
 }
 
 /// The cost of one workload in one layout.
@@ -115,4 +121,43 @@ pub struct TakeoverTimes {
     pub killed_s: Option<f64>,
     /// The owner was restarted and got its range back: the longest write meanwhile.
     pub moved_s: f64,
+}
+
+/// One part of a large load.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct LoadingRate {
+    /// The keys that can be read after this part.
+    pub keys: u64,
+    /// The rate within this part.
+    pub keys_per_s: f64,
+    /// Memory of the servers.
+    pub rss_mb: ByRole,
+}
+
+/// Random reads.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ReadTimes {
+    /// What is read, and from where.
+    pub what: &'static str,
+    /// Reads at a time.
+    pub clients: usize,
+    /// Reads that succeeded, per second.
+    pub ops_per_s: f64,
+    /// Median latency.
+    pub p50_ms: f64,
+    /// The 99th percentile.
+    pub p99_ms: f64,
+    /// Reads that failed.
+    pub errors: u64,
+}
+
+/// Seconds from a restart without page cache. `None`: more than a minute.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct RestartTimes {
+    /// Which nodes were killed.
+    pub killed: &'static str,
+    /// To the first strong read.
+    pub read_s: Option<f64>,
+    /// To the first acknowledged write.
+    pub written_s: Option<f64>,
 }

@@ -41,6 +41,18 @@ pub(super) fn table(results: &[Measurement]) -> String {
             ];
             titled("Recovery", report::table(&header, 0, rows))
         }
+        Some(Measurement::Loading(_)) => titled(
+            "Loading, and memory of servers, MB",
+            report::table(&with_roles(&["keys", "keys/s"]), 0, rows),
+        ),
+        Some(Measurement::LargeReads(_)) => {
+            let header = ["", "clients", "ops/s", "p50 ms", "p99 ms", "errors"];
+            titled("Random reads", report::table(&header, 1, rows))
+        }
+        Some(Measurement::Restart(_)) => {
+            let header = ["killed", "read again s", "written again s"];
+            titled("Restart without page cache", report::table(&header, 1, rows))
+        }
         Some(Measurement::Takeover(_)) => {
             let header = [
                 "recent transactions",
@@ -85,6 +97,23 @@ fn row(one: &Measurement) -> Vec<String> {
             with_figures(vec!["a thousand more cost".to_owned()], rss_mb, 2)
         }
         Measurement::Recovery(times) => recovery_row(times),
+        Measurement::Loading(part) => {
+            let first = vec![part.keys.to_string(), format!("{:.0}", part.keys_per_s)];
+            with_figures(first, &part.rss_mb, 0)
+        }
+        Measurement::LargeReads(times) => vec![
+            times.what.to_owned(),
+            times.clients.to_string(),
+            format!("{:.0}", times.ops_per_s),
+            format!("{:.2}", times.p50_ms),
+            format!("{:.2}", times.p99_ms),
+            times.errors.to_string(),
+        ],
+        Measurement::Restart(times) => vec![
+            times.killed.to_owned(),
+            seconds(times.read_s),
+            seconds(times.written_s),
+        ],
         Measurement::Takeover(times) => vec![
             times.recent.to_string(),
             seconds(times.killed_s),

@@ -2,6 +2,8 @@
 
 /// Rows of the table `customer`.
 const CUSTOMERS: i32 = 10_000;
+/// How many accounts one statement inserts. They fit into an ordinary transaction at any scale.
+const LOADED_ACCOUNTS: i32 = 5_000;
 /// pgbench has so many tellers for each branch.
 pub(super) const TELLERS: i32 = 10;
 
@@ -33,7 +35,7 @@ pub fn create_tables(size: SqlSize) -> Vec<String> {
         "INSERT INTO purchase SELECT id, id % {rows} + 1, id % {CUSTOMERS} + 1, id % 10 + 1 \
          FROM generate_series(1, {rows}) AS id"
     );
-    vec![
+    let mut statements = vec![
         "CREATE TABLE pgbench_branches (bid int PRIMARY KEY, bbalance int, filler char(88))".to_owned(),
         "CREATE TABLE pgbench_tellers (tid int PRIMARY KEY, bid int, tbalance int, filler char(84))".to_owned(),
         "CREATE TABLE pgbench_accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84))".to_owned(),
@@ -43,9 +45,6 @@ pub fn create_tables(size: SqlSize) -> Vec<String> {
         format!(
             "INSERT INTO pgbench_tellers SELECT tid, (tid - 1) / {TELLERS} + 1, 0, NULL FROM generate_series(1, {tellers}) AS tid"
         ),
-        format!(
-            "INSERT INTO pgbench_accounts SELECT aid, (aid - 1) / {rows} + 1, 0, '' FROM generate_series(1, {accounts}) AS aid"
-        ),
         "CREATE TABLE item (id int PRIMARY KEY, place int NOT NULL, price int NOT NULL, name text NOT NULL)".to_owned(),
         "CREATE INDEX item_place ON item (place)".to_owned(),
         items,
@@ -54,5 +53,13 @@ pub fn create_tables(size: SqlSize) -> Vec<String> {
         "CREATE TABLE purchase (id int PRIMARY KEY, item int NOT NULL, customer int NOT NULL, amount int NOT NULL)"
             .to_owned(),
         purchases,
-    ]
+    ];
+    for first in (0..=(accounts - 1) / LOADED_ACCOUNTS).map(|part| part * LOADED_ACCOUNTS + 1) {
+        let last = accounts.min(first + LOADED_ACCOUNTS - 1);
+        statements.push(format!(
+            "INSERT INTO pgbench_accounts SELECT aid, (aid - 1) / {rows} + 1, 0, '' \
+             FROM generate_series({first}, {last}) AS aid"
+        ));
+    }
+    statements
 }

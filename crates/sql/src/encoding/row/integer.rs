@@ -15,19 +15,34 @@ pub(super) fn append_signed(value: i64, out: &mut Vec<u8>) {
     append_unsigned((value << 1 ^ value >> 63).cast_unsigned(), out);
 }
 
+#[inline]
 pub(super) fn take_unsigned(bytes: &mut &[u8]) -> SqlResult<u64> {
+    let value = unsigned(bytes);
+    value.ok_or_else(|| {
+        corrupt(if bytes.is_empty() {
+            "a row ends early"
+        } else {
+            "an integer in a row"
+        })
+    })
+}
+
+/// Without the large error, so that the result stays in registers.
+#[inline]
+fn unsigned(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let (byte, rest) = bytes.split_first().ok_or_else(|| corrupt("a row ends early"))?;
+        let (byte, rest) = bytes.split_first()?;
         *bytes = rest;
         value |= u64::from(byte & 0x7f) << shift;
         if *byte < 0x80 {
-            return Ok(value);
+            return Some(value);
         }
     }
-    Err(corrupt("an integer in a row"))
+    None
 }
 
+#[inline]
 pub(super) fn take_signed(bytes: &mut &[u8]) -> SqlResult<i64> {
     let value = take_unsigned(bytes)?;
     Ok((value >> 1).cast_signed() ^ -((value & 1).cast_signed()))

@@ -4,6 +4,7 @@
 //! newest(k, at) ── cached, not newer than at ─> the answer
 //!               ── cached, but newer ─────────> the engine's answer at `at`, not cached
 //!               ── not cached ── the engine's newest of all ── cached, if nothing changed meanwhile
+//! walk, forwards ─ the same for spans of neighbouring keys, in the other half of the memory
 //! apply(batch)  ── the engine applies ── then the cached versions of its keys are updated
 //! ```
 //! Invariant: the cached version of a key is the newest one in all batches whose `apply` has
@@ -18,6 +19,8 @@
 //! only after `apply` has returned.
 
 mod shard;
+mod spans;
+mod walk;
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -30,9 +33,11 @@ use meridian_protocol::visibility::Version;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
-use super::{AppliedBatch, Direction, Progress, Swept, VersionStore, Visit, VisitVersion};
+use super::{AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion};
 use crate::error::StoreError;
 use shard::{CacheLookup, Hashing, Shard};
+use spans::Spans;
+use walk::Walk;
 
 type Result<T> = std::result::Result<T, StoreError>;
 
@@ -54,6 +59,7 @@ pub(crate) struct Lookups {
 pub(crate) struct CachedStore {
     engine: Arc<dyn VersionStore>,
     shards: Box<[Mutex<Shard>]>,
+    spans: Mutex<Spans>,
     lookups: Arc<Lookups>,
 }
 
@@ -73,10 +79,11 @@ pub(crate) fn with_cache(
 impl CachedStore {
     pub fn new(engine: Arc<dyn VersionStore>, capacity: u64, lookups: Arc<Lookups>) -> Self {
         let count = if capacity < LEAST_DIVIDED { 1 } else { SHARDS };
-        let shards = (0..count).map(|_| Mutex::new(Shard::new(capacity / count)));
+        let shards = (0..count).map(|_| Mutex::new(Shard::new(capacity / 2 / count)));
         Self {
             engine,
             shards: shards.collect(),
+            spans: Mutex::new(Spans::new(capacity / 2)),
             lookups,
         }
     }
@@ -93,7 +100,10 @@ impl CachedStore {
     fn after<R>(&self, changed: Result<R>, tell: impl FnOnce(&Self)) -> Result<R> {
         match &changed {
             Ok(_) => tell(self),
-            Err(_) => self.shards.iter().for_each(|shard| lock(shard).turn_off()),
+            Err(_) => {
+                self.shards.iter().for_each(|shard| lock(shard).turn_off());
+                lock(&self.spans).turn_off();
+            }
         }
         changed
     }
@@ -106,11 +116,12 @@ impl CachedStore {
     /// The approximate memory in use, in bytes.
     #[cfg(test)]
     pub fn bytes(&self) -> u64 {
-        self.shards.iter().map(|shard| lock(shard).weight()).sum()
+        self.shards.iter().map(|shard| lock(shard).weight()).sum::<u64>() + lock(&self.spans).weight()
     }
 
     fn forget(&self) {
         self.shards.iter().for_each(|shard| lock(shard).forget());
+        lock(&self.spans).forget();
     }
 }
 
@@ -120,7 +131,12 @@ impl VersionStore for CachedStore {
             for write in &batch.versions {
                 cached.shard(write.key.as_ref()).applied(write);
             }
+            lock(&cached.spans).applied(&batch.versions);
         })
+    }
+
+    fn load(&self, sorted: &[VersionWrite]) -> Result<()> {
+        self.after(self.engine.load(sorted), Self::forget)
     }
 
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
@@ -149,6 +165,10 @@ impl VersionStore for CachedStore {
         }
     }
 
+    fn is_cached(&self, key: &[u8], at: Timestamp) -> bool {
+        matches!(self.shard(key).look_up(key, at), CacheLookup::Hit(_))
+    }
+
     fn walk(
         &self,
         range: &KeyRange,
@@ -157,7 +177,17 @@ impl VersionStore for CachedStore {
         max_steps: usize,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
-        self.engine.walk(range, at, direction, max_steps, visit)
+        if direction == Direction::Reverse {
+            return self.engine.walk(range, at, direction, max_steps, visit);
+        }
+        let walk = Walk {
+            store: self,
+            rest: range.clone(),
+            at,
+            steps_left: max_steps.max(1),
+            visit,
+        };
+        walk.run()
     }
 
     /// The cache stays valid: of the newest versions, a sweep removes only tombstones, with
@@ -169,7 +199,15 @@ impl VersionStore for CachedStore {
         horizon: Timestamp,
         max_steps: usize,
     ) -> Result<(Swept, Option<Key>)> {
-        self.engine.sweep(range, below, horizon, max_steps)
+        let (swept, resume) = self.engine.sweep(range, below, horizon, max_steps)?;
+        if swept.dropped > 0 {
+            let passed = KeyRange {
+                start: range.start.clone(),
+                end: resume.clone().or_else(|| range.end.clone()),
+            };
+            lock(&self.spans).swept(&passed, below);
+        }
+        Ok((swept, resume))
     }
 
     /// The cache stays valid: it has only newest versions, which nothing hides.
@@ -232,6 +270,6 @@ impl VersionStore for CachedStore {
     }
 }
 
-fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
+    part.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -90,6 +90,30 @@ fn a_write_during_a_lookup_is_not_missed() {
 }
 
 #[test]
+fn scans_are_cached_unless_a_write_overtakes_them() {
+    let (cached, engine) = Engine::cached(SMALL);
+    let count = |at| {
+        let mut count = 0;
+        let visit = &mut |_, _| {
+            count += 1;
+            ControlFlow::Continue(())
+        };
+        cached
+            .walk(&KeyRange::all(), Timestamp(at), Direction::Forward, 9, visit)
+            .unwrap();
+        count
+    };
+    engine.next(Meanwhile::AppliedWhileRead(write(20)));
+    assert_eq!((count(15), count(25)), (0, 1));
+    engine.inner.clear(9).unwrap();
+    assert_eq!(count(25), 1, "the engine is not asked again");
+    cached.apply(&batch(&[("k", 30, None)])).unwrap();
+    assert_eq!(count(35), 1);
+    sweep_all(&*cached, 35, 9);
+    assert_eq!(count(35), 0, "a swept tombstone leaves the cache too");
+}
+
+#[test]
 fn a_version_cached_during_a_write_is_updated() {
     for meanwhile in [Meanwhile::ReadBeforeApplied(15), Meanwhile::ReadAfterApplied(15)] {
         let (cached, engine) = Engine::cached(SMALL);
@@ -171,7 +195,7 @@ fn memory_is_bounded_and_values_are_copied() {
         assert!(cached.bytes() <= SMALL, "{length}");
         read();
         let bytes = cached.bytes();
-        assert!(bytes <= SMALL && bytes > SMALL * 3 / 4, "{length}: {bytes}");
+        assert!(bytes <= SMALL / 2 && bytes > SMALL * 3 / 8, "{length}: {bytes}");
     }
     let (before, _) = counts(&cached);
     let mut value = None;

@@ -51,6 +51,38 @@ fn an_engine_keeps_its_versions_and_refuses_an_unknown_format() {
     keeps_applied_versions(open_fjall);
 }
 
+/// The removals of `clear` are in the engine's log, and name the same versions.
+fn keeps_loaded_versions<T: Tree>(open: impl Fn(&Path) -> Result<TreeStore<T>>) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).unwrap();
+    let all = batch(&[
+        ("a", 2, None),
+        ("a", 1, Some("1")),
+        ("a\0", 1, Some("2")),
+        ("b", 3, Some("3")),
+    ]);
+    store.apply(&all).unwrap();
+    store.begin_restore().unwrap();
+    while !store.clear(9).unwrap() {}
+    for run in [&all.versions[..1], &[], &all.versions[1..]] {
+        store.load(run).unwrap();
+    }
+    assert_eq!(all_versions(&store, 9), all.versions);
+    store.flush().unwrap();
+    store.close();
+    let store = open(dir.path()).unwrap();
+    assert!(store.is_incomplete().unwrap());
+    assert_eq!(all_versions(&store, 9), all.versions);
+    while !store.clear(9).unwrap() {}
+    assert_eq!(all_versions(&store, 9), []);
+}
+
+#[test]
+fn loaded_versions_survive_a_restart_and_can_be_removed() {
+    keeps_loaded_versions(open_sled);
+    keeps_loaded_versions(open_fjall);
+}
+
 fn refuses_foreign_content<T: Tree>(open: impl Fn(&Path) -> Result<TreeStore<T>>) {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();

@@ -35,6 +35,9 @@ pub use merges::{Merge, MergeHorizon};
 
 pub(super) type Result<T> = std::result::Result<T, StoreError>;
 
+/// Longer values share the engine's memory. For short ones, a copy is cheaper than counting owners.
+const COPIED_BYTES: usize = 256;
+
 /// A key and its value, or an error.
 type Item<T> = std::result::Result<(<T as Tree>::Slice, <T as Tree>::Slice), <T as Tree>::Error>;
 
@@ -106,6 +109,16 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// Applies a batch atomically, also across a crash. A crash may lose the last batches, but
     /// never one before another.
     fn commit(&self, batch: Self::Batch) -> std::result::Result<(), Self::Error>;
+
+    /// Inserts records with rising keys, after all committed batches.
+    fn ingest(
+        &self,
+        records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+    ) -> std::result::Result<(), Self::Error> {
+        let mut batch = self.batch();
+        records.for_each(|(key, value)| self.insert(&mut batch, key, value));
+        self.commit(batch)
+    }
 
     /// Writes committed batches to disk.
     fn flush(&self) -> std::result::Result<(), Self::Error>;
@@ -188,8 +201,10 @@ impl<T: Tree> TreeStore<T> {
 
     fn version(&self, timestamp: Timestamp, encoded: T::Slice) -> Result<Version<Bytes>> {
         let is_tombstone = self.corrupt("a value", encoding::is_tombstone(encoded.as_ref()))?;
-        // The value shares the engine's memory.
-        let value = (!is_tombstone).then(|| Bytes::from_owner(encoded).slice(1..));
+        let value = (!is_tombstone).then(|| match encoded.as_ref() {
+            [_, value @ ..] if value.len() <= COPIED_BYTES => Bytes::copy_from_slice(value),
+            _ => Bytes::from_owner(encoded).slice(1..),
+        });
         Ok(Version { timestamp, value })
     }
 
@@ -229,12 +244,8 @@ impl<T: Tree> TreeStore<T> {
 impl<T: Tree> VersionStore for TreeStore<T> {
     fn apply(&self, applied: &AppliedBatch) -> Result<()> {
         let mut batch = self.tree.batch();
-        for write in &applied.versions {
-            self.tree.insert(
-                &mut batch,
-                encoding::version(write.key.as_ref(), write.timestamp),
-                encoding::value(write.value.as_ref()),
-            );
+        for (key, value) in applied.versions.iter().map(record) {
+            self.tree.insert(&mut batch, key, value);
         }
         for deletion in &applied.deletions {
             self.tree
@@ -399,6 +410,15 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         Ok(self.ok(left.transpose())?.is_none())
     }
 
+    fn load(&self, sorted: &[VersionWrite]) -> Result<()> {
+        // fjall would leave an empty file behind.
+        if sorted.is_empty() {
+            return Ok(());
+        }
+        self.cleared(None);
+        self.ok(self.tree.ingest(sorted.iter().map(record)))
+    }
+
     fn end_restore(&self, progress: &BTreeMap<StreamId, Progress>, horizon: Timestamp) -> Result<()> {
         let mut batch = self.tree.batch();
         self.put_progress(&mut batch, progress);
@@ -443,6 +463,13 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     fn disk_bytes(&self) -> u64 {
         self.tree.disk_bytes()
     }
+}
+
+fn record(write: &VersionWrite) -> (Vec<u8>, Vec<u8>) {
+    (
+        encoding::version(write.key.as_ref(), write.timestamp),
+        encoding::value(write.value.as_ref()),
+    )
 }
 
 pub(super) fn unusable(dir: &Path, what: &dyn Display) -> StoreError {

@@ -42,7 +42,7 @@ impl<T: Tree> TreeStore<T> {
                 if steps > max_steps && !current.prefix.is_empty() {
                     return self.key(prefix).map(Some);
                 }
-                current = KeyVersions::new(prefix);
+                current.restart(prefix);
             }
             if current.done || timestamp > at {
                 current.skipped += 1;
@@ -57,9 +57,8 @@ impl<T: Tree> TreeStore<T> {
                 continue;
             }
             current.done = true;
-            let key = self.key(prefix)?;
-            if visit(key.clone(), self.version(timestamp, value)?).is_break() {
-                return Ok(rest_after(range, &key, Direction::Forward));
+            if visit(self.key(prefix)?, self.version(timestamp, value)?).is_break() {
+                return Ok(rest_after(range, &self.key(prefix)?, Direction::Forward));
             }
         }
         Ok(None)
@@ -94,7 +93,7 @@ impl<T: Tree> TreeStore<T> {
                 let last = self.key(&current.prefix)?;
                 return Ok(rest_after(range, &last, Direction::Reverse));
             }
-            current = KeyVersions::new(prefix);
+            current.restart(prefix);
             // In reverse the oldest version comes first. Retention could remove a tombstone with
             // everything that it hides while we read them one by one, so look up the visible
             // version in one step.
@@ -119,6 +118,12 @@ pub(super) struct KeyVersions {
 }
 
 impl KeyVersions {
+    /// Goes on to another key without an allocation.
+    fn restart(&mut self, prefix: &[u8]) {
+        prefix.clone_into(&mut self.prefix);
+        (self.done, self.skipped) = (false, 0);
+    }
+
     pub fn new(prefix: &[u8]) -> Self {
         Self {
             prefix: prefix.to_vec(),

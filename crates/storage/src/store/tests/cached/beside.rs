@@ -20,13 +20,19 @@ enum Turn {
         key: u8,
         back: u64,
     },
+    Scan {
+        keys: (u8, u8),
+        back: u64,
+        max_steps: usize,
+        limit: usize,
+    },
     Fill {
         max_steps: usize,
     },
 }
 
 fn turn() -> impl Strategy<Value = Turn> {
-    let value = prop::option::weighted(0.8, prop::sample::select(vec![0_usize, 10, 100, 3_000]));
+    let value = prop::option::weighted(0.8, prop::sample::select(vec![0_usize, 10, 100, 3_000, 20_000]));
     let writes = prop::collection::vec((0..8_u8, 0..6_u64, value), 1..5);
     prop_oneof![
         6 => writes.prop_map(Turn::Apply),
@@ -34,6 +40,8 @@ fn turn() -> impl Strategy<Value = Turn> {
         2 => (0..20_u64, 1..9_usize, 1..4_usize)
             .prop_map(|(back, max_steps, chunks)| Turn::Sweep { back, max_steps, chunks }),
         9 => (0..8_u8, 0..12_u64).prop_map(|(key, back)| Turn::Read { key, back }),
+        9 => ((0..8_u8, 0..10_u8), 0..12_u64, 1..12_usize, 1..9_usize)
+            .prop_map(|(keys, back, max_steps, limit)| Turn::Scan { keys, back, max_steps, limit }),
         1 => (1..9_usize).prop_map(|max_steps| Turn::Fill { max_steps }),
     ]
 }
@@ -107,6 +115,20 @@ impl Beside {
                 });
             }
             Turn::Read { key, back } => self.read(&[*key], self.now.saturating_sub(*back)),
+            Turn::Scan {
+                keys,
+                back,
+                max_steps,
+                limit,
+            } => {
+                let keys = KeyRange {
+                    start: vec![keys.0].into(),
+                    end: (keys.1 < 8).then(|| vec![keys.1].into()),
+                };
+                let at = Timestamp(self.now.saturating_sub(*back).max(self.horizon));
+                let scan = |store| first_values(store, keys.clone(), at, *max_steps, *limit);
+                assert_eq!(scan(&self.cached), scan(&self.plain), "{keys:?} at {at}");
+            }
             Turn::Fill { max_steps } => {
                 self.both(|store| {
                     store.begin_restore().unwrap();
@@ -131,6 +153,33 @@ impl Beside {
     }
 }
 
+fn first_values(
+    store: &dyn VersionStore,
+    mut keys: KeyRange,
+    at: Timestamp,
+    max_steps: usize,
+    limit: usize,
+) -> Vec<(Key, Version<Bytes>)> {
+    let mut rows = Vec::new();
+    loop {
+        let resume = store.walk(&keys, at, Direction::Forward, max_steps, &mut |key, version| {
+            rows.extend(version.value.is_some().then_some((key, version)));
+            if rows.len() < limit {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        });
+        match resume.unwrap().filter(|_| rows.len() < limit) {
+            Some(start) => assert!(
+                std::mem::replace(&mut keys.start, start) < keys.start,
+                "no progress"
+            ),
+            None => return rows,
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
     #[test]
@@ -141,6 +190,7 @@ proptest! {
         let mut beside = Beside::new(capacity);
         for turn in &turns {
             beside.run(turn);
+            prop_assert!(beside.cached.bytes() <= capacity);
         }
         for key in 0..8 {
             beside.read(&[key], u64::MAX);

@@ -7,7 +7,7 @@ use super::*;
 /// Code that runs in the middle of a call.
 #[derive(Debug)]
 pub enum Meanwhile {
-    /// After the engine has answered `newest`, before the cache gets the answer.
+    /// After the engine has answered a read, before the cache gets the answer.
     AppliedWhileRead(AppliedBatch),
     /// Before the engine applies.
     ReadBeforeApplied(u64),
@@ -49,6 +49,15 @@ impl Engine {
         self.meanwhile.lock().unwrap().take_if(|it| is_fit(it))
     }
 
+    fn after_read(&self) -> Result<(), StoreError> {
+        if let Some(Meanwhile::AppliedWhileRead(batch)) =
+            self.take(|it| matches!(it, Meanwhile::AppliedWhileRead(_)))
+        {
+            self.cached.upgrade().unwrap().apply(&batch)?;
+        }
+        Ok(())
+    }
+
     fn read(&self, at: u64) {
         self.cached
             .upgrade()
@@ -88,11 +97,7 @@ impl VersionStore for Engine {
 
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>, StoreError> {
         let found = self.inner.newest(key, at);
-        if let Some(Meanwhile::AppliedWhileRead(batch)) =
-            self.take(|it| matches!(it, Meanwhile::AppliedWhileRead(_)))
-        {
-            self.cached.upgrade().unwrap().apply(&batch)?;
-        }
+        self.after_read()?;
         found
     }
 
@@ -104,7 +109,9 @@ impl VersionStore for Engine {
         max_steps: usize,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>, StoreError> {
-        self.inner.walk(range, at, direction, max_steps, visit)
+        let resume = self.inner.walk(range, at, direction, max_steps, visit);
+        self.after_read()?;
+        resume
     }
 
     fn sweep(

@@ -1,0 +1,108 @@
+//! The balancer moves, splits and merges ranges to follow their load.
+//!
+//! ```text
+//! every adjudicator:  commit requests ──> meter: counts and samples, per interval
+//! the first by name:  Load of all ──> policy: at most one change ──> owner of the meta stream
+//! ```
+//! It acts only while all adjudicators and journal nodes answer, so it needs no election, and adds
+//! nothing to a failure. A change names the version of the map for which it was chosen.
+
+mod cuts;
+mod meter;
+mod policy;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use meridian_rpc::internal::meta_client::MetaClient;
+use meridian_rpc::internal::{
+    BalancerChange, ChangeRequest, LoadRequest, MoveRange, balancer_change, change_request,
+};
+use meridian_rpc::v1::BalancerNote;
+use meridian_types::{NodeName, RangeMap, Rebalance};
+use tokio::time::{sleep, timeout};
+
+use crate::context::Context;
+use crate::registry::Registry;
+use crate::{maintenance, meta};
+pub(crate) use meter::Meter;
+use policy::{ClusterLoad, Policy, Proposal};
+
+/// Runs until shutdown.
+pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>) {
+    let work = futures::future::join(measure(&ctx, &registry), balance(&ctx));
+    ctx.shutdown.run_until_cancelled(work).await;
+}
+
+async fn measure(ctx: &Context, registry: &Registry) {
+    loop {
+        sleep(ctx.config.balance.interval()).await;
+        for (_, stream) in registry.streams() {
+            stream.meter.end_interval();
+        }
+    }
+}
+
+async fn balance(ctx: &Context) {
+    let config = ctx.config.balance;
+    if !config.enabled {
+        return;
+    }
+    let mut policy = Policy::new(config);
+    loop {
+        sleep(config.interval()).await;
+        let map = ctx.map.borrow().clone();
+        let Some(load) = collect(ctx, &map).await else {
+            policy.interrupt();
+            continue;
+        };
+        if let Some(proposal) = policy.round(&map, &load)
+            && maintenance::has_all_replicas(ctx).await
+        {
+            request(ctx, &map, proposal).await;
+        }
+    }
+}
+
+/// The load of the cluster, if this node is the balancer and may act now.
+async fn collect(ctx: &Context, map: &RangeMap) -> Option<ClusterLoad> {
+    let nodes = map.adjudicators();
+    if nodes.first() != Some(&&ctx.env.node) || !map.drained.is_empty() || !map.reshaping.pending.is_empty() {
+        return None;
+    }
+    let ask = |node: NodeName| async move {
+        let mut client = MetaClient::new(ctx.env.network.transport(&node))
+            .max_decoding_message_size(meridian_types::limits::MAX_MESSAGE_BYTES);
+        let answer = timeout(ctx.config.call_timeout(), client.load(LoadRequest {})).await;
+        Some((node, answer.ok()?.ok()?.into_inner()))
+    };
+    let asked: Vec<_> = nodes.into_iter().cloned().map(ask).collect();
+    join_all(asked).await.into_iter().collect()
+}
+
+async fn request(ctx: &Context, map: &RangeMap, Proposal { change, reason }: Proposal) {
+    let change = BalancerChange {
+        note: Some(BalancerNote {
+            at: ctx.now().earliest.0,
+            reason: reason.clone(),
+        }),
+        change: Some(match change {
+            Rebalance::Move(range, to) => balancer_change::Change::Move(MoveRange {
+                range: range.0,
+                node: to.0,
+            }),
+            Rebalance::Split(key) => balancer_change::Change::Split(key.0),
+            Rebalance::Merge(key) => balancer_change::Change::Merge(key.0),
+        }),
+    };
+    let request = ChangeRequest {
+        known_version: map.version,
+        change: Some(change_request::Change::Balance(change)),
+    };
+    match meta::request_change(ctx, map, request).await {
+        Some(Ok(())) => tracing::info!(reason, "the balancer changed a range"),
+        outcome => tracing::info!(reason, ?outcome, "a change of the balancer was not confirmed"),
+    }
+}

@@ -1,0 +1,223 @@
+//! The policy against workloads, round by round.
+
+use meridian_rpc::internal::{LoadResponse, LoadSample, StreamLoad};
+use meridian_types::{Key, NodeName, RangeId, RangeMap, StreamEnd, Timestamp};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::policy::{ClusterLoad, Policy};
+use crate::config::Balance;
+
+const MINUTE: usize = 15;
+const HOT: u64 = 20_000;
+/// The requests that stand for the load of a round.
+const DRAWN: u64 = 1_000;
+
+struct World {
+    map: RangeMap,
+    policy: Policy,
+    rng: StdRng,
+}
+
+fn put(region: &str, key: String) -> LoadSample {
+    LoadSample {
+        first: key.clone().into(),
+        last: key.into(),
+        region: region.to_owned(),
+    }
+}
+
+fn any_key(rng: &mut StdRng) -> String {
+    format!("{:06}", rng.random_range(0..1_000_000))
+}
+
+fn own_keys(rng: &mut StdRng) -> LoadSample {
+    let region = if rng.random_bool(0.75) { "a" } else { "b" };
+    put(region, format!("user/{region}/{}", any_key(rng)))
+}
+
+impl World {
+    /// The first letter of a node is its region.
+    fn new(nodes: &[&str]) -> Self {
+        Self {
+            map: RangeMap::single(nodes.iter().map(|node| (*node).into()).collect()),
+            policy: Policy::new(Balance {
+                merge_after_s: 120,
+                ..Balance::default()
+            }),
+            rng: StdRng::seed_from_u64(1),
+        }
+    }
+
+    /// Returns the number of changes.
+    fn run(&mut self, rounds: usize, rate: u64, mut draw: impl FnMut(&mut StdRng) -> LoadSample) -> usize {
+        let mut changes = 0;
+        for _ in 0..rounds {
+            let drawn: Vec<_> = (0..DRAWN.min(rate)).map(|_| draw(&mut self.rng)).collect();
+            if let Some(due) = self.policy.round(&self.map, &self.load(rate, &drawn)) {
+                self.map = self
+                    .map
+                    .rebalanced(self.map.version, &due.change, Timestamp(1), &due.reason)
+                    .unwrap();
+                self.finish();
+                changes += 1;
+            }
+        }
+        changes
+    }
+
+    fn load(&self, rate: u64, drawn: &[LoadSample]) -> ClusterLoad {
+        let of_node = |node: &NodeName| {
+            let owned = self
+                .map
+                .entries
+                .iter()
+                .filter(|entry| entry.candidates[0] == *node);
+            let streams = owned.map(|entry| {
+                let own = drawn.iter().filter(|sample| entry.keys.contains(&sample.first));
+                StreamLoad {
+                    stream: entry.stream.0,
+                    requests_per_s: rate * own.clone().count() as u64 / drawn.len().max(1) as u64,
+                    samples: own.take(256).cloned().collect(),
+                }
+            });
+            (
+                node.clone(),
+                LoadResponse {
+                    region: node.0[..1].to_owned(),
+                    streams: streams.collect(),
+                },
+            )
+        };
+        self.map.adjudicators().into_iter().map(of_node).collect()
+    }
+
+    fn finish(&mut self) {
+        for source in self
+            .map
+            .reshaping
+            .pending
+            .clone()
+            .into_iter()
+            .flat_map(|pending| pending.sources)
+        {
+            self.map = self.map.sealed(source, StreamEnd::default()).unwrap();
+        }
+    }
+
+    fn owners(&self) -> Vec<&str> {
+        self.map
+            .entries
+            .iter()
+            .map(|entry| entry.candidates[0].0.as_str())
+            .collect()
+    }
+}
+
+#[test]
+fn each_region_gets_its_own_keys_and_then_nothing_changes() {
+    let mut world = World::new(&["a1", "b1"]);
+    assert_eq!(world.run(MINUTE / 2, 500, own_keys), 2);
+    assert_eq!(world.owners(), ["a1", "b1"]);
+    assert_eq!(world.map.entries[1].keys.start, Key::from("user/b"));
+    assert_eq!(world.run(5 * MINUTE, 500, own_keys), 0);
+}
+
+#[test]
+fn keys_of_a_region_between_those_of_another_are_found() {
+    let mut world = World::new(&["a1", "b1"]);
+    world.run(MINUTE, 900, |rng| {
+        let part = rng.random_range(0..3);
+        put(["a", "b", "a"][part], format!("{part}/{}", any_key(rng)))
+    });
+    assert_eq!(world.owners(), ["a1", "b1", "a1"]);
+}
+
+#[test]
+fn a_hot_range_spreads_over_the_adjudicators_of_its_region() {
+    for count in 2..=5 {
+        let nodes = &["b1", "a1", "a2", "a3", "a4", "a5"][..=count];
+        let mut world = World::new(nodes);
+        world.run(3 * MINUTE, HOT, |rng| put("a", any_key(rng)));
+        let owners = world.owners();
+        assert!(
+            nodes.iter().all(|node| owners.contains(node) != (*node == "b1")),
+            "{owners:?}"
+        );
+        // Shares near the threshold are corrected when chance confirms them.
+        assert!(world.run(7 * MINUTE, HOT, |rng| put("a", any_key(rng))) <= count);
+        assert_eq!(world.run(3 * MINUTE, HOT, |rng| put("a", any_key(rng))), 0);
+    }
+}
+
+#[test]
+fn nothing_changes_where_it_would_not_help() {
+    let changes = |rate, draw: &mut dyn FnMut(&mut StdRng) -> LoadSample| {
+        World::new(&["a1", "a2", "b1"]).run(10 * MINUTE, rate, draw)
+    };
+    let mut shared = |rng: &mut StdRng| put(["a", "b"][rng.random_range(0..2)], any_key(rng));
+    assert_eq!(changes(500, &mut shared), 0);
+    assert_eq!(changes(HOT, &mut |_| put("a", "one".to_owned())), 0);
+    let mut rising = 0..;
+    assert_eq!(
+        changes(HOT, &mut |_| put("a", format!("{:09}", rising.next().unwrap()))),
+        0
+    );
+    let mut wide = |rng: &mut StdRng| LoadSample {
+        last: "z".into(),
+        ..put("a", any_key(rng))
+    };
+    assert_eq!(changes(HOT, &mut wide), 0);
+    assert_eq!(
+        changes(3, &mut |rng| put("b", any_key(rng))),
+        0,
+        "too few to tell"
+    );
+}
+
+#[test]
+fn bursts_move_nothing_and_a_moved_range_rests() {
+    let mut world = World::new(&["a1", "b1"]);
+    let mut run = |rounds, region| world.run(rounds, 100, |rng| put(region, any_key(rng)));
+    assert_eq!(run(2, "b") + run(1, "a") + run(2, "b"), 0);
+    assert_eq!(run(1, "b"), 1);
+    assert_eq!(run(MINUTE, "a"), 0);
+    assert_eq!(run(3, "a"), 1);
+}
+
+#[test]
+fn pins_and_the_borders_of_operators_stay() {
+    let mut world = World::new(&["a1", "b1"]);
+    world.map = world
+        .map
+        .with_pin(RangeId(1), true)
+        .unwrap()
+        .split(&"m".into())
+        .unwrap();
+    world.finish();
+    assert_eq!(world.run(MINUTE, 500, own_keys), 0);
+    for range in [2, 3] {
+        world.map = world.map.with_pin(RangeId(range), false).unwrap();
+    }
+    assert_eq!(world.run(MINUTE, 500, own_keys), 2);
+    assert_eq!(world.run(2 * MINUTE, 0, own_keys), 0);
+    assert_eq!(world.run(10 * MINUTE, 0, own_keys), 1);
+    assert_eq!(
+        world.map.entries[1].keys,
+        meridian_types::KeyRange {
+            start: "m".into(),
+            end: None
+        }
+    );
+}
+
+#[test]
+fn the_number_of_ranges_is_limited() {
+    let mut world = World::new(&["a1", "a2", "a3", "a4"]);
+    world.policy = Policy::new(Balance {
+        max_ranges: 2,
+        ..Balance::default()
+    });
+    world.run(5 * MINUTE, HOT, |rng| put("a", any_key(rng)));
+    assert_eq!(world.owners().len(), 2);
+}

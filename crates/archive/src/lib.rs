@@ -1,0 +1,57 @@
+//! The continuous archive of a cluster: its files, how they are read, and the service that writes
+//! them. docs/archive.md is the manual.
+//!
+//! ```text
+//! time ───────────────────────────────────────────────────────────────────────────>
+//! checkpoint  [all keys]                                    sorted by key
+//! delta-1     [─────────────────────────]                   sorted by key: what changed
+//! delta-0     [───────][───────][───────][───────]
+//! log         [───────][───────][───────][───────]          transactions in commit order
+//! recent                                          [][][][]  the same, a second each
+//! ```
+//! Invariant: the span of time in a file's name determines its content. So files may overlap, and
+//! two archivers that write at once waste work but do no harm. Nothing relies on locks or leases.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use meridian_archive::{Location, time};
+//!
+//! let archive = Location::new("/backup/meridian").open().await?;
+//! let mut transactions = archive.transactions(time::parse("2026-12-19 14:00")?, None).await?;
+//! while let Some(transaction) = transactions.next().await? {
+//!     println!("{}: {} keys", transaction.commit, transaction.changes()?.writes.len());
+//! }
+//! # Ok(())
+//! # }
+//! ```
+#![forbid(unsafe_code)]
+
+mod archive;
+pub mod archiver;
+mod compaction;
+mod contents;
+mod envelope;
+mod error;
+mod layer;
+mod log;
+mod name;
+pub mod objects;
+mod retention;
+mod settings;
+#[cfg(test)]
+mod tests;
+pub mod time;
+mod verify;
+mod view;
+
+pub use archive::{Archive, Location};
+pub use compaction::Sizes;
+pub use contents::Contents;
+pub use envelope::SecretKey;
+pub use error::{Error, Result};
+pub use layer::Row;
+pub use log::Transactions;
+pub use meridian_changes::{Changes, Transaction};
+pub use name::{FileName, Kind, Span};
+pub use settings::Settings;
+pub use view::{Order, Page, Scan, View};

@@ -1,0 +1,67 @@
+//! Takes the servers' files out of the operating system's cache, as if they were far larger than
+//! the memory, and measures the disk beneath them.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use rand::Rng;
+use rand::seq::IndexedRandom;
+
+const BLOCK_BYTES: usize = 4_096;
+/// Smaller files hold no versions, or so few that blocks would be read twice.
+const SMALLEST_FILE_BYTES: u64 = 8 << 20;
+
+/// Opens all files below these directories. Leaves out those that a server removes meanwhile.
+fn files_in(dirs: &[PathBuf]) -> impl Iterator<Item = File> {
+    fn paths_in(path: &Path) -> Vec<PathBuf> {
+        match fs::read_dir(path) {
+            Ok(entries) => entries
+                .flatten()
+                .flat_map(|entry| paths_in(&entry.path()))
+                .collect(),
+            Err(_) => vec![path.to_owned()],
+        }
+    }
+    dirs.iter().flat_map(|dir| paths_in(dir)).flat_map(File::open)
+}
+
+/// Drops the cached pages of all files below these directories, except unwritten ones.
+pub(super) fn evict(dirs: &[PathBuf]) -> io::Result<()> {
+    files_in(dirs).try_for_each(|file| evict_file(&file))
+}
+
+#[cfg(target_os = "linux")]
+fn evict_file(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn evict_file(_: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// The times of reading `count` random blocks of these files from the disk, sorted.
+pub(super) fn read_blocks(
+    dirs: &[PathBuf],
+    count: usize,
+    random: &mut impl Rng,
+) -> io::Result<Vec<Duration>> {
+    evict(dirs)?;
+    let sized = files_in(dirs).filter_map(|file| Some((file.metadata().ok()?.len(), file)));
+    let files: Vec<_> = sized.filter(|(bytes, _)| *bytes >= SMALLEST_FILE_BYTES).collect();
+    let mut times = Vec::new();
+    for _ in 0..count {
+        let (bytes, file) = files
+            .choose(random)
+            .ok_or_else(|| io::Error::other("there is no large file"))?;
+        let offset = random.random_range(0..bytes / BLOCK_BYTES as u64) * BLOCK_BYTES as u64;
+        let began = Instant::now();
+        file.read_exact_at(&mut [0; BLOCK_BYTES], offset)?;
+        times.push(began.elapsed());
+    }
+    times.sort();
+    Ok(times)
+}

@@ -1,0 +1,79 @@
+//! Asks the owners of all ranges up to which timestamp the past is complete.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use meridian_rpc::Env;
+use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
+use meridian_rpc::internal::{CloseThroughRequest, Closure};
+use meridian_rpc::owner::Owners;
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Epoch, Lsn, StreamId, Timestamp};
+use tokio::time::timeout;
+
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Every transaction with `commit <= through` is recorded at or before `ends`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cut {
+    pub through: Timestamp,
+    pub ends: BTreeMap<StreamId, Lsn>,
+}
+
+impl Cut {
+    /// Combines closures whose ranges cover all keys (R13).
+    fn of(closures: &[Closure]) -> Self {
+        let mut ends = BTreeMap::new();
+        for after in closures.iter().flat_map(|closure| &closure.after) {
+            let end = ends.entry(StreamId(after.stream)).or_default();
+            *end = Lsn(after.lsn).max(*end);
+        }
+        let closed = closures.iter().map(|closure| Timestamp(closure.closed));
+        let through = match is_broken(Rule::CommitCut) {
+            true => closed.max(),
+            false => closed.min(),
+        };
+        Self {
+            through: through.unwrap_or_default(),
+            ends,
+        }
+    }
+
+    /// A cut near the present. An old range map is harmless: an ended stream gives no closure.
+    pub async fn take(env: &Env, owners: &Owners) -> Result<Self, String> {
+        let map = owners.map();
+        let closures = map.entries.iter().map(|range| async move {
+            let closed = close(env, owners, range.stream).await;
+            closed.map_err(|why| format!("range {} cannot be closed: {why}", range.id))
+        });
+        Ok(Self::of(&try_join_all(closures).await?))
+    }
+}
+
+async fn close(env: &Env, owners: &Owners, stream: StreamId) -> Result<Closure, String> {
+    let owner = owners.owner(stream).await.map_err(|error| error.to_string())?;
+    let request = CloseThroughRequest {
+        stream: stream.0,
+        timestamp: env.clock.now().earliest.0,
+        // No read waits for this closure, so it must not influence the lead (R16).
+        journal: String::new(),
+        // Spares the owner the list of keys in flight.
+        applied: u64::MAX,
+    };
+    let mut client = AdjudicatorClient::new(env.network.transport(&owner.node));
+    let why = match timeout(CLOSE_TIMEOUT, client.close_through(request)).await {
+        Ok(Ok(answer)) => {
+            let answer = answer.into_inner();
+            if let Some(closure) = answer.closure {
+                return Ok(closure);
+            }
+            owners.learn(stream, &answer.owner, Epoch(answer.epoch));
+            "it does not own the range any more".to_owned()
+        }
+        Ok(Err(status)) => status.message().to_owned(),
+        Err(_) => format!("no answer in {CLOSE_TIMEOUT:?}"),
+    };
+    owners.forget(stream, owner.epoch);
+    Err(format!("{}: {why}", owner.node))
+}

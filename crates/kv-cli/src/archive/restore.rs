@@ -1,0 +1,130 @@
+//! `archive restore` and `fork`.
+
+use meridian::archive::{Row, View, time};
+use meridian::init::SecurityChoice;
+use meridian::restore::{Step, Target};
+use meridian_client::KeyRange;
+
+use super::args::{Fork, Restore};
+use super::{Running, beside, failed, tables, with_prefix};
+use crate::args::Global;
+use crate::failure::Failure;
+use crate::shell::remark;
+use crate::transfer::Progress;
+
+/// The size of a slice of a view, roughly.
+const SLICE_BYTES: u64 = 1 << 20;
+
+pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(), Failure> {
+    args.data
+        .as_deref()
+        .map(crate::dev::check_directory)
+        .transpose()?;
+    let archive = cluster.open(&args.source).await?;
+    let (target, next) = match (&args.data, &args.config) {
+        (Some(dir), _) => (
+            Target::Embedded(dir.clone()),
+            format!("kv-cli dev --data {}", dir.display()),
+        ),
+        (_, Some(config)) => {
+            let security = if args.insecure {
+                SecurityChoice::Insecure
+            } else {
+                SecurityChoice::Auto
+            };
+            let target = Target::Configured {
+                config: config.clone(),
+                node: args.node.clone(),
+                security,
+            };
+            (
+                target,
+                format!("meridian serve --config {} --node NAME", config.display()),
+            )
+        }
+        _ => return beside::restore(cluster.client().await?, &archive, args).await,
+    };
+    // `latest` has moved on since an interrupted run.
+    let view = archive
+        .view(args.at.0.or(target.begun_at().map_err(failed)?))
+        .await?;
+    let mut keys: Vec<KeyRange> = args.prefix.iter().map(|prefix| with_prefix(prefix)).collect();
+    if !args.table.is_empty() {
+        keys.extend(tables::keys(&view, args.database.as_deref(), &args.table).await?);
+    }
+    if keys.is_empty() {
+        keys.push(KeyRange::all());
+    }
+    let mut progress = RestoreProgress::begin(&view, &keys);
+    let mut report = |step: Step<'_>| match step {
+        Step::Note(line) => progress.shown.remark(&line),
+        Step::Wrote(rows) => progress.add(rows),
+    };
+    meridian::restore::restore(&view, &keys, &target, &mut report)
+        .await
+        .map_err(failed)?;
+    progress.finish();
+    remark(&format!("start it with: {next}"));
+    Ok(())
+}
+
+/// Shows how far a restore has come through the keys.
+pub(super) struct RestoreProgress {
+    slices: Vec<KeyRange>,
+    shown: Progress,
+}
+
+impl RestoreProgress {
+    pub fn begin(view: &View, keys: &[KeyRange]) -> Self {
+        remark(&format!(
+            "restoring {} (commit timestamp {})",
+            time::show(view.at()),
+            view.at()
+        ));
+        let mut slices = view.slices();
+        slices.retain(|slice| keys.iter().any(|keys| keys.overlaps(slice)));
+        Self {
+            shown: Progress::new("restored", Some(slices.len() as u64 * SLICE_BYTES)),
+            slices,
+        }
+    }
+
+    pub fn add(&mut self, rows: &[Row]) {
+        let passed = self
+            .slices
+            .partition_point(|slice| rows.last().is_some_and(|row| slice.start.0 <= row.key));
+        let bytes: usize = rows.iter().map(Row::bytes).sum();
+        self.shown
+            .add(rows.len() as u64, bytes as u64, passed as u64 * SLICE_BYTES);
+    }
+
+    pub fn finish(self) {
+        self.shown.finish();
+        remark(&self.shown.summary());
+    }
+}
+
+/// Creates the fork unless it exists, and runs it like `dev`.
+pub(crate) async fn fork(args: &Fork, global: &Global) -> Result<(), Failure> {
+    crate::dev::check_directory(&args.dev.data)?;
+    let options = crate::dev::options(&args.dev)?;
+    let location = Running::new(global).locate(&args.source).await?;
+    let begun = Target::Embedded(options.data_dir.clone())
+        .begun_at()
+        .map_err(failed)?;
+    let view = location.open().await?.view(args.at.0.or(begun)).await?;
+    let id = meridian::embedded::fork(&options, location, &view)
+        .await
+        .map_err(failed)?;
+    remark(&format!(
+        "fork of {:?} at {}",
+        view.archive(),
+        time::show(view.at())
+    ));
+    remark(&match view.pin(&id).await {
+        Ok(()) => format!("the archive keeps its files until: kv-cli archive unpin {id}"),
+        Err(error) => format!("the fork works only while the archive retains this moment: {error}"),
+    });
+    drop(view);
+    crate::dev::dev(&args.dev, global).await
+}

@@ -1,0 +1,119 @@
+//! `split`, `merge` and `move`: asks for the change, and watches the status until it is complete.
+
+use std::time::Duration;
+
+use meridian_client::proto::{NodeStatus, OwnedRangeStatus, RangeMove};
+use meridian_client::{Client, Key, RangeChange};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::failure::{Code, Failure};
+use crate::ranges::{self, View};
+use crate::shell::remark;
+use crate::text::escape;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The end of a refusal that names a split or merge under way.
+const BLOCKED: &str = "has to finish first";
+
+/// Returns the version of the range map that has recorded the change.
+pub(crate) async fn complete(client: &Client, change: &RangeChange, limit: Duration) -> Result<u64, Failure> {
+    let end = Instant::now() + limit;
+    let version = request(client, change, end).await?;
+    let watch = async {
+        loop {
+            // The change is recorded, so a router that fails now is no reason to give up.
+            if let Ok(status) = client.cluster_status().await
+                && is_complete(client, change, &status.nodes).await?
+            {
+                return Ok(version);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout_at(end, watch).await.unwrap_or_else(|_| {
+        let what = format!(
+            "{} is recorded, but not complete after {} s",
+            name(change),
+            limit.as_secs_f64()
+        );
+        Err(Failure::new(Code::Unavailable, what).advise(
+            "the cluster continues with it: `ranges` shows the result, `doctor` which nodes are missing",
+        ))
+    })
+}
+
+async fn request(client: &Client, change: &RangeChange, end: Instant) -> Result<u64, Failure> {
+    let mut has_told = false;
+    loop {
+        match client.change_ranges(change.clone()).await {
+            Err(error) if error.to_string().ends_with(BLOCKED) && Instant::now() < end => {
+                if !std::mem::replace(&mut has_told, true) {
+                    let why = error.to_string();
+                    remark(&format!(
+                        "waiting: {}",
+                        why.trim_start_matches("invalid request: ")
+                    ));
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+            result => return Ok(result?),
+        }
+    }
+}
+
+fn name(change: &RangeChange) -> String {
+    match change {
+        RangeChange::Split(key) => format!("the split at {}", escape(key)),
+        RangeChange::Merge(key) => format!("the merge at {}", escape(key)),
+        RangeChange::Move(RangeMove { range, node }) => format!("the move of range {range} to {node}"),
+        _ => "the change".to_owned(),
+    }
+}
+
+async fn is_complete(client: &Client, change: &RangeChange, nodes: &[NodeStatus]) -> Result<bool, Failure> {
+    let mut views = ranges::best_views(nodes);
+    // Stream 0 holds the range map and no keys.
+    views.retain(|view| view.range.stream != 0);
+    views.sort_by_key(|view| &view.range.start);
+    if !cover_each_key_once(&views) {
+        return Ok(false);
+    }
+    match change {
+        RangeChange::Split(key) => Ok(views.iter().any(|view| view.range.start == *key)),
+        RangeChange::Merge(key) => Ok(views.iter().all(|view| view.range.start != *key)),
+        RangeChange::Move(RangeMove { range, node }) => {
+            let Some(view) = views.iter().find(|view| view.range.range == *range) else {
+                return Err(Failure::new(
+                    Code::Failed,
+                    format!("a split or merge has replaced range {range}"),
+                )
+                .advise("move the new ranges, which `ranges` shows"));
+            };
+            Ok(view.node.node == *node
+                && (view.range.role == "owner" || stays_unused(client, view.range).await))
+        }
+        _ => Ok(true),
+    }
+}
+
+/// A range gets an owner when it is used, so this reads it. Returns true if the user may not.
+async fn stays_unused(client: &Client, range: &OwnedRangeStatus) -> bool {
+    let key = if range.start.is_empty() {
+        Key::from_static(&[0])
+    } else {
+        Key(range.start.clone())
+    };
+    client
+        .get(key)
+        .await
+        .is_err_and(|error| Failure::from(error).code == Code::Failed)
+}
+
+/// While adjudicators learn a new map, the ranges that they report overlap or leave gaps.
+fn cover_each_key_once(sorted: &[View<'_>]) -> bool {
+    sorted.first().is_some_and(|first| first.range.start.is_empty())
+        && sorted.last().is_some_and(|last| last.range.end.is_empty())
+        && sorted
+            .windows(2)
+            .all(|pair| !pair[0].range.end.is_empty() && pair[0].range.end == pair[1].range.start)
+}

@@ -1,0 +1,148 @@
+//! A coarse record of the writes that no longer fit into memory: a few spans of keys, each with its
+//! newest timestamp. With it, heavy writing in one place does not fail long transactions elsewhere.
+//!
+//! Invariant: every key that was added lies in a span whose timestamp is at least the key's, unless
+//! [`Summary::add`] has returned such a timestamp. Spans never shrink, so a refusal is final.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+
+use meridian_types::{Key, KeyRange, Timestamp, limits};
+
+#[derive(Clone, Debug)]
+struct Span {
+    first: Key,
+    newest: Timestamp,
+}
+
+/// Disjoint spans by their last keys.
+#[derive(Clone, Debug)]
+pub(super) struct Summary {
+    spans: BTreeMap<Key, Span>,
+    max_spans: usize,
+    newest: Timestamp,
+}
+
+impl Summary {
+    pub(super) fn new(max_spans: usize) -> Self {
+        Self {
+            spans: BTreeMap::new(),
+            max_spans,
+            newest: Timestamp::ZERO,
+        }
+    }
+
+    /// The newest timestamp that was added.
+    pub(super) fn newest(&self) -> Timestamp {
+        self.newest
+    }
+
+    /// Adds a write. Returns the timestamp up to which writes were dropped to make room.
+    #[must_use]
+    pub(super) fn add(&mut self, key: Key, at: Timestamp) -> Timestamp {
+        self.newest = self.newest.max(at);
+        match self.spans.range_mut::<Key, _>(&key..).next() {
+            Some((_, span)) if span.first <= key => span.newest = span.newest.max(at),
+            _ => drop(self.spans.insert(
+                key.clone(),
+                Span {
+                    first: key,
+                    newest: at,
+                },
+            )),
+        }
+        if self.spans.len() <= self.max_spans {
+            return Timestamp::ZERO;
+        }
+        let expired = self.newest.saturating_sub(limits::OUTCOME_RETENTION);
+        self.spans.retain(|_, span| span.newest > expired);
+        self.join_nearest();
+        expired
+    }
+
+    /// Whether the key may have been written after `start`.
+    pub(super) fn may_hold(&self, key: &Key, start: Timestamp) -> bool {
+        let next = self.spans_from(key).next();
+        next.is_some_and(|span| span.first <= *key && span.newest > start)
+    }
+
+    /// Whether a key of the range may have been written after `start`.
+    pub(super) fn may_overlap(&self, range: &KeyRange, start: Timestamp) -> bool {
+        self.spans_from(&range.start)
+            .take_while(|span| range.end.as_ref().is_none_or(|end| span.first < *end))
+            .any(|span| span.newest > start)
+    }
+
+    fn spans_from(&self, key: &Key) -> impl Iterator<Item = &Span> {
+        self.spans
+            .range::<Key, _>((Included(key), Unbounded))
+            .map(|(_, span)| span)
+    }
+
+    /// Frees half of the room. Neighbours with the longest common prefix are joined first, so the
+    /// rows of a table become one span before it reaches into other tables.
+    fn join_nearest(&mut self) {
+        let neighbours = self.spans.keys().zip(self.spans.iter().skip(1));
+        let mut gaps: Vec<_> = neighbours
+            .map(|(left, (right, span))| (left.common_prefix_len(&span.first), left.clone(), right.clone()))
+            .collect();
+        gaps.sort_by_key(|(common, ..)| Reverse(*common));
+        gaps.truncate(self.spans.len().saturating_sub(self.max_spans / 2));
+        // From left to right, so that the right span of each gap still exists.
+        gaps.sort_by(|a, b| a.1.cmp(&b.1));
+        for (_, left, right) in gaps {
+            if let (Some(left), Some(right)) = (self.spans.remove(&left), self.spans.get_mut(&right)) {
+                right.first = left.first;
+                right.newest = right.newest.max(left.newest);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const MINUTE: u64 = 60_000_000_000;
+
+    #[test]
+    fn a_load_stays_apart_from_other_keys() {
+        let mut summary = Summary::new(16);
+        let _ = summary.add("catalog".into(), Timestamp(1));
+        for row in 0..10_000_u64 {
+            for key in [format!("t1/{row:06}"), format!("t3/{:06}", row * 7_919 % 10_000)] {
+                assert_eq!(
+                    summary.add(key.as_str().into(), Timestamp(10 + row)),
+                    Timestamp::ZERO
+                );
+            }
+        }
+        assert!(!summary.may_hold(&"catalog".into(), Timestamp(1)));
+        assert!(!summary.may_overlap(&KeyRange::prefix("t2/".into()), Timestamp(1)));
+        assert!(summary.may_overlap(&KeyRange::prefix("t3/".into()), Timestamp(1)));
+    }
+
+    proptest! {
+        #[test]
+        fn no_write_is_missed(
+            max_spans in 1..12_usize,
+            writes in prop::collection::vec((prop::collection::vec(0..3_u8, 1..5), 1..15 * MINUTE), 1..80),
+        ) {
+            let mut summary = Summary::new(max_spans);
+            let mut dropped = Timestamp::ZERO;
+            for (count, (key, at)) in writes.iter().enumerate() {
+                dropped = dropped.max(summary.add(key.as_slice().into(), Timestamp(*at)));
+                prop_assert!(summary.spans.len() <= max_spans);
+                for (key, at) in writes[..=count].iter().filter(|(_, at)| *at > dropped.0) {
+                    let (key, start) = (Key::from(key.as_slice()), Timestamp(at - 1));
+                    prop_assert!(summary.may_hold(&key, start));
+                    prop_assert!(summary.may_overlap(&KeyRange::prefix(key.0[..1].into()), start));
+                    prop_assert!(summary.may_overlap(&KeyRange::point(key), start));
+                }
+            }
+        }
+    }
+}

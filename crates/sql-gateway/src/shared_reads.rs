@@ -1,0 +1,218 @@
+//! Reads the keys of several sessions in one request.
+//!
+//! The first reader opens a group, lets the other tasks run once, closes the group and then sends
+//! the request. So the snapshot is chosen after each member has asked, and is as recent as one of
+//! its own would be.
+//!
+//! One member must not harm the others. If the request fails, takes long or is cancelled, each
+//! reads alone.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_client::{Client, Error, Execute, Key};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+/// The most readers that join the first one.
+const MAX_MEMBERS: usize = 128;
+/// A reader with more keys reads alone.
+const MAX_KEYS: usize = 4;
+/// How long a group waits for its answer. The range of one key may be unavailable.
+const PATIENCE: Duration = Duration::from_millis(50);
+/// How long all read alone after a group has waited in vain.
+const SUSPENSION: Duration = Duration::from_secs(1);
+
+type Values = Vec<Option<Bytes>>;
+
+/// The reads of a process that need no transaction.
+pub(crate) struct SharedReads {
+    client: Client,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The members of the open group. Invariant: its request is not sent yet.
+    group: Option<Vec<Member>>,
+    suspended_until: Option<Instant>,
+}
+
+struct Member {
+    keys: Vec<Bytes>,
+    answer: oneshot::Sender<Values>,
+}
+
+enum Role<'a> {
+    First(OpenGroup<'a>),
+    Member(oneshot::Receiver<Values>),
+    Alone,
+}
+
+/// Closes the group also if its first reader is cancelled.
+struct OpenGroup<'a>(Option<&'a SharedReads>);
+
+impl OpenGroup<'_> {
+    fn close(&mut self) -> Vec<Member> {
+        let members = self.0.take().and_then(|reads| reads.state().group.take());
+        members.unwrap_or_default()
+    }
+}
+
+impl Drop for OpenGroup<'_> {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl SharedReads {
+    pub(crate) fn new(client: Client) -> Self {
+        let state = Mutex::default();
+        Self { client, state }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The values of the keys in one snapshot, which has all commits from before this call.
+    pub(crate) async fn read(&self, keys: &[Bytes]) -> Result<Values, Error> {
+        let shared = match self.join(keys) {
+            Role::First(group) => Box::pin(self.read_for(group, keys)).await,
+            Role::Member(answer) => answer.await.ok(),
+            Role::Alone => None,
+        };
+        match shared {
+            Some(values) => Ok(values),
+            // Boxed because a request is much larger than what a member needs.
+            None => Box::pin(self.request(keys)).await,
+        }
+    }
+
+    fn join(&self, keys: &[Bytes]) -> Role<'_> {
+        let mut state = self.state();
+        state.suspended_until.take_if(|until| *until <= Instant::now());
+        if keys.len() > MAX_KEYS || state.suspended_until.is_some() {
+            return Role::Alone;
+        }
+        match &mut state.group {
+            None => {
+                state.group = Some(Vec::new());
+                Role::First(OpenGroup(Some(self)))
+            }
+            Some(members) if members.len() < MAX_MEMBERS => {
+                let (answer, answered) = oneshot::channel();
+                let keys = keys.to_vec();
+                members.push(Member { keys, answer });
+                Role::Member(answered)
+            }
+            Some(_) => Role::Alone,
+        }
+    }
+
+    /// Answers the members, and returns the values of `own`. `None`: everyone reads alone.
+    async fn read_for(&self, mut group: OpenGroup<'_>, own: &[Bytes]) -> Option<Values> {
+        tokio::task::yield_now().await;
+        let members = group.close();
+        if members.is_empty() {
+            return None;
+        }
+        let all = members.iter().flat_map(|member| &member.keys).chain(own);
+        let mut all: Vec<Bytes> = all.cloned().collect();
+        all.sort_unstable();
+        all.dedup();
+        let Ok(found) = timeout(PATIENCE, self.request(&all)).await else {
+            self.state().suspended_until = Some(Instant::now() + SUSPENSION);
+            return None;
+        };
+        let found = found.ok()?;
+        let value = |key: &Bytes| found.get(all.binary_search(key).ok()?).cloned();
+        let values = |keys: &[Bytes]| keys.iter().map(value).collect::<Option<Values>>();
+        for member in members {
+            // It may have been cancelled.
+            let _ = member.answer.send(values(&member.keys)?);
+        }
+        values(own)
+    }
+
+    async fn request(&self, keys: &[Bytes]) -> Result<Values, Error> {
+        let read = keys.iter().cloned().map(Key).fold(Execute::new(), Execute::get);
+        let values = self.client.execute(&read).await?.values.into_iter();
+        Ok(values.map(|found| found.map(|found| found.value)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::{join, join_all};
+    use futures::poll;
+    use meridian_client::fake::{FakeCluster, Fault};
+
+    use super::*;
+
+    /// The keys `a` and `b` have their names as values.
+    async fn cluster() -> (FakeCluster, SharedReads) {
+        let cluster = FakeCluster::new();
+        let client = cluster.client();
+        for key in ["a", "b"] {
+            client.put(key, key).await.unwrap();
+        }
+        (cluster, SharedReads::new(client))
+    }
+
+    async fn read(reads: &SharedReads, key: &'static str) -> String {
+        match reads.read(&[key.into()]).await.as_deref() {
+            Ok([Some(value)]) => value.escape_ascii().to_string(),
+            Ok(_) => "none".to_owned(),
+            Err(_) => "error".to_owned(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readers_share_a_request_and_get_their_own_values() {
+        let (cluster, reads) = cluster().await;
+        let before = cluster.counters().commits;
+        let found = join_all(["b", "c", "a", "b"].map(|key| read(&reads, key))).await;
+        assert_eq!(found, ["b", "none", "a", "b"]);
+        assert_eq!(cluster.counters().commits - before, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nobody_joins_a_request_that_was_sent() {
+        let (_cluster, reads) = cluster().await;
+        let mut early = Box::pin(join_all(["a", "b"].map(|key| read(&reads, key))));
+        assert!(poll!(&mut early).is_pending() && poll!(&mut early).is_pending());
+        tokio::time::sleep(PATIENCE / 2).await;
+        reads.client.put("a", "new").await.unwrap();
+        let (late, early) = join(read(&reads, "a"), early).await;
+        assert_eq!([&early[0], &late], ["a", "new"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wrong_key_fails_only_its_reader() {
+        let (_cluster, reads) = cluster().await;
+        let found = join_all(["a", "", "b"].map(|key| read(&reads, key))).await;
+        assert_eq!(found, ["a", "error", "b"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn members_read_alone_if_the_group_gets_no_answer() {
+        let (cluster, reads) = cluster().await;
+        cluster.inject([Fault::Silence]);
+        let found = join_all(["a", "b"].map(|key| read(&reads, key))).await;
+        assert_eq!(found, ["a", "b"]);
+        assert!(matches!(reads.join(&[]), Role::Alone));
+        tokio::time::sleep(SUSPENSION).await;
+        assert!(matches!(reads.join(&[]), Role::First(_)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn members_read_alone_if_the_first_is_cancelled() {
+        let (_cluster, reads) = cluster().await;
+        let [mut first, mut member] = ["a", "b"].map(|key| Box::pin(read(&reads, key)));
+        assert!(poll!(&mut first).is_pending() && poll!(&mut member).is_pending());
+        drop(first);
+        assert_eq!(member.await, "b");
+    }
+}

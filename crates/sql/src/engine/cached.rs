@@ -1,0 +1,266 @@
+//! Spares a small transaction most of its calls to the store.
+//!
+//! A transaction reads one snapshot, so the value of a key changes only by its own writes. That
+//! allows three things:
+//!
+//! - What it has read or written is not read again.
+//! - What it will probably read is read at its beginning, in one step.
+//! - Keys that only the commit checks are sent together, just before the commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join};
+
+use crate::SqlResult;
+use crate::error::state;
+use crate::store::{Hop, Pages, Scan, Transaction};
+
+/// A transaction that touches more keys, or more bytes, asks the store for everything. So the store
+/// can report with the next read that the writes are beyond its limits.
+const MAX_KEYS: usize = 64;
+const MAX_BYTES: usize = 64 << 10;
+
+/// What a transaction will probably need. A wrong guess changes no result.
+#[derive(Default)]
+pub(super) struct Expected {
+    /// The keys that it reads.
+    pub(super) reads: Vec<Bytes>,
+    /// The keys that its commit checks.
+    pub(super) checks: Vec<Bytes>,
+}
+
+/// A transaction that remembers values while it is small.
+pub(super) struct Cached {
+    inner: Box<dyn Transaction>,
+    is_read_only: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Invariant: the store would return the same values. Empty if `is_off`.
+    entries: BTreeMap<Bytes, Entry>,
+    /// Of all values so far, also replaced ones.
+    bytes: usize,
+    is_off: bool,
+    /// The keys that the commit must check, and those of them that the store knows.
+    checks: BTreeSet<Bytes>,
+    sent_checks: BTreeSet<Bytes>,
+}
+
+#[derive(Default)]
+struct Entry {
+    value: Option<Bytes>,
+    is_read: bool,
+    is_written: bool,
+}
+
+impl State {
+    fn turn_off(&mut self) {
+        self.is_off = true;
+        self.entries.clear();
+    }
+
+    /// The place for a key with this value, unless the transaction is too large with it.
+    fn entry(&mut self, key: Bytes, value: Option<&Bytes>) -> Option<&mut Entry> {
+        self.bytes += key.len() + value.map_or(0, Bytes::len);
+        if self.entries.len() >= MAX_KEYS || self.bytes > MAX_BYTES {
+            self.turn_off();
+        }
+        (!self.is_off).then(|| self.entries.entry(key).or_default())
+    }
+
+    fn note_read(&mut self, key: Bytes, value: Option<&Bytes>) {
+        // A write may have overtaken the read.
+        if let Some(entry) = self.entry(key, value).filter(|entry| !entry.is_written) {
+            // A slice would keep the whole message of the store in memory.
+            entry.value = value.map(|value| Bytes::copy_from_slice(value));
+            entry.is_read = true;
+        }
+    }
+
+    fn note_write(&mut self, key: Bytes, value: Option<Bytes>) {
+        if let Some(entry) = self.entry(key, value.as_ref()) {
+            entry.value = value;
+            entry.is_written = true;
+        }
+    }
+
+    /// The values of these keys, if all are known.
+    fn values(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        let value = |key| Some(self.entries.get(key)?.value.clone());
+        keys.iter().map(value).collect()
+    }
+
+    fn keys(&self, is_wanted: fn(&Entry) -> bool) -> Vec<Bytes> {
+        let wanted = self.entries.iter().filter(|(_, entry)| is_wanted(entry));
+        wanted.map(|(key, _)| key.clone()).collect()
+    }
+}
+
+impl Cached {
+    pub(super) fn new(inner: Box<dyn Transaction>, is_read_only: bool) -> Self {
+        let state = Mutex::default();
+        Self {
+            inner,
+            is_read_only,
+            state,
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Asks the store for all of this at the same time.
+    pub(super) async fn fetch(&self, expected: Expected) -> SqlResult<()> {
+        if expected.reads.len() > MAX_KEYS {
+            return Ok(());
+        }
+        let reading = self.get(expected.reads, false);
+        let (read, sent) = join(reading, self.send_checks(expected.checks)).await;
+        match read {
+            // The statements may not need these keys, or not all at once.
+            Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => sent,
+            read => read.and(sent),
+        }
+    }
+
+    /// What another run of the same statements will probably need.
+    pub(super) fn expected_again(&self) -> Expected {
+        let state = self.state();
+        Expected {
+            reads: state.keys(|entry| entry.is_read),
+            checks: state.checks.iter().cloned().collect(),
+        }
+    }
+
+    /// The keys that were written; none for a large transaction.
+    pub(super) fn written(&self) -> Vec<Bytes> {
+        self.state().keys(|entry| entry.is_written)
+    }
+
+    async fn send_checks(&self, keys: Vec<Bytes>) -> SqlResult<()> {
+        if !keys.is_empty() {
+            self.inner.get(keys.clone(), true).await?;
+            self.state().sent_checks.extend(keys);
+        }
+        Ok(())
+    }
+}
+
+impl Transaction for Cached {
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        if for_update || keys.len() > MAX_KEYS {
+            return self.inner.get(keys, for_update);
+        }
+        async move {
+            if let Some(known) = self.state().values(&keys) {
+                return Ok(known);
+            }
+            let found = self.inner.get(keys.clone(), false).await?;
+            let mut state = self.state();
+            for (key, value) in keys.into_iter().zip(&found) {
+                state.note_read(key, value.as_ref());
+            }
+            Ok(found)
+        }
+        .boxed()
+    }
+
+    fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        if self.is_read_only {
+            // The store refuses it, and that is an error of this statement.
+            return self.inner.check_at_commit(key);
+        }
+        self.state().checks.insert(key);
+        async { Ok(()) }.boxed()
+    }
+
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.inner.scan(scan)
+    }
+
+    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            self.inner.put(key.clone(), value.clone()).await?;
+            self.state().note_write(key, Some(value));
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            self.inner.delete(key.clone()).await?;
+            self.state().note_write(key, None);
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.savepoint(name)
+    }
+
+    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        // Only the store knows the earlier values.
+        self.state().turn_off();
+        self.inner.rollback_to(name)
+    }
+
+    fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
+        self.inner.count(start, end)
+    }
+
+    fn token(&self) -> Option<String> {
+        self.inner.token()
+    }
+
+    fn hops(&self) -> Vec<Hop> {
+        self.inner.hops()
+    }
+
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            let unsent = {
+                let state = self.state();
+                state.checks.difference(&state.sent_checks).cloned().collect()
+            };
+            // The store may refuse them, so the commit must wait for the answer.
+            self.send_checks(unsent).await?;
+            self.inner.commit().await
+        }
+        .boxed()
+    }
+
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        self.inner.rollback()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_answer_does_not_replace_a_write() {
+        let mut state = State::default();
+        state.note_write("k".into(), None);
+        state.note_read("k".into(), Some(&"old".into()));
+        assert_eq!(state.values(&["k".into()]), Some(vec![None]));
+        assert_eq!(state.values(&["k".into(), "other".into()]), None);
+    }
+
+    #[test]
+    fn nothing_is_known_after_a_write_that_does_not_fit() {
+        let mut state = State::default();
+        state.note_read("k".into(), None);
+        state.note_write("k".into(), Some(vec![0; MAX_BYTES].into()));
+        state.note_read("k".into(), None);
+        assert_eq!(state.values(&["k".into()]), None);
+    }
+}

@@ -1,0 +1,176 @@
+//! Fetches from the disk, on other threads, what reads are about to need.
+//!
+//! Engines read their files synchronously. That is fastest while the files are in memory. Beyond
+//! that, the disk would get one request at a time, and every read would wait for all before it. So
+//! once lookups are slow, each runs first on a thread of its own, which fills the caches.
+//!
+//! Its result is dropped: the read then runs as always, and no answer depends on this module.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, FuturesUnordered};
+use futures::{FutureExt, StreamExt};
+use meridian_types::{KeyRange, Timestamp};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
+
+use crate::store::{Direction, VersionStore};
+
+/// A lookup of one key that takes longer has probably waited for the disk.
+pub(super) const SLOW_KEY: Duration = Duration::from_micros(100);
+/// The same for one chunk of a scan.
+pub(super) const SLOW_CHUNK: Duration = Duration::from_millis(2);
+
+/// A fast lookup lowers the score by one. Prefetching begins if one read in 17 is slow, but not
+/// after a few interruptions by other threads. It ends if two of three prefetches are fast.
+const SLOW_READ_SCORE: u32 = 16;
+const SLOW_PREFETCH_SCORE: u32 = 2;
+const FULL_SCORE: u32 = 128;
+
+/// One access to the store.
+pub(super) enum Lookup {
+    Key(Bytes),
+    Chunk {
+        keys: KeyRange,
+        direction: Direction,
+        steps: usize,
+    },
+}
+
+impl Lookup {
+    /// Returns whether it was slow. The read itself meets an error again, and reports it.
+    fn run(&self, store: &dyn VersionStore, at: Timestamp) -> bool {
+        let began = Instant::now();
+        match self {
+            Self::Key(key) => {
+                let _ = store.newest(key, at);
+                began.elapsed() > SLOW_KEY
+            }
+            Self::Chunk {
+                keys,
+                direction,
+                steps,
+            } => {
+                let _ = store.walk(
+                    keys,
+                    at,
+                    *direction,
+                    *steps,
+                    &mut |_, _| ControlFlow::Continue(()),
+                );
+                began.elapsed() > SLOW_CHUNK
+            }
+        }
+    }
+}
+
+/// Concludes from the time of recent lookups whether they wait for the disk.
+#[derive(Default)]
+struct Pace {
+    score: u32,
+    is_slow: bool,
+}
+
+impl Pace {
+    fn note(&mut self, was_slow: bool, weight: u32) {
+        self.score = match was_slow {
+            true => FULL_SCORE.min(self.score + weight),
+            false => self.score.saturating_sub(1),
+        };
+        self.is_slow = self.score == FULL_SCORE || (self.is_slow && self.score > 0);
+    }
+}
+
+/// Holds the reads `R` of one connection while their data is fetched.
+pub(super) struct Prefetcher<R> {
+    store: Arc<dyn VersionStore>,
+    /// The node closes the store only after these.
+    tasks: TaskTracker,
+    max_threads: usize,
+    threads: Arc<Semaphore>,
+    pace: Pace,
+    /// Each read, and whether each of its lookups was slow.
+    under_way: FuturesUnordered<BoxFuture<'static, (R, Vec<bool>)>>,
+}
+
+impl<R: Send + 'static> Prefetcher<R> {
+    pub fn new(store: Arc<dyn VersionStore>, tasks: TaskTracker, max_threads: u8) -> Self {
+        Self {
+            store,
+            tasks,
+            max_threads: max_threads.into(),
+            threads: Arc::new(Semaphore::new(max_threads.into())),
+            pace: Pace::default(),
+            under_way: FuturesUnordered::new(),
+        }
+    }
+
+    pub fn is_needed(&self) -> bool {
+        self.pace.is_slow
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.under_way.is_empty()
+    }
+
+    /// Notes how a step of a read went. Says nothing about the disk while reads are prefetched.
+    pub fn note_step(&mut self, was_slow: bool) {
+        if !self.is_needed() && self.max_threads > 0 {
+            self.pace.note(was_slow, SLOW_READ_SCORE);
+        }
+    }
+
+    /// Starts the lookups of a read. None begins after its deadline.
+    pub fn start(&mut self, read: R, lookups: Vec<Lookup>, at: Timestamp, deadline: Instant) {
+        let (store, tasks, threads) = (self.store.clone(), self.tasks.clone(), self.threads.clone());
+        let run = move |lookup: Lookup| {
+            let (store, tasks, threads) = (store.clone(), tasks.clone(), threads.clone());
+            async move {
+                let _thread = threads.acquire().await;
+                if deadline <= Instant::now() {
+                    return true;
+                }
+                let ran = tasks.spawn_blocking(move || lookup.run(&*store, at));
+                ran.await.unwrap_or_default()
+            }
+        };
+        // A read of many keys leaves threads to the others.
+        let all = stream::iter(lookups)
+            .map(run)
+            .buffer_unordered(self.max_threads.div_ceil(2));
+        self.under_way
+            .push(all.collect().map(|slow| (read, slow)).boxed());
+    }
+
+    /// A read whose data was fetched; `None` if none is under way. Safe to cancel.
+    pub async fn next(&mut self) -> Option<R> {
+        let (read, slow) = self.under_way.next().await?;
+        for was_slow in slow {
+            self.pace.note(was_slow, SLOW_PREFETCH_SCORE);
+        }
+        Some(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefetching_begins_and_ends_with_the_share_of_slow_lookups() {
+        let mut pace = Pace::default();
+        let mut is_slow_after = |one_in: u32, weight| {
+            (0..1_000).for_each(|number| pace.note(number % one_in == 0, weight));
+            pace.is_slow
+        };
+        assert!(!is_slow_after(20, SLOW_READ_SCORE));
+        assert!(is_slow_after(10, SLOW_READ_SCORE));
+        assert!(is_slow_after(2, SLOW_PREFETCH_SCORE));
+        assert!(!is_slow_after(5, SLOW_PREFETCH_SCORE));
+    }
+}

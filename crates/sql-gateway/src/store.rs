@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use meridian_client::{
     Client, Error, Hop, Isolation, Key, KeyRange, KvError, ScanOptions, Timestamp, Txn, TxnOptions,
 };
@@ -22,10 +22,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// PostgreSQL has no limit, and the server none above the age of a snapshot. While rows are
 /// committed ahead, the transaction itself does nothing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How many keys one request reads.
+/// How many keys one request reads, if their values fit into its answer.
 const BATCH: usize = 1_000;
-/// How many it reads for update. So many values of the largest size fit into an answer.
-const CHECKED_BATCH: usize = 8;
+/// So many values of the largest size fit into an answer.
+const SAFE_BATCH: usize = 8;
 
 /// A cluster as the store of the engine.
 pub struct ClientStore {
@@ -74,7 +74,7 @@ impl Store for ClientStore {
             match self.reads.read(&keys).await {
                 Ok(values) => Ok(Some(values)),
                 // A transaction can read the rows in several steps.
-                Err(error) if matches!(error.kv(), Some(KvError::LimitExceeded { .. })) => Ok(None),
+                Err(error) if exceeds_limit(&error) => Ok(None),
                 Err(failed) => Err(error(failed)),
             }
         }
@@ -125,6 +125,35 @@ impl ClientTransaction {
         self.needs_commit.store(true, Relaxed);
         &self.handle
     }
+
+    /// Reads in large batches, and in smaller ones when an answer would be too large.
+    async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut found = Vec::with_capacity(keys.len());
+        let mut most = BATCH;
+        while let Some(batch) = keys[found.len()..].chunks(most).next() {
+            match self.handle.batch_get(batch.iter().cloned().map(Key)).await {
+                Ok(values) => found.extend(values),
+                Err(error) if exceeds_limit(&error) && batch.len() > SAFE_BATCH => {
+                    most = SAFE_BATCH.max(batch.len() / 4);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads in small batches, all at once.
+    async fn read_for_update(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+        let read = |batch: &[Bytes]| {
+            let keys: Vec<Key> = batch.iter().cloned().map(Key).collect();
+            self.handle.batch_get_for_update(keys)
+        };
+        let mut found = Vec::with_capacity(keys.len());
+        for values in join_all(keys.chunks(SAFE_BATCH).map(read)).await {
+            found.extend(values?);
+        }
+        Ok(found)
+    }
 }
 
 impl Transaction for ClientTransaction {
@@ -134,34 +163,18 @@ impl Transaction for ClientTransaction {
                 // The commit checks them.
                 self.needs_commit.store(true, Relaxed);
             }
-            let mut found = Vec::with_capacity(keys.len());
-            if let [key] = keys.as_slice() {
-                let key = Key(key.clone());
-                let read = match for_update {
-                    true => self.handle.get_for_update(key).await,
-                    false => self.handle.get(key).await,
-                };
-                return Ok(vec![read.map_err(error)?]);
-            }
-            if for_update {
-                let read = |chunk: &[Bytes]| {
-                    let keys: Vec<Key> = chunk.iter().cloned().map(Key).collect();
-                    self.handle.batch_get_for_update(keys)
-                };
-                for read in futures::future::join_all(keys.chunks(CHECKED_BATCH).map(read)).await {
-                    found.extend(read.map_err(error)?);
-                }
-                return Ok(found);
-            }
-            for chunk in keys.chunks(BATCH) {
-                let read = self
+            let one = |key: &Bytes| Key(key.clone());
+            let found = match (keys.as_slice(), for_update) {
+                ([key], false) => self.handle.get(one(key)).await.map(|value| vec![value]),
+                ([key], true) => self
                     .handle
-                    .batch_get(chunk.iter().cloned().map(Key))
+                    .get_for_update(one(key))
                     .await
-                    .map_err(error)?;
-                found.extend(read);
-            }
-            Ok(found)
+                    .map(|value| vec![value]),
+                (keys, false) => self.read_batches(keys).await,
+                (keys, true) => self.read_for_update(keys).await,
+            };
+            found.map_err(error)
         }
         .boxed()
     }
@@ -265,6 +278,10 @@ impl Pages for ClientPages {
         }
         .boxed()
     }
+}
+
+fn exceeds_limit(error: &Error) -> bool {
+    matches!(error.kv(), Some(KvError::LimitExceeded { .. }))
 }
 
 /// A timestamp, which counts nanoseconds since 1970, in microseconds since 2000.

@@ -53,6 +53,27 @@ async fn every_region_serves_the_same_tables() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_that_do_not_fit_into_one_answer_are_read_by_key_and_by_index() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options::new(dir.path()).postgres(ANY_PORT);
+    let cluster = Cluster::start(options).await.unwrap();
+    let client = connect(cluster.postgres_addresses()[0].1).await;
+    let create = "CREATE TABLE t (id int PRIMARY KEY, n int, body text); CREATE INDEX ON t (n)";
+    client.batch_execute(create).await.unwrap();
+    for id in 1..=30 {
+        let insert = "INSERT INTO t VALUES ($1, 7, repeat('x', 500000))";
+        client.execute(insert, &[&id]).await.unwrap();
+    }
+    let all: Vec<String> = (1..=30).map(|id| id.to_string()).collect();
+    for condition in ["n = 7".to_owned(), format!("id IN ({})", all.join(","))] {
+        let query = format!("SELECT sum(octet_length(body)) FROM t WHERE {condition}");
+        let row = client.query_one(&query, &[]).await.unwrap();
+        assert_eq!(row.get::<_, i64>(0), 15_000_000, "{condition}");
+    }
+    cluster.shutdown().await;
+}
+
 /// Runs a statement in psql. Returns what it has printed, with the errors.
 async fn psql(address: SocketAddr, options: String, password: &'static str, text: &'static str) -> String {
     let run = move || {

@@ -70,6 +70,8 @@ pub async fn import(
     let done = writer.done;
     let state = match (done, rejects) {
         (0, _) if result.is_ok() => "nothing is imported".to_owned(),
+        (1, None) => "the first record is imported".to_owned(),
+        (1, Some(_)) => "the first record is imported or set aside".to_owned(),
         (_, None) => format!("the first {done} records are imported"),
         (_, Some(_)) => format!("the first {done} records are imported or set aside"),
     };

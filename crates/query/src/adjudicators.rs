@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::delays::Delays;
-use crate::mux::{CallError, Incoming, Mux, MuxLimits, Outgoing, Protocol};
+use crate::mux::{CallError, Mux, MuxLimits, Opened, Outgoing, Protocol};
 use crate::retry::Retry;
 
 /// Timeout of a call that only measures the round trip.
@@ -79,7 +79,7 @@ impl Protocol for Decide {
     fn open(
         transport: Transport,
         requests: Outgoing<DecideMessage>,
-    ) -> BoxFuture<'static, Result<Incoming<Self::Reply>, Status>> {
+    ) -> BoxFuture<'static, Result<Opened<Self>, Status>> {
         let batches = requests.map(|messages| {
             let mut batch = DecideBatch::default();
             for message in messages {
@@ -97,7 +97,10 @@ impl Protocol for Decide {
                 let decisions = batch?.decisions.into_iter();
                 Ok(decisions.map(|decision| (decision.id, decision.result)).collect())
             });
-            Ok(replies.boxed())
+            Ok(Opened {
+                incoming: replies.boxed(),
+                shortcut: None,
+            })
         }
         .boxed()
     }

@@ -103,7 +103,11 @@ impl Processor {
         attempts: &mut u32,
         deadline: Instant,
     ) -> KvResult<RunResult> {
-        let txn = self.begin_as(begin, IdPurpose::Execute, client)?;
+        let purpose = match request.mutations.is_empty() {
+            true => IdPurpose::Read,
+            false => IdPurpose::Execute,
+        };
+        let txn = self.begin_as(begin, purpose, client)?;
         txn.skip_attempts(*attempts);
         let _roll_back = RollBack(txn.clone());
         self.check_preconditions(&txn, &request.preconditions, deadline)

@@ -9,14 +9,15 @@
 //! answer, the error says whether it was sent. A request that was surely not sent may be retried
 //! freely; one that was lost after sending may have taken effect.
 //!
-//! Some protocols send an early reply before the final answer.
+//! Some protocols send an early reply before the final answer. A node of the same process may
+//! answer through a shortcut, without the stream.
 //!
 //! Caveat: requests are sent in order, but answers may arrive in any order.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use meridian_rpc::batch::Batches;
+use meridian_rpc::direct::Shortcut;
 use meridian_rpc::{KvError, Transport};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -48,10 +50,16 @@ impl<T> Stream for Outgoing<T> {
 }
 
 /// The incoming side: replies with the ids of their requests.
-pub(crate) type Incoming<T> = BoxStream<'static, Result<Vec<(u64, T)>, Status>>;
+type Incoming<T> = BoxStream<'static, Result<Vec<(u64, T)>, Status>>;
+
+/// An open stream.
+pub(crate) struct Opened<P: Protocol> {
+    pub(crate) incoming: Incoming<P::Reply>,
+    pub(crate) shortcut: Option<Shortcut<P::Request, P::Reply>>,
+}
 
 /// A protocol that is multiplexed over a stream.
-pub(crate) trait Protocol: Send + Sync + 'static {
+pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// The type of requests.
     type Request: Send + Unpin + 'static;
     /// The type of replies.
@@ -71,7 +79,7 @@ pub(crate) trait Protocol: Send + Sync + 'static {
     fn open(
         transport: Transport,
         requests: Outgoing<Self::Request>,
-    ) -> BoxFuture<'static, Result<Incoming<Self::Reply>, Status>>;
+    ) -> BoxFuture<'static, Result<Opened<Self>, Status>>;
 }
 
 /// Why a call has no answer.
@@ -114,7 +122,7 @@ pub(crate) struct Mux<P: Protocol> {
 }
 
 struct MuxState<P: Protocol> {
-    connection: Option<Connection<P>>,
+    connection: Option<Arc<Connection<P>>>,
     backoff: Option<Backoff>,
     /// No new connection before this time.
     not_before: Option<Instant>,
@@ -123,15 +131,8 @@ struct MuxState<P: Protocol> {
 struct Connection<P: Protocol> {
     queue: mpsc::Sender<P::Request>,
     waiters: Arc<Waiters<P::Reply>>,
-}
-
-impl<P: Protocol> Clone for Connection<P> {
-    fn clone(&self) -> Self {
-        Self {
-            queue: self.queue.clone(),
-            waiters: self.waiters.clone(),
-        }
-    }
+    /// Set when the stream is open, if the node offers one.
+    shortcut: OnceLock<Shortcut<P::Request, P::Reply>>,
 }
 
 /// The unanswered calls of one connection.
@@ -273,6 +274,11 @@ impl<P: Protocol> Mux<P> {
         early: Option<oneshot::Sender<P::Reply>>,
     ) -> Result<P::Reply, CallError> {
         let connection = self.connection()?;
+        if let Some(reply) = connection.shortcut.get().and_then(|shortcut| shortcut(&request)) {
+            // A caller that reads in a loop must still let other tasks run.
+            tokio::task::consume_budget().await;
+            return Ok(reply);
+        }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         P::set_id(&mut request, id);
         let permit = match tokio::time::timeout_at(deadline, connection.queue.reserve()).await {
@@ -317,7 +323,7 @@ impl<P: Protocol> Mux<P> {
     }
 
     /// The open connection or a new one. Fails if the last one broke a moment ago.
-    fn connection(self: &Arc<Self>) -> Result<Connection<P>, CallError> {
+    fn connection(self: &Arc<Self>) -> Result<Arc<Connection<P>>, CallError> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(connection) = &state.connection {
             return Ok(connection.clone());
@@ -334,21 +340,23 @@ impl<P: Protocol> Mux<P> {
             ));
         }
         let (queue, requests) = mpsc::channel(self.limits.queue.max(1));
-        let connection = Connection {
+        let connection = Arc::new(Connection {
             queue,
             waiters: Arc::new(Waiters::new()),
-        };
+            shortcut: OnceLock::new(),
+        });
         state.connection = Some(connection.clone());
-        tokio::spawn(self.clone().run(requests, connection.waiters.clone()));
+        tokio::spawn(self.clone().run(requests, connection.clone()));
         Ok(connection)
     }
 
     /// Runs one connection until it ends.
-    async fn run(self: Arc<Self>, requests: mpsc::Receiver<P::Request>, waiters: Arc<Waiters<P::Reply>>) {
+    async fn run(self: Arc<Self>, requests: mpsc::Receiver<P::Request>, connection: Arc<Connection<P>>) {
+        let waiters = &connection.waiters;
         let ended = tokio::select! {
             biased;
             () = self.shutdown.cancelled() => "this node is shutting down".to_owned(),
-            why = self.exchange(requests, &waiters) => self.named(&why),
+            why = self.exchange(requests, &connection) => self.named(&why),
         };
         {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -364,11 +372,8 @@ impl<P: Protocol> Mux<P> {
         tracing::debug!(node = %self.transport.target(), answered, why = %ended, "stream ended");
     }
 
-    async fn exchange(
-        &self,
-        requests: mpsc::Receiver<P::Request>,
-        waiters: &Arc<Waiters<P::Reply>>,
-    ) -> String {
+    async fn exchange(&self, requests: mpsc::Receiver<P::Request>, connection: &Connection<P>) -> String {
+        let waiters = &connection.waiters;
         let batches = Batches::new(requests, self.limits.batch, self.limits.batch_bytes, P::size);
         let marking = waiters.clone();
         let outgoing = batches.filter_map(move |mut batch| {
@@ -376,11 +381,17 @@ impl<P: Protocol> Mux<P> {
             std::future::ready((!batch.is_empty()).then_some(batch))
         });
         let open = P::open(self.transport.clone(), Outgoing(outgoing.boxed()));
-        let mut incoming = match tokio::time::timeout(OPEN_TIMEOUT, open).await {
-            Ok(Ok(incoming)) => incoming,
+        let Opened {
+            mut incoming,
+            shortcut,
+        } = match tokio::time::timeout(OPEN_TIMEOUT, open).await {
+            Ok(Ok(opened)) => opened,
             Ok(Err(status)) => return describe(&status),
             Err(_) => return format!("did not open the stream in {OPEN_TIMEOUT:?}"),
         };
+        if let Some(shortcut) = shortcut {
+            let _ = connection.shortcut.set(shortcut);
+        }
         loop {
             match incoming.next().await {
                 Some(Ok(replies)) => waiters.answer(replies, P::is_answer),

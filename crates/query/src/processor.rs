@@ -301,7 +301,7 @@ fn check_id(id: TxnId, purpose: IdPurpose, now: Timestamp) -> KvResult<()> {
     match begin::stale_since(id, now) {
         None => Ok(()),
         Some(made_at) => Err(match purpose {
-            IdPurpose::Execute => KvError::OutcomeUnknown {
+            IdPurpose::Execute | IdPurpose::Read => KvError::OutcomeUnknown {
                 token: CommitToken {
                     txn: id,
                     start: made_at,

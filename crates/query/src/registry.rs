@@ -1,5 +1,6 @@
 //! The transactions of this node: all open ones, and recently ended ones.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -24,7 +25,7 @@ pub(crate) struct Registry {
 }
 
 /// Invariants: `unfinished` lists the transactions of `txns` that have not ended, so that the many
-/// ended ones need not be searched. `finished` lists each ended one once, the oldest first. If an
+/// ended ones need not be searched. `finished` lists each remembered one once, the oldest first. If an
 /// entry's `generation` differs from that in `txns`, its id was used again since.
 #[derive(Default)]
 struct RegistryState {
@@ -41,6 +42,8 @@ pub(crate) enum IdPurpose {
     Begin,
     /// `Execute`: if this is a repetition, the first request may commit at any moment.
     Execute,
+    /// An `Execute` without writes. A repetition does no harm, so it is forgotten when it ends.
+    Read,
 }
 
 /// Counts a transaction as open until it is dropped.
@@ -49,6 +52,7 @@ pub(crate) struct OpenSlot {
     client: Arc<ClientUsage>,
     id: TxnId,
     generation: u64,
+    purpose: IdPurpose,
 }
 
 impl Drop for OpenSlot {
@@ -56,7 +60,7 @@ impl Drop for OpenSlot {
         self.client.transactions.fetch_sub(1, Ordering::Relaxed);
         if let Some(registry) = self.registry.upgrade() {
             registry.open.fetch_sub(1, Ordering::Relaxed);
-            registry.on_end(self.id, self.generation);
+            registry.on_end(self.id, self.generation, self.purpose);
         }
     }
 }
@@ -123,6 +127,7 @@ impl Registry {
             client,
             id,
             generation,
+            purpose,
         }));
         known.txns.insert(id, (generation, txn.clone()));
         known.unfinished.insert((id, generation));
@@ -136,23 +141,20 @@ impl Registry {
         txn.ok_or_else(|| KvError::TransactionNotFound { txn: id.to_string() })
     }
 
-    fn on_end(&self, id: TxnId, generation: u64) {
-        let mut freed = Vec::new();
+    fn on_end(&self, id: TxnId, generation: u64, purpose: IdPurpose) {
         let mut known = self.lock();
         known.unfinished.remove(&(id, generation));
-        known.finished.push_back((id, generation));
-        while known.finished.len() > self.max_finished {
-            let Some((oldest, generation)) = known.finished.pop_front() else {
-                break;
-            };
-            if known
-                .txns
-                .get(&oldest)
-                .is_some_and(|(current, _)| *current == generation)
-            {
-                freed.extend(known.txns.remove(&oldest));
-            }
-        }
+        let forgotten = if purpose == IdPurpose::Read {
+            Some((id, generation))
+        } else {
+            known.finished.push_back((id, generation));
+            let is_full = known.finished.len() > self.max_finished;
+            is_full.then(|| known.finished.pop_front()).flatten()
+        };
+        let freed = forgotten.and_then(|(id, generation)| match known.txns.entry(id) {
+            Entry::Occupied(entry) if entry.get().0 == generation => Some(entry.remove()),
+            _ => None,
+        });
         drop(known);
         drop(freed);
     }

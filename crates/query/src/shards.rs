@@ -60,6 +60,11 @@ impl Shards {
         Self { borders }
     }
 
+    /// Whether the same nodes hold all keys.
+    pub(crate) fn is_one_part(&self) -> bool {
+        self.borders.is_empty()
+    }
+
     /// Groups the keys by part.
     pub(crate) fn divide(&self, keys: Vec<Bytes>) -> Vec<KeyGroup> {
         let mut groups: BTreeMap<usize, KeyGroup> = BTreeMap::new();

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::internal::{
-    ClosedQuery, GetKeys, ReadTrace, ScanKeys, ScannedPage, StorageRead, StorageReadBatch, storage_read,
-    storage_read_reply,
+    ClosedQuery, GetKeys, ScanKeys, ScannedPage, StorageRead, StorageReadBatch, StorageReadReply,
+    storage_read, storage_read_reply,
 };
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::{KvError, Network, Transport, convert, direct, v1};
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::mux::{Incoming, Mux, MuxLimits, Outgoing, Protocol};
+use crate::mux::{Mux, MuxLimits, Opened, Outgoing, Protocol};
 use crate::retry::{Retry, remaining_ms};
 use crate::shards::{KeyGroup, Shards, StorageNode};
 use crate::trace::{Span, storage_hops};
@@ -34,7 +34,7 @@ struct Read;
 
 impl Protocol for Read {
     type Request = StorageRead;
-    type Reply = (Option<storage_read_reply::Result>, Option<ReadTrace>);
+    type Reply = StorageReadReply;
 
     fn set_id(request: &mut StorageRead, id: u64) {
         request.id = id;
@@ -60,21 +60,21 @@ impl Protocol for Read {
     fn open(
         transport: Transport,
         requests: Outgoing<StorageRead>,
-    ) -> BoxFuture<'static, Result<Incoming<Self::Reply>, Status>> {
+    ) -> BoxFuture<'static, Result<Opened<Self>, Status>> {
         let batches = requests.map(|reads| StorageReadBatch { reads });
         let request = direct::request(batches.boxed());
         async move {
             let mut client = StorageClient::new(transport)
                 .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
-            let replies = direct::replies(client.read(request).await?);
-            let replies = replies.map(|batch| {
+            let response = client.read(request).await?;
+            let shortcut = direct::shortcut(&response);
+            let replies = direct::replies(response).map(|batch| {
                 let replies = batch?.replies.into_iter();
-                Ok(replies
-                    .map(|reply| (reply.id, (reply.result, reply.trace)))
-                    .collect())
+                Ok(replies.map(|reply| (reply.id, reply)).collect())
             });
-            Ok(replies.boxed())
+            let incoming = replies.boxed();
+            Ok(Opened { incoming, shortcut })
         }
         .boxed()
     }
@@ -142,15 +142,31 @@ impl StorageNodes {
         deadline: Instant,
         span: &Span,
     ) -> KvResult<Vec<v1::GetResponse>> {
+        if self.shards.is_one_part() {
+            let span = Measured { span, beside: false };
+            return self.get_part(at, keys, deadline, span).await;
+        }
+        Box::pin(self.get_parts(at, keys, deadline, span)).await
+    }
+
+    /// Reads keys from all their parts at once.
+    async fn get_parts(
+        &self,
+        at: Timestamp,
+        keys: Vec<bytes::Bytes>,
+        deadline: Instant,
+        span: &Span,
+    ) -> KvResult<Vec<v1::GetResponse>> {
         let mut values = vec![v1::GetResponse::default(); keys.len()];
         let groups = self.shards.divide(keys);
         let span = Measured {
             span,
             beside: groups.len() > 1,
         };
-        let read = groups
-            .into_iter()
-            .map(|group| self.get_group(at, group, deadline, span));
+        let read = groups.into_iter().map(|KeyGroup { positions, keys }| {
+            self.get_part(at, keys, deadline, span)
+                .map_ok(|got| (positions, got))
+        });
         for (positions, got) in try_join_all(read).await? {
             for (position, value) in positions.into_iter().zip(got) {
                 if let Some(slot) = values.get_mut(position) {
@@ -161,23 +177,21 @@ impl StorageNodes {
         Ok(values)
     }
 
-    /// Reads keys that the same nodes hold, and returns their positions in the request too.
-    async fn get_group(
+    /// Reads keys that the same nodes hold.
+    async fn get_part(
         &self,
         at: Timestamp,
-        group: KeyGroup,
+        keys: Vec<bytes::Bytes>,
         deadline: Instant,
         span: Measured<'_>,
-    ) -> KvResult<(Vec<usize>, Vec<v1::GetResponse>)> {
-        let KeyGroup { positions, keys } = group;
+    ) -> KvResult<Vec<v1::GetResponse>> {
         let Some(first) = keys.first().cloned() else {
-            return Ok((positions, Vec::new()));
+            return Ok(Vec::new());
         };
+        let count = keys.len();
         let read = storage_read::Read::Get(GetKeys { keys });
         match self.read(at, &Key(first), read, deadline, span).await? {
-            storage_read_reply::Result::Got(got) if got.values.len() == positions.len() => {
-                Ok((positions, got.values))
-            }
+            storage_read_reply::Result::Got(got) if got.values.len() == count => Ok(got.values),
             _ => Err(unexpected()),
         }
     }
@@ -257,13 +271,9 @@ impl StorageNodes {
     ) -> KvResult<storage_read_reply::Result> {
         let holders = self.holders(key);
         let mut backoff = self.retry.backoff();
-        let mut last = KvError::unavailable(format!(
-            "no storage node of this region holds key {}",
-            ShortKey(key)
-        ));
         for (attempt, position) in holders.iter().copied().cycle().enumerate() {
             let Some(node) = self.nodes.get(position) else {
-                return Err(last);
+                break;
             };
             let until = if holders.len() > 1 {
                 deadline.min(Instant::now() + self.attempt)
@@ -280,12 +290,12 @@ impl StorageNodes {
             let asked = Instant::now();
             let answer = node.reads.call(request, until).await;
             span.add(|| {
-                let trace = answer.as_ref().ok().and_then(|(_, trace)| *trace);
+                let trace = answer.as_ref().ok().and_then(|reply| reply.trace);
                 storage_hops(&node.name.0, asked.elapsed(), beside, trace)
             });
-            match answer.map(|(result, _)| result) {
+            let last = match answer.map(|reply| reply.result) {
                 Ok(Some(storage_read_reply::Result::Error(error))) => match KvError::from_proto(&error) {
-                    error if may_work_elsewhere(&error) => last = error,
+                    error if may_work_elsewhere(&error) => error,
                     error => return Err(error),
                 },
                 Ok(Some(result)) => {
@@ -295,8 +305,8 @@ impl StorageNodes {
                     return Ok(result);
                 }
                 Ok(None) => return Err(unexpected()),
-                Err(error) => last = KvError::unavailable(format!("storage node {}", error.what())),
-            }
+                Err(error) => KvError::unavailable(format!("storage node {}", error.what())),
+            };
             if Instant::now() >= deadline {
                 return Err(last);
             }
@@ -307,7 +317,10 @@ impl StorageNodes {
                 return Err(last);
             }
         }
-        Err(last)
+        Err(KvError::unavailable(format!(
+            "no storage node of this region holds key {}",
+            ShortKey(key)
+        )))
     }
 }
 

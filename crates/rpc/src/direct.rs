@@ -5,6 +5,8 @@
 //! lies between the two. The service then takes that stream, and returns its replies in the same
 //! way. Otherwise the body of the call takes it.
 //!
+//! A service may also give such a caller a [`Shortcut`], which spares both ends their tasks.
+//!
 //! Caveat: the limit on the size of a message does not apply to direct streams.
 
 use std::pin::Pin;
@@ -17,6 +19,10 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// The messages of one direction.
 pub type Messages<T> = BoxStream<'static, Result<T, Status>>;
+
+/// Answers a request in the caller's task. `None`: the answer would have to wait, so the request
+/// must take the stream.
+pub type Shortcut<Q, R> = Arc<dyn Fn(&Q) -> Option<R> + Send + Sync>;
 
 /// A stream that can be taken once.
 struct Offer<T>(Arc<Mutex<Option<BoxStream<'static, T>>>>);
@@ -79,6 +85,11 @@ pub fn replies<T: 'static>(response: Response<Streaming<T>>) -> Messages<T> {
     }
 }
 
+/// The shortcut that a service of this process has offered with its answer.
+pub fn shortcut<Q: 'static, R: 'static, T>(response: &Response<T>) -> Option<Shortcut<Q, R>> {
+    response.extensions().get().cloned()
+}
+
 /// Sends replies back in the way in which the requests came.
 pub struct Responder {
     is_direct: bool,
@@ -100,6 +111,20 @@ impl Responder {
         }
         let mut response = Response::new(stream::empty().boxed());
         response.extensions_mut().insert(Offer::new(replies));
+        response
+    }
+
+    /// The same with a shortcut, which only a caller in this process gets.
+    pub fn respond_with<T: Send + 'static, Q: 'static, R: 'static>(
+        self,
+        replies: Messages<T>,
+        shortcut: Shortcut<Q, R>,
+    ) -> Response<Messages<T>> {
+        let is_direct = self.is_direct;
+        let mut response = self.respond(replies);
+        if is_direct {
+            response.extensions_mut().insert(shortcut);
+        }
         response
     }
 }

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::checkpoint::{Checkpoints, holds};
 use crate::config::{Config, Origin};
 use crate::error::StoreError;
+use crate::reads::Pace;
 use crate::store::cached::{self, Lookups};
 use crate::store::{HidingStore, Progress, VersionStore};
 use crate::wanted_closures::WantedClosures;
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     /// that a closure depends on.
     pub closed: watch::Sender<ClosedMap>,
     pub wanted: WantedClosures,
+    pub pace: Pace,
     pub checkpoints: Checkpoints,
     /// The current step while the store is being restored.
     restore_status: Mutex<Option<String>>,
@@ -151,6 +153,7 @@ impl Shared {
             store: Arc::new(store),
             closed: watch::Sender::new(ClosedMap::new()),
             wanted: WantedClosures::default(),
+            pace: Pace::default(),
             checkpoints,
             restore_status: Mutex::default(),
             following: Mutex::default(),

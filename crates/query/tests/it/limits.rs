@@ -176,6 +176,28 @@ async fn a_limited_number_of_ended_transactions_is_remembered() {
 }
 
 #[tokio::test]
+async fn calls_that_only_read_displace_no_remembered_transaction() {
+    let cluster = Cluster::with(Config {
+        finished_transactions: 1,
+        ..test_config()
+    })
+    .await;
+    let mut txn = cluster.begin().await;
+    txn.put("a", "1").await.unwrap();
+    txn.commit().await.unwrap();
+    let read = meridian_rpc::v1::ExecuteRequest {
+        txn_id: vec![7; 16].into(),
+        reads: vec!["a".into()],
+        ..Default::default()
+    };
+    for _ in 0..2 {
+        let answer = cluster.client().execute(read.clone()).await.unwrap().into_inner();
+        assert_eq!(answer.values[0].value.as_deref(), Some(&b"1"[..]));
+    }
+    assert!(txn.commit().await.is_ok());
+}
+
+#[tokio::test]
 async fn new_transactions_are_refused_while_the_clock_is_not_trusted() {
     let clock = Arc::new(ManualClock::new(
         Timestamp(10_000_000_000),

@@ -1,96 +1,31 @@
-//! Serves one reader's stream. A single task owns the input, all reads and the output.
-//!
-//! ```text
-//! request ─> closed? ──yes──> running ──chunk by chunk──> answer ─> R4 passed? ──yes──> out
-//!              │ no              ^                                      │ no
-//!              └─> waits  (R5) ──┘                                      └─> waits  (R4) ──> out
-//! ```
-//! If the reader disconnects, its reads are dropped with the task.
+//! Serves one reader's stream. A single task owns the input, all reads and the output. If the
+//! reader disconnects, its reads are dropped with the task.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use meridian_protocol::clock_rules::is_too_far_ahead;
-use meridian_protocol::events;
-use meridian_protocol::visibility::Consulted;
 use meridian_rpc::KvError;
-use meridian_rpc::convert::range_from_bytes;
 use meridian_rpc::direct::Messages;
-use meridian_rpc::error::KvResult;
-use meridian_rpc::internal::storage_read::Read;
-use meridian_rpc::internal::storage_read_reply::Result as Answer;
-use meridian_rpc::internal::{
-    ClosedAnswer, ReadTrace, StorageRead, StorageReadBatch, StorageReadReply, StorageReadReplyBatch,
-};
-use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{RangeId, Timestamp, limits};
-use prost::Message;
+use meridian_rpc::internal::{StorageReadBatch, StorageReadReplyBatch};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 use tonic::Status;
 
-use super::job::{Job, Step, ranges_of};
-use super::prefetch::{Prefetcher, SLOW_CHUNK, SLOW_KEY};
-use super::waiting::{DelayedAnswer, Wait, WaitingReads};
-use crate::shared::{Figures, ReadPermit, Shared};
+use super::open::{OpenReads, Reading};
+use super::prefetch::Prefetcher;
+use crate::shared::{Figures, Shared};
 
-/// The size at which a batch of answers is sent, in bytes, about.
-const OUT_BATCH_BYTES: usize = 1 << 20;
-/// The most bytes of answers that wait for the clock (R4), about. Beyond it, the node accepts no
-/// more requests.
-const MAX_HELD_BYTES: usize = 16 << 20;
 /// The most reads in one message. Query processors never send more.
 const MAX_BATCH_READS: usize = 16_384;
-/// The versions that one slice of work looks at before the task reads its input again.
-const SLICE_STEPS: usize = 512;
 
 pub(super) type Output = mpsc::Sender<Result<StorageReadReplyBatch, Status>>;
 
-/// A read that is not answered yet.
-pub(super) struct Reading {
-    pub at: Timestamp,
-    id: u64,
-    came: Instant,
-    deadline: Instant,
-    ranges: BTreeSet<RangeId>,
-    job: Job,
-    /// Whether the data of the next step was fetched from the disk.
-    is_prefetched: bool,
-    /// Set if the read is traced.
-    measured: Option<TraceTimes>,
-    _permit: ReadPermit,
-}
-
-/// When a traced read reached each step.
-#[derive(Clone, Copy)]
-struct TraceTimes {
-    closed: Instant,
-    evaluated: Instant,
-}
-
-impl Reading {
-    /// The durations so far, if the read is traced.
-    fn trace(&self) -> Option<ReadTrace> {
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        self.measured.map(|measured| ReadTrace {
-            closed_wait_us: micros(measured.closed.saturating_duration_since(self.came)),
-            evaluate_us: micros(measured.evaluated.saturating_duration_since(measured.closed)),
-            uncertainty_wait_us: micros(measured.evaluated.elapsed()),
-        })
-    }
-}
-
 pub(super) struct Connection {
     shared: Arc<Shared>,
-    waiting: WaitingReads,
-    running: VecDeque<Reading>,
+    reads: OpenReads,
     prefetcher: Prefetcher<Reading>,
     out: Output,
-    replies: Vec<StorageReadReply>,
-    reply_bytes: usize,
 }
 
 /// The reader has disconnected.
@@ -99,13 +34,10 @@ struct ReaderGone;
 impl Connection {
     pub fn new(shared: Arc<Shared>, tasks: TaskTracker, out: Output) -> Self {
         Self {
-            prefetcher: Prefetcher::new(shared.store.clone(), tasks, shared.config.prefetch_threads),
+            prefetcher: Prefetcher::new(shared.clone(), tasks),
+            reads: OpenReads::new(shared.clone()),
             shared,
-            waiting: WaitingReads::default(),
-            running: VecDeque::new(),
             out,
-            replies: Vec::new(),
-            reply_bytes: 0,
         }
     }
 
@@ -134,47 +66,39 @@ impl Connection {
         let mut closed = self.shared.closed.subscribe();
         let mut map = self.shared.owners.map_changes();
         loop {
-            self.resume_ready();
+            self.reads.resume_ready();
             self.flush().await?;
-            if !is_open && self.running.is_empty() && self.waiting.is_empty() && self.prefetcher.is_empty() {
+            let (has_running, has_waiting) = (self.reads.has_running(), self.reads.has_waiting());
+            if !is_open && !has_running && !has_waiting && self.prefetcher.is_empty() {
                 return Ok(());
             }
-            let wake = self.next_wake();
-            // Without room, wait until the clock allows some answers.
-            let has_room = self.waiting.held_bytes() < MAX_HELD_BYTES;
-            let is_busy = has_room && !self.running.is_empty();
+            let wake = self.reads.next_wake();
+            let has_room = self.reads.has_room();
             tokio::select! {
                 biased;
-                changed = closed.changed(), if !self.waiting.is_empty() => changed.map_err(|_| ReaderGone)?,
-                Ok(()) = map.changed(), if !self.waiting.is_empty() => self.follow_map(),
+                changed = closed.changed(), if has_waiting => changed.map_err(|_| ReaderGone)?,
+                Ok(()) = map.changed(), if has_waiting => self.reads.follow_map(),
                 () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
                 batch = input.next(), if is_open && has_room => match batch {
                     Some(Ok(batch)) => self.admit_all(batch).await?,
                     Some(Err(_)) => return Err(ReaderGone),
                     None => is_open = false,
                 },
-                fetched = self.prefetcher.next(), if !self.prefetcher.is_empty() => self.running.extend(fetched),
-                () = tokio::task::yield_now(), if is_busy => {}
+                fetched = self.prefetcher.next(), if !self.prefetcher.is_empty() => self.reads.on_fetched(fetched),
+                () = tokio::task::yield_now(), if has_room && has_running => {}
             }
             // Also if new requests never cease.
             while !self.prefetcher.is_empty()
                 && let Some(fetched) = self.prefetcher.next().now_or_never()
             {
-                self.running.extend(fetched);
+                self.reads.on_fetched(fetched);
             }
-            self.run_slice();
+            self.reads.run_slice();
+            for (reading, lookups) in self.reads.take_on_disk() {
+                let (at, deadline) = (reading.at, reading.deadline);
+                self.prefetcher.start(reading, lookups, at, deadline);
+            }
         }
-    }
-
-    /// The next time at which a deadline passes or an answer may be sent.
-    fn next_wake(&self) -> Option<Instant> {
-        let timely = self.waiting.next_time().map(|timestamp| {
-            let wait = timestamp.since(self.shared.clock.now().earliest);
-            // At least the timer's resolution, to avoid a busy loop. At most a second, in case the
-            // clock jumps.
-            Instant::now() + wait.clamp(Duration::from_millis(1), Duration::from_secs(1))
-        });
-        [timely, self.waiting.next_deadline()].into_iter().flatten().min()
     }
 
     async fn admit_all(&mut self, batch: StorageReadBatch) -> Result<(), ReaderGone> {
@@ -189,289 +113,21 @@ impl Connection {
         }
         Figures::add(&self.shared.figures.reads, batch.reads.len() as u64);
         for read in batch.reads {
-            let id = read.id;
-            if let Err(error) = self.admit(read) {
-                self.reply(id, Answer::Error(error.to_proto()));
+            if self.reads.admit(read) {
+                Figures::add(&self.shared.figures.reads_waited, 1);
             }
         }
         Ok(())
-    }
-
-    fn admit(&mut self, read: StorageRead) -> KvResult<()> {
-        let bytes = read.encoded_len();
-        let StorageRead {
-            id,
-            at,
-            timeout_ms,
-            read,
-            trace,
-        } = read;
-        let map = self.shared.owners.map();
-        let read = match read {
-            None => return Err(KvError::invalid("a read without a request")),
-            Some(Read::Closed(query)) => {
-                let keys = range_from_bytes(query.start, query.end);
-                self.shared.check_held(&keys)?;
-                let ranges = ranges_of(&map, &keys)?;
-                let closed = ranges
-                    .iter()
-                    .map(|range| self.shared.closed(*range))
-                    .min()
-                    .unwrap_or_default();
-                self.reply(id, Answer::Closed(ClosedAnswer { closed: closed.0 }));
-                return Ok(());
-            }
-            Some(read) => read,
-        };
-        let at = Timestamp(at);
-        let now = self.shared.clock.now();
-        let allowance = self.shared.clock.max_error();
-        if is_too_far_ahead(at, now, allowance) {
-            return Err(KvError::invalid(format!(
-                "the snapshot {at} lies more than {allowance:?} after this node's time {}",
-                now.latest
-            )));
-        }
-        self.shared.admit(at)?;
-        let permit = self.shared.permit_read(bytes)?;
-        let (job, ranges) = Job::new(read, &map, &self.shared.config)?;
-        if let Some(keys) = job.span() {
-            self.shared.check_held(&keys)?;
-        }
-        let timeout = match timeout_ms {
-            0 => limits::DEFAULT_DEADLINE,
-            asked => Duration::from_millis(asked).min(limits::MAX_DEADLINE),
-        };
-        let came = Instant::now();
-        let reading = Reading {
-            at,
-            id,
-            came,
-            deadline: came + timeout,
-            ranges,
-            job,
-            is_prefetched: false,
-            measured: trace.then_some(TraceTimes {
-                closed: came,
-                evaluated: came,
-            }),
-            _permit: permit,
-        };
-        if !self.start(reading) {
-            Figures::add(&self.shared.figures.reads_waited, 1);
-        }
-        Ok(())
-    }
-
-    /// R5: runs the read if all its ranges are closed. Otherwise lets it wait for one that is not.
-    /// Returns whether it runs.
-    fn start(&mut self, mut reading: Reading) -> bool {
-        self.shared.note_read(&reading.ranges, reading.at);
-        let open = {
-            let closed = self.shared.closed.borrow();
-            reading.ranges.iter().copied().find(|range| {
-                !reading.job.is_complete(&closed, *range, reading.at) && !is_broken(Rule::ClosureWait)
-            })
-        };
-        let Some(range) = open else {
-            if let Some(measured) = &mut reading.measured {
-                measured.closed = Instant::now();
-            }
-            self.running.push_back(reading);
-            return true;
-        };
-        self.shared.wanted.add(range, reading.at, reading.deadline);
-        self.waiting
-            .add(reading.deadline, Wait::ForClosure(range, reading));
-        false
-    }
-
-    /// After a change of the range map, reads that waited for a split or merged range wait for its
-    /// successors.
-    fn follow_map(&mut self) {
-        let map = self.shared.owners.map();
-        for range in self.waiting.ranges() {
-            if map.entries.iter().any(|entry| entry.id == range) {
-                continue;
-            }
-            for mut reading in self.waiting.take_closed(range, Timestamp::MAX, |_| true) {
-                match reading.job.ranges(&map) {
-                    Ok(ranges) => {
-                        reading.ranges = ranges;
-                        self.start(reading);
-                    }
-                    Err(error) => self.reply(reading.id, Answer::Error(error.to_proto())),
-                }
-            }
-        }
-    }
-
-    /// Continues reads whose range is closed, sends answers whose time has come, and fails reads
-    /// whose deadline has passed.
-    fn resume_ready(&mut self) {
-        for range in self.waiting.ranges() {
-            let complete = {
-                let closed = self.shared.closed.borrow();
-                let is_complete = |reading: &Reading| reading.job.is_complete(&closed, range, reading.at);
-                self.waiting.take_closed(range, closed.reach(range), is_complete)
-            };
-            for reading in complete {
-                let came = reading.came;
-                if self.start(reading) {
-                    self.shared.figures.times.wait.record(came.elapsed());
-                }
-            }
-        }
-        if self.waiting.next_time().is_some() {
-            let earliest = self.shared.clock.now().earliest;
-            while self.reply_bytes < OUT_BATCH_BYTES
-                && let Some(held) = self.waiting.take_timely(earliest)
-            {
-                log_shown(held.reading.at, held.consulted);
-                let trace = held.reading.trace();
-                self.send(StorageReadReply { trace, ..held.reply });
-            }
-        }
-        let now = Instant::now();
-        while let Some(wait) = self.waiting.take_expired(now) {
-            let (reading, waiting_for) = match wait {
-                Wait::ForClosure(range, reading) => {
-                    let why = self.shared.wanted.failure(range);
-                    let waiting_for = format!(
-                        "waiting for range {range} to be closed through {}{why}",
-                        reading.at
-                    );
-                    (reading, waiting_for)
-                }
-                Wait::ForTime(timestamp, held) => (
-                    held.reading,
-                    format!("waiting until {timestamp} has certainly passed"),
-                ),
-            };
-            self.expire(&reading, waiting_for);
-        }
-    }
-
-    fn expire(&mut self, reading: &Reading, waiting_for: String) {
-        Figures::add(&self.shared.figures.reads_timed_out, 1);
-        let error = KvError::DeadlineExceeded { waiting_for };
-        self.reply(reading.id, Answer::Error(error.to_proto()));
-    }
-
-    /// Works on the running reads in turn, for one slice or until a batch is full.
-    fn run_slice(&mut self) {
-        if self.running.is_empty() {
-            return;
-        }
-        let now = Instant::now();
-        let mut steps = 0;
-        while steps < SLICE_STEPS
-            && self.reply_bytes < OUT_BATCH_BYTES
-            && self.waiting.held_bytes() < MAX_HELD_BYTES
-            && let Some(reading) = self.running.pop_front()
-        {
-            if reading.deadline <= now {
-                self.expire(&reading, "reading".to_owned());
-                continue;
-            }
-            let Some(mut reading) = self.unless_on_disk(reading) else {
-                continue;
-            };
-            let (chunk, cost, slow) = match &reading.job {
-                Job::Get(get) => {
-                    let keys = get.remaining().clamp(1, SLICE_STEPS - steps);
-                    (keys, keys, SLOW_KEY * u32::try_from(keys).unwrap_or(u32::MAX))
-                }
-                // The work of a scan is hard to predict: count one chunk as a quarter of a slice.
-                Job::Scan(_) => (SLICE_STEPS, SLICE_STEPS / 4, SLOW_CHUNK),
-            };
-            let began = Instant::now();
-            let stepped = reading.job.step(&*self.shared.store, reading.at, chunk);
-            self.prefetcher.note_step(began.elapsed() > slow);
-            steps += cost;
-            match stepped {
-                Ok(Step::More) => self.running.push_back(reading),
-                Ok(Step::Done(answer, consulted)) => self.done(reading, answer, consulted),
-                Ok(Step::Refused(error)) => self.reply(reading.id, Answer::Error(error.to_proto())),
-                Err(error) => {
-                    let error = self.shared.store_failed(&error);
-                    self.reply(reading.id, Answer::Error(error.to_proto()));
-                }
-            }
-        }
-        self.shared.figures.times.read.record(now.elapsed());
-    }
-
-    /// Returns the read, or hands it to the prefetcher if its next step would wait for the disk.
-    fn unless_on_disk(&mut self, mut reading: Reading) -> Option<Reading> {
-        if std::mem::take(&mut reading.is_prefetched) || !self.prefetcher.is_needed() {
-            return Some(reading);
-        }
-        let (at, deadline) = (reading.at, reading.deadline);
-        let lookups = reading.job.lookups(&*self.shared.store, at, SLICE_STEPS);
-        if lookups.is_empty() {
-            return Some(reading);
-        }
-        reading.is_prefetched = true;
-        self.prefetcher.start(reading, lookups, at, deadline);
-        None
-    }
-
-    /// Answers a read if R6 still allows it, and as soon as R4 does.
-    fn done(&mut self, mut reading: Reading, answer: Answer, consulted: Consulted) {
-        if let Err(error) = self.shared.admit(reading.at) {
-            return self.reply(reading.id, Answer::Error(error.to_proto()));
-        }
-        if let Some(measured) = &mut reading.measured {
-            measured.evaluated = Instant::now();
-        }
-        let reply = StorageReadReply {
-            id: reading.id,
-            result: Some(answer),
-            trace: reading.trace(),
-        };
-        if consulted.may_answer(self.shared.clock.now()) || is_broken(Rule::UncertaintyWait) {
-            log_shown(reading.at, consulted);
-            return self.send(reply);
-        }
-        let deadline = reading.deadline;
-        let held = DelayedAnswer {
-            bytes: reply.encoded_len(),
-            reply,
-            reading,
-            consulted,
-        };
-        self.waiting
-            .add(deadline, Wait::ForTime(consulted.answer_not_before(), held));
-    }
-
-    fn reply(&mut self, id: u64, answer: Answer) {
-        self.send(StorageReadReply {
-            id,
-            result: Some(answer),
-            trace: None,
-        });
-    }
-
-    fn send(&mut self, reply: StorageReadReply) {
-        self.reply_bytes += reply.encoded_len();
-        self.replies.push(reply);
     }
 
     async fn flush(&mut self) -> Result<(), ReaderGone> {
-        if self.replies.is_empty() {
+        let replies = self.reads.take_replies();
+        if replies.is_empty() {
             return Ok(());
         }
-        self.reply_bytes = 0;
-        let replies = std::mem::take(&mut self.replies);
         self.out
             .send(Ok(StorageReadReplyBatch { replies }))
             .await
             .map_err(|_| ReaderGone)
     }
-}
-
-fn log_shown(at: Timestamp, consulted: Consulted) {
-    let newest = consulted.answer_not_before();
-    tracing::trace!(target: events::TARGET, event = "shown", at = at.0, newest = newest.0);
 }

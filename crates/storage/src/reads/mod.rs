@@ -2,7 +2,9 @@
 
 mod connection;
 mod job;
+mod open;
 mod prefetch;
+mod shortcut;
 mod waiting;
 
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::checkpoint::{self, PartStream};
 use crate::shared::Shared;
 use connection::Connection;
+
+pub(crate) use prefetch::Pace;
 
 /// The most batches of answers that wait for a slow reader. Beyond it, the node stops working on
 /// its reads.
@@ -43,7 +47,8 @@ impl Storage for Reads {
         let connection = Connection::new(self.shared.clone(), self.tasks.clone(), out);
         let (requests, responder) = direct::accept(request);
         self.tasks.spawn(connection.run(requests));
-        Ok(responder.respond(Box::pin(ReceiverStream::new(answers))))
+        let answers = Box::pin(ReceiverStream::new(answers));
+        Ok(responder.respond_with(answers, shortcut::to(&self.shared)))
     }
 
     type CheckpointStream = PartStream;

@@ -8,6 +8,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+use crate::shared::Shared;
 use crate::store::{Direction, VersionStore};
 
 /// A lookup of one key that takes longer has probably waited for the disk.
@@ -69,65 +71,76 @@ impl Lookup {
     }
 }
 
-/// Concludes from the time of recent lookups whether they wait for the disk.
+/// Concludes from the time of a node's recent lookups whether they wait for the disk. Of notes at
+/// the same moment one may be lost, which changes no answer.
 #[derive(Default)]
-struct Pace {
-    score: u32,
-    is_slow: bool,
+pub(crate) struct Pace {
+    score: AtomicU32,
+    is_slow: AtomicBool,
 }
 
 impl Pace {
-    fn note(&mut self, was_slow: bool, weight: u32) {
-        self.score = match was_slow {
-            true => FULL_SCORE.min(self.score + weight),
-            false => self.score.saturating_sub(1),
+    /// Whether reads should be prefetched.
+    pub(super) fn is_slow(&self) -> bool {
+        self.is_slow.load(Relaxed)
+    }
+
+    /// Notes how a step of a read went. Says nothing about the disk while reads are prefetched.
+    pub(super) fn note_step(&self, was_slow: bool) {
+        if !self.is_slow() {
+            self.note(was_slow, SLOW_READ_SCORE);
+        }
+    }
+
+    fn note(&self, was_slow: bool, weight: u32) {
+        let before = self.score.load(Relaxed);
+        let score = match was_slow {
+            true => FULL_SCORE.min(before + weight),
+            false => before.saturating_sub(1),
         };
-        self.is_slow = self.score == FULL_SCORE || (self.is_slow && self.score > 0);
+        let is_slow = score == FULL_SCORE || (self.is_slow() && score > 0);
+        // While all lookups are fast, threads only read this memory.
+        if (score, is_slow) != (before, self.is_slow()) {
+            self.score.store(score, Relaxed);
+            self.is_slow.store(is_slow, Relaxed);
+        }
     }
 }
 
 /// Holds the reads `R` of one connection while their data is fetched.
 pub(super) struct Prefetcher<R> {
-    store: Arc<dyn VersionStore>,
+    shared: Arc<Shared>,
     /// The node closes the store only after these.
     tasks: TaskTracker,
     max_threads: usize,
     threads: Arc<Semaphore>,
-    pace: Pace,
     /// Each read, and whether each of its lookups was slow.
     under_way: FuturesUnordered<BoxFuture<'static, (R, Vec<bool>)>>,
 }
 
 impl<R: Send + 'static> Prefetcher<R> {
-    pub fn new(store: Arc<dyn VersionStore>, tasks: TaskTracker, max_threads: u8) -> Self {
+    pub fn new(shared: Arc<Shared>, tasks: TaskTracker) -> Self {
+        let max_threads = shared.config.prefetch_threads.into();
         Self {
-            store,
+            shared,
             tasks,
-            max_threads: max_threads.into(),
-            threads: Arc::new(Semaphore::new(max_threads.into())),
-            pace: Pace::default(),
+            max_threads,
+            threads: Arc::new(Semaphore::new(max_threads)),
             under_way: FuturesUnordered::new(),
         }
-    }
-
-    pub fn is_needed(&self) -> bool {
-        self.pace.is_slow
     }
 
     pub fn is_empty(&self) -> bool {
         self.under_way.is_empty()
     }
 
-    /// Notes how a step of a read went. Says nothing about the disk while reads are prefetched.
-    pub fn note_step(&mut self, was_slow: bool) {
-        if !self.is_needed() && self.max_threads > 0 {
-            self.pace.note(was_slow, SLOW_READ_SCORE);
-        }
-    }
-
     /// Starts the lookups of a read. None begins after its deadline.
     pub fn start(&mut self, read: R, lookups: Vec<Lookup>, at: Timestamp, deadline: Instant) {
-        let (store, tasks, threads) = (self.store.clone(), self.tasks.clone(), self.threads.clone());
+        let (store, tasks, threads) = (
+            self.shared.store.clone(),
+            self.tasks.clone(),
+            self.threads.clone(),
+        );
         let run = move |lookup: Lookup| {
             let (store, tasks, threads) = (store.clone(), tasks.clone(), threads.clone());
             async move {
@@ -151,7 +164,7 @@ impl<R: Send + 'static> Prefetcher<R> {
     pub async fn next(&mut self) -> Option<R> {
         let (read, slow) = self.under_way.next().await?;
         for was_slow in slow {
-            self.pace.note(was_slow, SLOW_PREFETCH_SCORE);
+            self.shared.pace.note(was_slow, SLOW_PREFETCH_SCORE);
         }
         Some(read)
     }
@@ -163,10 +176,10 @@ mod tests {
 
     #[test]
     fn prefetching_begins_and_ends_with_the_share_of_slow_lookups() {
-        let mut pace = Pace::default();
-        let mut is_slow_after = |one_in: u32, weight| {
+        let pace = Pace::default();
+        let is_slow_after = |one_in: u32, weight| {
             (0..1_000).for_each(|number| pace.note(number % one_in == 0, weight));
-            pace.is_slow
+            pace.is_slow()
         };
         assert!(!is_slow_after(20, SLOW_READ_SCORE));
         assert!(is_slow_after(10, SLOW_READ_SCORE));

@@ -7,7 +7,7 @@ use meridian_rpc::internal::StorageReadReply;
 use meridian_types::{RangeId, Timestamp};
 use tokio::time::Instant;
 
-use super::connection::Reading;
+use super::open::Reading;
 
 /// The waiting reads of one connection, ordered by when they can continue.
 ///

@@ -50,6 +50,26 @@ async fn a_read_waits_for_the_closure_and_then_misses_nothing() {
 }
 
 #[tokio::test]
+async fn the_shortcut_answers_only_what_the_stream_would_answer_at_once() {
+    let world = World::new();
+    let node = world.start(world.config());
+    world.owners[0].manner.send_replace(Manner::Waits);
+    world.commit(NOW - 200, &[("k", Some("v"))]);
+    world.close(NOW - 150);
+    eventually("closed", || node.closed() == NOW - 150).await;
+    let shortcut = node.shortcut().await;
+    let read = |at| shortcut(&get("k", at)).map(|reply| got(reply.result.unwrap()).values.remove(0).value);
+    assert_eq!(read(NOW - 201), Some(None));
+    assert_eq!(read(NOW - 150), None, "the version may be in the future (R4)");
+    world.clock.advance(Duration::from_nanos(2 * BOUND));
+    assert_eq!(read(NOW - 150), Some(Some("v".into())));
+    assert_eq!(read(NOW - 149), None, "not closed (R5)");
+    assert_eq!((node.figure("reads"), node.figure("reads_open")), (2, 0));
+    node.stop().await;
+    assert_eq!(read(NOW - 150), None, "the node has stopped");
+}
+
+#[tokio::test]
 async fn one_request_to_close_serves_all_waiting_reads() {
     let world = World::new();
     let node = world.start(world.config());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_clock::{Clock, ManualClock};
 use meridian_files::MemoryFiles;
+use meridian_rpc::direct::{self, Shortcut};
 use meridian_rpc::internal::adjudicator_server::AdjudicatorServer;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_server::JournalServer;
@@ -15,8 +16,8 @@ use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{
-    Entry, GetKeys, GotKeys, ScanKeys, ScannedPage, StorageRead, StorageReadBatch, StorageReadReplyBatch,
-    WriteRecord, WriteSet,
+    Entry, GetKeys, GotKeys, ScanKeys, ScannedPage, StorageRead, StorageReadBatch, StorageReadReply,
+    StorageReadReplyBatch, WriteRecord, WriteSet,
 };
 use meridian_rpc::network::LocalNodes;
 use meridian_rpc::owner::Owners;
@@ -269,6 +270,13 @@ impl Node {
             .applied
             .first()
             .map_or(0, |applied| applied.closed)
+    }
+
+    /// What a query processor of the same process gets with its stream.
+    pub async fn shortcut(&self) -> Shortcut<StorageRead, StorageReadReply> {
+        let mut client = StorageClient::new(self.network.transport(&self.name));
+        let request = direct::request(Box::pin(tokio_stream::empty()));
+        direct::shortcut(&client.read(request).await.unwrap()).unwrap()
     }
 
     pub async fn reader(&self) -> Reader {

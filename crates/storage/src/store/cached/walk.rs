@@ -43,8 +43,17 @@ impl Walk<'_, '_> {
 
     fn pass_span(&mut self, span: &Span) -> Result<Passed> {
         let place = |bound: &Key| span.rows.partition_point(|(key, _)| key < bound);
-        let end = self.rest.end.as_ref().map_or(span.rows.len(), place);
-        for (key, newest) in &span.rows[place(&self.rest.start)..end] {
+        // A long scan passes whole spans, and a search would only wait for the memory.
+        let first = match self.rest.start <= span.keys.start {
+            true => 0,
+            false => place(&self.rest.start),
+        };
+        let end = self
+            .rest
+            .end
+            .as_ref()
+            .filter(|end| span.keys.contains(end.as_ref()));
+        for (key, newest) in &span.rows[first..end.map_or(span.rows.len(), place)] {
             if self.steps_left == 0 {
                 return Ok(Passed::Break(Some(key.clone())));
             }

@@ -14,6 +14,8 @@ use crate::{Datum, SqlResult};
 /// The state of one aggregate in one group.
 struct State {
     accumulator: Box<dyn Accumulator>,
+    /// The memory of the accumulator after the last row.
+    bytes: usize,
     /// The arguments so far, for DISTINCT.
     seen: HashSet<HashKey>,
     /// The arguments with their sort keys, for ORDER BY.
@@ -23,14 +25,32 @@ struct State {
 impl State {
     fn new(call: &AggregateCall) -> Self {
         let types: Vec<_> = call.args.iter().map(|arg| arg.ty.oid).collect();
+        let accumulator = (call.function.begin)(&types);
         Self {
-            accumulator: (call.function.begin)(&types),
+            bytes: accumulator.bytes(),
+            accumulator,
             seen: HashSet::new(),
             ordered: Vec::new(),
         }
     }
 
+    #[inline]
     fn add(&mut self, call: &AggregateCall, row: &[Datum], env: &Env) -> SqlResult<()> {
+        // Most aggregates take a column as it is, or nothing.
+        let is_plain =
+            call.grouping.is_none() && call.filter.is_none() && !call.is_distinct && call.order.is_empty();
+        match call.args.as_slice() {
+            [] if is_plain => self.accumulator.add(&[]),
+            [arg] if is_plain => match arg.at_hand(row, env) {
+                Some(value) if !value.is_null() => self.accumulator.add(std::slice::from_ref(value)),
+                _ => self.add_evaluated(call, row, env),
+            },
+            _ => self.add_evaluated(call, row, env),
+        }
+    }
+
+    #[inline(never)]
+    fn add_evaluated(&mut self, call: &AggregateCall, row: &[Datum], env: &Env) -> SqlResult<()> {
         if call.grouping.is_some() {
             return Ok(());
         }
@@ -39,17 +59,13 @@ impl State {
         {
             return Ok(());
         }
-        // Most aggregates have one argument, which needs no allocation.
+        // One argument needs no allocation.
         let (one, several);
         let args: &[Datum] = match call.args.as_slice() {
-            [] => &[],
-            [arg] => match arg.at_hand(row, env) {
-                Some(value) => std::slice::from_ref(value),
-                None => {
-                    one = [arg.eval(row, env)?];
-                    &one
-                }
-            },
+            [arg] => {
+                one = [arg.eval(row, env)?];
+                &one
+            }
             args => {
                 several = eval_all(args, row, env)?;
                 &several
@@ -95,14 +111,14 @@ fn add(
     held: &mut Held<'_>,
 ) -> SqlResult<()> {
     for (state, call) in states.iter_mut().zip(&grouping.aggregates) {
-        let before = state.accumulator.bytes();
         state.add(call, row, env)?;
+        let before = std::mem::replace(&mut state.bytes, state.accumulator.bytes());
         let kept = if call.is_distinct || !call.order.is_empty() {
             64
         } else {
             0
         };
-        let grown = state.accumulator.bytes().saturating_sub(before) + kept;
+        let grown = state.bytes.saturating_sub(before) + kept;
         if grown > 0 {
             held.add(grown)?;
         }

@@ -83,6 +83,10 @@ pub struct MeridianArgs {
     /// repeated.
     #[arg(long = "set", value_name = "SETTING=VALUE")]
     pub settings: Vec<String>,
+    /// Meridian: `serve --threads` of each node. By default each has one for every processor,
+    /// although three nodes share the machine.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    pub threads: Option<u16>,
 }
 
 /// The servers' files and programs.
@@ -126,6 +130,7 @@ impl CommonArgs {
             range_starts: if is_divided { HALVES } else { &[] },
             engine: self.meridian.engine.clone(),
             serves_sql: false,
+            threads: self.meridian.threads,
             settings: self.meridian.settings.clone(),
         }
     }

@@ -39,6 +39,8 @@ pub struct MeridianOptions {
     pub settings: Vec<String>,
     /// Whether the active nodes serve PostgreSQL clients.
     pub serves_sql: bool,
+    /// The threads for the tasks of each node. `None`: one for each processor.
+    pub threads: Option<u16>,
 }
 
 /// How clients connect.

@@ -65,6 +65,12 @@ impl Servers {
             let mut command = Command::new(&program);
             command.arg("serve").arg("--config").arg(config);
             command.args(["--node", region.name(), "--log", "warn"]);
+            command.args(
+                options
+                    .meridian
+                    .threads
+                    .map(|threads| format!("--threads={threads}")),
+            );
             processes.push(Process::start(
                 region.name(),
                 command,
@@ -295,6 +301,7 @@ mod tests {
                 "cluster.lease_ms = 2000".to_owned(),
             ],
             serves_sql: true,
+            threads: None,
         };
         for (regions, options) in [
             (Regions::default(), MeridianOptions::default()),

@@ -25,8 +25,8 @@ pub(crate) struct Registry {
 }
 
 /// Invariants: `unfinished` lists the transactions of `txns` that have not ended, so that the many
-/// ended ones need not be searched. `finished` lists each remembered one once, the oldest first. If an
-/// entry's `generation` differs from that in `txns`, its id was used again since.
+/// ended ones need not be searched. `finished` lists each remembered one once, the oldest first. If
+/// an entry's `generation` differs from that in `txns`, its id was used again since.
 #[derive(Default)]
 struct RegistryState {
     txns: BTreeMap<TxnId, (u64, Arc<Txn>)>,

@@ -185,7 +185,7 @@ async fn calls_that_only_read_displace_no_remembered_transaction() {
     let mut txn = cluster.begin().await;
     txn.put("a", "1").await.unwrap();
     txn.commit().await.unwrap();
-    let read = meridian_rpc::v1::ExecuteRequest {
+    let read = ExecuteRequest {
         txn_id: vec![7; 16].into(),
         reads: vec!["a".into()],
         ..Default::default()

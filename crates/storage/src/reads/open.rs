@@ -350,7 +350,7 @@ impl OpenReads {
         self.shared.figures.times.read.record(now.elapsed());
     }
 
-    /// Returns the read, or sets it aside for the prefetcher if its next step would wait for the disk.
+    /// Returns the read, or sets it aside for the prefetcher if its next step needs the disk.
     fn unless_on_disk(&mut self, mut reading: Reading) -> Option<Reading> {
         if std::mem::take(&mut reading.is_prefetched) || !self.shared.pace.is_slow() {
             return Some(reading);

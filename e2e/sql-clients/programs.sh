@@ -99,7 +99,9 @@ use_diesel() {
     local diesel=$kept/bin/diesel
     [[ -x $diesel ]] || cargo install --quiet --locked --root "$kept" --version '^2' --no-default-features \
         --features postgres diesel_cli || { skip diesel "cargo, libpq or crates.io" && return; }
-    "$here/diesel.sh" "$diesel" "$url" "$dir/diesel" || fail "diesel"
+    # The other programs leave their tables behind.
+    sql --command 'CREATE DATABASE diesel'
+    "$here/diesel.sh" "$diesel" "${url%/*}/diesel" "$dir/diesel" || fail "diesel"
 }
 
 for program in ${PROGRAMS:-asyncpg metadata dumps}; do

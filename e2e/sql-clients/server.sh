@@ -8,6 +8,7 @@ fail() {
 # Starts the cluster, which ends with the script. Sets `url`, and `dir` for files.
 serve() {
     dir=$(mktemp -d)
+    touch "$dir/server.log"
     "$kv_cli" dev --no-shell --data "$dir/data" --postgres 127.0.0.1:0 >"$dir/server.log" 2>&1 &
     server=$!
     trap 'kill "$server" 2>/dev/null; wait "$server" || true; rm -rf "$dir"' EXIT

@@ -63,6 +63,34 @@ async fn a_transaction_changes_a_limited_number_of_rows() {
     client.batch_execute(large).await.unwrap();
 }
 
+#[tokio::test]
+async fn each_transaction_may_change_the_schema_or_rows_anew() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, LIMITS).await;
+    for text in [
+        "CREATE TABLE t (id int PRIMARY KEY, a int)",
+        "INSERT INTO t VALUES (1, 1)",
+        "CREATE INDEX ASYNC ON t (a)",
+        "SELECT * FROM sys.jobs",
+        "UPDATE t SET a = 2",
+        "BEGIN; CREATE TABLE u (id int); COMMIT AND CHAIN; INSERT INTO u VALUES (1); COMMIT",
+        "BEGIN; CREATE TABLE v (id int); ROLLBACK",
+        "DELETE FROM u",
+    ] {
+        rows(&client, text).await;
+    }
+    // The same as drivers send it: preparing a statement already begins its transaction.
+    for text in [
+        "CREATE TABLE v (id int)",
+        "INSERT INTO v VALUES (1)",
+        "DROP TABLE u",
+    ] {
+        client.execute(text, &[]).await.unwrap();
+    }
+    assert_eq!(rows(&client, "SELECT t.a, v.id FROM t, v").await.len(), 1);
+}
+
 /// Without the limits, the server runs the transaction again, and the program learns nothing.
 #[tokio::test]
 async fn conflicts_reach_the_program() {

@@ -233,8 +233,14 @@ impl EngineSession {
             self.report_all();
         }
         self.local.clear();
+        self.become_idle();
+    }
+
+    /// Forgets what belonged to the transaction that has ended.
+    fn become_idle(&mut self) {
         self.begin = self.default_begin();
         self.isolation = None;
+        self.done = limits::Done::default();
         self.status = TransactionStatus::Idle;
     }
 
@@ -273,9 +279,7 @@ impl EngineSession {
         for (name, value) in std::mem::take(&mut self.local).into_iter().rev() {
             self.change_setting(&name, value.as_deref())?;
         }
-        self.begin = self.default_begin();
-        self.isolation = None;
-        self.status = TransactionStatus::Idle;
+        self.become_idle();
         Ok(())
     }
 }
@@ -416,6 +420,7 @@ impl Session for EngineSession {
                 self.settings = settings;
                 self.context = context;
             }
+            self.done = limits::Done::default();
         } else {
             self.status = TransactionStatus::Failed;
             if let Some(open) = &mut self.open {

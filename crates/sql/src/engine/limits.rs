@@ -19,7 +19,6 @@ use super::statement::{is_change, is_planned};
 use super::transaction::Open;
 use crate::catalog::{Catalog, keys};
 use crate::error::state;
-use crate::session::TransactionStatus;
 use crate::store::{Hop, Pages, Scan, Transaction};
 use crate::syntax::Extension;
 use crate::{SqlError, SqlResult};
@@ -67,9 +66,6 @@ impl EngineSession {
 
     /// Adds a statement to the transaction, if DSQL allows it there.
     fn admit(&mut self, next: Done) -> SqlResult<()> {
-        if self.open.is_none() && self.status == TransactionStatus::Idle {
-            self.done = Done::default();
-        }
         if self.open.is_some() && self.context.statement_time - self.context.transaction_time > AGE_MICROS {
             let what = "the transaction is older than 300 s, the limit of Aurora DSQL";
             return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));

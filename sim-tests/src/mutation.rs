@@ -169,6 +169,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::CheckpointEnd => "archive: a checkpoint counts from the moment at which it was begun",
         Rule::CacheSpans => "storage: cached scans miss new keys",
         Rule::Pins => "the balancer changes pinned ranges",
+        Rule::IndexChecksum => "journal: a node recovers from an index that a power loss has torn",
     }
 }
 

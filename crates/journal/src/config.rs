@@ -39,7 +39,7 @@ pub struct Config {
     pub max_streams: usize,
     /// The directory replaces a lost disk. If it is not registered, or durable data is damaged, the
     /// node starts with a new disk id and an empty log, and counts again when the streams' owners
-    /// have rebuilt it. No effect on a sound disk.
+    /// have rebuilt it. On a sound disk it only makes the start read the whole log.
     pub replace_lost_disk: bool,
     /// The least age of trimmed entries, in milliseconds. Except in tests, not below the time for
     /// which clients can ask for outcomes (10 minutes).

@@ -126,6 +126,14 @@ impl StartError {
         }
     }
 
+    /// Names the disk in an error about a loss.
+    pub(crate) fn on_disk(mut self, id: DiskId) -> Self {
+        if let Self::Lost { disk, .. } = &mut self {
+            *disk = Some(id);
+        }
+        self
+    }
+
     pub(crate) fn wrong_disk(file: String, found: &DiskLabel, expected: &DiskLabel) -> Self {
         let describe = |label: &DiskLabel| {
             format!(

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | [`disk`] | identifies the disk: registered once, and never silently empty |
 //! | [`files`] | file operations, behind a trait |
-//! | [`wal`] | segments, records, the sync mark, recovery |
+//! | [`wal`] | segments and their indexes, records, the sync mark, recovery |
 //! | `stream` | one stream: the pure `ReplicaLog`, and where its entries are stored |
 //! | `journal` | the state of the node: all streams, and decisions that wait for a sync |
 //! | `writer` | writes and syncs the log, on a thread or in a task |

@@ -21,8 +21,8 @@ use crate::journal::{Journal, JournalParts};
 use crate::service::JournalService;
 use crate::stream::Stream;
 use crate::trimmer::Trimmer;
-use crate::wal::format::{Body, DiskLabel, Record};
-use crate::wal::{Location, Segments, Wal};
+use crate::wal::format::{Body, DiskLabel};
+use crate::wal::{Location, Scan, Segments, Wal};
 use crate::writer::LogWriter;
 
 /// Starts a journal node on the registered disk `files`, and locks it. `replicas` are all journal
@@ -55,7 +55,7 @@ async fn launch(
         _ => StartError::io("lock", &files.describe("."), error),
     })?;
     let lock: Arc<dyn Send + Sync> = lock.into();
-    let (identity, wal, streams) = open(&config, &env, identity, &files)?;
+    let (identity, OpenLog { wal, streams, unread }) = open(&config, &env, identity, &files)?;
     let label = label_of(&identity);
     let parts = JournalParts {
         config,
@@ -67,7 +67,7 @@ async fn launch(
     };
     let journal = Arc::new(Journal::new(parts, streams));
     let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
-    let trimmer = Trimmer::new(journal.clone(), files, label, lock);
+    let trimmer = Trimmer::new(journal.clone(), files, label, unread, lock);
     let stopped = tokio::spawn(supervise(journal.clone(), writer, trimmer.run(env), shutdown));
     let service = Arc::new(JournalService::new(journal));
     Ok(Started { service, stopped })
@@ -106,7 +106,13 @@ pub async fn run(
     }
 }
 
-type Opened = (DiskIdentity, Wal, BTreeMap<StreamId, Stream>);
+/// A recovered log.
+struct OpenLog {
+    wal: Wal,
+    streams: BTreeMap<StreamId, Stream>,
+    /// The segments that recovery did not read.
+    unread: Vec<u64>,
+}
 
 /// Opens the disk. If it lost data and the configuration says that it replaces a lost disk, starts
 /// over with an empty log.
@@ -115,24 +121,14 @@ fn open(
     env: &Env,
     identity: DiskIdentity,
     files: &Arc<dyn Files>,
-) -> Result<Opened, StartError> {
+) -> Result<(DiskIdentity, OpenLog), StartError> {
     let lost = match open_registered(config, env, &identity, files) {
-        Ok((wal, streams)) => return Ok((identity, wal, streams)),
+        Ok(log) => return Ok((identity, log)),
         Err(
             error
             @ (StartError::Lost { .. } | StartError::Outdated { .. } | StartError::NotRegistered { .. }),
         ) if config.replace_lost_disk => error,
-        Err(StartError::Lost {
-            file, offset, what, ..
-        }) => {
-            return Err(StartError::Lost {
-                file,
-                offset,
-                what,
-                disk: Some(identity.disk_id),
-            });
-        }
-        Err(error) => return Err(error),
+        Err(error) => return Err(error.on_disk(identity.disk_id)),
     };
     let identity = DiskIdentity {
         disk_id: new_disk_id(env),
@@ -144,8 +140,8 @@ fn open(
         "the disk is replaced: the log begins empty and is rebuilt from the other replicas"
     );
     disk::replace_in(&**files, &identity)?;
-    let (wal, streams) = open_registered(config, env, &identity, files)?;
-    Ok((identity, wal, streams))
+    let log = open_registered(config, env, &identity, files)?;
+    Ok((identity, log))
 }
 
 fn open_registered(
@@ -153,7 +149,7 @@ fn open_registered(
     env: &Env,
     identity: &DiskIdentity,
     files: &Arc<dyn Files>,
-) -> Result<(Wal, BTreeMap<StreamId, Stream>), StartError> {
+) -> Result<OpenLog, StartError> {
     let found = disk::load_from(&**files)?;
     if found != *identity || found.node != env.node {
         let describe = |node: &NodeName, disk: &DiskIdentity| {
@@ -168,14 +164,19 @@ fn open_registered(
     disk::check_current(&**files)?;
     let label = label_of(identity);
     let mut streams = BTreeMap::new();
-    let mut each = |record: Record, location| recover(&mut streams, identity, record, location);
-    let (wal, recovered) = Wal::open(files.clone(), label, config.segment_bytes, &mut each)?;
+    let mut each = |record, location| recover(&mut streams, identity, record, location);
+    // Whether to replace the disk is decided now, so any damage must be found now.
+    let scan = match config.replace_lost_disk {
+        true => Scan::All,
+        false => Scan::Newest,
+    };
+    let (wal, recovered) = Wal::open(files.clone(), label, config.segment_bytes, scan, &mut each)?;
     for stream in streams.values_mut() {
         stream.log.on_recovered_all();
     }
     tracing::info!(
         node = %env.node, disk = %identity.disk_id, records = recovered.records, cut_bytes = recovered.cut_bytes,
-        streams = streams.len(), "log recovered"
+        streams = streams.len(), unread_segments = recovered.unread.len(), "log recovered"
     );
     let disk = identity.disk_id.0.as_u128();
     tracing::trace!(target: events::TARGET, event = "mounted", disk);
@@ -186,7 +187,8 @@ fn open_registered(
             lsn = last.lsn.0
         );
     }
-    Ok((wal, streams))
+    let unread = recovered.unread;
+    Ok(OpenLog { wal, streams, unread })
 }
 
 fn label_of(identity: &DiskIdentity) -> DiskLabel {
@@ -201,7 +203,7 @@ fn label_of(identity: &DiskIdentity) -> DiskLabel {
 fn recover(
     streams: &mut BTreeMap<StreamId, Stream>,
     identity: &DiskIdentity,
-    record: Record,
+    record: Body,
     location: Location,
 ) -> Result<(), String> {
     let unseen = || Stream::new(Journal::unseen(identity));
@@ -214,7 +216,7 @@ fn recover(
         // the end of these on, as if the node had restarted there. A later mark replaces this.
         stream.log.on_recovered_all();
     }
-    match record.body {
+    match record {
         Body::Entry(_, entry) => stream.recover(&entry, location)?,
         Body::Promise(_, epoch, owner) => {
             stream.log.on_recovered_promise(epoch, owner.clone());

@@ -7,10 +7,12 @@
 //! The active segment is never touched. A failure before the rename is harmless, and the next pass
 //! tries again. After a failure during or after the rename the node stops, because it is unknown
 //! which base file a restart would find.
+//!
+//! The first passes after a start trim nothing: they verify the segments that recovery skipped.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_metrics::{Counter, names};
@@ -24,10 +26,14 @@ use crate::journal::{Journal, TrimPlan};
 use crate::stream::MovedEntry;
 use crate::trim_policy::TrimCandidates;
 use crate::wal::format::{Body, DiskLabel, Header};
-use crate::wal::{BASE_FILE, NewBase, segment_header, segment_name, segment_number};
+use crate::wal::{
+    BASE_FILE, NewBase, segment_header, segment_name, segment_number, segment_of_file, verify_segment,
+};
 
 /// Entries that are copied at once. Bounds the memory that a copy takes.
 const COPIED_AT_ONCE: usize = 256;
+/// The bytes that one pass verifies, about.
+const VERIFIED_BYTES: u64 = 512 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -36,6 +42,8 @@ pub struct Trimmer {
     journal: Arc<Journal>,
     files: Arc<dyn Files>,
     label: DiskLabel,
+    /// The segments that this process has not read yet.
+    unread: Mutex<Vec<u64>>,
     segments: Counter,
     bytes: Counter,
     _lock: Arc<dyn Send + Sync>,
@@ -74,12 +82,14 @@ impl Trimmer {
         journal: Arc<Journal>,
         files: Arc<dyn Files>,
         label: DiskLabel,
+        unread: Vec<u64>,
         lock: Arc<dyn Send + Sync>,
     ) -> Self {
         Self {
             journal,
             files,
             label,
+            unread: Mutex::new(unread),
             segments: names::JOURNAL_TRIMMED_SEGMENTS.counter(&[]),
             bytes: names::JOURNAL_TRIMMED_BYTES.counter(&[]),
             _lock: lock,
@@ -163,6 +173,7 @@ impl Trimmer {
     fn copy(&self) -> Result<Copied, TrimError> {
         self.check_serving()?;
         let mut segments = self.measure_segments()?;
+        self.verify_unread()?;
         if segments.sizes.is_empty() {
             return Err(TrimError::NothingToDo);
         }
@@ -192,6 +203,18 @@ impl Trimmer {
             }
         };
         Ok(Copied { file, last, streams })
+    }
+
+    /// Verifies some of the segments that recovery did not read. Succeeds if none is left.
+    fn verify_unread(&self) -> Result<(), TrimError> {
+        let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+        for _ in 0..VERIFIED_BYTES.div_ceil(self.journal.config().segment_bytes) {
+            let Some(number) = unread.pop() else { break };
+            self.check_serving()?;
+            verify_segment(&*self.files, &self.label, number)
+                .map_err(|error| TrimError::Fatal(error.on_disk(self.label.disk).to_string()))?;
+        }
+        unread.is_empty().then_some(()).ok_or(TrimError::NothingToDo)
     }
 
     /// Lists the segments before the active one, and records the size of the log.
@@ -281,18 +304,18 @@ impl Trimmer {
         Ok(())
     }
 
-    /// Deletes the segments up to `last`. If the node stops in between, its next start deletes the
-    /// rest.
+    /// Deletes the segments up to `last`, and their indexes. If the node stops in between, its next
+    /// start deletes the rest.
     fn remove(&self, last: u32) {
         if self.check_serving().is_err() {
             return;
         }
         let removed = || -> io::Result<()> {
             for name in self.files.list()? {
-                if segment_number(&name).is_some_and(|number| number <= u64::from(last)) {
+                if segment_of_file(&name).is_some_and(|number| number <= u64::from(last)) {
                     let len = self.files.open(&name)?.len()?;
                     self.files.remove(&name)?;
-                    self.segments.increment(1);
+                    self.segments.increment(segment_number(&name).is_some().into());
                     self.bytes.increment(len);
                 }
             }

@@ -1,7 +1,7 @@
 //! The write-ahead log: one sequence of records in segments, shared by all streams of the node.
 //!
 //! ```text
-//! open ──> recovery: every durable record, in order; the torn tail is cut
+//! open ──> recovery: every durable record, in order, of older segments from their indexes; the torn tail is cut
 //! append(group) ──> [next segment] ──> write ──> fdatasync ──> mark ──> locations
 //!                        └── no room: as if nothing had happened      └── any other error: never again
 //! ```
@@ -16,6 +16,7 @@ mod base;
 pub mod format;
 mod mark;
 mod recovery;
+mod segment_index;
 mod segments;
 
 use std::sync::Arc;
@@ -28,10 +29,12 @@ use crate::error::WriteError;
 use crate::files::{File, Files, is_full};
 use format::{Body, DiskLabel, Encoded, HEADER_BYTES, Header};
 use mark::WalPosition;
+use segment_index::IndexBuilder;
 
 pub use base::{BASE_FILE, NEW_BASE_FILE, NewBase, segment_header};
 pub use mark::{MARK_FILE, Mark};
-pub use recovery::Recovered;
+pub use recovery::{EachRecord, Recovered, Scan, verify_segment};
+pub use segment_index::{index_name, segment_of_file};
 pub use segments::{Location, ReadError, Segments, segment_name, segment_number};
 
 /// Smaller payloads are copied into one buffer with their frames. Larger ones are written without a
@@ -49,6 +52,8 @@ pub struct Wal {
     label: DiskLabel,
     segment_bytes: u64,
     active: Active,
+    /// The index of the active segment.
+    index: IndexBuilder,
     end: WalPosition,
     mark: Mark,
     is_failed: bool,
@@ -142,6 +147,9 @@ impl Wal {
             ..start
         };
         self.advance_mark()?;
+        for (record, location) in records.iter().zip(&group.locations) {
+            self.index.add(record, *location);
+        }
         Ok(group.locations)
     }
 
@@ -201,13 +209,19 @@ impl Wal {
             Err(error) => return Err(failed("create", &segment_name(header.number), error)),
         };
         self.active = active;
+        let completed = self.end;
         self.end = WalPosition {
             segment: header.number,
             offset: HEADER_BYTES,
             crc: self.end.crc,
         };
         self.advance_mark()?;
-        self.sync_mark()
+        self.sync_mark()?;
+        match std::mem::take(&mut self.index).write(&*self.files, completed) {
+            // Without room for its index, recovery reads the segment.
+            Err(error) if !is_full(&error) => Err(failed("write", &index_name(completed.segment), error)),
+            _ => Ok(()),
+        }
     }
 
     /// Removes a segment that could not be created. Its header would name the current end as the

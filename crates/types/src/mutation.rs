@@ -151,11 +151,13 @@ pub enum Rule {
     CacheSpans,
     /// The balancer leaves pinned ranges alone.
     Pins,
+    /// A journal node recovers from the index of a segment only if its checksum is right.
+    IndexChecksum,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 64] = [
+    pub const ALL: [Self; 65] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -220,6 +222,7 @@ impl Rule {
         Self::CheckpointEnd,
         Self::CacheSpans,
         Self::Pins,
+        Self::IndexChecksum,
     ];
 
     /// Its name on the command line.
@@ -289,6 +292,7 @@ impl Rule {
             Self::CheckpointEnd => "checkpoint-end",
             Self::CacheSpans => "cache-spans",
             Self::Pins => "pins",
+            Self::IndexChecksum => "index-checksum",
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_journal::files::{Fault, Files, MemoryFiles};
+use meridian_journal::wal::segment_number;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -134,7 +135,7 @@ impl Disk {
         let names = Files::list(&files).unwrap_or_default();
         let segments: Vec<String> = names
             .into_iter()
-            .filter(|name| name.starts_with("wal-"))
+            .filter(|name| segment_number(name).is_some())
             .collect();
         if segments.is_empty() {
             return false;

@@ -39,7 +39,8 @@ enum DiskLoss {
     /// An older copy replaced the disk. The node starts on it, and stops when another node shows
     /// that it acknowledged more than the disk holds.
     OlderCopy,
-    /// The disk is lost, damaged or marked as outdated. The next start must fail.
+    /// The disk is lost, damaged or marked as outdated. The next start must fail, or the node must
+    /// stop soon after it, if the damage is in an older segment.
     Expected,
     /// The node refused to start.
     Refused,
@@ -150,6 +151,11 @@ impl Node {
     /// Expects the next start to fail, because the disk is lost or damaged.
     pub fn expect_refusal(&self) {
         self.loss.set(DiskLoss::Expected);
+    }
+
+    /// Whether its disk is lost or damaged, and it has not noticed yet.
+    pub fn has_unnoticed_loss(&self) -> bool {
+        self.loss.get() == DiskLoss::Expected
     }
 
     /// Replaces a journal node's disk by an older copy, while the node is down.

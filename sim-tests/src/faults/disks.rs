@@ -72,7 +72,7 @@ impl Faults {
         let journals = self.journals(cluster).into_iter();
         journals.filter_map(|index| cluster.nodes.get(index)).all(|node| {
             let votes_in = node.votes_in();
-            streams.iter().all(|stream| votes_in.contains(&stream.0))
+            !node.has_unnoticed_loss() && streams.iter().all(|stream| votes_in.contains(&stream.0))
         })
     }
 
@@ -82,7 +82,7 @@ impl Faults {
     }
 
     /// Loses a journal node's disk, or flips a bit on it while the node is down. The node must
-    /// refuse to start on it; after that, the simulated operator allows it to replace the disk.
+    /// refuse it; after that, the simulated operator allows it to replace the disk.
     pub(super) fn lose_disk(&mut self, sim: &mut Sim<'_>, cluster: &Cluster) {
         let journals = self.journals(cluster);
         let Some((index, node)) = journals

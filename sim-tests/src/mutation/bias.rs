@@ -39,6 +39,7 @@ impl Mutation {
             ),
             Self::Rule(Rule::ForgottenPromise) => ("journal disks replaced by older copies", older_disks),
             Self::Rule(Rule::TrimEarly | Rule::ArchiveHold) => ("trimming, in small segments", trimming),
+            Self::Rule(Rule::IndexChecksum) => ("power losses that tear files, no trimming", torn_indexes),
             Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", shared_keys),
             Self::Rule(Rule::Pins) => ("an eager balancer, an operator who moves and pins", pins),
             Self::Rule(Rule::WindowLow) => ("little memory for recent writes", little_memory),
@@ -233,6 +234,15 @@ fn across_takeovers(plan: &mut Plan) {
 fn power_losses(plan: &mut Plan) {
     plan.faults.power_loss = Some(Duration::from_secs(2));
     plan.faults.unsynced_survives = 0.0;
+}
+
+/// The index of a segment has several blocks, so that one in its middle can be lost.
+fn torn_indexes(plan: &mut Plan) {
+    plan.trim_min_age_ms = None;
+    plan.segment_bytes = 16 << 10;
+    plan.think = Duration::from_millis(5);
+    plan.faults.power_loss = Some(Duration::from_secs(2));
+    plan.faults.unsynced_survives = 0.7;
 }
 
 fn clocks_apart(plan: &mut Plan) {

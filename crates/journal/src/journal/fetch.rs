@@ -217,7 +217,10 @@ impl Journal {
 /// The error for a durable record that cannot be read. The node must stop, or it would serve a log
 /// with a hole.
 fn lost(stream: StreamId, what: &str) -> String {
-    format!("stream {stream}: a durable record cannot be read back: {what}")
+    format!(
+        "stream {stream}: a durable record cannot be read back: {what}. If the disk is damaged, run \
+         `meridian init --replace-lost-disk` with the node's name: it is then rebuilt from the other replicas"
+    )
 }
 
 fn found(state: &JournalState, stream: StreamId, to: Position) -> Result<&Stream, KvError> {

@@ -50,7 +50,14 @@ impl Bench {
             disk: identity.disk_id,
         };
         let files: Arc<dyn crate::Files> = Arc::new(files);
-        let (wal, _) = Wal::open(files.clone(), owner, 16 << 10, &mut |_, _| Ok(())).unwrap();
+        let (wal, _) = Wal::open(
+            files.clone(),
+            owner,
+            16 << 10,
+            crate::wal::Scan::All,
+            &mut |_, _| Ok(()),
+        )
+        .unwrap();
         let config = Config {
             group_bytes: 1,
             tail_bytes,

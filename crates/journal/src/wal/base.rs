@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::Location;
-use super::format::{self, Body, Decoded, DiskLabel, Encoded, HEADER_BYTES, Header, HeaderFault, Record};
+use super::format::{self, Body, Decoded, DiskLabel, Encoded, HEADER_BYTES, Header, HeaderFault};
 use super::mark::WalPosition;
+use super::{EachRecord, Location};
 use crate::error::StartError;
 use crate::files::{File, Files, read_exact_at};
 
@@ -113,7 +113,7 @@ impl NewBase {
 pub(super) fn read(
     files: &dyn Files,
     label: &DiskLabel,
-    each: &mut dyn FnMut(Record, Location) -> Result<(), String>,
+    each: &mut EachRecord<'_>,
     records: &mut u64,
 ) -> Result<Option<WalPosition>, StartError> {
     let name = files.describe(BASE_FILE);
@@ -158,7 +158,7 @@ pub(super) fn read(
             crc: record.crc,
         };
         (crc, found) = (record.crc, found + 1);
-        each(record, location).map_err(|what| lost(&what))?;
+        each(record.body, location).map_err(|what| lost(&what))?;
         offset += location.len as usize;
     }
     *records += found;
@@ -239,8 +239,8 @@ mod tests {
 
     fn read_back(files: &MemoryFiles) -> Result<(Option<WalPosition>, Found), StartError> {
         let (mut found, mut records) = (Vec::new(), 0);
-        let mut each = |record: Record, location| {
-            found.push((record.body, location));
+        let mut each = |record, location| {
+            found.push((record, location));
             Ok(())
         };
         let place = read(files, &label(2), &mut each, &mut records)?;

@@ -175,6 +175,17 @@ pub enum Body {
 }
 
 impl Body {
+    /// The stream that the record belongs to, if any.
+    pub fn stream(&self) -> Option<StreamId> {
+        match self {
+            Self::Entry(stream, _)
+            | Self::Promise(stream, ..)
+            | Self::Rejoined(stream)
+            | Self::Base(stream, _) => Some(*stream),
+            Self::End(_) => None,
+        }
+    }
+
     /// The approximate size of the record in bytes.
     pub fn size(&self) -> usize {
         const FIXED: usize = 64;

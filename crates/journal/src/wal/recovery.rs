@@ -3,26 +3,48 @@
 //! The sync mark says up to where the last segment must be valid. For earlier segments, the header
 //! of the next one says so, because it was written only when the earlier one was durable. A bad
 //! record before that position is a loss; after it, a crash may have torn the tail.
+//!
+//! A busy log has gigabytes. So recovery takes the records of older segments from their indexes,
+//! and the running node checks these segments afterwards ([`verify_segment`]).
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::base::{self, BASE_FILE, NEW_BASE_FILE};
-use super::format::{self, Body, Decoded, DiskLabel, HEADER_BYTES, Header, HeaderFault, Record};
+use super::format::{self, Body, Decoded, DiskLabel, HEADER_BYTES, Header, HeaderFault};
 use super::mark::{MARK_FILE, Mark, WalPosition};
+use super::segment_index::{self, IndexBuilder, SegmentIndex, segment_of_file};
 use super::segments::segment_number;
 use super::{Active, Location, Wal, ZEROS, create_segment, segment_name, write_zeros};
 use crate::error::{StartError, WriteError};
 use crate::files::{File, Files, is_full, read_exact_at};
 
+/// The newest segments are always read: a crash of the machine is most likely to damage these.
+const NEWEST_SEGMENTS: usize = 4;
+
+/// Which segments recovery reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scan {
+    /// All of them.
+    All,
+    /// The newest ones, and those without a usable index. Entries of the others come without their
+    /// payloads and ids of transactions.
+    Newest,
+}
+
+/// Takes a durable record. An error says why the log counts as damaged there.
+pub type EachRecord<'a> = dyn FnMut(Body, Location) -> Result<(), String> + 'a;
+
 /// What recovery found.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// The number of records in all segments.
     pub records: u64,
     /// The length of the torn tail in bytes.
     pub cut_bytes: u64,
+    /// The segments that were not read, in order.
+    pub unread: Vec<u64>,
 }
 
 /// An existing segment with a valid header.
@@ -32,14 +54,26 @@ struct Segment {
     name: String,
 }
 
+impl Segment {
+    /// The end of its records, as the next segment names it.
+    fn end_before(&self, next: &Self) -> WalPosition {
+        WalPosition {
+            segment: self.header.number,
+            offset: next.header.previous_end,
+            crc: next.header.previous_crc,
+        }
+    }
+}
+
 impl Wal {
     /// Opens the log and passes every durable record to `each`, in the order in which they were
-    /// written. If `each` returns an error, the log counts as damaged at that record.
+    /// written.
     pub fn open(
         files: Arc<dyn Files>,
         label: DiskLabel,
         segment_bytes: u64,
-        each: &mut dyn FnMut(Record, Location) -> Result<(), String>,
+        scan: Scan,
+        each: &mut EachRecord<'_>,
     ) -> Result<(Self, Recovered), StartError> {
         let (mut mark, place) = Mark::open(&*files)?;
         let mut recovered = Recovered::default();
@@ -48,18 +82,16 @@ impl Wal {
         let mut numbers = segment_numbers(&*files)?;
         discard_unfinished(&*files, &mut numbers, place, begin_at)?;
         let begin_at = begin_at.unwrap_or_default();
+        let mut index = IndexBuilder::default();
         let (active, end) = if numbers.is_empty() {
             begin(&*files, &label, segment_bytes)?
         } else {
-            recover(
-                &*files,
-                &label,
-                &numbers,
-                (begin_at, place),
-                segment_bytes,
-                each,
-                &mut recovered,
-            )?
+            let last = read_completed(&*files, &label, &numbers, begin_at, scan, each, &mut recovered)?;
+            let mut each = |body: Body, location| {
+                index.add(&body, location);
+                each(body, location)
+            };
+            read_active(&last, place, segment_bytes, &mut each, &mut recovered)?
         };
         // A killed process may have created a segment without syncing its name.
         let synced = files.sync_dir();
@@ -74,6 +106,7 @@ impl Wal {
             label,
             segment_bytes,
             active,
+            index,
             end,
             mark,
             is_failed: false,
@@ -90,14 +123,14 @@ fn segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StartError> {
 }
 
 /// Finishes a trimming that a crash interrupted: deletes the segments that the base file replaces,
-/// and an unfinished base file.
+/// their indexes, and an unfinished base file.
 fn remove_trimmed(files: &dyn Files, begin_at: Option<WalPosition>) -> Result<(), StartError> {
     let last = begin_at.map_or(0, |place| place.segment);
     let names = files
         .list()
         .map_err(|error| StartError::io("list", &files.describe("."), error))?;
     let is_old =
-        |name: &&String| *name == NEW_BASE_FILE || segment_number(name).is_some_and(|number| number <= last);
+        |name: &&String| *name == NEW_BASE_FILE || segment_of_file(name).is_some_and(|number| number <= last);
     for name in names.iter().filter(is_old) {
         let removed = files.remove(name);
         removed.map_err(|error| StartError::io("remove", &files.describe(name), error))?;
@@ -204,62 +237,98 @@ fn begin(
     Ok((active, end))
 }
 
-/// Reads all segments after `begin_at`. The last one becomes the active segment.
-fn recover(
+/// Passes on the records of all segments after `begin_at` except the last one, which it returns.
+fn read_completed(
     files: &dyn Files,
     label: &DiskLabel,
     numbers: &[u64],
-    (begin_at, mark): (WalPosition, WalPosition),
-    segment_bytes: u64,
-    each: &mut dyn FnMut(Record, Location) -> Result<(), String>,
+    begin_at: WalPosition,
+    scan: Scan,
+    each: &mut EachRecord<'_>,
     recovered: &mut Recovered,
-) -> Result<(Active, WalPosition), StartError> {
-    let mut end = begin_at;
-    let mut pending: Option<Segment> = None;
-    for number in numbers {
-        let next = open_segment(files, label, *number)?;
-        if let Some(segment) = pending.take() {
-            let required = WalPosition {
-                segment: segment.header.number,
-                offset: next.header.previous_end,
-                crc: next.header.previous_crc,
-            };
-            let scanned = scan(&segment, end.crc, required, each, recovered)?;
-            if scanned.place != required {
-                return Err(StartError::lost(
-                    &segment.name,
-                    scanned.place.offset,
-                    "records follow the end that the next segment names",
-                ));
-            }
-            end = scanned.place;
-        } else if (next.header.previous_end, next.header.previous_crc) != (begin_at.offset, begin_at.crc) {
-            return Err(StartError::lost(
-                &next.name,
-                0,
-                "the first segment continues another segment",
-            ));
-        }
-        pending = Some(next);
-    }
-    let Some(segment) = pending else {
+) -> Result<Segment, StartError> {
+    let Some((first, later)) = numbers.split_first() else {
         return Err(StartError::lost(&files.describe(MARK_FILE), 0, "no segment"));
     };
-    let mut required = WalPosition {
+    let mut segment = open_segment(files, label, *first)?;
+    if (segment.header.previous_end, segment.header.previous_crc) != (begin_at.offset, begin_at.crc) {
+        let what = "the first segment continues another segment";
+        return Err(StartError::lost(&segment.name, 0, what));
+    }
+    for (place, number) in later.iter().enumerate() {
+        let next = open_segment(files, label, *number)?;
+        let end = segment.end_before(&next);
+        let is_whole = || segment.file.len().is_ok_and(|len| len >= end.offset);
+        let may_skip = scan == Scan::Newest && place + NEWEST_SEGMENTS < numbers.len() && is_whole();
+        match may_skip.then(|| SegmentIndex::open(files, end)).flatten() {
+            Some(index) => read_index(&segment, index, each, recovered)?,
+            None => scan_completed(&segment, end, each, recovered)?,
+        }
+        segment = next;
+    }
+    Ok(segment)
+}
+
+fn read_index(
+    segment: &Segment,
+    mut index: SegmentIndex,
+    each: &mut EachRecord<'_>,
+    recovered: &mut Recovered,
+) -> Result<(), StartError> {
+    while !index.is_empty() {
+        let unreadable = || StartError::lost(&segment.name, 0, "its index cannot be read");
+        let (body, location) = index.take().ok_or_else(unreadable)?;
+        each(body, location).map_err(|what| StartError::lost(&segment.name, location.offset.into(), what))?;
+        recovered.records += 1;
+    }
+    recovered.unread.push(segment.header.number);
+    Ok(())
+}
+
+/// Reads a segment that must end exactly at `end`.
+fn scan_completed(
+    segment: &Segment,
+    end: WalPosition,
+    each: &mut EachRecord<'_>,
+    recovered: &mut Recovered,
+) -> Result<(), StartError> {
+    let found = scan(segment, end, each, recovered)?.place;
+    if found == end {
+        return Ok(());
+    }
+    let what = "records follow the end that the next segment names";
+    Err(StartError::lost(&segment.name, found.offset, what))
+}
+
+/// Checks a completed segment that recovery did not read. After an error the next start reads it.
+pub fn verify_segment(files: &dyn Files, label: &DiskLabel, number: u64) -> Result<(), StartError> {
+    let verify = || {
+        let segment = open_segment(files, label, number)?;
+        let end = segment.end_before(&open_segment(files, label, number + 1)?);
+        scan_completed(&segment, end, &mut |_, _| Ok(()), &mut Recovered::default())
+    };
+    verify().inspect_err(|_| segment_index::discard(files, number))
+}
+
+/// Reads the last segment, which becomes the active one.
+fn read_active(
+    segment: &Segment,
+    mark: WalPosition,
+    segment_bytes: u64,
+    each: &mut EachRecord<'_>,
+    recovered: &mut Recovered,
+) -> Result<(Active, WalPosition), StartError> {
+    let beginning = WalPosition {
         segment: segment.header.number,
         offset: HEADER_BYTES,
-        crc: end.crc,
+        crc: segment.header.previous_crc,
     };
-    if mark.segment == segment.header.number {
-        required = mark;
-    }
-    let scanned = scan(&segment, end.crc, required, each, recovered)?;
-    let durable = if mark.segment == segment.header.number {
-        mark.offset
-    } else {
-        0
+    let (required, durable) = match mark.segment == segment.header.number {
+        true => (mark, mark.offset),
+        false => (beginning, 0),
     };
-    let active = finish(&segment, &scanned, durable, segment_bytes, recovered)?;
+    let scanned = scan(segment, required, each, recovered)?;
+    let active = finish(segment, &scanned, durable, segment_bytes, recovered)?;
     Ok((active, scanned.place))
 }
 
@@ -307,9 +376,8 @@ struct Scanned {
 /// before `required`.
 fn scan(
     segment: &Segment,
-    mut crc: u32,
     required: WalPosition,
-    each: &mut dyn FnMut(Record, Location) -> Result<(), String>,
+    each: &mut EachRecord<'_>,
     recovered: &mut Recovered,
 ) -> Result<Scanned, StartError> {
     let read = |file: &dyn File| -> std::io::Result<Bytes> {
@@ -317,7 +385,7 @@ fn scan(
         read_exact_at(file, 0, len)
     };
     let bytes = read(&*segment.file).map_err(|error| StartError::io("read", &segment.name, error))?;
-    let mut offset = HEADER_BYTES;
+    let (mut offset, mut crc) = (HEADER_BYTES, segment.header.previous_crc);
     let lost = |offset: u64, what: &str| StartError::lost(&segment.name, offset, what);
     loop {
         if offset == required.offset && crc != required.crc {
@@ -350,7 +418,7 @@ fn scan(
             crc: record.crc,
         };
         crc = record.crc;
-        each(record, location).map_err(|what| lost(offset, &what))?;
+        each(record.body, location).map_err(|what| lost(offset, &what))?;
         offset += u64::from(location.len);
         recovered.records += 1;
     }
@@ -446,19 +514,6 @@ fn finish(
 impl From<StartError> for WriteError {
     fn from(error: StartError) -> Self {
         Self::Failed(error.to_string())
-    }
-}
-
-impl Record {
-    /// The stream that the record belongs to, if any.
-    pub fn stream(&self) -> Option<meridian_types::StreamId> {
-        match &self.body {
-            Body::Entry(stream, _)
-            | Body::Promise(stream, ..)
-            | Body::Rejoined(stream)
-            | Body::Base(stream, _) => Some(*stream),
-            Body::End(_) => None,
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::base::BASE_FILE;
 use super::format::{self, Decoded, Record};
+use super::segment_index;
 use crate::files::{File, Files, read_exact_at};
 
 /// The most files that are kept open for reading.
@@ -130,7 +131,7 @@ impl Segments {
         match format::decode(bytes) {
             Decoded::Record(record) if record.crc == location.crc && record.len == location.len => Ok(record),
             Decoded::Record(_) | Decoded::UnknownKind(_) | Decoded::Damaged | Decoded::End => {
-                Err(self.error(location, "the record is damaged".to_owned()))
+                Err(self.unreadable(location, "the record is damaged".to_owned()))
             }
         }
     }
@@ -138,13 +139,17 @@ impl Segments {
     fn read_bytes(&self, first: &Location, end: u64) -> Result<Bytes, ReadError> {
         let file = self
             .file(first)
-            .map_err(|error| self.error(first, error.to_string()))?;
+            .map_err(|error| self.unreadable(first, error.to_string()))?;
         let len = usize::try_from(end - u64::from(first.offset)).unwrap_or(usize::MAX);
         read_exact_at(&*file, u64::from(first.offset), len)
-            .map_err(|error| self.error(first, error.to_string()))
+            .map_err(|error| self.unreadable(first, error.to_string()))
     }
 
-    fn error(&self, location: &Location, what: String) -> ReadError {
+    /// Describes a record that cannot be read. The next start then reads its whole segment.
+    fn unreadable(&self, location: &Location, what: String) -> ReadError {
+        if !location.is_in_base() {
+            segment_index::discard(&*self.files, location.segment.into());
+        }
         ReadError {
             file: self.files.describe(&location.file_name()),
             offset: u64::from(location.offset),

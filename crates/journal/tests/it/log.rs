@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_journal::files::{Fault, Files, MemoryFiles};
 use meridian_journal::wal::format::{Body, DiskLabel};
-use meridian_journal::wal::{MARK_FILE, Segments, Wal, segment_name};
+use meridian_journal::wal::{MARK_FILE, Scan, Segments, Wal, index_name, segment_name};
 use meridian_journal::{StartError, WriteError};
 use meridian_types::{Epoch, StreamId};
 use proptest::prelude::*;
@@ -25,14 +25,44 @@ fn label() -> DiskLabel {
 fn open(files: &MemoryFiles) -> Result<(Wal, Vec<Body>), StartError> {
     let mut found = Vec::new();
     let segments = Segments::new(Arc::new(files.clone()));
-    let mut each = |record: meridian_journal::wal::format::Record, location| {
-        let again = segments.read(&[location]).map_err(|error| error.to_string())?;
-        assert_eq!(again[0].body, record.body);
-        found.push(record.body);
+    let mut each = |record: Body, location| {
+        let mut whole = segments.read(&[location]).map_err(|error| error.to_string())?;
+        let whole = whole.remove(0).body;
+        assert!(
+            record == whole || record == as_in_an_index(whole.clone()),
+            "{record:?}"
+        );
+        found.push(whole);
         Ok(())
     };
-    let (wal, _) = Wal::open(Arc::new(files.clone()), label(), SEGMENT_BYTES, &mut each)?;
+    let (wal, _) = Wal::open(
+        Arc::new(files.clone()),
+        label(),
+        SEGMENT_BYTES,
+        Scan::Newest,
+        &mut each,
+    )?;
     Ok((wal, found))
+}
+
+fn as_in_an_index(mut record: Body) -> Body {
+    if let Body::Entry(_, entry) = &mut record {
+        entry.txn.clear();
+        entry.payload.clear();
+    }
+    record
+}
+
+/// The segments that recovery does not read.
+fn unread(files: &MemoryFiles, scan: Scan) -> Result<Vec<u64>, StartError> {
+    let opened = Wal::open(
+        Arc::new(files.clone()),
+        label(),
+        SEGMENT_BYTES,
+        scan,
+        &mut |_, _| Ok(()),
+    );
+    Ok(opened?.1.unread)
 }
 
 fn entry(lsn: u64, bytes: usize) -> Body {
@@ -203,7 +233,7 @@ fn a_missing_segment_is_a_loss_but_an_unfinished_one_is_not() {
         .list()
         .unwrap()
         .into_iter()
-        .filter(|name| name.starts_with("wal"))
+        .filter(|name| name.ends_with(".log"))
         .collect();
     assert!(segments.len() >= 4, "{segments:?}");
     assert_eq!(open(&files).unwrap().1, all);
@@ -228,6 +258,32 @@ fn a_missing_segment_is_a_loss_but_an_unfinished_one_is_not() {
 }
 
 #[test]
+fn older_segments_are_recovered_from_their_indexes_if_these_are_intact() {
+    let files = registered("j1", 1);
+    let mut all = Vec::new();
+    for segment in 1..=8 {
+        // A restart in the middle of each segment: its index must have the earlier records too.
+        for group in [vec![entry(segment, 2_500)], groups().concat()] {
+            open(&files).unwrap().0.append(&group).unwrap();
+            all.extend(group);
+        }
+    }
+    assert_eq!(unread(&files, Scan::Newest).unwrap(), [1, 2, 3, 4]);
+    assert_eq!(unread(&files, Scan::All).unwrap(), [0; 0]);
+    assert_eq!(open(&files).unwrap().1, all);
+
+    files.remove(&index_name(1)).unwrap();
+    files.set_content(&index_name(2), files.content(&index_name(3)).unwrap());
+    files.set_content(&index_name(4), vec![0; 200]);
+    assert_eq!(unread(&files, Scan::Newest).unwrap(), [3]);
+    assert_eq!(open(&files).unwrap().1, all);
+
+    let cut = files.content(&segment_name(3)).unwrap()[..2_000].to_vec();
+    files.set_content(&segment_name(3), cut);
+    assert!(unread(&files, Scan::Newest).unwrap_err().is_loss());
+}
+
+#[test]
 fn another_format_version_or_disk_is_refused_with_its_name() {
     let (files, _, _) = written(true);
     let mut bytes = files.content(&segment_name(1)).unwrap();
@@ -245,9 +301,11 @@ fn another_format_version_or_disk_is_refused_with_its_name() {
         disk: disk_id(2),
         ..label()
     };
-    let error = Wal::open(Arc::new(files), other, SEGMENT_BYTES, &mut |_, _| Ok(()))
-        .err()
-        .unwrap();
+    let error = Wal::open(Arc::new(files), other, SEGMENT_BYTES, Scan::All, &mut |_, _| {
+        Ok(())
+    })
+    .err()
+    .unwrap();
     assert!(matches!(error, StartError::WrongDisk { .. }), "{error}");
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_journal::files::Files;
 use meridian_journal::files::{Fault, MemoryFiles};
-use meridian_journal::wal::{BASE_FILE, NEW_BASE_FILE, segment_name, segment_number};
+use meridian_journal::wal::{BASE_FILE, NEW_BASE_FILE, segment_name, segment_number, segment_of_file};
 use meridian_journal::{Config, StartError, disk};
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
@@ -683,4 +683,62 @@ async fn commits_stay_for_the_archive_until_the_log_reaches_its_limit() {
     let world = World::default();
     let _node = checkpointed(&world, archiving(10 << 10), log()).await;
     assert!(trimmed(&world).await.last_commit > archived);
+}
+
+#[tokio::test(start_paused = true)]
+async fn indexes_go_with_their_segments() {
+    let (world, files) = (World::default(), registered("j1", 1));
+    let (_node, _link) = filled(&world, &files).await;
+    for storage in ["s1", "s2"] {
+        report(&world, storage, 1, 60).await;
+    }
+    trimmed(&world).await;
+    let names = files.list().unwrap();
+    let oldest = names.iter().filter_map(|name| segment_of_file(name)).min();
+    assert!(
+        oldest > Some(1) && oldest == segments(&files).first().copied(),
+        "{names:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_in_a_segment_that_recovery_skips_stops_the_node_and_its_next_start() {
+    let files = registered("j1", 1);
+    filled(&World::default(), &files).await.0.stop().await;
+    let mut bytes = files.content(&segment_name(2)).unwrap();
+    bytes[900] ^= 1;
+    files.set_content(&segment_name(2), bytes);
+
+    for is_read in [false, true] {
+        let (world, files) = (World::default(), files.after_process_death());
+        let node = start(&world, &files).await;
+        if is_read {
+            let request = ReadRequest {
+                stream: STREAM,
+                ..ReadRequest::default()
+            };
+            assert_eq!(
+                world.read("j1", request).await.unwrap_err().code(),
+                Code::Unavailable
+            );
+        }
+        let failure = node.started.stopped.await.unwrap().unwrap_err().what;
+        for part in [&segment_name(2), "--replace-lost-disk"] {
+            assert!(failure.contains(part), "{failure}");
+        }
+        let again = Arc::new(files.after_process_death());
+        let refused = World::default().try_start(config(), "j1", again).await;
+        assert!(refused.err().unwrap().is_loss());
+    }
+
+    let replacing = Config {
+        replace_lost_disk: true,
+        ..config()
+    };
+    let started = World::default()
+        .try_start(replacing, "j1", Arc::new(files.clone()))
+        .await;
+    assert!(started.is_ok() && disk::load_from(&files).unwrap().rejoining);
+    let names = files.list().unwrap();
+    assert_eq!(names.iter().filter_map(|name| segment_of_file(name)).count(), 1);
 }

@@ -1,0 +1,269 @@
+//! The index file of a completed segment: its records without payloads and ids of transactions.
+//! Recovery reads it instead of the segment.
+//!
+//! ```text
+//! file    = "MRDNIDX\n" | format u32 | item* | segment u64 | end u64 | last crc u32 | checksum u32     (little endian)
+//! item    = length | crc u32 | 1 | stream | epoch | lsn | kind | timestamp u64      an entry; numbers without a type are varints
+//!         | length | crc u32 | 2 | record                                           anything else, encoded as in a segment
+//! ```
+//! The file is never synced, and the log does not depend on it: if it is missing, torn, of another
+//! format, or does not end where its segment does, recovery reads the segment.
+
+use std::io;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use meridian_rpc::internal::Entry;
+use meridian_types::StreamId;
+use meridian_types::mutation::{Rule, is_broken};
+
+use super::Location;
+use super::format::{self, Body, Decoded, HEADER_BYTES, Reader};
+use super::mark::WalPosition;
+use super::segments::segment_number;
+use crate::files::{Files, read_exact_at};
+
+/// The magic bytes and the version of the format.
+const FRONT: &[u8; 12] = b"MRDNIDX\n\x01\0\0\0";
+const ENTRY: u8 = 1;
+const OTHER: u8 = 2;
+
+/// The file name of a segment's index.
+pub fn index_name(segment: u64) -> String {
+    format!("wal-{segment:016}.index")
+}
+
+/// The number of the segment, if this is its file or its index.
+pub fn segment_of_file(name: &str) -> Option<u64> {
+    match name.strip_suffix(".index") {
+        Some(stem) => segment_number(&format!("{stem}.log")),
+        None => segment_number(name),
+    }
+}
+
+/// Removes the index of a segment, so that the next start reads the segment itself and finds any
+/// damage. If this fails, the running node finds the damage again.
+pub(super) fn discard(files: &dyn Files, segment: u64) {
+    let _ = files.remove(&index_name(segment));
+}
+
+/// Gathers the index of the segment that is being written.
+#[derive(Default)]
+pub(super) struct IndexBuilder {
+    items: BytesMut,
+}
+
+impl IndexBuilder {
+    /// Adds the next record of the segment.
+    pub fn add(&mut self, body: &Body, location: Location) {
+        let out = &mut self.items;
+        put_varint(out, location.len.into());
+        out.put_u32_le(location.crc);
+        if let Body::Entry(stream, entry) = body {
+            out.put_u8(ENTRY);
+            for number in [
+                stream.0,
+                entry.epoch,
+                entry.lsn,
+                entry.kind.cast_unsigned().into(),
+            ] {
+                put_varint(out, number);
+            }
+            out.put_u64_le(entry.timestamp);
+        } else {
+            out.put_u8(OTHER);
+            // Only entries have a payload, or can be too large.
+            format::encode(body, 0, 0, out);
+        }
+    }
+
+    /// Writes the index of the segment that ends at `end`.
+    pub fn write(self, files: &dyn Files, end: WalPosition) -> io::Result<()> {
+        let (items, back) = (self.items.freeze(), back_of(end));
+        let parts = [&FRONT[..], &items, &back];
+        let checksum = parts.into_iter().fold(0, crc32c::crc32c_append);
+        let back = [&back[..], &checksum.to_le_bytes()].concat();
+        // A copy of a running node's directory may have one already.
+        discard(files, end.segment);
+        let file = files.create(&index_name(end.segment))?;
+        file.write_all_at(0, &[Bytes::from_static(FRONT), items, back.into()])
+    }
+}
+
+/// Names the segment and its content: the crc of a record covers the one before it.
+fn back_of(end: WalPosition) -> Vec<u8> {
+    let (segment, offset) = (end.segment.to_le_bytes(), end.offset.to_le_bytes());
+    [&segment[..], &offset, &end.crc.to_le_bytes()].concat()
+}
+
+/// The records of an intact index that were not taken yet.
+pub(super) struct SegmentIndex {
+    items: Bytes,
+    segment: u32,
+    offset: u32,
+}
+
+impl SegmentIndex {
+    /// The index of the segment that ends at `end`, if it can be used.
+    pub fn open(files: &dyn Files, end: WalPosition) -> Option<Self> {
+        let file = files.open(&index_name(end.segment)).ok()?;
+        // An index is never twice as long as its segment.
+        let len = file.len().ok().filter(|len| *len < 2 * end.offset)?;
+        let bytes = read_exact_at(&*file, 0, usize::try_from(len).ok()?).ok()?;
+        let (content, checksum) = bytes.split_last_chunk()?;
+        let items = content.strip_prefix(FRONT)?.strip_suffix(&*back_of(end))?;
+        if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) && !is_broken(Rule::IndexChecksum) {
+            return None;
+        }
+        Some(Self {
+            items: bytes.slice_ref(items),
+            segment: u32::try_from(end.segment).ok()?,
+            offset: u32::try_from(HEADER_BYTES).ok()?,
+        })
+    }
+
+    /// Whether all records were taken.
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    /// Takes the next record. `None` if it cannot be read.
+    pub fn take(&mut self) -> Option<(Body, Location)> {
+        let mut reader = Reader(&self.items);
+        let location = Location {
+            segment: self.segment,
+            offset: self.offset,
+            len: u32::try_from(varint(&mut reader)?).ok()?,
+            crc: reader.u32()?,
+        };
+        let body = match reader.u8()? {
+            ENTRY => {
+                let stream = StreamId(varint(&mut reader)?);
+                let entry = Entry {
+                    epoch: varint(&mut reader)?,
+                    lsn: varint(&mut reader)?,
+                    kind: u32::try_from(varint(&mut reader)?).ok()?.cast_signed(),
+                    timestamp: reader.u64()?,
+                    ..Entry::default()
+                };
+                Body::Entry(stream, entry)
+            }
+            OTHER => {
+                let Decoded::Record(record) = format::decode(&self.items.slice_ref(reader.0)) else {
+                    return None;
+                };
+                reader.take(record.len as usize)?;
+                record.body
+            }
+            _ => return None,
+        };
+        self.offset = self.offset.checked_add(location.len)?;
+        let taken = self.items.len() - reader.0.len();
+        self.items.advance(taken);
+        Some((body, location))
+    }
+}
+
+/// Seven bits in each byte, the lowest first. The highest bit says that more follow.
+fn put_varint(out: &mut BytesMut, mut number: u64) {
+    while number >= 0x80 {
+        out.put_u8(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.put_u8(number.to_le_bytes()[0]);
+}
+
+fn varint(reader: &mut Reader<'_>) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = reader.u8()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::Epoch;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::files::MemoryFiles;
+
+    const END: WalPosition = WalPosition {
+        segment: 3,
+        offset: 1_000,
+        crc: 0x0a0b_0c0d,
+    };
+
+    fn written(records: &[(Body, Location)]) -> MemoryFiles {
+        let (files, mut index) = (MemoryFiles::new(), IndexBuilder::default());
+        for (body, location) in records {
+            index.add(body, *location);
+        }
+        index.write(&files, END).unwrap();
+        files
+    }
+
+    fn read(files: &MemoryFiles, end: WalPosition) -> Option<Vec<(Body, Location)>> {
+        let mut index = SegmentIndex::open(files, end)?;
+        Some(std::iter::from_fn(|| (!index.is_empty()).then(|| index.take().unwrap())).collect())
+    }
+
+    fn records(stream: u64, epoch: u64, lsn: u64, kind: i32) -> Vec<(Body, Location)> {
+        let entry = Entry {
+            epoch,
+            lsn,
+            kind,
+            timestamp: 0x0102,
+            ..Entry::default()
+        };
+        let at = |offset, len, crc| Location {
+            segment: 3,
+            offset,
+            len,
+            crc,
+        };
+        let promise = Body::Promise(StreamId(stream), Epoch(epoch), Some("a".into()));
+        vec![
+            (promise, at(512, 34, 7)),
+            (Body::Entry(StreamId(stream), entry), at(546, 454, END.crc)),
+        ]
+    }
+
+    /// Released versions write these bytes.
+    #[test]
+    fn format_1_is_read() {
+        let files = MemoryFiles::new();
+        files.create(&index_name(3)).unwrap();
+        files.set_content(&index_name(3), include_bytes!("../../fixtures/1.index").to_vec());
+        assert_eq!(read(&files, END), Some(records(1, 2, 300, 1)));
+    }
+
+    #[test]
+    fn an_index_that_is_damaged_or_of_other_records_is_not_used() {
+        let files = written(&records(1, 2, 300, 1));
+        for other in [WalPosition { crc: 1, ..END }, WalPosition { offset: 999, ..END }] {
+            assert_eq!(read(&files, other), None);
+        }
+        let bytes = files.content(&index_name(3)).unwrap();
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1 << (at % 8);
+            for damaged in [flipped, bytes[..at].to_vec()] {
+                files.set_content(&index_name(3), damaged);
+                assert_eq!(read(&files, END), None, "byte {at}");
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn records_come_back(stream: u64, epoch: u64, lsn: u64, shift in 0..64, kind: i32) {
+            let records = records(stream, epoch, lsn >> shift, kind);
+            prop_assert_eq!(read(&written(&records), END), Some(records));
+        }
+    }
+}

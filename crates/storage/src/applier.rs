@@ -433,6 +433,9 @@ impl Applier {
             let applied = (gathered.batch.versions.len() + gathered.batch.deletions.len()) as u64;
             Figures::add(&figures.entries_applied, gathered.entries);
             Figures::add(&figures.versions_applied, applied);
+            if let Some(at) = gathered.batch.newest_deletion() {
+                figures.newest_deletion.fetch_max(at.0, Ordering::Relaxed);
+            }
             figures.times.apply.record(began.elapsed());
             self.env.reached("storage: applied").await;
         }

@@ -6,6 +6,8 @@
 //!                                                     ──>  what deletions of key ranges hide, then these deletions
 //! ```
 
+mod effort;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,10 +22,7 @@ use crate::config::Origin;
 use crate::error::StoreError;
 use crate::shared::{Figures, Shared};
 use crate::store::Swept;
-
-/// Where the engine removes most versions itself, the pause after a chunk is this many times as
-/// long as its work. So a sweep takes at most a tenth of a processor.
-const PAUSES: u32 = 9;
+use effort::{Effort, Merges};
 
 pub(crate) struct Retention {
     shared: Arc<Shared>,
@@ -31,8 +30,7 @@ pub(crate) struct Retention {
     next_horizon: Instant,
     /// The number of applied versions when the engine last got a horizon.
     told: Option<u64>,
-    /// Whether the engine removes hidden versions itself.
-    engine_drops: bool,
+    effort: Effort,
     /// For each range that the last sweep left clean, the number of applied versions when that
     /// sweep began. A clean range has no versions that a later horizon would release.
     clean: BTreeMap<RangeId, u64>,
@@ -41,10 +39,10 @@ pub(crate) struct Retention {
 impl Retention {
     pub fn new(shared: Arc<Shared>) -> Self {
         Self {
+            effort: Effort::new(shared.clock.now().latest),
             shared,
             next_horizon: Instant::now(),
             told: None,
-            engine_drops: false,
             clean: BTreeMap::new(),
         }
     }
@@ -99,8 +97,10 @@ impl Retention {
         if self.told != applied {
             self.told = applied;
             let dropped = shared.store.expire(horizon.at())?;
-            self.engine_drops = dropped.is_some();
+            self.effort.merges = dropped.map_or(Merges::None, |_| Merges::Running);
             Figures::add(&shared.figures.versions_dropped, dropped.unwrap_or_default());
+        } else if self.effort.merges == Merges::Running {
+            self.effort.merges = Merges::Idle;
         }
         Ok(())
     }
@@ -113,10 +113,12 @@ impl Retention {
         }
         let horizon = self.shared.horizon();
         let map = self.shared.owners.map();
+        let mut swept_below = horizon;
         for range in &map.entries {
             // Versions of one key can arrive out of order, from several streams. So a tombstone may
             // only go when no older version that it hides can still arrive.
             let below = horizon.min(self.shared.closed(range.id));
+            swept_below = swept_below.min(below);
             let applied = self.applied();
             if below == Timestamp::ZERO || self.clean.get(&range.id) == Some(&applied) {
                 continue;
@@ -128,7 +130,9 @@ impl Retention {
                 self.clean.remove(&range.id);
             }
         }
-        self.purge_deleted(&map).await
+        self.purge_deleted(&map).await?;
+        self.effort.on_swept(swept_below);
+        Ok(())
     }
 
     /// Removes what expired deletions of key ranges hide, and then these deletions.
@@ -166,9 +170,9 @@ impl Retention {
 
     /// Leaves time for other work between two chunks.
     async fn pause_after(&mut self, work: Duration) -> Result<(), StoreError> {
-        let pause = Duration::from_millis(self.shared.config.sweep_pause_ms);
-        let long = if self.engine_drops { work * PAUSES } else { pause };
-        sleep(pause.max(long)).await;
+        let shortest = Duration::from_millis(self.shared.config.sweep_pause_ms);
+        let newest_deletion = Timestamp(self.shared.figures.newest_deletion.load(Ordering::Relaxed));
+        sleep(shortest.max(self.effort.pause_after(work, newest_deletion))).await;
         self.move_horizon()
     }
 

@@ -69,6 +69,8 @@ pub(crate) struct Figures {
     pub entries_applied: AtomicU64,
     pub versions_applied: AtomicU64,
     pub versions_dropped: AtomicU64,
+    /// The timestamp of the newest deletion that was applied, of a key or a range.
+    pub newest_deletion: AtomicU64,
     pub feeds_opened: AtomicU64,
     pub closes_asked: AtomicU64,
     pub reads: AtomicU64,

@@ -79,6 +79,13 @@ impl AppliedBatch {
     pub fn is_empty(&self) -> bool {
         self.versions.is_empty() && self.deletions.is_empty() && self.progress.is_empty()
     }
+
+    /// The timestamp of the newest deletion, of a key or a range.
+    pub(crate) fn newest_deletion(&self) -> Option<Timestamp> {
+        let tombstones = self.versions.iter().filter(|write| write.value.is_none());
+        let of_ranges = self.deletions.iter().map(|deletion| deletion.timestamp);
+        tombstones.map(|write| write.timestamp).chain(of_ranges).max()
+    }
 }
 
 /// The direction of a walk.

@@ -31,6 +31,8 @@ pub(crate) struct Retention {
     /// The number of applied versions when the engine last got a horizon.
     told: Option<u64>,
     effort: Effort,
+    /// When the current sweep of all ranges began.
+    sweep_began: Instant,
     /// For each range that the last sweep left clean, the number of applied versions when that
     /// sweep began. A clean range has no versions that a later horizon would release.
     clean: BTreeMap<RangeId, u64>,
@@ -43,6 +45,7 @@ impl Retention {
             shared,
             next_horizon: Instant::now(),
             told: None,
+            sweep_began: Instant::now(),
             clean: BTreeMap::new(),
         }
     }
@@ -81,12 +84,13 @@ impl Retention {
         self.shared.figures.disk_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Moves the horizon when it is due, also in the middle of a long sweep.
+    /// Moves the horizon and updates the figures when that is due, also during a long sweep.
     fn move_horizon(&mut self) -> Result<(), StoreError> {
         if Instant::now() < self.next_horizon {
             return Ok(());
         }
         self.next_horizon = Instant::now() + self.interval();
+        self.note_figures();
         let shared = &self.shared;
         let mut horizon = Horizon::new(shared.horizon());
         horizon.advance(shared.clock.now(), shared.config.retention());
@@ -106,6 +110,7 @@ impl Retention {
     }
 
     async fn sweep_all(&mut self) -> Result<(), StoreError> {
+        self.sweep_began = Instant::now();
         self.move_horizon()?;
         if matches!(self.shared.config.origin, Origin::Fork(_)) {
             // Without its tombstones and deletions, a fork would show the keys of its past again.
@@ -172,7 +177,10 @@ impl Retention {
     async fn pause_after(&mut self, work: Duration) -> Result<(), StoreError> {
         let shortest = Duration::from_millis(self.shared.config.sweep_pause_ms);
         let newest_deletion = Timestamp(self.shared.figures.newest_deletion.load(Ordering::Relaxed));
-        sleep(shortest.max(self.effort.pause_after(work, newest_deletion))).await;
+        let pause = self
+            .effort
+            .pause_after(work, self.sweep_began.elapsed(), newest_deletion);
+        sleep(shortest.max(pause)).await;
         self.move_horizon()
     }
 

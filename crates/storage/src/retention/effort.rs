@@ -12,6 +12,10 @@ use meridian_types::Timestamp;
 const PAUSES: u32 = 9;
 /// The same while merges do the work. The sweep goes on, for keys that are not merged any more.
 const PAUSES_BESIDE_MERGES: u32 = 99;
+/// A sweep is slow for at most this long: keys that are added faster would never let it end.
+const SLOW_FOR: Duration = Duration::from_secs(3_600);
+/// A chunk that was stalled must not hold up the horizon for many times as long.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// What the engine does about hidden versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,14 +51,16 @@ impl Effort {
         self.swept_below = below;
     }
 
-    /// The pause after `work`. `newest_deletion`: of a key or a range, since the node started.
-    pub fn pause_after(&self, work: Duration, newest_deletion: Timestamp) -> Duration {
+    /// The pause after `work`, in a sweep that has taken `so_far`. `newest_deletion`: of a key or a
+    /// range, since the node started.
+    pub fn pause_after(&self, work: Duration, so_far: Duration, newest_deletion: Timestamp) -> Duration {
         let has_deletions = self.swept_below <= newest_deletion.max(self.started);
-        match self.merges {
-            Merges::None => Duration::ZERO,
-            Merges::Running if !has_deletions => work * PAUSES_BESIDE_MERGES,
-            Merges::Running | Merges::Idle => work * PAUSES,
-        }
+        let pauses = match self.merges {
+            Merges::None => 0,
+            Merges::Running if !has_deletions && so_far < SLOW_FOR => PAUSES_BESIDE_MERGES,
+            Merges::Running | Merges::Idle => PAUSES,
+        };
+        LONGEST_PAUSE.min(work * pauses)
     }
 }
 
@@ -65,7 +71,9 @@ mod tests {
     const WORK: Duration = Duration::from_millis(1);
 
     fn pause(effort: &Effort, newest_deletion: u64) -> u128 {
-        effort.pause_after(WORK, Timestamp(newest_deletion)).as_millis()
+        effort
+            .pause_after(WORK, Duration::ZERO, Timestamp(newest_deletion))
+            .as_millis()
     }
 
     #[test]
@@ -79,6 +87,12 @@ mod tests {
         assert_eq!(pause(&effort, 0), 99);
         assert_eq!(pause(&effort, 149), 99, "the sweep has removed it");
         assert_eq!(pause(&effort, 150), 9, "a deletion is left");
+        assert_eq!(effort.pause_after(WORK, SLOW_FOR, Timestamp::ZERO), WORK * 9);
+        let stalled = Duration::from_secs(60);
+        assert_eq!(
+            effort.pause_after(stalled, stalled, Timestamp::ZERO),
+            LONGEST_PAUSE
+        );
         effort.merges = Merges::Idle;
         assert_eq!(pause(&effort, 0), 9, "no merge will come");
     }

@@ -27,7 +27,8 @@ use crate::stream::MovedEntry;
 use crate::trim_policy::TrimCandidates;
 use crate::wal::format::{Body, DiskLabel, Header};
 use crate::wal::{
-    BASE_FILE, NewBase, segment_header, segment_name, segment_number, segment_of_file, verify_segment,
+    BASE_FILE, NewBase, discard_index, segment_header, segment_name, segment_number, segment_of_file,
+    verify_segment,
 };
 
 /// Entries that are copied at once. Bounds the memory that a copy takes.
@@ -225,6 +226,9 @@ impl Trimmer {
         for name in self.files.list()? {
             let number = segment_number(&name).and_then(|number| u32::try_from(number).ok());
             if number.is_none() && name != BASE_FILE {
+                // An index may be removed at any time.
+                let index = segment_of_file(&name).and_then(|_| self.files.open(&name).ok());
+                all += index.and_then(|file| file.len().ok()).unwrap_or_default();
                 continue;
             }
             let len = self.files.open(&name)?.len()?;
@@ -312,10 +316,11 @@ impl Trimmer {
         }
         let removed = || -> io::Result<()> {
             for name in self.files.list()? {
-                if segment_of_file(&name).is_some_and(|number| number <= u64::from(last)) {
+                if let Some(number) = segment_number(&name).filter(|number| *number <= u64::from(last)) {
+                    discard_index(&*self.files, number);
                     let len = self.files.open(&name)?.len()?;
                     self.files.remove(&name)?;
-                    self.segments.increment(segment_number(&name).is_some().into());
+                    self.segments.increment(1);
                     self.bytes.increment(len);
                 }
             }

@@ -34,7 +34,7 @@ use segment_index::IndexBuilder;
 pub use base::{BASE_FILE, NEW_BASE_FILE, NewBase, segment_header};
 pub use mark::{MARK_FILE, Mark};
 pub use recovery::{EachRecord, Recovered, Scan, verify_segment};
-pub use segment_index::{index_name, segment_of_file};
+pub use segment_index::{discard_index, index_name, segment_of_file};
 pub use segments::{Location, ReadError, Segments, segment_name, segment_number};
 
 /// Smaller payloads are copied into one buffer with their frames. Larger ones are written without a

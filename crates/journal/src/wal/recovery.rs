@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::base::{self, BASE_FILE, NEW_BASE_FILE};
 use super::format::{self, Body, Decoded, DiskLabel, HEADER_BYTES, Header, HeaderFault};
 use super::mark::{MARK_FILE, Mark, WalPosition};
-use super::segment_index::{self, IndexBuilder, SegmentIndex, segment_of_file};
+use super::segment_index::{IndexBuilder, SegmentIndex, discard_index, segment_of_file};
 use super::segments::segment_number;
 use super::{Active, Location, Wal, ZEROS, create_segment, segment_name, write_zeros};
 use crate::error::{StartError, WriteError};
@@ -261,7 +261,7 @@ fn read_completed(
         let is_whole = || segment.file.len().is_ok_and(|len| len >= end.offset);
         let may_skip = scan == Scan::Newest && place + NEWEST_SEGMENTS < numbers.len() && is_whole();
         match may_skip.then(|| SegmentIndex::open(files, end)).flatten() {
-            Some(index) => read_index(&segment, index, each, recovered)?,
+            Some(index) => read_index(files, &segment, index, each, recovered)?,
             None => scan_completed(&segment, end, each, recovered)?,
         }
         segment = next;
@@ -270,14 +270,20 @@ fn read_completed(
 }
 
 fn read_index(
+    files: &dyn Files,
     segment: &Segment,
     mut index: SegmentIndex,
     each: &mut EachRecord<'_>,
     recovered: &mut Recovered,
 ) -> Result<(), StartError> {
     while !index.is_empty() {
-        let unreadable = || StartError::lost(&segment.name, 0, "its index cannot be read");
-        let (body, location) = index.take().ok_or_else(unreadable)?;
+        let Some((body, location)) = index.take() else {
+            // Its checksum is right, so a later version wrote it. The segment may be sound.
+            discard_index(files, segment.header.number);
+            let what =
+                std::io::Error::other("it has an unknown record and was removed: start the node again");
+            return Err(StartError::io("use the index of", &segment.name, what));
+        };
         each(body, location).map_err(|what| StartError::lost(&segment.name, location.offset.into(), what))?;
         recovered.records += 1;
     }
@@ -307,7 +313,7 @@ pub fn verify_segment(files: &dyn Files, label: &DiskLabel, number: u64) -> Resu
         let end = segment.end_before(&open_segment(files, label, number + 1)?);
         scan_completed(&segment, end, &mut |_, _| Ok(()), &mut Recovered::default())
     };
-    verify().inspect_err(|_| segment_index::discard(files, number))
+    verify().inspect_err(|_| discard_index(files, number))
 }
 
 /// Reads the last segment, which becomes the active one.

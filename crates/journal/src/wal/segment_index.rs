@@ -40,9 +40,9 @@ pub fn segment_of_file(name: &str) -> Option<u64> {
     }
 }
 
-/// Removes the index of a segment, so that the next start reads the segment itself and finds any
-/// damage. If this fails, the running node finds the damage again.
-pub(super) fn discard(files: &dyn Files, segment: u64) {
+/// Removes the index of a segment, if there is one. An error does no harm: the next start removes
+/// the index of a trimmed segment, and damage in any other segment is found again.
+pub fn discard_index(files: &dyn Files, segment: u64) {
     let _ = files.remove(&index_name(segment));
 }
 
@@ -83,7 +83,7 @@ impl IndexBuilder {
         let checksum = parts.into_iter().fold(0, crc32c::crc32c_append);
         let back = [&back[..], &checksum.to_le_bytes()].concat();
         // A copy of a running node's directory may have one already.
-        discard(files, end.segment);
+        discard_index(files, end.segment);
         let file = files.create(&index_name(end.segment))?;
         file.write_all_at(0, &[Bytes::from_static(FRONT), items, back.into()])
     }

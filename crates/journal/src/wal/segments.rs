@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::base::BASE_FILE;
 use super::format::{self, Decoded, Record};
-use super::segment_index;
+use super::segment_index::discard_index;
 use crate::files::{File, Files, read_exact_at};
 
 /// The most files that are kept open for reading.
@@ -145,10 +145,10 @@ impl Segments {
             .map_err(|error| self.unreadable(first, error.to_string()))
     }
 
-    /// Describes a record that cannot be read. The next start then reads its whole segment.
+    /// Describes a record that cannot be read. Removes the index, so that a start notices too.
     fn unreadable(&self, location: &Location, what: String) -> ReadError {
         if !location.is_in_base() {
-            segment_index::discard(&*self.files, location.segment.into());
+            discard_index(&*self.files, location.segment.into());
         }
         ReadError {
             file: self.files.describe(&location.file_name()),

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
-use fjall::config::{FilterPolicy, PartitioningPolicy, RestartIntervalPolicy};
+use fjall::config::{FilterPolicy, RestartIntervalPolicy};
 use fjall::{
     AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
     Slice,
@@ -126,9 +126,6 @@ fn options() -> KeyspaceCreateOptions {
         // Versions are found by range, for which fjall consults no Bloom filter.
         .filter_policy(FilterPolicy::disabled())
         .data_block_restart_interval_policy(RestartIntervalPolicy::all(KEYS_TO_A_RESTART))
-        // The index of a merged file has about 700 KiB, and shares the cache with the data. In one
-        // piece, a lookup that misses it would read all of it.
-        .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
 }
 
 impl FjallTree {

@@ -9,6 +9,7 @@ use super::super::Engine;
 use super::super::transaction::Open;
 use crate::bind::rules;
 use crate::catalog::{self, Job, JobState, Object, Table, keys};
+use crate::error::state;
 use crate::execute::{decode, entry, not_unique, rest_of_key};
 use crate::expr::Env;
 use crate::store::{Begin, KeyValue, Scan, Transaction};
@@ -45,8 +46,10 @@ impl Engine {
         let open = self.open(Begin::default()).await?;
         let txn = &*open.txn;
         let Some(mut job) = Job::load(txn, index).await? else {
-            let what = "the job that builds the index is unknown";
-            return Ok(Step::Ended(Err(SqlError::internal(what))));
+            // With a clock beyond its bound, this snapshot can be older than the job's commit.
+            let what =
+                "the job that builds the index is not visible yet: a clock of the cluster may be wrong";
+            return Err(SqlError::new(state::CANNOT_CONNECT_NOW, what));
         };
         if let Some(result) = job.result() {
             return Ok(Step::Ended(result));

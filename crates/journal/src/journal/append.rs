@@ -82,8 +82,15 @@ impl Journal {
                 state.closures.push(from_wire(closure), self.config.max_streams);
             }
         }
+        let was_idle = state.pending.is_empty();
         progress |= self.enqueue(state, decided, slot, room);
+        // A writer that has unfinished messages looks at the queue before it sleeps.
+        let wakes_writer = was_idle && !state.pending.is_empty();
+        // First, or the writer would wake up only to wait for the lock.
         drop(guard);
+        if wakes_writer {
+            self.wake_writer();
+        }
         if progress {
             self.note_progress();
         }
@@ -122,7 +129,6 @@ impl Journal {
             answer: PendingReply::Append(slot, replies),
             _room: Some(room),
         });
-        self.wake_writer();
         false
     }
 

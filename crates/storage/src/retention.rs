@@ -9,6 +9,7 @@
 mod effort;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use std::time::Duration;
 use meridian_protocol::deletions::{RangeDeletion, newest_of};
 use meridian_protocol::visibility::Horizon;
 use meridian_types::{KeyRange, RangeId, RangeMap, Timestamp};
-use tokio::time::{Instant, sleep};
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::Origin;
 use crate::error::StoreError;
@@ -54,9 +56,9 @@ impl Retention {
     pub async fn run(mut self) {
         let shutdown = self.shared.shutdown.clone();
         let pause = self.interval();
+        self.note_figures();
         let work = async {
             loop {
-                self.note_figures();
                 sleep(pause).await;
                 if let Err(error) = self.sweep_all().await {
                     return error;
@@ -153,11 +155,12 @@ impl Retention {
         if expired.is_empty() {
             return Ok(());
         }
+        let shared = self.shared.clone();
         // Deletions may overlap: look at each key only once.
         for (mut keys, before) in newest_of(&expired).segments() {
             loop {
                 let chunk = self.shared.config.sweep_chunk;
-                let turn = self.shared.checkpoints.sweep_lock.lock().await;
+                let turn = self.turn(&shared).await?;
                 let began = Instant::now();
                 let (purged, resume) = self.shared.store.purge(&keys, before, chunk)?;
                 let work = began.elapsed();
@@ -169,8 +172,20 @@ impl Retention {
             }
         }
         // A checkpoint must not lack a deletion and still hold what it hid.
-        let _turn = self.shared.checkpoints.sweep_lock.lock().await;
+        let _turn = self.turn(&shared).await?;
         self.shared.store.forget_deletions(&expired)
+    }
+
+    /// Waits until no checkpoint copies the store. That can take minutes, so the horizon moves on:
+    /// otherwise merges would keep rewriting versions that no read needs.
+    async fn turn<'a>(&mut self, shared: &'a Shared) -> Result<MutexGuard<'a, ()>, StoreError> {
+        let mut lock = pin!(shared.checkpoints.sweep_lock.lock());
+        loop {
+            match timeout_at(self.next_horizon, &mut lock).await {
+                Ok(turn) => return Ok(turn),
+                Err(_) => self.move_horizon()?,
+            }
+        }
     }
 
     /// Leaves time for other work between two chunks.
@@ -191,11 +206,11 @@ impl Retention {
         horizon: Timestamp,
     ) -> Result<Swept, StoreError> {
         let began = Instant::now();
+        let shared = self.shared.clone();
         let mut total = Swept::default();
         loop {
             let chunk = self.shared.config.sweep_chunk;
-            // No sweep runs while a checkpoint copies the store.
-            let turn = self.shared.checkpoints.sweep_lock.lock().await;
+            let turn = self.turn(&shared).await?;
             let chunk_began = Instant::now();
             let (swept, resume) = self.shared.store.sweep(&keys, below, horizon, chunk)?;
             let work = chunk_began.elapsed();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_files::MemoryFiles;
 use meridian_rpc::KvError;
 use meridian_storage::Config;
 use meridian_storage::store::{MemoryStore, VersionStore};
@@ -71,4 +72,28 @@ async fn no_tombstone_is_removed_above_the_closed_timestamp() {
     );
     world.close(NOW);
     eventually("dropped", || node.figure("versions_dropped") == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_horizon_moves_while_sweeps_wait_for_a_checkpoint() {
+    let (world, files) = (World::new(), MemoryFiles::new());
+    let keys: Vec<String> = (0..3_000).map(|number| number.to_string()).collect();
+    let writes: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
+    world.commit(NOW - 300, &writes);
+    world.close(NOW - 100);
+    let config = Config {
+        retention_ms: 1,
+        checkpoint_interval_ms: 50,
+        // A millisecond for each version.
+        checkpoint_chunk: 1,
+        ..world.config()
+    };
+    let node = world.start_with("st1", config, Arc::new(MemoryStore::new()), files.clone());
+    eventually("a checkpoint has begun", || files.content("next").is_some()).await;
+    for _ in 0..3 {
+        let before = node.figure("horizon");
+        world.clock.advance(Duration::from_secs(1));
+        eventually("the horizon has moved", || node.figure("horizon") > before).await;
+    }
+    assert_eq!(node.figure("checkpoints_written"), 0);
 }

@@ -80,8 +80,8 @@ pub struct Config {
     /// If the owner reported a closure and it has not arrived after this many milliseconds, the
     /// node asks again.
     pub close_again_ms: u64,
-    /// How often sled writes applied batches to disk, in milliseconds. fjall passes each batch to
-    /// the operating system at once. Batches lost in a crash are read from the journal again.
+    /// How often applied batches are written to the engine's files, in milliseconds. Batches lost
+    /// in a crash are read from the journal again.
     pub flush_interval_ms: u64,
     /// How often the node writes a checkpoint, in milliseconds, if anything was applied since the
     /// last one. Large stores write less often: the work takes at most a twentieth of the time, and

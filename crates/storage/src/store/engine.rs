@@ -3,10 +3,12 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_files::{create_private_dir, make_private};
 use serde::{Deserialize, Serialize};
 
+use super::buffered::BufferLimits;
 use super::tree::{Result, Tree, TreeStore, unusable};
 use super::{FjallStore, SledStore, VersionStore, aside, fjall_store};
 use crate::config::Config;
@@ -69,7 +71,13 @@ impl Engine {
                 SledStore::open(dir, cache_bytes, config.flush_interval_ms)?,
                 config,
             ),
-            Self::Fjall => claimed(FjallStore::open(dir, cache_bytes)?, config),
+            Self::Fjall => {
+                let limits = BufferLimits {
+                    interval: Duration::from_millis(config.flush_interval_ms),
+                    ..BufferLimits::default()
+                };
+                claimed(FjallStore::open_with(dir, cache_bytes, limits)?, config)
+            }
         }
     }
 

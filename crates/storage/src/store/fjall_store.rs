@@ -5,8 +5,8 @@
 //! whole, and only after it has synced the log of its content. So a crash never separates positions
 //! or the horizon from their versions.
 //!
-//! Caveat: each batch is passed to the operating system but not synced. The end of the process
-//! loses nothing; after a power loss the missing batches are read from the journal again.
+//! Caveat: batches wait in a [`Buffered`] table, and are then passed to the operating system but
+//! not synced. What a crash loses is read from the journal again.
 
 use std::fs::{self, File};
 use std::io;
@@ -22,10 +22,12 @@ use fjall::compaction::filter::{
 use fjall::config::{FilterPolicy, RestartIntervalPolicy};
 use fjall::{
     AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
-    Slice,
+    Readable, Slice,
 };
 
-use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, without_panic};
+use super::Direction;
+use super::buffered::{BufferLimits, Buffered};
+use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
 use crate::error::StoreError;
 
 /// The directory of fjall, beside the checkpoint's.
@@ -54,7 +56,7 @@ const ROOM_PAUSE: Duration = Duration::from_millis(5);
 const ROOM_PATIENCE: Duration = Duration::from_secs(300);
 
 /// A version store in fjall.
-pub type FjallStore = TreeStore<FjallTree>;
+pub type FjallStore = TreeStore<Buffered<FjallTree>>;
 
 /// The keyspace of fjall. Dropping it waits for fjall's threads, then releases the directory.
 pub struct FjallTree {
@@ -67,8 +69,13 @@ pub struct FjallTree {
 
 impl FjallStore {
     /// Opens or creates the store in `dir`. Uses `cache_bytes` of memory for blocks, plus the
-    /// tables in memory of `TABLE_BYTES` each.
+    /// tables in memory of `TABLE_BYTES` each, and two of the write buffer.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<Self> {
+        Self::open_with(dir, cache_bytes, BufferLimits::default())
+    }
+
+    /// Like [`Self::open`], with these limits of the write buffer.
+    pub(super) fn open_with(dir: &Path, cache_bytes: u64, limits: BufferLimits) -> Result<Self> {
         let opened = without_panic(dir, || {
             let path = dir.join(DIRECTORY);
             if !path.try_exists()? {
@@ -77,32 +84,40 @@ impl FjallStore {
             FjallTree::open(&path, cache_bytes, WORKERS)
         })?;
         match opened {
-            Ok(tree) => Self::on(dir, tree),
+            Ok(tree) => Self::buffered(dir, tree, limits),
             Err(fjall::Error::Locked) => Err(StoreError::Locked { dir: dir.to_owned() }),
             Err(error) => Err(FjallTree::fault(&error).error(dir, &error)),
         }
     }
 
-    /// Opens a store without threads, which never writes tables out, and whose commits wait for
+    fn buffered(dir: &Path, tree: FjallTree, limits: BufferLimits) -> Result<Self> {
+        let tree = Buffered::new(tree, limits).map_err(|error| unusable(dir, &error))?;
+        Self::on(dir, tree)
+    }
+
+    /// Opens a store without fjall's threads, which never writes tables out, and whose commits wait for
     /// `patience`.
     #[cfg(test)]
     pub(super) fn open_stuck(dir: &Path, patience: Duration) -> Self {
         let mut tree = FjallTree::open(&dir.join(DIRECTORY), 1 << 20, 0).unwrap();
         tree.patience = patience;
-        Self::on(dir, tree).unwrap()
+        Self::buffered(dir, tree, BufferLimits::default()).unwrap()
     }
 
     /// Makes the current table in memory wait to be written out.
     #[cfg(test)]
     pub(super) fn rotate(&self) {
-        self.tree.versions.rotate_memtable().unwrap();
+        if let Ok(fjall) = self.tree.drained() {
+            fjall.versions.rotate_memtable().unwrap();
+        }
     }
 
     /// Writes out all tables and merges all files, as fjall does in the background.
     #[cfg(test)]
     pub(super) fn merge(&self) {
-        self.tree.versions.rotate_memtable_and_wait().unwrap();
-        self.tree.versions.major_compact().unwrap();
+        let versions = &self.tree.drained().unwrap().versions;
+        versions.rotate_memtable_and_wait().unwrap();
+        versions.major_compact().unwrap();
     }
 }
 
@@ -186,21 +201,23 @@ impl Tree for FjallTree {
         &self,
         start: Bound<Vec<u8>>,
         end: Bound<Vec<u8>>,
-    ) -> impl DoubleEndedIterator<Item = fjall::Result<(Slice, Slice)>> + 'static {
-        self.versions
-            .range::<Vec<u8>, _>((start, end))
-            .map(Guard::into_inner)
+        direction: Direction,
+    ) -> impl Iterator<Item = fjall::Result<(Slice, Slice)>> + 'static {
+        // The keyspace's own range would show later batches, and parts of them.
+        let snapshot = self.database.snapshot();
+        let records = snapshot.range::<Vec<u8>, _>(&self.versions, (start, end));
+        directed(records, direction).map(Guard::into_inner)
     }
 
     fn batch(&self) -> OwnedWriteBatch {
         self.database.batch()
     }
 
-    fn insert(&self, batch: &mut OwnedWriteBatch, key: Vec<u8>, value: Vec<u8>) {
+    fn insert(&self, batch: &mut OwnedWriteBatch, key: &[u8], value: Slice) {
         batch.insert(&self.versions, key, value);
     }
 
-    fn remove(&self, batch: &mut OwnedWriteBatch, key: Slice) {
+    fn remove(&self, batch: &mut OwnedWriteBatch, key: &[u8]) {
         batch.remove(&self.versions, key);
     }
 

@@ -11,6 +11,7 @@
 
 pub(crate) mod aside;
 mod base;
+mod buffered;
 pub(crate) mod cached;
 mod encoding;
 pub(crate) mod engine;

@@ -13,7 +13,8 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use sled::IVec;
 
-use super::tree::{Fault, Result, Tree, TreeStore, without_panic};
+use super::Direction;
+use super::tree::{Fault, Result, Tree, TreeStore, directed, without_panic};
 use crate::error::StoreError;
 
 /// The file that sled locks while the directory is open.
@@ -74,19 +75,20 @@ impl Tree for SledTree {
         &self,
         start: Bound<Vec<u8>>,
         end: Bound<Vec<u8>>,
-    ) -> impl DoubleEndedIterator<Item = sled::Result<(IVec, IVec)>> + 'static {
-        self.db.range::<Vec<u8>, _>((start, end))
+        direction: Direction,
+    ) -> impl Iterator<Item = sled::Result<(IVec, IVec)>> + 'static {
+        directed(self.db.range::<Vec<u8>, _>((start, end)), direction)
     }
 
     fn batch(&self) -> sled::Batch {
         sled::Batch::default()
     }
 
-    fn insert(&self, batch: &mut sled::Batch, key: Vec<u8>, value: Vec<u8>) {
+    fn insert(&self, batch: &mut sled::Batch, key: &[u8], value: IVec) {
         batch.insert(key, value);
     }
 
-    fn remove(&self, batch: &mut sled::Batch, key: IVec) {
+    fn remove(&self, batch: &mut sled::Batch, key: &[u8]) {
         batch.remove(key);
     }
 

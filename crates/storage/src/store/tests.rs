@@ -1,5 +1,6 @@
 //! Tests that run on every store, and a simple model that all must agree with.
 
+mod buffered;
 mod cached;
 mod crash;
 mod deletions;

@@ -210,6 +210,7 @@ fn a_torn_log_of_fjall_leaves_whole_batches_without_gaps() {
     let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
     for lsn in 1..=30 {
         store.apply(&entry(lsn)).unwrap();
+        store.flush().unwrap();
     }
     store.close();
     let log = Path::new("fjall/0.jnl");

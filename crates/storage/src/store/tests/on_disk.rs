@@ -18,7 +18,7 @@ fn open_fjall(dir: &Path) -> Result<FjallStore> {
 /// Writes to the engine directly, without the store's checks.
 fn put<T: Tree>(store: &TreeStore<T>, key: &[u8], value: &[u8]) {
     let mut batch = store.tree.batch();
-    store.tree.insert(&mut batch, key.to_vec(), value.to_vec());
+    store.tree.insert(&mut batch, key, value.into());
     assert!(store.tree.commit(batch).is_ok());
 }
 
@@ -88,8 +88,7 @@ fn refuses_foreign_content<T: Tree>(open: impl Fn(&Path) -> Result<TreeStore<T>>
     let store = open(dir.path()).unwrap();
     put(&store, b"something", b"else");
     let mut unmarked = store.tree.batch();
-    let mark = encoding::FORMAT_KEY.to_vec();
-    store.tree.remove(&mut unmarked, mark.into());
+    store.tree.remove(&mut unmarked, encoding::FORMAT_KEY);
     assert!(store.tree.commit(unmarked).is_ok());
     store.close();
     assert!(matches!(open(dir.path()), Err(StoreError::UnknownFormat { .. })));

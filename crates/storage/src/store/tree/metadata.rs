@@ -33,7 +33,7 @@ impl<T: Tree> TreeStore<T> {
     }
 
     fn is_empty(&self) -> Result<bool> {
-        let first = self.tree.range(Bound::Unbounded, Bound::Unbounded).next();
+        let first = self.range(Bound::Unbounded, Bound::Unbounded).next();
         Ok(self.ok(first.transpose())?.is_none())
     }
 

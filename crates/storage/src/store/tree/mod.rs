@@ -81,30 +81,31 @@ impl Fault {
 /// An ordered map of bytes on disk. An engine implements only this.
 pub trait Tree: Sized + Send + Sync + 'static {
     /// The bytes of a key or a value, without a copy where possible.
-    type Slice: AsRef<[u8]> + From<Vec<u8>> + Send + 'static;
+    type Slice: AsRef<[u8]> + From<Vec<u8>> + for<'a> From<&'a [u8]> + Clone + Send + Sync + 'static;
     /// A set of atomic changes.
     type Batch;
     /// The error type of the engine.
-    type Error: Display;
+    type Error: Display + 'static;
 
     /// The value of a key.
     fn get(&self, key: &[u8]) -> std::result::Result<Option<Self::Slice>, Self::Error>;
 
-    /// The keys between two bounds, iterable from both ends.
+    /// The keys between two bounds, in this direction.
     fn range(
         &self,
         start: Bound<Vec<u8>>,
         end: Bound<Vec<u8>>,
-    ) -> impl DoubleEndedIterator<Item = Item<Self>> + 'static;
+        direction: Direction,
+    ) -> impl Iterator<Item = Item<Self>> + 'static;
 
     /// An empty batch.
     fn batch(&self) -> Self::Batch;
 
     /// Adds an insertion to the batch.
-    fn insert(&self, batch: &mut Self::Batch, key: Vec<u8>, value: Vec<u8>);
+    fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: Self::Slice);
 
     /// Adds a removal to the batch.
-    fn remove(&self, batch: &mut Self::Batch, key: Self::Slice);
+    fn remove(&self, batch: &mut Self::Batch, key: &[u8]);
 
     /// Applies a batch atomically, also across a crash. A crash may lose the last batches, but
     /// never one before another.
@@ -116,7 +117,7 @@ pub trait Tree: Sized + Send + Sync + 'static {
         records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> std::result::Result<(), Self::Error> {
         let mut batch = self.batch();
-        records.for_each(|(key, value)| self.insert(&mut batch, key, value));
+        records.for_each(|(key, value)| self.insert(&mut batch, &key, value.into()));
         self.commit(batch)
     }
 
@@ -136,6 +137,17 @@ pub trait Tree: Sized + Send + Sync + 'static {
 
     /// Releases the directory, so that it can be opened again.
     fn close(self, dir: &Path);
+}
+
+/// The items of an engine's range, from the front or from the back.
+pub(super) fn directed<I: DoubleEndedIterator>(
+    mut items: I,
+    direction: Direction,
+) -> impl Iterator<Item = I::Item> {
+    std::iter::from_fn(move || match direction {
+        Direction::Forward => items.next(),
+        Direction::Reverse => items.next_back(),
+    })
 }
 
 /// A version store on a [`Tree`].
@@ -193,9 +205,14 @@ impl<T: Tree> TreeStore<T> {
         self.ok(self.tree.get(key))
     }
 
+    /// The records between two bounds, forwards.
+    fn range(&self, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> impl Iterator<Item = Item<T>> + 'static {
+        self.tree.range(start, end, Direction::Forward)
+    }
+
     fn note(&self, key: &[u8], value: Vec<u8>) -> Result<()> {
         let mut batch = self.tree.batch();
-        self.tree.insert(&mut batch, key.to_vec(), value);
+        self.tree.insert(&mut batch, key, value.into());
         self.ok(self.tree.commit(batch))
     }
 
@@ -219,7 +236,8 @@ impl<T: Tree> TreeStore<T> {
     fn put_progress(&self, batch: &mut T::Batch, progress: &BTreeMap<StreamId, Progress>) {
         for (stream, progress) in progress {
             let key = encoding::progress_key(*stream);
-            self.tree.insert(batch, key, encoding::progress_value(progress));
+            self.tree
+                .insert(batch, &key, encoding::progress_value(progress).into());
         }
     }
 
@@ -228,9 +246,8 @@ impl<T: Tree> TreeStore<T> {
     fn commit_with_horizon(&self, mut batch: T::Batch, horizon: Timestamp) -> Result<Timestamp> {
         let _moves = self.moves_horizon.lock().unwrap_or_else(PoisonError::into_inner);
         let horizon = horizon.max(self.horizon()?);
-        let key = encoding::HORIZON_KEY.to_vec();
-        self.tree
-            .insert(&mut batch, key, horizon.0.to_be_bytes().to_vec());
+        let value = horizon.0.to_be_bytes().to_vec();
+        self.tree.insert(&mut batch, encoding::HORIZON_KEY, value.into());
         self.ok(self.tree.commit(batch))?;
         Ok(horizon)
     }
@@ -245,17 +262,16 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     fn apply(&self, applied: &AppliedBatch) -> Result<()> {
         let mut batch = self.tree.batch();
         for (key, value) in applied.versions.iter().map(record) {
-            self.tree.insert(&mut batch, key, value);
+            self.tree.insert(&mut batch, &key, value.into());
         }
         for deletion in &applied.deletions {
             self.tree
-                .insert(&mut batch, encoding::deletion_key(deletion), Vec::new());
+                .insert(&mut batch, &encoding::deletion_key(deletion), Vec::new().into());
         }
         if !applied.deletions.is_empty() {
             // Older programs would read the store without its deletions.
             let format = encoding::FORMAT.to_be_bytes().to_vec();
-            self.tree
-                .insert(&mut batch, encoding::FORMAT_KEY.to_vec(), format);
+            self.tree.insert(&mut batch, encoding::FORMAT_KEY, format.into());
         }
         self.put_progress(&mut batch, &applied.progress);
         if applied.progress.is_empty() && self.tree.merges().is_some() {
@@ -263,7 +279,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             // contain. If merges left out a whole batch, that batch would return. So every batch
             // leaves at least one record that merges keep.
             self.tree
-                .insert(&mut batch, encoding::BATCH_MARK_KEY.to_vec(), Vec::new());
+                .insert(&mut batch, encoding::BATCH_MARK_KEY, Vec::new().into());
         }
         self.cleared(None);
         self.ok(self.tree.commit(batch))
@@ -324,7 +340,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             Some((key, timestamp)) => Bound::Excluded(encoding::version(key.as_ref(), *timestamp)),
         };
         let end = Bound::Excluded(encoding::AFTER_VERSIONS.to_vec());
-        let mut iter = self.tree.range(start, end);
+        let mut iter = self.range(start, end);
         for _ in 0..max_steps.max(1) {
             let Some((encoded, value)) = self.ok(iter.next().transpose())? else {
                 return Ok(true);
@@ -344,7 +360,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
 
     fn deletions(&self) -> Result<Vec<RangeDeletion>> {
         let (start, end) = encoding::deletion_bounds();
-        let items = self.tree.range(Bound::Included(start), Bound::Excluded(end));
+        let items = self.range(Bound::Included(start), Bound::Excluded(end));
         items
             .map(|item| {
                 let (encoded, _) = self.ok(item)?;
@@ -363,8 +379,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     fn forget_deletions(&self, deletions: &[RangeDeletion]) -> Result<()> {
         let mut batch = self.tree.batch();
         for deletion in deletions {
-            self.tree
-                .remove(&mut batch, encoding::deletion_key(deletion).into());
+            self.tree.remove(&mut batch, &encoding::deletion_key(deletion));
         }
         // The horizon is also the record that every batch needs, as in `apply`.
         self.commit_with_horizon(batch, Timestamp::ZERO)?;
@@ -374,14 +389,12 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     fn begin_restore(&self) -> Result<()> {
         let mut batch = self.tree.batch();
         for deletion in self.deletions()? {
-            self.tree
-                .remove(&mut batch, encoding::deletion_key(&deletion).into());
+            self.tree.remove(&mut batch, &encoding::deletion_key(&deletion));
         }
         self.tree
-            .insert(&mut batch, encoding::INCOMPLETE_KEY.to_vec(), Vec::new());
+            .insert(&mut batch, encoding::INCOMPLETE_KEY, Vec::new().into());
         for stream in self.progress()?.keys() {
-            self.tree
-                .remove(&mut batch, encoding::progress_key(*stream).into());
+            self.tree.remove(&mut batch, &encoding::progress_key(*stream));
         }
         self.ok(self.tree.commit(batch))
     }
@@ -391,13 +404,13 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         let first = || Bound::Included(encoding::FIRST_VERSION.to_vec());
         let end = || Bound::Excluded(encoding::AFTER_VERSIONS.to_vec());
         let start = resumed.clone().map_or_else(first, Bound::Included);
-        let mut iter = self.tree.range(start, end());
+        let mut iter = self.range(start, end());
         let mut batch = self.tree.batch();
         let mut last = None;
         for item in iter.by_ref().take(max_steps.max(1)) {
             let (encoded, _) = self.ok(item)?;
             last = Some(encoded.as_ref().to_vec());
-            self.tree.remove(&mut batch, encoded);
+            self.tree.remove(&mut batch, encoded.as_ref());
         }
         let rest = self.ok(iter.next().transpose())?;
         self.ok(self.tree.commit(batch))?;
@@ -406,7 +419,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             return Ok(false);
         }
         // Versions may have been added before the position from which this call resumed.
-        let left = resumed.and_then(|_| self.tree.range(first(), end()).next());
+        let left = resumed.and_then(|_| self.range(first(), end()).next());
         Ok(self.ok(left.transpose())?.is_none())
     }
 
@@ -422,8 +435,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     fn end_restore(&self, progress: &BTreeMap<StreamId, Progress>, horizon: Timestamp) -> Result<()> {
         let mut batch = self.tree.batch();
         self.put_progress(&mut batch, progress);
-        self.tree
-            .remove(&mut batch, encoding::INCOMPLETE_KEY.to_vec().into());
+        self.tree.remove(&mut batch, encoding::INCOMPLETE_KEY);
         self.commit_with_horizon(batch, horizon)?;
         Ok(())
     }
@@ -434,7 +446,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
 
     fn progress(&self) -> Result<BTreeMap<StreamId, Progress>> {
         let (start, end) = encoding::progress_bounds();
-        let items = self.tree.range(Bound::Included(start), Bound::Excluded(end));
+        let items = self.range(Bound::Included(start), Bound::Excluded(end));
         items
             .map(|item| {
                 let (key, value) = self.ok(item)?;

@@ -17,9 +17,7 @@ impl<T: Tree> TreeStore<T> {
         max_steps: usize,
     ) -> Result<(Swept, Option<Key>)> {
         let (start, end) = tree_bounds(range);
-        let mut iter = self
-            .tree
-            .range(Bound::Included(start), Bound::Excluded(end.clone()));
+        let mut iter = self.range(Bound::Included(start), Bound::Excluded(end.clone()));
         let mut sweep = SweepState::new();
         let mut steps = 0;
         let mut resume = None;
@@ -46,7 +44,7 @@ impl<T: Tree> TreeStore<T> {
                 sweep.group.skipped += 1;
                 if sweep.group.skipped.is_multiple_of(SEEK_AFTER) {
                     let from = Bound::Included(encoding::at(prefix, below));
-                    iter = self.tree.range(from, Bound::Excluded(end.clone()));
+                    iter = self.range(from, Bound::Excluded(end.clone()));
                 }
             } else if sweep.group.done {
                 sweep.drops.push(encoded);
@@ -76,9 +74,7 @@ impl<T: Tree> TreeStore<T> {
         max_steps: usize,
     ) -> Result<(u64, Option<Key>)> {
         let (start, end) = tree_bounds(keys);
-        let mut iter = self
-            .tree
-            .range(Bound::Included(start), Bound::Excluded(end.clone()));
+        let mut iter = self.range(Bound::Included(start), Bound::Excluded(end.clone()));
         let mut current = KeyVersions::default();
         let mut drops = Vec::new();
         let (mut steps, mut resume) = (0, None);
@@ -103,7 +99,7 @@ impl<T: Tree> TreeStore<T> {
                 current.skipped += 1;
                 if current.skipped.is_multiple_of(SEEK_AFTER) {
                     let from = Bound::Included(encoding::at(prefix, Timestamp(before.0.saturating_sub(1))));
-                    iter = self.tree.range(from, Bound::Excluded(end.clone()));
+                    iter = self.range(from, Bound::Excluded(end.clone()));
                 }
             }
         }
@@ -119,7 +115,7 @@ impl<T: Tree> TreeStore<T> {
         }
         let mut batch = self.tree.batch();
         for version in versions {
-            self.tree.remove(&mut batch, version);
+            self.tree.remove(&mut batch, version.as_ref());
         }
         self.commit_with_horizon(batch, horizon)?;
         Ok(())

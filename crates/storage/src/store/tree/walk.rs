@@ -13,7 +13,7 @@ impl<T: Tree> TreeStore<T> {
     pub(super) fn newest_of(&self, prefix: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
         let start = Bound::Included(encoding::at(prefix, at));
         let end = Bound::Included(encoding::at(prefix, Timestamp::ZERO));
-        match self.ok(self.tree.range(start, end).next().transpose())? {
+        match self.ok(self.range(start, end).next().transpose())? {
             None => Ok(None),
             Some((encoded, value)) => {
                 let (_, timestamp) = self.split(encoded.as_ref())?;
@@ -30,9 +30,7 @@ impl<T: Tree> TreeStore<T> {
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
         let (start, end) = tree_bounds(range);
-        let mut iter = self
-            .tree
-            .range(Bound::Included(start), Bound::Excluded(end.clone()));
+        let mut iter = self.range(Bound::Included(start), Bound::Excluded(end.clone()));
         let mut steps = 0;
         let mut current = KeyVersions::default();
         while let Some((encoded, value)) = self.ok(iter.next().transpose())? {
@@ -52,7 +50,7 @@ impl<T: Tree> TreeStore<T> {
                         true => Bound::Excluded(encoding::at(prefix, Timestamp::ZERO)),
                         false => Bound::Included(encoding::at(prefix, at)),
                     };
-                    iter = self.tree.range(from, Bound::Excluded(end.clone()));
+                    iter = self.range(from, Bound::Excluded(end.clone()));
                 }
                 continue;
             }
@@ -72,20 +70,21 @@ impl<T: Tree> TreeStore<T> {
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
         let (start, end) = tree_bounds(range);
-        let mut iter = self
-            .tree
-            .range(Bound::Included(start.clone()), Bound::Excluded(end));
+        let before = |end| {
+            let start = Bound::Included(start.clone());
+            self.tree.range(start, Bound::Excluded(end), Direction::Reverse)
+        };
+        let mut iter = before(end);
         let mut steps = 0;
         let mut current = KeyVersions::default();
-        while let Some((encoded, _)) = self.ok(iter.next_back().transpose())? {
+        while let Some((encoded, _)) = self.ok(iter.next().transpose())? {
             steps += 1;
             let (prefix, _) = self.split(encoded.as_ref())?;
             if prefix == current.prefix {
                 current.skipped += 1;
                 if current.skipped > SEEK_AFTER {
                     current.skipped = 0;
-                    let end = Bound::Excluded(prefix.to_vec());
-                    iter = self.tree.range(Bound::Included(start.clone()), end);
+                    iter = before(prefix.to_vec());
                 }
                 continue;
             }

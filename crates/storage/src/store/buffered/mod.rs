@@ -1,0 +1,302 @@
+//! Collects changes in memory, and gives them to an engine in large, sorted batches.
+//!
+//! ```text
+//! commit ──> active table ──full, or the interval has passed──> frozen table ──a thread──> engine
+//! read   ──> active table, over the frozen one, over the engine
+//! ```
+//! fjall needs several times as long for keys in random order, because each search misses the
+//! processor's caches. And when it waits for the disk, only the writing thread waits.
+//!
+//! A table is one batch of the engine, and tables are written in order. So a crash loses the last
+//! commits, but never one before another.
+
+mod overlay;
+mod table;
+
+use std::fmt::{self, Display};
+use std::ops::Bound;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use super::Direction;
+use super::tree::{Fault, MergeHorizon, Tree};
+use overlay::overlay;
+use table::{Change, Table};
+
+/// When the changes go to the engine.
+#[derive(Clone, Copy, Debug)]
+pub struct BufferLimits {
+    /// The memory of one table in bytes, about. A commit waits while two are full.
+    pub table_bytes: usize,
+    /// How long a change stays in memory at most, while the engine keeps up.
+    pub interval: Duration,
+}
+
+impl Default for BufferLimits {
+    fn default() -> Self {
+        Self {
+            table_bytes: 8 << 20,
+            interval: Duration::from_millis(500),
+        }
+    }
+}
+
+/// An error of the engine, with what it means for the files.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    fault: Fault,
+    what: String,
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.what)
+    }
+}
+
+fn failure<T: Tree>(error: T::Error) -> Failure {
+    Failure {
+        fault: T::fault(&error),
+        what: error.to_string(),
+    }
+}
+
+/// An engine behind a write buffer. Dropping it gives the engine what is left.
+///
+/// The engine's ranges must be snapshots. Otherwise a reader could meet a part of a later table.
+pub struct Buffered<T: Tree> {
+    shared: Arc<Shared<T>>,
+    writer: Option<JoinHandle<()>>,
+}
+
+struct Shared<T: Tree> {
+    engine: T,
+    limits: BufferLimits,
+    state: Mutex<State<T::Slice>>,
+    /// Signals a change of `frozen`, `failure` or `is_closing`, and the first change in a table.
+    changed: Condvar,
+    /// Held while a table is written.
+    writing: Mutex<()>,
+}
+
+struct State<S> {
+    active: Arc<Table<S>>,
+    /// Older than `active`. It stays until the engine has all of it.
+    frozen: Option<Arc<Table<S>>>,
+    /// Why a table could not be written. Nothing is written afterwards.
+    failure: Option<Failure>,
+    is_closing: bool,
+}
+
+impl<S> State<S> {
+    /// Begins a new table, unless the active one is empty or the previous one is still there.
+    fn freeze(&mut self) {
+        if self.frozen.is_none() && self.active.bytes() > 0 {
+            self.frozen = Some(std::mem::take(&mut self.active));
+        }
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+}
+
+impl<T: Tree> Buffered<T> {
+    /// Starts the thread that writes to the engine.
+    pub(super) fn new(engine: T, limits: BufferLimits) -> std::io::Result<Self> {
+        let shared = Arc::new(Shared {
+            engine,
+            limits,
+            state: Mutex::new(State {
+                active: Arc::default(),
+                frozen: None,
+                failure: None,
+                is_closing: false,
+            }),
+            changed: Condvar::new(),
+            writing: Mutex::new(()),
+        });
+        let own = shared.clone();
+        let thread = std::thread::Builder::new().name("store-writer".to_owned());
+        let writer = Some(thread.spawn(move || own.write_until_closed())?);
+        Ok(Self { shared, writer })
+    }
+
+    /// The engine with what it has so far.
+    #[cfg(test)]
+    pub(super) fn engine(&self) -> &T {
+        &self.shared.engine
+    }
+
+    /// The engine, after it has received all changes.
+    pub(super) fn drained(&self) -> Result<&T, Failure> {
+        // The first table may be one that was frozen earlier.
+        self.shared.write_table()?;
+        self.shared.write_table()?;
+        Ok(&self.shared.engine)
+    }
+}
+
+impl<T: Tree> Shared<T> {
+    fn lock(&self) -> MutexGuard<'_, State<T::Slice>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write_until_closed(&self) {
+        while self.wait_until_due() && self.write_table().is_ok() {}
+    }
+
+    /// Returns `false` when the buffer is closed.
+    fn wait_until_due(&self) -> bool {
+        let may_wait = |state: &mut State<_>| state.frozen.is_none() && !state.is_closing;
+        let is_idle = |state: &mut State<_>| may_wait(state) && state.active.bytes() == 0;
+        let state = self.changed.wait_while(self.lock(), is_idle);
+        let state = state.unwrap_or_else(PoisonError::into_inner);
+        let waited = self
+            .changed
+            .wait_timeout_while(state, self.limits.interval, may_wait);
+        !waited.unwrap_or_else(PoisonError::into_inner).0.is_closing
+    }
+
+    /// Gives the oldest table to the engine.
+    fn write_table(&self) -> Result<(), Failure> {
+        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock();
+        state.check()?;
+        state.freeze();
+        let Some(table) = state.frozen.clone() else {
+            return Ok(());
+        };
+        drop(state);
+        let written = match catch_unwind(AssertUnwindSafe(|| self.commit(&table))) {
+            Ok(committed) => committed.map_err(failure::<T>),
+            // Otherwise commits would wait for ever.
+            Err(_) => Err(Failure {
+                fault: Fault::Disk,
+                what: "the engine panicked in a write".to_owned(),
+            }),
+        };
+        let mut state = self.lock();
+        match &written {
+            Ok(()) => state.frozen = None,
+            Err(failure) => state.failure = Some(failure.clone()),
+        }
+        drop(state);
+        self.changed.notify_all();
+        written
+    }
+
+    fn commit(&self, table: &Table<T::Slice>) -> Result<(), T::Error> {
+        let mut batch = self.engine.batch();
+        table.for_each(|key, value| match value {
+            Some(value) => self.engine.insert(&mut batch, key, value.clone()),
+            None => self.engine.remove(&mut batch, key),
+        });
+        self.engine.commit(batch)
+    }
+}
+
+impl<T: Tree> Drop for Buffered<T> {
+    fn drop(&mut self) {
+        self.shared.lock().is_closing = true;
+        self.shared.changed.notify_all();
+        if let Some(writer) = self.writer.take() {
+            let _ = writer.join();
+        }
+        // What is lost here is read from the journal again.
+        let _ = self.drained();
+    }
+}
+
+impl<T: Tree> Tree for Buffered<T> {
+    type Slice = T::Slice;
+    type Batch = Vec<Change<T::Slice>>;
+    type Error = Failure;
+
+    fn get(&self, key: &[u8]) -> Result<Option<T::Slice>, Failure> {
+        let state = self.shared.lock();
+        let mut tables = std::iter::once(&state.active).chain(&state.frozen);
+        if let Some(value) = tables.find_map(|table| table.get(key)) {
+            return Ok(value);
+        }
+        drop(state);
+        self.shared.engine.get(key).map_err(failure::<T>)
+    }
+
+    fn range(
+        &self,
+        start: Bound<Vec<u8>>,
+        end: Bound<Vec<u8>>,
+        direction: Direction,
+    ) -> impl Iterator<Item = Result<(T::Slice, T::Slice), Failure>> + 'static {
+        // Under the lock, so that the engine's snapshot has no later table.
+        let state = self.shared.lock();
+        let [active, frozen] = [Some(&state.active), state.frozen.as_ref()]
+            .map(|table| table::range(table.cloned(), &start, &end, direction));
+        let stored = self.shared.engine.range(start, end, direction);
+        drop(state);
+        let stored = stored.map(|item| item.map_err(failure::<T>));
+        overlay(active, overlay(frozen, stored, direction), direction)
+    }
+
+    fn batch(&self) -> Self::Batch {
+        Vec::new()
+    }
+
+    fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: T::Slice) {
+        batch.push((key.into(), Some(value)));
+    }
+
+    fn remove(&self, batch: &mut Self::Batch, key: &[u8]) {
+        batch.push((key.into(), None));
+    }
+
+    fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {
+        let Shared { limits, changed, .. } = &*self.shared;
+        let is_full = |state: &State<_>| state.active.bytes() >= limits.table_bytes;
+        let state = changed.wait_while(self.shared.lock(), |state| {
+            is_full(state) && state.frozen.is_some() && state.failure.is_none()
+        });
+        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        state.check()?;
+        if is_full(&state) {
+            state.freeze();
+        }
+        if state.active.bytes() == 0 {
+            changed.notify_all();
+        }
+        state.active.extend(batch);
+        Ok(())
+    }
+
+    fn ingest(&self, records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Failure> {
+        self.drained()?.ingest(records).map_err(failure::<T>)
+    }
+
+    fn flush(&self) -> Result<(), Failure> {
+        self.drained()?.flush().map_err(failure::<T>)
+    }
+
+    fn merges(&self) -> Option<&MergeHorizon> {
+        self.shared.engine.merges()
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.shared.engine.disk_bytes()
+    }
+
+    fn fault(error: &Failure) -> Fault {
+        error.fault.clone()
+    }
+
+    fn close(self, dir: &Path) {
+        let shared = self.shared.clone();
+        drop(self);
+        if let Some(shared) = Arc::into_inner(shared) {
+            shared.engine.close(dir);
+        }
+    }
+}

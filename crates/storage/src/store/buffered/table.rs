@@ -1,0 +1,144 @@
+//! A sorted table of changes in memory.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use smallvec::SmallVec;
+
+use crate::store::Direction;
+
+/// The memory of a change besides its key and value, in bytes, about.
+const OVERHEAD_BYTES: usize = 96;
+/// The most changes that a reader takes under one lock.
+const MAX_CHUNK: usize = 128;
+
+/// A short key lies in the tree's node, so that a search follows no pointer to compare it.
+pub(super) type TableKey = SmallVec<[u8; 48]>;
+/// A key with its new value; `None` removes it.
+pub(super) type Change<S> = (TableKey, Option<S>);
+
+/// The last change of each key.
+pub(super) struct Table<S> {
+    changes: RwLock<BTreeMap<TableKey, Option<S>>>,
+    bytes: AtomicUsize,
+}
+
+impl<S> Default for Table<S> {
+    fn default() -> Self {
+        Self {
+            changes: RwLock::default(),
+            bytes: AtomicUsize::new(0),
+        }
+    }
+}
+
+impl<S> Table<S> {
+    /// The memory of all changes so far, including replaced ones.
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<TableKey, Option<S>>> {
+        self.changes.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<S: AsRef<[u8]> + Clone> Table<S> {
+    /// Adds a batch. Readers see all of it or nothing.
+    pub fn extend(&self, batch: Vec<Change<S>>) {
+        let size = |(key, value): &Change<S>| {
+            OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.as_ref().len())
+        };
+        self.bytes
+            .fetch_add(batch.iter().map(size).sum(), Ordering::Relaxed);
+        let mut changes = self.changes.write().unwrap_or_else(PoisonError::into_inner);
+        changes.extend(batch);
+    }
+
+    /// The change of this key, if there is one.
+    pub fn get(&self, key: &[u8]) -> Option<Option<S>> {
+        self.read().get(key).cloned()
+    }
+
+    /// Visits all changes in the order of their keys.
+    pub fn for_each(&self, mut visit: impl FnMut(&[u8], Option<&S>)) {
+        for (key, value) in self.read().iter() {
+            visit(key, value.as_ref());
+        }
+    }
+}
+
+/// The changes between two bounds. Not a snapshot: each key is read no earlier than the one before
+/// it.
+pub(super) fn range<S: Clone>(
+    table: Option<Arc<Table<S>>>,
+    start: &Bound<Vec<u8>>,
+    end: &Bound<Vec<u8>>,
+    direction: Direction,
+) -> Range<S> {
+    let [start, end] = [start, end].map(|bound| bound.as_ref().map(|key| TableKey::from_slice(key)));
+    Range {
+        table,
+        start,
+        end,
+        direction,
+        chunk: Vec::new().into_iter(),
+        chunk_len: 1,
+    }
+}
+
+/// Reads a table in growing chunks, because most readers want one change.
+pub(super) struct Range<S> {
+    /// `None` after the last chunk.
+    table: Option<Arc<Table<S>>>,
+    start: Bound<TableKey>,
+    end: Bound<TableKey>,
+    direction: Direction,
+    chunk: std::vec::IntoIter<Change<S>>,
+    chunk_len: usize,
+}
+
+impl<S: Clone> Range<S> {
+    fn read_chunk(&mut self) {
+        let Some(table) = self.table.take().filter(|_| !self.is_empty()) else {
+            return;
+        };
+        let changes = table.read();
+        let rest = changes.range::<TableKey, _>((self.start.as_ref(), self.end.as_ref()));
+        let copy = |(key, value): (&TableKey, &Option<S>)| (TableKey::from_slice(key), value.clone());
+        let (chunk, passed): (Vec<_>, _) = match self.direction {
+            Direction::Forward => (rest.take(self.chunk_len).map(copy).collect(), &mut self.start),
+            Direction::Reverse => (rest.rev().take(self.chunk_len).map(copy).collect(), &mut self.end),
+        };
+        drop(changes);
+        if let Some((last, _)) = chunk.get(self.chunk_len - 1) {
+            *passed = Bound::Excluded(TableKey::from_slice(last));
+            self.table = Some(table);
+        }
+        self.chunk_len = MAX_CHUNK.min(self.chunk_len * 4);
+        self.chunk = chunk.into_iter();
+    }
+
+    /// Whether the bounds leave no key. `BTreeMap::range` would panic for some of these.
+    fn is_empty(&self) -> bool {
+        use Bound::{Excluded, Included, Unbounded};
+        match (&self.start, &self.end) {
+            (Unbounded, _) | (_, Unbounded) => false,
+            (Included(start), Included(end)) => start > end,
+            (Included(start) | Excluded(start), Included(end) | Excluded(end)) => start >= end,
+        }
+    }
+}
+
+impl<S: Clone> Iterator for Range<S> {
+    type Item = Change<S>;
+
+    fn next(&mut self) -> Option<Change<S>> {
+        if self.chunk.len() == 0 && self.table.is_some() {
+            self.read_chunk();
+        }
+        self.chunk.next()
+    }
+}

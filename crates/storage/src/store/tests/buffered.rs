@@ -1,0 +1,124 @@
+//! The write buffer in front of fjall.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use super::*;
+use crate::store::buffered::BufferLimits;
+use crate::store::tree::Tree;
+
+const NEVER: Duration = Duration::from_secs(3_600);
+
+fn open(dir: &tempfile::TempDir, table_bytes: usize, interval: Duration) -> FjallStore {
+    let limits = BufferLimits {
+        table_bytes,
+        interval,
+    };
+    FjallStore::open_with(dir.path(), CACHE_BYTES, limits).unwrap()
+}
+
+/// After the metadata. Every third one is too long to lie in a node of the table.
+fn key(number: u8) -> Vec<u8> {
+    let len = if number.is_multiple_of(3) { 60 } else { 1 };
+    [vec![9], vec![number; len]].concat()
+}
+
+fn commit(tree: &impl Tree, changes: &[(u8, Option<u8>)]) {
+    let mut batch = tree.batch();
+    for (number, value) in changes {
+        match value {
+            Some(value) => tree.insert(&mut batch, &key(*number), vec![*value].into()),
+            None => tree.remove(&mut batch, &key(*number)),
+        }
+    }
+    assert!(tree.commit(batch).is_ok());
+}
+
+fn numbers<S: AsRef<[u8]>, E>(records: impl Iterator<Item = Result<(S, S), E>>) -> Vec<(u8, u8)> {
+    let record = |(key, value): (S, S)| (key.as_ref()[1], value.as_ref()[0]);
+    records.map(|item| record(item.ok().unwrap())).collect()
+}
+
+fn all(tree: &impl Tree) -> Vec<(u8, u8)> {
+    numbers(tree.range(Bound::Included(key(0)), Bound::Unbounded, Direction::Forward))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(30))]
+
+    #[test]
+    fn the_buffer_and_the_engine_read_as_one_map(
+        table_bytes in prop::sample::select(vec![1, 2_000, 1 << 20]),
+        steps in prop::collection::vec(
+            (
+                prop::collection::vec((0..40_u8, any::<Option<u8>>()), 0..30),
+                prop::bool::weighted(0.2),
+                (0..40_u8, any::<bool>(), 0..40_u8, any::<bool>()),
+            ),
+            1..20,
+        ),
+    ) {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(&dir, table_bytes, NEVER);
+        let mut model = BTreeMap::new();
+        for (changes, drains, (first, has_first, last, has_last)) in steps {
+            commit(&store.tree, &changes);
+            model.extend(changes);
+            if drains {
+                store.tree.drained().unwrap();
+            }
+            let found = store.tree.get(&key(first)).unwrap().map(|value| value[0]);
+            prop_assert_eq!(found, model.get(&first).copied().flatten());
+            let bound = |number, has| if has { Bound::Included(number) } else { Bound::Excluded(number) };
+            let bounds = (bound(first.min(last), has_first), bound(first.max(last), has_last));
+            let mut expected: Vec<_> = model
+                .iter()
+                .filter(|(number, _)| std::ops::RangeBounds::contains(&bounds, *number))
+                .filter_map(|(number, value)| Some((*number, (*value)?)))
+                .collect();
+            for direction in [Direction::Forward, Direction::Reverse] {
+                let found = store.tree.range(bounds.0.map(key), bounds.1.map(key), direction);
+                prop_assert_eq!(&numbers(found), &expected);
+                expected.reverse();
+            }
+        }
+        let before = all(&store.tree);
+        drop(store);
+        prop_assert_eq!(all(&open(&dir, 1, NEVER).tree), before, "the rest is written at the end");
+    }
+}
+
+/// As a sweep removes a tombstone (1) and the version that it hides (2) in one batch.
+#[test]
+fn an_open_range_does_not_see_a_part_of_a_later_table() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir, 1 << 20, NEVER);
+    commit(&store.tree, &[(1, Some(0))]);
+    store.tree.drained().unwrap();
+    commit(&store.tree, &[(2, Some(7))]);
+    let range = store
+        .tree
+        .range(Bound::Included(key(0)), Bound::Unbounded, Direction::Forward);
+    store.tree.drained().unwrap();
+    commit(&store.tree, &[(1, None), (2, None)]);
+    store.tree.drained().unwrap();
+    assert_eq!(numbers(range), [(1, 0), (2, 7)]);
+    assert_eq!(all(&store.tree), []);
+}
+
+#[test]
+fn changes_reach_the_engine_when_a_table_is_full_or_old() {
+    for (table_bytes, interval) in [(1, NEVER), (1 << 20, Duration::from_millis(5))] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(&dir, table_bytes, interval);
+        for number in 1..=3 {
+            commit(&store.tree, &[(number, Some(0))]);
+            commit(&store.tree, &[(0, None)]);
+            let has_arrived = |_| {
+                std::thread::sleep(Duration::from_millis(5));
+                all(store.tree.engine()).contains(&(number, 0))
+            };
+            assert!((0..6_000).any(has_arrived), "{table_bytes} bytes, {interval:?}");
+        }
+    }
+}

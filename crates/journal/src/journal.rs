@@ -46,7 +46,7 @@ use closures::RecentClosures;
 use commits::CommittedStreams;
 
 pub use append::MAX_OWNER_BYTES;
-pub use fetch::{Fetched, ReadSpan};
+pub use fetch::{Detail, Fetched, ReadSpan};
 pub use status::Figures;
 pub use trimming::TrimPlan;
 

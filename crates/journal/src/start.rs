@@ -164,7 +164,7 @@ fn open_registered(
     disk::check_current(&**files)?;
     let label = label_of(identity);
     let mut streams = BTreeMap::new();
-    let mut each = |record, location| recover(&mut streams, identity, record, location);
+    let mut each = |record, location| recover(&mut streams, identity, config, record, location);
     // Whether to replace the disk is decided now, so any damage must be found now.
     let scan = match config.replace_lost_disk {
         true => Scan::All,
@@ -203,6 +203,7 @@ fn label_of(identity: &DiskIdentity) -> DiskLabel {
 fn recover(
     streams: &mut BTreeMap<StreamId, Stream>,
     identity: &DiskIdentity,
+    config: &Config,
     record: Body,
     location: Location,
 ) -> Result<(), String> {
@@ -217,7 +218,12 @@ fn recover(
         stream.log.on_recovered_all();
     }
     match record {
-        Body::Entry(_, entry) => stream.recover(&entry, location)?,
+        Body::Entry(_, entry) => {
+            stream.recover(&entry, location)?;
+            if location.is_large(config.segment_bytes) {
+                stream.large.note(&entry);
+            }
+        }
         Body::Promise(_, epoch, owner) => {
             stream.log.on_recovered_promise(epoch, owner.clone());
             stream.durable.on_promise(epoch, owner.clone());

@@ -8,6 +8,7 @@
 
 mod block_queue;
 mod index;
+mod large;
 mod replaced;
 mod tail;
 
@@ -18,6 +19,7 @@ use meridian_types::{Epoch, LogBase, Lsn, NodeName, Position, Timestamp};
 use tokio::time::Instant;
 
 pub use index::{Index, Slot};
+pub use large::LargeEntries;
 pub use replaced::ReplacedEntries;
 pub use tail::Tail;
 
@@ -31,6 +33,8 @@ pub struct Stream {
     pub index: Index,
     /// The newest entries.
     pub tail: Tail,
+    /// The ids of large entries.
+    pub large: LargeEntries,
     /// The highest commit timestamp and lease end of the log, and how the log was released.
     pub summary: RecoveredLog,
     /// The epoch and matched position of the last append that was synced.
@@ -97,6 +101,7 @@ impl Stream {
             log,
             index: Index::default(),
             tail: Tail::default(),
+            large: LargeEntries::default(),
             summary: RecoveredLog::default(),
             persisted: (Epoch(0), Position::START),
             acked: (Epoch(0), Vec::new()),
@@ -264,6 +269,7 @@ impl Stream {
         self.log.on_recovered_committed(base.position.lsn);
         self.log.trim(base.position.lsn);
         self.index.trim(base);
+        self.large.trim(base.position.lsn);
         for undo in undos {
             if let Some(index) = &mut undo.replaced_index {
                 index.trim(base);

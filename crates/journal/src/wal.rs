@@ -148,7 +148,7 @@ impl Wal {
         };
         self.advance_mark()?;
         for (record, location) in records.iter().zip(&group.locations) {
-            self.index.add(record, *location);
+            self.index.add(record, *location, self.segment_bytes);
         }
         Ok(group.locations)
     }

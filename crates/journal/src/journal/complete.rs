@@ -69,7 +69,7 @@ impl Journal {
         }
         for (record, location) in records.iter().zip(locations) {
             log_durable(record);
-            place(state, record, location, has_cuts);
+            place(state, record, location, has_cuts, self.config.segment_bytes);
         }
         let mut progress = false;
         for pending in done {
@@ -150,7 +150,7 @@ fn queued(state: &JournalState) -> impl Iterator<Item = &Decision> {
     state.pending.iter().flat_map(|pending| &pending.decisions)
 }
 
-fn place(state: &mut JournalState, record: &Body, location: Location, has_cuts: bool) {
+fn place(state: &mut JournalState, record: &Body, location: Location, has_cuts: bool, segment_bytes: u64) {
     let (id, entry) = match record {
         Body::Entry(id, entry) => (id, entry),
         other => return note_durable(state, other, location),
@@ -158,6 +158,9 @@ fn place(state: &mut JournalState, record: &Body, location: Location, has_cuts: 
     let Some(stream) = state.streams.get_mut(id) else {
         return;
     };
+    if location.is_large(segment_bytes) {
+        stream.large.note(entry);
+    }
     let later = state
         .pending
         .iter_mut()

@@ -35,6 +35,15 @@ pub struct ReadSpan {
     pub base: Option<LogBase>,
 }
 
+/// How much of each entry a reader wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// All of it.
+    Whole,
+    /// Everything except the payload.
+    Header,
+}
+
 /// Where to get an entry from.
 enum Wanted {
     Held(Entry),
@@ -68,7 +77,7 @@ impl Journal {
                 true => found.log.last().lsn,
                 false => found.log.committed(),
             };
-            Ok(Ok(plan(found, after.next(), end, budget)))
+            Ok(Ok(plan(found, after.next(), end, Detail::Whole, budget)))
         })
     }
 
@@ -115,14 +124,20 @@ impl Journal {
         stream: StreamId,
         from: Lsn,
         to: Position,
+        detail: Detail,
         budget: usize,
     ) -> Result<Vec<Entry>, KvError> {
         let fetched = self.fetch(stream, |state| {
             let found = found(state, stream, to)?;
-            Ok(Ok(plan(found, from, to.lsn, budget)))
+            Ok(Ok(plan(found, from, to.lsn, detail, budget)))
         })?;
         match fetched {
-            Fetched::Entries(entries) => Ok(entries),
+            Fetched::Entries(mut entries) => {
+                if detail == Detail::Header {
+                    entries.iter_mut().for_each(|entry| entry.payload.clear());
+                }
+                Ok(entries)
+            }
             Fetched::Trimmed(_) => Ok(Vec::new()),
         }
     }
@@ -246,7 +261,7 @@ fn not_held(stream: StreamId, to: Position) -> KvError {
     }
 }
 
-fn plan(stream: &Stream, from: Lsn, to: Lsn, budget: usize) -> Vec<Wanted> {
+fn plan(stream: &Stream, from: Lsn, to: Lsn, detail: Detail, budget: usize) -> Vec<Wanted> {
     let mut wanted = Vec::new();
     let mut bytes = 0;
     for lsn in (from.0.max(1)..=to.0).take(MAX_ENTRIES) {
@@ -265,6 +280,20 @@ fn plan(stream: &Stream, from: Lsn, to: Lsn, budget: usize) -> Vec<Wanted> {
         ) else {
             break;
         };
+        if detail == Detail::Header
+            && let Some(txn) = stream.large.txn(position)
+        {
+            bytes += OVERHEAD_BYTES;
+            wanted.push(Wanted::Held(Entry {
+                epoch: position.epoch.0,
+                lsn: lsn.0,
+                kind: slot.kind.into(),
+                timestamp: slot.timestamp.0,
+                txn: txn.to_bytes(),
+                ..Entry::default()
+            }));
+            continue;
+        }
         bytes += slot.location.len as usize + OVERHEAD_BYTES;
         wanted.push(Wanted::Written(position, slot.location));
     }

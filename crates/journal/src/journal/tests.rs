@@ -140,7 +140,10 @@ impl Bench {
         let mut next = first;
         let mut entries = Vec::new();
         while next <= to.lsn {
-            let read = self.journal.read_log(STREAM, next, to, 100).unwrap();
+            let read = self
+                .journal
+                .read_log(STREAM, next, to, Detail::Whole, 100)
+                .unwrap();
             next = Lsn(read.last().expect("entries are missing").lsn).next();
             entries.extend(read);
         }

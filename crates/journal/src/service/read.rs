@@ -5,11 +5,11 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use meridian_rpc::KvError;
-use meridian_rpc::internal::{self, Entry, ReadRequest, ReadResponse};
+use meridian_rpc::internal::{self, ReadRequest, ReadResponse};
 use meridian_types::{LogBase, Lsn, Position, StreamId, Timestamp};
 use tonic::Status;
 
-use crate::journal::{Journal, ReadSpan};
+use crate::journal::{Detail, Journal, ReadSpan};
 
 /// The rest of a read.
 struct Reading {
@@ -19,7 +19,7 @@ struct Reading {
     to: Position,
     /// The base of the log, to be sent with the first entries.
     base: Option<LogBase>,
-    headers_only: bool,
+    detail: Detail,
     is_done: bool,
 }
 
@@ -38,7 +38,10 @@ pub fn serve(
         next: first,
         to,
         base,
-        headers_only: request.headers_only,
+        detail: match request.headers_only {
+            true => Detail::Header,
+            false => Detail::Whole,
+        },
         is_done: false,
     };
     Ok(stream::unfold(reading, next_batch).boxed())
@@ -56,14 +59,11 @@ async fn next_batch(mut reading: Reading) -> Option<(Result<ReadResponse, Status
     let budget = reading.journal.config().batch_bytes;
     let read = reading
         .journal
-        .read_log(reading.stream, reading.next, reading.to, budget);
+        .read_log(reading.stream, reading.next, reading.to, reading.detail, budget);
     let result = match read {
-        Ok(mut entries) => match entries.last() {
+        Ok(entries) => match entries.last() {
             Some(last) => {
                 reading.next = Lsn(last.lsn).next();
-                if reading.headers_only {
-                    entries.iter_mut().for_each(strip);
-                }
                 Ok(ReadResponse { entries, base })
             }
             // Fail, because the caller would take an early end for the complete answer.
@@ -82,8 +82,4 @@ async fn next_batch(mut reading: Reading) -> Option<(Result<ReadResponse, Status
         }
     };
     Some((result, reading))
-}
-
-fn strip(entry: &mut Entry) {
-    entry.payload.clear();
 }

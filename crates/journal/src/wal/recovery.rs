@@ -88,7 +88,7 @@ impl Wal {
         } else {
             let last = read_completed(&*files, &label, &numbers, begin_at, scan, each, &mut recovered)?;
             let mut each = |body: Body, location| {
-                index.add(&body, location);
+                index.add(&body, location, segment_bytes);
                 each(body, location)
             };
             read_active(&last, place, segment_bytes, &mut each, &mut recovered)?

@@ -1,10 +1,11 @@
-//! The index file of a completed segment: its records without payloads and ids of transactions.
-//! Recovery reads it instead of the segment.
+//! The index file of a completed segment: its records without payloads, and with ids of
+//! transactions only for large entries. Recovery reads it instead of the segment.
 //!
 //! ```text
 //! file    = "MRDNIDX\n" | format u32 | item* | segment u64 | end u64 | last crc u32 | checksum u32     (little endian)
 //! item    = length | crc u32 | 1 | stream | epoch | lsn | kind | timestamp u64      an entry; numbers without a type are varints
 //!         | length | crc u32 | 2 | record                                           anything else, encoded as in a segment
+//!         | length | crc u32 | 3 | stream | epoch | lsn | kind | timestamp u64 | id  a large entry; not in format 1
 //! ```
 //! The file is never synced, and the log does not depend on it: if it is missing, torn, of another
 //! format, or does not end where its segment does, recovery reads the segment.
@@ -15,6 +16,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use meridian_rpc::internal::Entry;
 use meridian_types::StreamId;
 use meridian_types::mutation::{Rule, is_broken};
+use prost::encoding::{decode_varint, encode_varint};
 
 use super::Location;
 use super::format::{self, Body, Decoded, HEADER_BYTES, Reader};
@@ -23,9 +25,12 @@ use super::segments::segment_number;
 use crate::files::{Files, read_exact_at};
 
 /// The magic bytes and the version of the format.
-const FRONT: &[u8; 12] = b"MRDNIDX\n\x01\0\0\0";
+const FRONT: &[u8; 12] = b"MRDNIDX\n\x02\0\0\0";
+const FRONT_1: &[u8; 12] = b"MRDNIDX\n\x01\0\0\0";
 const ENTRY: u8 = 1;
 const OTHER: u8 = 2;
+const LARGE_ENTRY: u8 = 3;
+const TXN_BYTES: usize = 16;
 
 /// The file name of a segment's index.
 pub fn index_name(segment: u64) -> String {
@@ -54,21 +59,25 @@ pub(super) struct IndexBuilder {
 
 impl IndexBuilder {
     /// Adds the next record of the segment.
-    pub fn add(&mut self, body: &Body, location: Location) {
+    pub fn add(&mut self, body: &Body, location: Location, segment_bytes: u64) {
         let out = &mut self.items;
-        put_varint(out, location.len.into());
+        encode_varint(location.len.into(), out);
         out.put_u32_le(location.crc);
         if let Body::Entry(stream, entry) = body {
-            out.put_u8(ENTRY);
+            let has_txn = location.is_large(segment_bytes) && entry.txn.len() == TXN_BYTES;
+            out.put_u8(if has_txn { LARGE_ENTRY } else { ENTRY });
             for number in [
                 stream.0,
                 entry.epoch,
                 entry.lsn,
                 entry.kind.cast_unsigned().into(),
             ] {
-                put_varint(out, number);
+                encode_varint(number, out);
             }
             out.put_u64_le(entry.timestamp);
+            if has_txn {
+                out.put_slice(&entry.txn);
+            }
         } else {
             out.put_u8(OTHER);
             // Only entries have a payload, or can be too large.
@@ -110,7 +119,8 @@ impl SegmentIndex {
         let len = file.len().ok().filter(|len| *len < 2 * end.offset)?;
         let bytes = read_exact_at(&*file, 0, usize::try_from(len).ok()?).ok()?;
         let (content, checksum) = bytes.split_last_chunk()?;
-        let items = content.strip_prefix(FRONT)?.strip_suffix(&*back_of(end))?;
+        let items = content.strip_prefix(FRONT).or(content.strip_prefix(FRONT_1))?;
+        let items = items.strip_suffix(&*back_of(end))?;
         if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) && !is_broken(Rule::IndexChecksum) {
             return None;
         }
@@ -136,13 +146,17 @@ impl SegmentIndex {
             crc: reader.u32()?,
         };
         let body = match reader.u8()? {
-            ENTRY => {
+            item @ (ENTRY | LARGE_ENTRY) => {
                 let stream = StreamId(varint(&mut reader)?);
                 let entry = Entry {
                     epoch: varint(&mut reader)?,
                     lsn: varint(&mut reader)?,
                     kind: u32::try_from(varint(&mut reader)?).ok()?.cast_signed(),
                     timestamp: reader.u64()?,
+                    txn: match item {
+                        LARGE_ENTRY => self.items.slice_ref(reader.take(TXN_BYTES)?),
+                        _ => Bytes::new(),
+                    },
                     ..Entry::default()
                 };
                 Body::Entry(stream, entry)
@@ -163,25 +177,8 @@ impl SegmentIndex {
     }
 }
 
-/// Seven bits in each byte, the lowest first. The highest bit says that more follow.
-fn put_varint(out: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        out.put_u8(number.to_le_bytes()[0] | 0x80);
-        number >>= 7;
-    }
-    out.put_u8(number.to_le_bytes()[0]);
-}
-
 fn varint(reader: &mut Reader<'_>) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = reader.u8()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
+    decode_varint(&mut reader.0).ok()
 }
 
 #[cfg(test)]
@@ -201,7 +198,7 @@ mod tests {
     fn written(records: &[(Body, Location)]) -> MemoryFiles {
         let (files, mut index) = (MemoryFiles::new(), IndexBuilder::default());
         for (body, location) in records {
-            index.add(body, *location);
+            index.add(body, *location, 1 << 20);
         }
         index.write(&files, END).unwrap();
         files
@@ -235,9 +232,14 @@ mod tests {
 
     /// Released versions write these bytes.
     #[test]
-    fn format_1_is_read() {
-        let files = MemoryFiles::new();
-        files.create(&index_name(3)).unwrap();
+    fn all_formats_are_read_and_the_newest_is_written() {
+        let mut large = records(1, 2, 300, 1);
+        if let Body::Entry(_, entry) = &mut large[1].0 {
+            entry.txn = Bytes::from_static(b"0123456789abcdef");
+        }
+        let (files, newest) = (written(&large), include_bytes!("../../fixtures/2.index"));
+        assert_eq!(files.content(&index_name(3)).unwrap(), newest);
+        assert_eq!(read(&files, END), Some(large));
         files.set_content(&index_name(3), include_bytes!("../../fixtures/1.index").to_vec());
         assert_eq!(read(&files, END), Some(records(1, 2, 300, 1)));
     }

@@ -15,6 +15,8 @@ const MAX_OPEN: usize = 32;
 /// Records with at most this gap between them are read in one call.
 const MAX_GAP_BYTES: u64 = 16 << 10;
 const MAX_READ_BYTES: u64 = 1 << 20;
+/// The most records of a segment that count as large.
+const MAX_LARGE_RECORDS: u64 = 8_192;
 
 /// The file name of a segment. Names sort in the order of the numbers.
 pub fn segment_name(number: u64) -> String {
@@ -49,6 +51,12 @@ impl Location {
     /// Whether the record was written and synced.
     pub fn is_placed(&self) -> bool {
         self.segment != 0
+    }
+
+    /// Whether the record is so large that reading it only for its header would be wasteful. A
+    /// segment has few such records, so their ids fit into memory.
+    pub fn is_large(&self, segment_bytes: u64) -> bool {
+        u64::from(self.len) >= segment_bytes / MAX_LARGE_RECORDS
     }
 
     /// Whether the record is in the base file.

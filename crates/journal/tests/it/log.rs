@@ -47,7 +47,7 @@ fn open(files: &MemoryFiles) -> Result<(Wal, Vec<Body>), StartError> {
 
 fn as_in_an_index(mut record: Body) -> Body {
     if let Body::Entry(_, entry) = &mut record {
-        entry.txn.clear();
+        // In such small segments all entries count as large, and keep their ids.
         entry.payload.clear();
     }
     record

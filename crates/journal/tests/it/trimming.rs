@@ -742,3 +742,25 @@ async fn damage_in_a_segment_that_recovery_skips_stops_the_node_and_its_next_sta
     let names = files.list().unwrap();
     assert_eq!(names.iter().filter_map(|name| segment_of_file(name)).count(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn headers_of_large_entries_are_not_read_from_the_segments() {
+    let (world, files) = (World::default(), registered("j1", 1));
+    let (mut node, _link) = filled(&world, &files).await;
+    let mut headers = world.read_all("j1").await;
+    headers.iter_mut().for_each(|entry| entry.payload.clear());
+    // A commit. Reading it would stop the node.
+    let mut bytes = files.content(&segment_name(2)).unwrap();
+    bytes[900] ^= 1;
+    files.set_content(&segment_name(2), bytes);
+    let request = ReadRequest {
+        stream: STREAM,
+        headers_only: true,
+        ..ReadRequest::default()
+    };
+    for when in ["as written", "as recovered"] {
+        assert_eq!(world.read("j1", request).await.unwrap(), headers, "{when}");
+        node.stop().await;
+        node = start(&world, &files).await;
+    }
+}

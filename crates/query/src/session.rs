@@ -13,6 +13,7 @@
 
 mod ops;
 mod output;
+mod piggyback;
 mod table;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,16 +21,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::stream::{BoxStream, FuturesUnordered};
+use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::running::Running;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{
-    SessionClosing, SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse,
-};
+use meridian_rpc::v1::{SessionClosing, SessionHello, SessionOp, SessionRequest, SessionResponse};
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
@@ -37,7 +36,8 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::processor::Processor;
-use output::Output;
+use output::{Output, Queued};
+use piggyback::Piggyback;
 use table::{CompletedKind, CompletedOp, ScanSlot, Table};
 
 /// Most replies that wait to be sent.
@@ -73,10 +73,7 @@ pub(crate) fn open(
         operations: u32::try_from(processor.config.session_operations).unwrap_or(u32::MAX),
     };
     // The queue is still empty, so this cannot fail.
-    let _ = sender.try_send(SessionReply {
-        id: 0,
-        reply: Some(Reply::Hello(hello)),
-    });
+    let _ = sender.try_send(Queued::new(0, Reply::Hello(hello)));
     let session = Session {
         output: Output::new(sender, processor.clone()),
         processor,
@@ -84,12 +81,13 @@ pub(crate) fn open(
         table: Table::default(),
         scans: BTreeMap::new(),
         backlog: VecDeque::new(),
-        running: FuturesUnordered::new(),
+        running: Running::default(),
         input_ended: false,
     };
     tokio::spawn(session.run(input, permit));
     let batches = Batches::new(replies, OUTPUT_QUEUE, MESSAGE_BYTES, output::size);
-    Ok(batches.map(|replies| Ok(SessionResponse { replies })).boxed())
+    let messages = Piggyback::new(batches, OUTPUT_QUEUE);
+    Ok(messages.map(|replies| Ok(SessionResponse { replies })).boxed())
 }
 
 struct Session {
@@ -101,7 +99,7 @@ struct Session {
     scans: BTreeMap<u64, ScanSlot>,
     /// Operations received but not started yet: at most those of one message.
     backlog: VecDeque<SessionOp>,
-    running: FuturesUnordered<BoxFuture<'static, CompletedOp>>,
+    running: Running<CompletedOp>,
     input_ended: bool,
 }
 
@@ -129,10 +127,10 @@ impl Session {
                         break;
                     }
                 }
-                Some(done) = self.running.next(), if !self.running.is_empty() => {
+                done = self.running.next(), if !self.running.is_empty() => {
                     // Operations often end together, so handle all that have ended.
                     let mut takes_more = self.finish(done);
-                    while takes_more && let Some(Some(done)) = self.running.next().now_or_never() {
+                    while takes_more && let Some(done) = self.running.next().now_or_never() {
                         takes_more = self.finish(done);
                     }
                     if !takes_more {

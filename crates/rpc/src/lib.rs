@@ -22,6 +22,7 @@ pub mod metered;
 pub mod network;
 pub mod owner;
 pub mod predicate;
+pub mod running;
 pub mod service;
 pub mod shorten;
 pub mod thread;

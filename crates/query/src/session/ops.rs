@@ -91,17 +91,8 @@ impl Session {
     /// Sends a reply that is already known.
     fn answer(&mut self, id: u64, result: KvResult<Reply>) {
         let output = self.output.clone();
-        self.running.push(
-            async move {
-                CompletedOp {
-                    txn: 0,
-                    generation: u64::MAX,
-                    kind: CompletedKind::Shared,
-                    answered: output.answer(id, result).await,
-                }
-            }
-            .boxed(),
-        );
+        let answered = async move { output.answer(id, result).await };
+        self.running.push(answered.map(CompletedOp::standalone).boxed());
     }
 
     /// Runs an operation that belongs to no transaction of the session.
@@ -117,12 +108,7 @@ impl Session {
                 let result = work.await;
                 processor.figures.time(Some(operation), began.elapsed());
                 drop(permit);
-                CompletedOp {
-                    txn: 0,
-                    generation: u64::MAX,
-                    kind: CompletedKind::Shared,
-                    answered: output.answer(id, result).await,
-                }
+                CompletedOp::standalone(output.answer(id, result).await)
             }
             .boxed(),
         );
@@ -155,7 +141,17 @@ impl Session {
         let reply = reply.map_err(Clone::clone);
         // Keep a failed `Begin` too, so that operations already sent for it get the same error.
         self.table.insert(number, begun);
-        self.answer(id, reply);
+        let is_read = |op: &Op| matches!(op, Op::Get(_) | Op::BatchGet(_) | Op::Scan(_));
+        let next = self.backlog.front().filter(|next| next.txn == number);
+        match (reply, next.and_then(|next| next.op.as_ref())) {
+            // The client has sent a read without waiting for this reply.
+            (Ok(began), Some(op)) if is_read(op) => {
+                let output = self.output.clone();
+                let answered = async move { output.send_interim(id, began).await };
+                self.running.push(answered.map(CompletedOp::standalone).boxed());
+            }
+            (reply, _) => self.answer(id, reply),
+        }
     }
 
     /// Starts an operation of a transaction whose turn has come.
@@ -411,7 +407,10 @@ async fn commit(
     deadline: Instant,
 ) -> KvResult<Reply> {
     if let CommitStep::Ready(prepared) = processor.prepare_commit(txn, deadline).await? {
-        if !output.send(id, Reply::Committing(prepared.token().into())).await {
+        if !output
+            .send_interim(id, Reply::Committing(prepared.token().into()))
+            .await
+        {
             // The client does not know the token. Dropping `prepared` rolls the transaction back.
             return Err(KvError::Aborted {
                 why: "its client reads no replies".to_owned(),

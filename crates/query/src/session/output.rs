@@ -10,10 +10,27 @@ use tokio::sync::mpsc;
 
 use crate::processor::Processor;
 
+/// A reply on its way to the client.
+pub(super) struct Queued {
+    pub(super) reply: SessionReply,
+    /// Another reply will follow, and the client does nothing before it has that one.
+    pub(super) is_interim: bool,
+}
+
+impl Queued {
+    pub(super) fn new(id: u64, reply: Reply) -> Self {
+        let reply = Some(reply);
+        Self {
+            reply: SessionReply { id, reply },
+            is_interim: false,
+        }
+    }
+}
+
 /// The sender of replies. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Output {
-    queue: mpsc::Sender<SessionReply>,
+    queue: mpsc::Sender<Queued>,
     slow_client: Duration,
     /// Counts errors.
     processor: Arc<Processor>,
@@ -21,7 +38,7 @@ pub(super) struct Output {
 
 impl Output {
     /// Gives up on a client that reads nothing for `slow_client_ms`.
-    pub(super) fn new(queue: mpsc::Sender<SessionReply>, processor: Arc<Processor>) -> Self {
+    pub(super) fn new(queue: mpsc::Sender<Queued>, processor: Arc<Processor>) -> Self {
         Self {
             queue,
             slow_client: Duration::from_millis(processor.config.slow_client_ms),
@@ -31,11 +48,20 @@ impl Output {
 
     /// Sends a reply; waits for room. Returns `false` if the client is gone or reads nothing.
     pub(super) async fn send(&self, id: u64, reply: Reply) -> bool {
-        let reply = SessionReply {
-            id,
-            reply: Some(reply),
+        self.enqueue(Queued::new(id, reply)).await
+    }
+
+    /// Like [`Self::send`], for a small reply that may share a message with the next one.
+    pub(super) async fn send_interim(&self, id: u64, reply: Reply) -> bool {
+        let queued = Queued {
+            is_interim: true,
+            ..Queued::new(id, reply)
         };
-        self.queue.send_timeout(reply, self.slow_client).await.is_ok()
+        self.enqueue(queued).await
+    }
+
+    async fn enqueue(&self, queued: Queued) -> bool {
+        self.queue.send_timeout(queued, self.slow_client).await.is_ok()
     }
 
     /// Sends the result of an operation.
@@ -52,9 +78,9 @@ impl Output {
 }
 
 /// Approximate size of a reply in a message, in bytes.
-pub(super) fn size(reply: &SessionReply) -> usize {
+pub(super) fn size(queued: &Queued) -> usize {
     let value = |got: &GetResponse| got.value.as_ref().map_or(0, bytes::Bytes::len) + 16;
-    let content = match &reply.reply {
+    let content = match &queued.reply.reply {
         Some(Reply::Value(got)) => value(got),
         Some(Reply::Values(got)) => got.values.iter().map(value).sum(),
         Some(Reply::Executed(executed)) => executed.values.iter().map(value).sum(),

@@ -54,6 +54,18 @@ pub(super) struct CompletedOp {
     pub(super) answered: bool,
 }
 
+impl CompletedOp {
+    /// An operation for which no other one waits.
+    pub(super) fn standalone(answered: bool) -> Self {
+        Self {
+            txn: 0,
+            generation: u64::MAX,
+            kind: CompletedKind::Shared,
+            answered,
+        }
+    }
+}
+
 /// The kind of an operation that has ended.
 pub(super) enum CompletedKind {
     Shared,

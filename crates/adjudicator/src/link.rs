@@ -12,15 +12,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
+use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::internal::{AppendBatch, AppendReply, AppendReplyBatch};
 use meridian_types::StreamId;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::context::Context;
 use crate::journals;
@@ -72,15 +73,15 @@ pub(crate) fn jittered(duration: Duration, rng: &mut StdRng) -> Duration {
     duration.mul_f64(rng.random_range(0.5..=1.0))
 }
 
-type Opened = (mpsc::Sender<LinkMessage>, Streaming<AppendReplyBatch>);
+type Opened = (mpsc::Sender<LinkMessage>, Messages<AppendReplyBatch>);
 
 async fn connect(ctx: &Context, replica: usize) -> Result<Opened, Status> {
     let (outgoing, queue) = mpsc::channel(QUEUE_MESSAGES);
     let messages = appends(ctx.env.node.0.clone(), queue, ctx.config.append_batch_bytes);
     let mut client = journals::client(ctx, replica);
-    let call = client.append(messages);
+    let call = client.append(direct::request(messages.boxed()));
     match tokio::time::timeout(ctx.config.call_timeout(), call).await {
-        Ok(answer) => Ok((outgoing, answer?.into_inner())),
+        Ok(answer) => Ok((outgoing, direct::replies(answer?))),
         Err(_) => Err(Status::deadline_exceeded("the journal node did not answer")),
     }
 }
@@ -120,7 +121,7 @@ async fn serve(
     registry: &Registry,
     replica: usize,
     outgoing: mpsc::Sender<LinkMessage>,
-    mut replies: Streaming<AppendReplyBatch>,
+    mut replies: Messages<AppendReplyBatch>,
     stop: &CancellationToken,
 ) -> String {
     let id = registry.next_connection();
@@ -137,7 +138,7 @@ async fn serve(
         let received = tokio::select! {
             biased;
             () = stop.cancelled() => break "shutdown".to_owned(),
-            received = replies.message() => received,
+            received = replies.try_next() => received,
         };
         match received {
             Ok(Some(batch)) => {

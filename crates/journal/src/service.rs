@@ -9,6 +9,7 @@ mod watch;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use meridian_rpc::direct::{self, Responder};
 use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
 use meridian_rpc::internal::{
@@ -104,10 +105,8 @@ impl JournalRpc for JournalService {
         request: Request<Streaming<AppendBatch>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.journal.check_serving()?;
-        Ok(Response::new(append::serve(
-            self.journal.clone(),
-            request.into_inner(),
-        )))
+        let (batches, responder) = direct::accept(request);
+        Ok(responder.respond(append::serve(self.journal.clone(), batches)))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
@@ -119,10 +118,8 @@ impl JournalRpc for JournalService {
 
     async fn feed(&self, request: Request<FeedRequest>) -> Result<Response<Self::FeedStream>, Status> {
         self.journal.check_serving()?;
-        Ok(Response::new(feed::serve(
-            self.journal.clone(),
-            request.get_ref(),
-        )?))
+        let batches = feed::serve(self.journal.clone(), request.get_ref())?;
+        Ok(Responder::to(&request).respond(batches))
     }
 
     async fn checkpointed(
@@ -135,10 +132,8 @@ impl JournalRpc for JournalService {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         self.journal.check_serving()?;
-        Ok(Response::new(watch::serve(
-            self.journal.clone(),
-            request.get_ref(),
-        )?))
+        let batches = watch::serve(self.journal.clone(), request.get_ref())?;
+        Ok(Responder::to(&request).respond(batches))
     }
 }
 

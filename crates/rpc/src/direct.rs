@@ -1,4 +1,4 @@
-//! Lets a bidirectional stream within one process carry its messages without encoding them.
+//! Lets a stream within one process carry its messages without encoding them.
 //!
 //! The call itself is made as usual, so it passes every guard and is counted. The caller also
 //! attaches its stream of requests as an extension, which arrives only if no socket and no router
@@ -76,7 +76,19 @@ pub fn request<T: 'static>(requests: BoxStream<'static, T>) -> Request<Requests<
     request
 }
 
-/// The replies to a [`request`].
+/// Marks a [`subscription`]. Like an offer, it arrives only within a process.
+#[derive(Clone)]
+struct Subscriber;
+
+/// The request of a call with one message and a stream of replies, which must be read with
+/// [`replies`].
+pub fn subscription<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.extensions_mut().insert(Subscriber);
+    request
+}
+
+/// The replies to a [`request`] or a [`subscription`].
 pub fn replies<T: 'static>(response: Response<Streaming<T>>) -> Messages<T> {
     match Offer::take_from(response.extensions()) {
         // The empty body comes last, so that metrics count the call as open until then.
@@ -104,6 +116,12 @@ pub fn accept<T: 'static>(request: Request<Streaming<T>>) -> (Messages<T>, Respo
 }
 
 impl Responder {
+    /// For a call with one request.
+    pub fn to<T>(request: &Request<T>) -> Self {
+        let is_direct = request.extensions().get::<Subscriber>().is_some();
+        Self { is_direct }
+    }
+
     /// The answer of the service.
     pub fn respond<T: Send + 'static>(self, replies: Messages<T>) -> Response<Messages<T>> {
         if !self.is_direct {

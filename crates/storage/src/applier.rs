@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use meridian_protocol::events;
+use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{FeedBatch, FeedRequest, FeedStart};
 use meridian_rpc::{Env, KvError};
@@ -25,7 +26,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::error::{FeedFault, StoreError};
 use crate::feed_selection::FeedSelector;
@@ -39,6 +40,8 @@ use crate::store::AppliedBatch;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most messages in one batch.
 const MAX_MESSAGES: usize = 64;
+/// After a batch that took this long, other tasks run first.
+const LONG_BATCH: Duration = Duration::from_micros(200);
 
 pub(crate) struct Applier {
     shared: Arc<Shared>,
@@ -234,7 +237,7 @@ impl Applier {
         Duration::from_millis(ceiling).mul_f64(self.rng.random_range(0.5..=1.0))
     }
 
-    async fn open(&self, journal: &NodeName, map: &RangeMap) -> Result<Streaming<FeedBatch>, String> {
+    async fn open(&self, journal: &NodeName, map: &RangeMap) -> Result<Messages<FeedBatch>, String> {
         let mut client = JournalClient::new(self.env.network.transport(journal))
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
@@ -248,8 +251,8 @@ impl Applier {
                 })
                 .collect(),
         };
-        match timeout(OPEN_TIMEOUT, client.feed(request)).await {
-            Ok(Ok(feed)) => Ok(feed.into_inner()),
+        match timeout(OPEN_TIMEOUT, client.feed(direct::subscription(request))).await {
+            Ok(Ok(feed)) => Ok(direct::replies(feed)),
             Ok(Err(status)) => Err(describe(&status)),
             Err(_) => Err(format!("did not open the feed in {OPEN_TIMEOUT:?}")),
         }
@@ -345,7 +348,9 @@ impl Applier {
                 return left;
             }
             // Applying may take milliseconds: let other tasks run during a long backlog.
-            tokio::task::yield_now().await;
+            if heard.elapsed() >= LONG_BATCH {
+                tokio::task::yield_now().await;
+            }
         }
     }
 
@@ -372,7 +377,7 @@ impl Applier {
     async fn take(
         &mut self,
         first: FeedBatch,
-        feed: &mut Streaming<FeedBatch>,
+        feed: &mut Messages<FeedBatch>,
         had_events: bool,
     ) -> Result<(), FeedEnd> {
         let map = self.shared.owners.map();

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use meridian_rpc::KvError;
+use meridian_rpc::direct::Messages;
 use meridian_rpc::internal::{AppendBatch, AppendReplyBatch};
 use meridian_types::NodeName;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::stopped_status;
 use crate::journal::{Journal, MAX_OWNER_BYTES};
@@ -20,7 +21,7 @@ const OVERHEAD_BYTES: usize = 512;
 /// Handles the appends. The returned stream has the replies, in the order of the batches.
 pub fn serve(
     journal: Arc<Journal>,
-    input: Streaming<AppendBatch>,
+    input: Messages<AppendBatch>,
 ) -> BoxStream<'static, Result<AppendReplyBatch, Status>> {
     // One slot more, for the error that ends the stream.
     let (replies, output) = mpsc::channel(journal.config().connection_queue.max(1) + 1);
@@ -30,7 +31,7 @@ pub fn serve(
 
 async fn receive(
     journal: Arc<Journal>,
-    mut input: Streaming<AppendBatch>,
+    mut input: Messages<AppendBatch>,
     replies: mpsc::Sender<Result<AppendReplyBatch, Status>>,
 ) {
     let mut connection = None;
@@ -46,7 +47,7 @@ async fn receive(
 
 async fn receive_all(
     journal: &Journal,
-    input: &mut Streaming<AppendBatch>,
+    input: &mut Messages<AppendBatch>,
     replies: &mpsc::Sender<Result<AppendReplyBatch, Status>>,
     connection: &mut Option<u64>,
 ) -> Result<(), Status> {
@@ -55,7 +56,7 @@ async fn receive_all(
             biased;
             () = journal.stopped().cancelled() => return Err(stopped_status(journal)),
             () = replies.closed() => return Ok(()),
-            message = input.message() => message,
+            message = input.try_next() => message,
         };
         // A broken connection needs no error.
         let Ok(Some(batch)) = message else { return Ok(()) };

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use meridian_types::{NodeName, Position, StreamId, limits};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::CommittedWatch;
+use crate::direct::{self, Messages};
 use crate::internal::journal_client::JournalClient;
 use crate::internal::{WatchBatch, WatchRequest};
 use crate::network::Network;
@@ -37,7 +39,7 @@ enum FollowEnd {
     Broke(String),
     /// Another node is better: either the nearest has caught up, or this one is behind. Holds its
     /// index in the list.
-    SwitchTo(usize, Box<Streaming<WatchBatch>>),
+    SwitchTo(usize, Messages<WatchBatch>),
 }
 
 impl Follower {
@@ -62,19 +64,19 @@ impl Follower {
         }
     }
 
-    async fn open(&self, node: &NodeName) -> Result<Streaming<WatchBatch>, Status> {
+    async fn open(&self, node: &NodeName) -> Result<Messages<WatchBatch>, Status> {
         let mut client = JournalClient::new(self.network.transport(node))
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
-        let call = client.watch(WatchRequest::default());
+        let call = client.watch(direct::subscription(WatchRequest::default()));
         match tokio::time::timeout(OPEN_TIMEOUT, call).await {
-            Ok(opened) => Ok(opened?.into_inner()),
+            Ok(opened) => Ok(direct::replies(opened?)),
             Err(_) => Err(Status::deadline_exceeded("it did not answer in time")),
         }
     }
 
     /// Reads from a node until its stream breaks. Switches to a node that knows more, and back to
     /// the nearest.
-    async fn follow(&self, index: usize, stream: Streaming<WatchBatch>, rng: &mut StdRng) {
+    async fn follow(&self, index: usize, stream: Messages<WatchBatch>, rng: &mut StdRng) {
         let (mut index, mut stream) = (index, stream);
         loop {
             let node = self.journals.get(index).cloned().unwrap_or_default();
@@ -84,7 +86,7 @@ impl Follower {
                     tracing::debug!(journal = %node, %why, "committed positions: the stream ended");
                     return;
                 }
-                FollowEnd::SwitchTo(other, opened) => (index, stream) = (other, *opened),
+                FollowEnd::SwitchTo(other, opened) => (index, stream) = (other, opened),
             }
         }
     }
@@ -92,7 +94,7 @@ impl Follower {
     async fn read_until_switch(
         &self,
         index: usize,
-        mut stream: Streaming<WatchBatch>,
+        mut stream: Messages<WatchBatch>,
         rng: &mut StdRng,
     ) -> FollowEnd {
         let nearest = self.nearest_caught_up(index, rng.clone());
@@ -101,9 +103,9 @@ impl Follower {
         loop {
             tokio::select! {
                 biased;
-                stream = &mut nearest => return FollowEnd::SwitchTo(0, Box::new(stream)),
-                (other, stream) = &mut ahead => return FollowEnd::SwitchTo(other, Box::new(stream)),
-                batch = stream.message() => match batch {
+                stream = &mut nearest => return FollowEnd::SwitchTo(0, stream),
+                (other, stream) = &mut ahead => return FollowEnd::SwitchTo(other, stream),
+                batch = stream.try_next() => match batch {
                     Ok(Some(batch)) => self.note(&batch),
                     Ok(None) => return FollowEnd::Broke("it ended the stream".to_owned()),
                     Err(status) => return FollowEnd::Broke(status.to_string()),
@@ -114,7 +116,7 @@ impl Follower {
 
     /// Returns the nearest node's stream once that node reports every position that still advances.
     /// Never returns if the follower already reads from the nearest.
-    async fn nearest_caught_up(&self, index: usize, mut rng: StdRng) -> Streaming<WatchBatch> {
+    async fn nearest_caught_up(&self, index: usize, mut rng: StdRng) -> Messages<WatchBatch> {
         let Some(nearest) = self.journals.first().filter(|_| index > 0) else {
             return std::future::pending().await;
         };
@@ -136,7 +138,7 @@ impl Follower {
 
     /// Returns another node's index and stream once that node reports an entry for which a task has
     /// waited too long.
-    async fn node_ahead(&self, index: usize, rng: &mut StdRng) -> (usize, Streaming<WatchBatch>) {
+    async fn node_ahead(&self, index: usize, rng: &mut StdRng) -> (usize, Messages<WatchBatch>) {
         loop {
             tokio::time::sleep(LONG_WAIT).await;
             let awaited = || self.watch.overdue_since(Instant::now() - LONG_WAIT);
@@ -162,12 +164,12 @@ impl Follower {
     /// case.
     async fn reports_all(
         &self,
-        stream: &mut Streaming<WatchBatch>,
+        stream: &mut Messages<WatchBatch>,
         mut wanted: BTreeMap<StreamId, Position>,
     ) -> bool {
         let told = async {
             while !wanted.is_empty() {
-                let Ok(Some(batch)) = stream.message().await else {
+                let Ok(Some(batch)) = stream.try_next().await else {
                     return false;
                 };
                 self.note(&batch);
@@ -181,10 +183,10 @@ impl Follower {
     /// Whether a node's first batch, which holds everything it knows, reports any of `wanted`.
     async fn reports_any(
         &self,
-        stream: &mut Streaming<WatchBatch>,
+        stream: &mut Messages<WatchBatch>,
         wanted: &BTreeMap<StreamId, Position>,
     ) -> bool {
-        let Ok(Ok(Some(batch))) = tokio::time::timeout(OPEN_TIMEOUT, stream.message()).await else {
+        let Ok(Ok(Some(batch))) = tokio::time::timeout(OPEN_TIMEOUT, stream.try_next()).await else {
             return false;
         };
         let is_reported = wanted

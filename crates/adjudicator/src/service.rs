@@ -5,12 +5,14 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_protocol::adjudication::HandedOver;
 use meridian_rpc::batch::Batches;
+use meridian_rpc::direct::Messages;
 use meridian_rpc::error::KvError;
 use meridian_rpc::guard::caller_region;
 use meridian_rpc::internal::adjudicator_server::{Adjudicator, AdjudicatorServer};
+use meridian_rpc::internal::closures_server::{Closures, ClosuresServer};
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::{
     AttemptQuery, CloseThroughRequest, CloseThroughResponse, DecideBatch, Decision, DecisionBatch,
@@ -78,6 +80,27 @@ impl AdjudicatorService {
             .await
             .ok()
             .and_then(Result::ok))
+    }
+
+    /// R15: asks the stream's owner for a closure.
+    async fn close(&self, request: CloseThroughRequest) -> Result<CloseThroughResponse, Status> {
+        let CloseThroughRequest {
+            stream,
+            timestamp,
+            journal,
+            applied,
+        } = request;
+        let handle = self.stream(stream)?;
+        let question = CloseQuestion {
+            at: Timestamp(timestamp),
+            journal: NodeName(journal),
+            applied: Lsn(applied),
+        };
+        let question = |reply| Question::CloseThrough(question, reply);
+        match self.ask(&handle, question).await? {
+            Some(answer) => Ok(answer),
+            None => Err(KvError::unavailable(format!("stream {stream} has no owner yet")).into()),
+        }
     }
 
     /// How long it takes until the clock has passed the end of every log; `None` if no log is
@@ -159,23 +182,7 @@ impl Adjudicator for AdjudicatorService {
         &self,
         request: Request<CloseThroughRequest>,
     ) -> Result<Response<CloseThroughResponse>, Status> {
-        let CloseThroughRequest {
-            stream,
-            timestamp,
-            journal,
-            applied,
-        } = request.into_inner();
-        let handle = self.stream(stream)?;
-        let question = CloseQuestion {
-            at: Timestamp(timestamp),
-            journal: NodeName(journal),
-            applied: Lsn(applied),
-        };
-        let question = |reply| Question::CloseThrough(question, reply);
-        match self.ask(&handle, question).await? {
-            Some(answer) => Ok(Response::new(answer)),
-            None => Err(KvError::unavailable(format!("stream {stream} has no owner yet")).into()),
-        }
+        self.close(request.into_inner()).await.map(Response::new)
     }
 
     async fn outcome(&self, request: Request<OutcomeQuery>) -> Result<Response<OutcomeAnswer>, Status> {
@@ -269,6 +276,26 @@ impl Adjudicator for AdjudicatorService {
     }
 }
 
+#[tonic::async_trait]
+impl Closures for AdjudicatorService {
+    type CloseThroughStream = Messages<CloseThroughResponse>;
+
+    async fn close_through(
+        &self,
+        request: Request<Streaming<CloseThroughRequest>>,
+    ) -> Result<Response<Self::CloseThroughStream>, Status> {
+        let (requests, responder) = direct::accept(request);
+        let service = self.clone();
+        let answers = requests.and_then(move |request| {
+            let service = service.clone();
+            async move { service.close(request).await }
+        });
+        // An idle stream must not delay the end of the process.
+        let shutdown = self.ctx.shutdown.clone().cancelled_owned();
+        Ok(responder.respond(answers.take_until(shutdown).boxed()))
+    }
+}
+
 impl AdjudicatorService {
     /// Puts the parts of a handover together. Refuses more than [`VOTE_BYTES`] beside the recent
     /// writes.
@@ -301,6 +328,7 @@ impl Service for AdjudicatorService {
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
         routes.add_service(server);
+        routes.add_service(ClosuresServer::new(self.clone()));
         routes.add_service(MetaServer::new(MetaService(self.clone())));
     }
 

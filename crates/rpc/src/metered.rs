@@ -32,7 +32,11 @@ const OTHER: &str = "other";
 fn services_of(role: &str) -> &'static [&'static str] {
     match role {
         "journal" => &["meridian.internal.v1.Journal", "meridian.internal.v1.CommitLog"],
-        "adjudicator" => &["meridian.internal.v1.Adjudicator", "meridian.internal.v1.Meta"],
+        "adjudicator" => &[
+            "meridian.internal.v1.Adjudicator",
+            "meridian.internal.v1.Closures",
+            "meridian.internal.v1.Meta",
+        ],
         "storage" => &["meridian.internal.v1.Storage", "meridian.internal.v1.Archiver"],
         "archive" => &["meridian.internal.v1.Archiver"],
         "query" => &["meridian.v1.Kv"],

@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
 use meridian_rpc::Env;
-use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{CloseThroughRequest, CloseThroughResponse, Closure};
+use meridian_rpc::running::Running;
 use meridian_types::{Epoch, Key, RangeId, StreamId, Timestamp};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::closure_streams::ClosureStreams;
 use crate::intake::{InFlight, OwnerAnswer};
 use crate::shared::{Figures, Shared};
 use crate::wanted_closures::WantedClosure;
@@ -35,7 +35,7 @@ const SHORT_PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::f
 
 pub(crate) struct ClosureRequester {
     shared: Arc<Shared>,
-    env: Env,
+    streams: Arc<ClosureStreams>,
     rng: StdRng,
     asked: BTreeMap<RangeId, RangeRequests>,
     /// Sends the answers to the applier.
@@ -64,14 +64,14 @@ enum CloseAnswer {
     Failed(String),
 }
 
-type Requests = FuturesUnordered<BoxFuture<'static, (RangeId, Timestamp, CloseAnswer)>>;
+type Requests = Running<(RangeId, Timestamp, CloseAnswer)>;
 
 impl ClosureRequester {
     pub fn new(shared: Arc<Shared>, env: Env, answers: mpsc::Sender<OwnerAnswer>) -> Self {
         let rng = env.rng();
         Self {
             shared,
-            env,
+            streams: Arc::new(ClosureStreams::new(env.network)),
             rng,
             asked: BTreeMap::new(),
             answers,
@@ -82,13 +82,13 @@ impl ClosureRequester {
     pub async fn run(mut self) {
         let shutdown = self.shared.shutdown.clone();
         let shared = self.shared.clone();
-        let mut requests = Requests::new();
+        let mut requests = Requests::default();
         loop {
             let again = self.ask(&mut requests);
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => return,
-                Some((range, asked, answer)) = requests.next() => self.answered(range, asked, answer),
+                (range, asked, answer) = requests.next() => self.answered(range, asked, answer),
                 () = shared.wanted.changed.notified() => {}
                 () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {}
             }
@@ -134,7 +134,7 @@ impl ClosureRequester {
         want: WantedClosure,
     ) -> BoxFuture<'static, (RangeId, Timestamp, CloseAnswer)> {
         Figures::add(&self.shared.figures.closes_asked, 1);
-        let (shared, network) = (self.shared.clone(), self.env.network.clone());
+        let (shared, streams) = (self.shared.clone(), self.streams.clone());
         let journal = shared.following();
         async move {
             let Some(stream) = stream_of(&shared, range) else {
@@ -148,7 +148,6 @@ impl ClosureRequester {
                 Ok(owner) => owner,
                 Err(error) => return (range, want.at, CloseAnswer::Failed(error.to_string())),
             };
-            let mut client = AdjudicatorClient::new(network.transport(&owner.node));
             let applied = shared.applied_of(stream);
             let request = CloseThroughRequest {
                 stream: stream.0,
@@ -157,7 +156,7 @@ impl ClosureRequester {
                 applied: applied.0,
             };
             let limit = Duration::from_millis(shared.config.close_timeout_ms);
-            let answer = match timeout(limit, client.close_through(request)).await {
+            let answer = match timeout(limit, streams.ask(&owner.node, request)).await {
                 Ok(Ok(response)) => {
                     let CloseThroughResponse {
                         closed,
@@ -166,7 +165,7 @@ impl ClosureRequester {
                         not_owner,
                         closure,
                         in_flight,
-                    } = response.into_inner();
+                    } = response;
                     if not_owner {
                         shared.owners.forget(stream, owner.epoch);
                         shared.owners.learn(stream, &node, Epoch(epoch));

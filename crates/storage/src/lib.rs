@@ -23,6 +23,7 @@
 mod applier;
 mod checkpoint;
 mod closure_requests;
+mod closure_streams;
 mod config;
 mod ended_streams;
 mod error;

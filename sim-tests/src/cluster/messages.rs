@@ -42,6 +42,8 @@ const REPEATABLE: [&str; 10] = [
     "/meridian.v1.Kv/Execute",
     "/meridian.v1.Kv/Outcome",
 ];
+/// Carries the requests of `Adjudicator/CloseThrough`, unless it is refused, as older versions do.
+const CLOSURE_STREAM: &str = "/meridian.internal.v1.Closures/CloseThrough";
 /// A caller notices a lost connection after this time at the latest.
 const SILENCE: Duration = Duration::from_secs(3);
 
@@ -211,6 +213,13 @@ where
             let injector = self.injector.clone();
             let request = request.map(|body| batches::disturbed(stream, body, injector));
             return self.inner.call(request).boxed();
+        }
+        // The single calls that replace the stream can be lost, late and repeated.
+        if path == CLOSURE_STREAM
+            && self.injector.messages.faults.is_some()
+            && self.injector.rng().random_bool(0.7)
+        {
+            return std::future::ready(Ok(Status::unimplemented("no streams").into_http())).boxed();
         }
         match self.injector.fate(path) {
             Fate::Delivered => self.inner.call(request).boxed(),

@@ -10,6 +10,7 @@ use meridian_adjudicator::Config;
 use meridian_clock::{Clock, Interval, Timestamp};
 use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
+use meridian_rpc::internal::closures_client;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::*;
@@ -248,6 +249,10 @@ impl Cluster {
 
     pub fn client(&self, name: &str) -> AdjudicatorClient<Transport> {
         AdjudicatorClient::new(self.network.transport(&name.into()))
+    }
+
+    pub fn closures(&self, name: &str) -> closures_client::ClosuresClient<Transport> {
+        closures_client::ClosuresClient::new(self.network.transport(&name.into()))
     }
 
     /// From now on the adjudicators follow the range map in the meta stream.

@@ -4,8 +4,10 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use futures::Stream;
+use futures::{Stream, StreamExt, TryStreamExt};
+use meridian_rpc::direct::Messages;
 use meridian_rpc::internal::adjudicator_server::Adjudicator;
+use meridian_rpc::internal::closures_server::Closures;
 use meridian_rpc::internal::{
     AttemptQuery, CloseThroughRequest, CloseThroughResponse, Closure, DecideBatch, DecisionBatch,
     LocateRequest, LocateResponse, OutcomeAnswer, OutcomeQuery, StreamLsn,
@@ -46,6 +48,8 @@ pub struct FakeOwner {
     pub read_through: Arc<Mutex<String>>,
     under_way: Arc<AtomicU64>,
     pub most_under_way: Arc<AtomicU64>,
+    /// How many streams of requests were opened, and how many requests came on them.
+    pub streamed: Arc<Mutex<(u64, u64)>>,
 }
 
 impl FakeOwner {
@@ -58,11 +62,34 @@ impl FakeOwner {
             read_through: Arc::default(),
             under_way: Arc::default(),
             most_under_way: Arc::default(),
+            streamed: Arc::default(),
         }
     }
 
     pub fn asked(&self) -> Vec<u64> {
         self.asked.lock().unwrap().clone()
+    }
+}
+
+#[tonic::async_trait]
+impl Closures for FakeOwner {
+    type CloseThroughStream = Messages<CloseThroughResponse>;
+
+    async fn close_through(
+        &self,
+        request: Request<Streaming<CloseThroughRequest>>,
+    ) -> Result<Response<Self::CloseThroughStream>, Status> {
+        self.streamed.lock().unwrap().0 += 1;
+        let owner = self.clone();
+        let answers = request.into_inner().and_then(move |request| {
+            owner.streamed.lock().unwrap().1 += 1;
+            let owner = owner.clone();
+            async move {
+                let answer = Adjudicator::close_through(&owner, Request::new(request)).await;
+                answer.map(Response::into_inner)
+            }
+        });
+        Ok(Response::new(answers.boxed()))
     }
 }
 

@@ -122,6 +122,32 @@ async fn requests_to_close_are_repeated_when_the_owner_fails_moves_or_must_wait(
 }
 
 #[tokio::test]
+async fn requests_to_close_share_a_stream_and_are_single_calls_after_it_has_failed() {
+    let world = World::new();
+    let node = world.start(Config {
+        close_timeout_ms: 60_000,
+        ..world.config()
+    });
+    let owner = &world.owners[0];
+    let streamed = || *owner.streamed.lock().unwrap();
+    let mut reader = node.reader().await;
+    for ago in [90, 80, 70] {
+        let id = reader.send(vec![get("k", NOW - ago)]).await[0];
+        reader.answer(id).await.unwrap();
+    }
+    let (streams, requests) = streamed();
+    assert!(streams == 1 && requests >= 3, "{:?}", streamed());
+    owner.manner.send_replace(Manner::Fails);
+    let before = owner.asked().len();
+    let id = reader.send(vec![get("k", NOW)]).await[0];
+    eventually("asked again", || owner.asked().len() > before + 3).await;
+    let after_failure = streamed();
+    owner.manner.send_replace(Manner::Closes);
+    reader.answer(id).await.unwrap();
+    assert_eq!(streamed(), after_failure);
+}
+
+#[tokio::test]
 async fn a_lost_closure_is_requested_again() {
     let world = World::new();
     let node = world.start(world.config());

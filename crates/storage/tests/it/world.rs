@@ -10,6 +10,7 @@ use meridian_clock::{Clock, ManualClock};
 use meridian_files::MemoryFiles;
 use meridian_rpc::direct::{self, Shortcut};
 use meridian_rpc::internal::adjudicator_server::AdjudicatorServer;
+use meridian_rpc::internal::closures_server::ClosuresServer;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_server::JournalServer;
 use meridian_rpc::internal::storage_client::StorageClient;
@@ -75,6 +76,10 @@ impl World {
         for owner in &owners {
             let mut routes = RoutesBuilder::default();
             routes.add_service(AdjudicatorServer::new(owner.clone()));
+            // The other owner is of an older version.
+            if owner.name == "a1" {
+                routes.add_service(ClosuresServer::new(owner.clone()));
+            }
             nodes.register(owner.name.into(), routes.routes());
         }
         let map = RangeMap::single(vec!["a1".into(), "a2".into()]);

@@ -274,6 +274,13 @@ impl Replication {
         })
     }
 
+    /// Whether all entries are on their way to the replica, so that an append could only announce
+    /// commits.
+    pub fn has_sent_all(&self, replica: usize) -> bool {
+        let has_all = |peer: &Replica| peer.state == ReplicaState::Streaming && peer.next > self.last().lsn;
+        self.replicas.get(replica).is_some_and(has_all)
+    }
+
     /// Whether the replica needs entries from before the part of the log that the owner knows. Then
     /// the owner must read more of the log ([`Self::extend_back`]), or let the replica begin later
     /// ([`Self::begin_at`]).

@@ -156,6 +156,12 @@ impl Closing {
         }
     }
 
+    /// Whether this journal node may learn of commits late: no storage node reads the range through
+    /// it, and the lead does not depend on that time.
+    pub(super) fn may_lag(&self, journal: usize, now: Interval) -> bool {
+        matches!(self.ctx.config.lead, config::Lead::Fixed { .. }) && !self.lead_meter.is_read(journal, now)
+    }
+
     /// Something that held closures back is gone: the waiting reads are checked with the end of
     /// this step.
     pub(super) fn on_released(&mut self) {
@@ -238,6 +244,9 @@ impl Closing {
         let is_for_all = at >= self.next_for_all_at;
         if is_for_all {
             self.next_for_all_at = self.ctx.next_tick(self.ctx.config.closed_interval());
+            for link in &mut *links {
+                link.is_announcement_due = true;
+            }
         }
         let now = self.ctx.now();
         let lead = self.lead(now);

@@ -43,6 +43,8 @@ pub(super) struct OwnerLog {
     trimmed_epochs: EpochRuns,
     tail: Tail,
     in_flight: InFlight,
+    /// The last record for whose commit another node may wait at a journal node.
+    watched: Lsn,
 }
 
 impl OwnerLog {
@@ -62,6 +64,7 @@ impl OwnerLog {
             trimmed_epochs: EpochRuns::default(),
             tail: Tail::new(fence.fenced.last.lsn.next(), ctx.config.tail_bytes),
             in_flight: InFlight::default(),
+            watched: Lsn(0),
             ctx,
         }
     }
@@ -90,8 +93,17 @@ impl OwnerLog {
         self.push(record(at));
     }
 
+    /// Like [`Self::append`], for a record that only readers of the range can wait for. Other
+    /// journal nodes than theirs may learn of its commit a closing interval later.
+    pub(super) fn append_unwatched(&mut self, lsn: Lsn, record: impl FnOnce(Position) -> Entry) {
+        let watched = self.watched;
+        self.append(lsn, record);
+        self.watched = watched;
+    }
+
     /// Adds the entry whose position was just taken.
     pub(super) fn push(&mut self, entry: Entry) {
+        self.watched = Lsn(entry.lsn);
         self.in_flight.on_append(records::entry_bytes(&entry));
         self.tail.push(entry);
     }

@@ -11,6 +11,9 @@ use tokio::time::Instant;
 
 use crate::registry::{Connection, ConnectionId, LinkMessage};
 
+/// At such a distance, handling one more message takes about as long as its way.
+const NEAR_ROUND_TRIP: Duration = Duration::from_micros(300);
+
 /// An append that was handed to a connection. Replies come in the order of the appends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentAppend {
@@ -29,12 +32,16 @@ pub(crate) struct ReplicaLink {
     sent: VecDeque<SentAppend>,
     /// The newest closure that was not sent to this node yet.
     pub(crate) closure: Option<Closure>,
+    /// The node is to learn now what is committed, even if nothing waits for that there.
+    pub(crate) is_announcement_due: bool,
     /// The node refused an append for a reason of its own (a full disk, a clock): send nothing
     /// before this time.
     pub(crate) paused_until: Option<Instant>,
     /// About how long an empty append takes to be answered. Until there was one: how long the first
     /// append took.
     round_trip: Option<Duration>,
+    /// An append on this connection was answered within [`NEAR_ROUND_TRIP`].
+    is_near: bool,
     /// Older entries are being read for this node.
     pub(crate) is_fetching: bool,
 }
@@ -46,6 +53,7 @@ impl ReplicaLink {
             return false;
         }
         self.sent.clear();
+        self.is_near = false;
         self.connection = Some(connection);
         true
     }
@@ -95,8 +103,9 @@ impl ReplicaLink {
     /// Returns the append that the next reply answers.
     pub(crate) fn on_reply(&mut self, now: Instant) -> Option<SentAppend> {
         let sent = self.sent.pop_front()?;
+        let took = now.duration_since(sent.at);
+        self.is_near |= took < NEAR_ROUND_TRIP;
         if sent.is_empty || self.round_trip.is_none() {
-            let took = now.duration_since(sent.at);
             // A moving average, so that one slow answer does not count for ever.
             self.round_trip = Some(self.round_trip.map_or(took, |before| (before * 7 + took) / 8));
         }
@@ -106,6 +115,11 @@ impl ReplicaLink {
     /// Drops the appends of a former owner that these replies answer.
     pub(crate) fn skip_replies(&mut self, replies: usize) {
         self.sent.drain(..replies.min(self.sent.len()));
+    }
+
+    /// Whether the way to this node is known to take next to no time.
+    pub(crate) fn is_near(&self) -> bool {
+        self.is_near
     }
 
     /// About how long a message takes to this node, once that is known.

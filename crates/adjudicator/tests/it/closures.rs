@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use meridian_adjudicator::{Config, Lead};
+use meridian_rpc::internal::CloseThroughRequest;
 use meridian_rpc::internal::entry::Kind;
 use meridian_types::Timestamp;
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, Txn};
+use super::cluster::{Cluster, REGION, STREAM, Txn};
 
 /// Checks R13 for everything in the journal nodes: each commit at or below a closure is at or
 /// before the lsn that the closure names.
@@ -92,6 +94,65 @@ async fn no_commit_appears_below_a_closure() {
     commits_and_closures(Lead::Fixed { ms: 0 }).await;
     commits_and_closures(Lead::Fixed { ms: 30 }).await;
     commits_and_closures(Config::default().lead).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_gets_one_closure_for_each_request_and_ends_with_the_adjudicator() {
+    let mut cluster = Cluster::start(&["a1"]).await;
+    cluster.locate("a1").await;
+    let now = cluster.now();
+    let request = CloseThroughRequest {
+        stream: STREAM,
+        timestamp: now.0,
+        ..CloseThroughRequest::default()
+    };
+    let requests = stream::repeat(request).take(3).chain(stream::pending());
+    let opened = cluster.closures("a1").close_through(requests).await;
+    let mut answers = opened.unwrap().into_inner();
+    for _ in 0..3 {
+        assert!(answers.message().await.unwrap().unwrap().closed >= now.0);
+    }
+    cluster.stop("a1").await;
+    assert_eq!(answers.message().await.unwrap(), None);
+}
+
+/// R15.
+#[tokio::test(start_paused = true)]
+async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_for_it() {
+    let config = Config {
+        lead: Lead::Fixed { ms: 0 },
+        closed_interval_ms: 100,
+        lease_ms: 5_000,
+        ..Config::default()
+    };
+    let mut cluster = Cluster::start_with(&["a1"], config).await;
+    for journal in &cluster.journals {
+        journal.set_delay(Duration::from_millis(1));
+    }
+    let epoch = cluster.decider("a1").await.epoch;
+    let cases = [
+        (REGION, None, [false; 3]),
+        ("r2", None, [true; 3]),
+        (REGION, Some("j2"), [false, true, false]),
+    ];
+    for (region, reader, at_once) in cases {
+        // Begin right after a periodic closure.
+        let closures = cluster.journals[0].closures().len();
+        while cluster.journals[0].closures().len() == closures {
+            sleep(Duration::from_millis(1)).await;
+        }
+        let mut decider = cluster.open_from(region, "a1", epoch).await;
+        let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
+        let lsn = decider.commit(&txn).await.lsn;
+        if let Some(journal) = reader {
+            cluster.close_for_reader("a1", Timestamp::ZERO, journal).await;
+        }
+        let knowing = || [0, 1, 2].map(|index| cluster.journals[index].committed().0 >= lsn);
+        sleep(Duration::from_millis(20)).await;
+        assert_eq!(knowing(), at_once, "from {region}, read through {reader:?}");
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(knowing(), [true; 3]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

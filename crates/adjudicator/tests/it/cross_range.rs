@@ -50,6 +50,8 @@ impl World {
 
     async fn start_with(config: Config) -> Self {
         let cluster = Cluster::start_two_ranges(["a1", "a2"], config).await;
+        // With one distant journal node, owners send early decisions.
+        cluster.journals[2].set_delay(Duration::from_millis(1));
         let home = cluster.decider_of("a1", HOME).await;
         let other = cluster.decider_of("a2", OTHER).await;
         Self { cluster, home, other }

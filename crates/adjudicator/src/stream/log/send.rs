@@ -22,9 +22,22 @@ impl OwnerLog {
 
     /// Sends each journal node what it lacks, as far as its connection has room, and then the
     /// newest closure.
-    pub(in crate::stream) fn send(&mut self, links: &mut [ReplicaLink], now: Instant) {
+    ///
+    /// R15: an empty append announces commits. If nothing can wait for them at that node, and it
+    /// `may_lag`, they are left to the next append with entries or the next periodic announcement.
+    pub(in crate::stream) fn send(
+        &mut self,
+        links: &mut [ReplicaLink],
+        now: Instant,
+        may_lag: impl Fn(usize) -> bool,
+    ) {
         for (replica, link) in links.iter_mut().enumerate() {
-            while self.send_append(replica, link, now) {}
+            let announces = std::mem::take(&mut link.is_announcement_due)
+                || self.replication.known_committed(replica) < self.watched
+                || !may_lag(replica);
+            while (announces || !self.replication.has_sent_all(replica))
+                && self.send_append(replica, link, now)
+            {}
             link.send_closure(now);
         }
     }

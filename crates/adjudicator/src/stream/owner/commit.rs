@@ -93,6 +93,8 @@ impl Owner {
     pub(super) fn decide(&mut self, mut work: CommitWork, now: Interval) {
         if let Some(trace) = &mut work.reply.trace {
             trace.on_dequeued();
+        } else if self.are_journals_near {
+            work.reply.early = None;
         }
         if work.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             work.reply
@@ -140,8 +142,11 @@ impl Owner {
                     epoch = self.log.epoch().0, lsn = lsn.0, txn = txn.0.as_u128(), attempt = attempt.number,
                     start = start.0, blind = is_blind, commit = commit.0, ?written, ?deleted, checked = ?reads
                 );
-                self.log
-                    .append(lsn, |at| records::commit(at, txn, commit, payload));
+                let record = |at| records::commit(at, txn, commit, payload);
+                match reply.early {
+                    Some(_) => self.log.append(lsn, record),
+                    None => self.log.append_unwatched(lsn, record),
+                }
                 if let Some(trace) = &mut reply.trace {
                     trace.on_appended();
                 }

@@ -143,6 +143,7 @@ impl Owner {
             outbox: Vec::new(),
             unsent: Vec::new(),
             next_forgetting: Instant::now(),
+            are_journals_near: false,
             ctx,
         };
         owner.resume_votes();

@@ -18,7 +18,11 @@ impl Owner {
         if let Some(last) = self.log.begin_batch(now) {
             self.closing.on_batch_sent(last, now);
         }
-        self.log.send(links, now);
+        // Without periodic closures there is no later announcement.
+        let (is_closing, time) = (self.closes_periodically(now), self.ctx.now());
+        let may_lag = |journal| is_closing && self.closing.may_lag(journal, time);
+        self.log.send(links, now, may_lag);
+        self.are_journals_near = links.iter().all(ReplicaLink::is_near);
         self.closing.measure(self.log.replication(), links, now);
         self.log.trim_tail();
     }

@@ -11,8 +11,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use meridian_storage::store::{FjallStore, MemoryStore, SledStore, VersionStore};
+use meridian_storage::store::{BufferLimits, FjallStore, MemoryStore, SledStore, VersionStore};
 use meridian_storage::{Engine, StoreError};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -55,7 +56,13 @@ pub enum VersionsCopy {
 impl Open {
     fn new(engine: Engine, dir: &Path) -> Result<Self, StoreError> {
         Ok(match engine {
-            Engine::Fjall => Self::Fjall(Arc::new(FjallStore::open(dir, CACHE_BYTES)?)),
+            Engine::Fjall => {
+                let limits = BufferLimits {
+                    interval: Duration::from_millis(FLUSH_INTERVAL_MS),
+                    ..BufferLimits::default()
+                };
+                Self::Fjall(Arc::new(FjallStore::open_with(dir, CACHE_BYTES, limits)?))
+            }
             Engine::Sled => Self::Sled(Arc::new(SledStore::open(dir, CACHE_BYTES, FLUSH_INTERVAL_MS)?)),
         })
     }

@@ -75,7 +75,7 @@ impl FjallStore {
     }
 
     /// Like [`Self::open`], with these limits of the write buffer.
-    pub(super) fn open_with(dir: &Path, cache_bytes: u64, limits: BufferLimits) -> Result<Self> {
+    pub fn open_with(dir: &Path, cache_bytes: u64, limits: BufferLimits) -> Result<Self> {
         let opened = without_panic(dir, || {
             let path = dir.join(DIRECTORY);
             if !path.try_exists()? {
@@ -95,8 +95,8 @@ impl FjallStore {
         Self::on(dir, tree)
     }
 
-    /// Opens a store without fjall's threads, which never writes tables out, and whose commits wait for
-    /// `patience`.
+    /// Opens a store without fjall's threads, which never writes tables out, and whose commits wait
+    /// for `patience`.
     #[cfg(test)]
     pub(super) fn open_stuck(dir: &Path, patience: Duration) -> Self {
         let mut tree = FjallTree::open(&dir.join(DIRECTORY), 1 << 20, 0).unwrap();

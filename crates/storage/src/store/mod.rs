@@ -34,6 +34,7 @@ use meridian_types::{Key, KeyRange, Position, StreamId, Timestamp};
 use crate::error::StoreError;
 
 pub use base::Base;
+pub use buffered::BufferLimits;
 pub(crate) use encoding::{decode_key_range, key_range as encode_key_range};
 pub use engine::Engine;
 pub use fjall_store::FjallStore;

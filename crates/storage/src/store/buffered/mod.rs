@@ -5,7 +5,7 @@
 //! read   ──> active table, over the frozen one, over the engine
 //! ```
 //! fjall needs several times as long for keys in random order, because each search misses the
-//! processor's caches. And when it waits for the disk, only the writing thread waits.
+//! processor's caches. And commits do not wait while fjall syncs its log.
 //!
 //! A table is one batch of the engine, and tables are written in order. So a crash loses the last
 //! commits, but never one before another.
@@ -232,12 +232,19 @@ impl<T: Tree> Tree for Buffered<T> {
         end: Bound<Vec<u8>>,
         direction: Direction,
     ) -> impl Iterator<Item = Result<(T::Slice, T::Slice), Failure>> + 'static {
-        // Under the lock, so that the engine's snapshot has no later table.
-        let state = self.shared.lock();
-        let [active, frozen] = [Some(&state.active), state.frozen.as_ref()]
-            .map(|table| table::range(table.cloned(), &start, &end, direction));
-        let stored = self.shared.engine.range(start, end, direction);
-        drop(state);
+        let (active, frozen, stored) = loop {
+            let state = self.shared.lock();
+            let newest = state.active.clone();
+            let [active, frozen] = [Some(&newest), state.frozen.as_ref()]
+                .map(|table| table::range(table.cloned(), &start, &end, direction));
+            // The engine may have to wait for its disk.
+            drop(state);
+            let stored = self.shared.engine.range(start.clone(), end.clone(), direction);
+            // Otherwise the engine's snapshot may be newer than the tables.
+            if Arc::ptr_eq(&newest, &self.shared.lock().active) {
+                break (active, frozen, stored);
+            }
+        };
         let stored = stored.map(|item| item.map_err(failure::<T>));
         overlay(active, overlay(frozen, stored, direction), direction)
     }

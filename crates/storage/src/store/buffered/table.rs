@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use crate::store::Direction;
 
 /// The memory of a change besides its key and value, in bytes, about.
-const OVERHEAD_BYTES: usize = 96;
+const OVERHEAD_BYTES: usize = 128;
 /// The most changes that a reader takes under one lock.
 const MAX_CHUNK: usize = 128;
 
@@ -19,9 +19,37 @@ pub(super) type TableKey = SmallVec<[u8; 48]>;
 /// A key with its new value; `None` removes it.
 pub(super) type Change<S> = (TableKey, Option<S>);
 
+/// The last change of a key.
+enum Slot<S> {
+    Value(S),
+    Removed {
+        /// The size of the table before this removal's batch: a point in time.
+        at: usize,
+        /// What the table had for the key until then.
+        before: Option<S>,
+    },
+}
+
+impl<S> Slot<S> {
+    fn value(&self) -> Option<&S> {
+        match self {
+            Self::Value(value) => Some(value),
+            Self::Removed { .. } => None,
+        }
+    }
+
+    /// The change as a range sees it that was opened at this size of the table, if it sees one.
+    fn seen_from(&self, opened: usize) -> Option<Option<&S>> {
+        match self {
+            Self::Removed { at, before } if *at >= opened => before.as_ref().map(Some),
+            _ => Some(self.value()),
+        }
+    }
+}
+
 /// The last change of each key.
 pub(super) struct Table<S> {
-    changes: RwLock<BTreeMap<TableKey, Option<S>>>,
+    changes: RwLock<BTreeMap<TableKey, Slot<S>>>,
     bytes: AtomicUsize,
 }
 
@@ -40,7 +68,7 @@ impl<S> Table<S> {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<TableKey, Option<S>>> {
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<TableKey, Slot<S>>> {
         self.changes.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -51,27 +79,40 @@ impl<S: AsRef<[u8]> + Clone> Table<S> {
         let size = |(key, value): &Change<S>| {
             OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.as_ref().len())
         };
-        self.bytes
+        let at = self
+            .bytes
             .fetch_add(batch.iter().map(size).sum(), Ordering::Relaxed);
         let mut changes = self.changes.write().unwrap_or_else(PoisonError::into_inner);
-        changes.extend(batch);
+        for (key, value) in batch {
+            let slot = match value {
+                Some(value) => Slot::Value(value),
+                None => match changes.get(&key) {
+                    Some(Slot::Removed { .. }) => continue,
+                    slot => {
+                        let before = slot.and_then(Slot::value).cloned();
+                        Slot::Removed { at, before }
+                    }
+                },
+            };
+            changes.insert(key, slot);
+        }
     }
 
     /// The change of this key, if there is one.
     pub fn get(&self, key: &[u8]) -> Option<Option<S>> {
-        self.read().get(key).cloned()
+        Some(self.read().get(key)?.value().cloned())
     }
 
     /// Visits all changes in the order of their keys.
     pub fn for_each(&self, mut visit: impl FnMut(&[u8], Option<&S>)) {
-        for (key, value) in self.read().iter() {
-            visit(key, value.as_ref());
+        for (key, slot) in self.read().iter() {
+            visit(key, slot.value());
         }
     }
 }
 
-/// The changes between two bounds. Not a snapshot: each key is read no earlier than the one before
-/// it.
+/// The changes between two bounds. It may show later values, but no later removals: a removal can
+/// rely on a merge that the reader's snapshot of the engine does not have yet.
 pub(super) fn range<S: Clone>(
     table: Option<Arc<Table<S>>>,
     start: &Bound<Vec<u8>>,
@@ -80,6 +121,7 @@ pub(super) fn range<S: Clone>(
 ) -> Range<S> {
     let [start, end] = [start, end].map(|bound| bound.as_ref().map(|key| TableKey::from_slice(key)));
     Range {
+        opened: table.as_ref().map_or(0, |table| table.bytes()),
         table,
         start,
         end,
@@ -93,6 +135,8 @@ pub(super) fn range<S: Clone>(
 pub(super) struct Range<S> {
     /// `None` after the last chunk.
     table: Option<Arc<Table<S>>>,
+    /// The size of the table when the range was opened.
+    opened: usize,
     start: Bound<TableKey>,
     end: Bound<TableKey>,
     direction: Direction,
@@ -107,7 +151,8 @@ impl<S: Clone> Range<S> {
         };
         let changes = table.read();
         let rest = changes.range::<TableKey, _>((self.start.as_ref(), self.end.as_ref()));
-        let copy = |(key, value): (&TableKey, &Option<S>)| (TableKey::from_slice(key), value.clone());
+        let rest = rest.filter_map(|(key, slot)| Some((key, slot.seen_from(self.opened)?)));
+        let copy = |(key, value): (&TableKey, Option<&S>)| (TableKey::from_slice(key), value.cloned());
         let (chunk, passed): (Vec<_>, _) = match self.direction {
             Direction::Forward => (rest.take(self.chunk_len).map(copy).collect(), &mut self.start),
             Direction::Reverse => (rest.rev().take(self.chunk_len).map(copy).collect(), &mut self.end),

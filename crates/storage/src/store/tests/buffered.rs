@@ -4,7 +4,6 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::*;
-use crate::store::buffered::BufferLimits;
 use crate::store::tree::Tree;
 
 const NEVER: Duration = Duration::from_secs(3_600);
@@ -88,22 +87,30 @@ proptest! {
     }
 }
 
-/// As a sweep removes a tombstone (1) and the version that it hides (2) in one batch.
+/// A sweep removes a tombstone when what it hides is gone. An older range may still have that.
 #[test]
-fn an_open_range_does_not_see_a_part_of_a_later_table() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(&dir, 1 << 20, NEVER);
-    commit(&store.tree, &[(1, Some(0))]);
-    store.tree.drained().unwrap();
-    commit(&store.tree, &[(2, Some(7))]);
-    let range = store
-        .tree
-        .range(Bound::Included(key(0)), Bound::Unbounded, Direction::Forward);
-    store.tree.drained().unwrap();
-    commit(&store.tree, &[(1, None), (2, None)]);
-    store.tree.drained().unwrap();
-    assert_eq!(numbers(range), [(1, 0), (2, 7)]);
-    assert_eq!(all(&store.tree), []);
+fn an_open_range_sees_no_later_removal() {
+    // Whether the table goes to the engine after the first value, the second one, and the removals.
+    for drains in 0..8 {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(&dir, 1 << 20, NEVER);
+        let drain = |step: u8| {
+            if drains & (1 << step) != 0 {
+                store.tree.drained().unwrap();
+            }
+        };
+        commit(&store.tree, &[(1, Some(0)), (3, Some(0))]);
+        drain(0);
+        commit(&store.tree, &[(2, Some(7)), (3, None)]);
+        let range = store
+            .tree
+            .range(Bound::Included(key(0)), Bound::Unbounded, Direction::Forward);
+        drain(1);
+        commit(&store.tree, &[(1, None), (2, None), (3, None)]);
+        drain(2);
+        assert_eq!(numbers(range), [(1, 0), (2, 7)], "{drains:03b}");
+        assert_eq!(all(&store.tree), []);
+    }
 }
 
 #[test]

@@ -92,7 +92,11 @@ impl Transaction {
         let began = Instant::now();
         // The server sends two replies: the token, then the result.
         let (answers, mut replies) = mpsc::channel(4);
-        let commit = Op::Commit(CommitRequest::default());
+        let commit = Op::Commit(CommitRequest {
+            // The token that is known here suffices to ask for the outcome.
+            token_may_wait: true,
+            ..CommitRequest::default()
+        });
         let session = &self.txn.open.session;
         let id = match session
             .stream(self.txn.open.number, deadline, commit, answers)

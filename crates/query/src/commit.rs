@@ -90,7 +90,7 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// The token that the client must have before any commit message is sent (R1).
+    /// The token. It is fixed before any commit message is sent (R1).
     pub(crate) fn token(&self) -> CommitToken {
         CommitToken {
             txn: self.guard.txn.id,

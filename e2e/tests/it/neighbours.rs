@@ -146,6 +146,7 @@ async fn hundreds_of_cancelled_calls_end_no_transaction() {
     // The client's own transaction is still open too.
     let commit = CommitRequest {
         transaction: begun.into_inner().transaction,
+        ..Default::default()
     };
     within(other.commit(commit)).await.unwrap();
 }

@@ -12,7 +12,7 @@ use meridian_types::limits;
 use tokio::time::Instant;
 
 use super::Session;
-use super::output::Output;
+use super::output::{Output, Queued};
 use super::table::{CompletedKind, CompletedOp, ScanSlot};
 use crate::commit::CommitStep;
 use crate::figures::Operation;
@@ -147,7 +147,7 @@ impl Session {
             // The client has sent a read without waiting for this reply.
             (Ok(began), Some(op)) if is_read(op) => {
                 let output = self.output.clone();
-                let answered = async move { output.send_interim(id, began).await };
+                let answered = async move { output.enqueue(Queued::new(id, began).interim(true)).await };
                 self.running.push(answered.map(CompletedOp::standalone).boxed());
             }
             (reply, _) => self.answer(id, reply),
@@ -195,7 +195,7 @@ impl Session {
                     Err(error) => self.answer(id, Err(error)),
                 };
             }
-            Op::Commit(_) => self.commit(id, txn, deadline),
+            Op::Commit(request) => self.commit(id, txn, request.token_may_wait, deadline),
             read => self.read(id, read, txn, deadline),
         };
         match work {
@@ -278,11 +278,17 @@ impl Session {
         })
     }
 
-    /// Sends the token to the client before the commit is sent (R1).
-    fn commit(&self, id: u64, txn: Arc<Txn>, deadline: Instant) -> KvResult<ReplyFuture> {
+    /// Sends the token to the client before the commit is sent (R1), unless it may wait.
+    fn commit(
+        &self,
+        id: u64,
+        txn: Arc<Txn>,
+        token_may_wait: bool,
+        deadline: Instant,
+    ) -> KvResult<ReplyFuture> {
         let processor = self.processor.clone();
         let output = self.output.clone();
-        Ok(async move { commit(&processor, &output, id, &txn, deadline).await }.boxed())
+        Ok(async move { commit(&processor, &output, id, &txn, token_may_wait, deadline).await }.boxed())
     }
 
     fn open_scan(
@@ -404,13 +410,12 @@ async fn commit(
     output: &Output,
     id: u64,
     txn: &Arc<Txn>,
+    token_may_wait: bool,
     deadline: Instant,
 ) -> KvResult<Reply> {
     if let CommitStep::Ready(prepared) = processor.prepare_commit(txn, deadline).await? {
-        if !output
-            .send_interim(id, Reply::Committing(prepared.token().into()))
-            .await
-        {
+        let token = Queued::new(id, Reply::Committing(prepared.token().into()));
+        if !output.enqueue(token.interim(token_may_wait)).await {
             // The client does not know the token. Dropping `prepared` rolls the transaction back.
             return Err(KvError::Aborted {
                 why: "its client reads no replies".to_owned(),

@@ -25,6 +25,11 @@ impl Queued {
             is_interim: false,
         }
     }
+
+    /// Whether it may wait for the next reply. Only for small ones.
+    pub(super) fn interim(self, is_interim: bool) -> Self {
+        Self { is_interim, ..self }
+    }
 }
 
 /// The sender of replies. Cheap to clone.
@@ -51,16 +56,8 @@ impl Output {
         self.enqueue(Queued::new(id, reply)).await
     }
 
-    /// Like [`Self::send`], for a small reply that may share a message with the next one.
-    pub(super) async fn send_interim(&self, id: u64, reply: Reply) -> bool {
-        let queued = Queued {
-            is_interim: true,
-            ..Queued::new(id, reply)
-        };
-        self.enqueue(queued).await
-    }
-
-    async fn enqueue(&self, queued: Queued) -> bool {
+    /// Like [`Self::send`].
+    pub(super) async fn enqueue(&self, queued: Queued) -> bool {
         self.queue.send_timeout(queued, self.slow_client).await.is_ok()
     }
 

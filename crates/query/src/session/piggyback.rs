@@ -81,8 +81,8 @@ mod tests {
         let (sender, batches) = mpsc::unbounded();
         let mut messages = Piggyback::new(batches, 3);
         let send = |id, is_interim| {
-            let reply = Queued::new(id, Reply::Closing(SessionClosing {})).reply;
-            sender.unbounded_send(vec![Queued { reply, is_interim }]).unwrap();
+            let reply = Queued::new(id, Reply::Closing(SessionClosing {}));
+            sender.unbounded_send(vec![reply.interim(is_interim)]).unwrap();
         };
         send(1, true);
         send(2, false);

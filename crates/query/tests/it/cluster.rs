@@ -317,7 +317,10 @@ impl Txn {
 
     pub async fn commit_within(&mut self, timeout: Duration) -> Result<Timestamp, KvError> {
         let transaction = self.handle();
-        let mut request = Request::new(v1::CommitRequest { transaction });
+        let mut request = Request::new(v1::CommitRequest {
+            transaction,
+            ..Default::default()
+        });
         request.set_timeout(timeout);
         let committed = self.client.commit(request).await.map_err(error)?;
         Ok(Timestamp(committed.into_inner().commit_timestamp))

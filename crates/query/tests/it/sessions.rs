@@ -7,8 +7,8 @@ use meridian_rpc::KvError;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    DeleteRangeRequest, ExecuteRequest, Mutation, OutcomeRequest, RollbackRequest, SavepointRequest,
-    ScanNext, ScanRequest, outcome_response::Outcome,
+    CommitRequest, DeleteRangeRequest, ExecuteRequest, Mutation, OutcomeRequest, RollbackRequest,
+    SavepointRequest, ScanNext, ScanRequest, outcome_response::Outcome,
 };
 use meridian_types::Timestamp;
 
@@ -394,4 +394,34 @@ async fn a_session_whose_ids_are_too_old_is_ended() {
     assert!(matches!(error(reply), KvError::OutcomeUnknown { .. }));
     assert!(session.ends().await);
     assert_eq!(cluster.world.core().records, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_may_wait_comes_with_the_result_or_after_a_while() {
+    let cluster = Cluster::start().await;
+    let mut session = Session::open(cluster.client()).await;
+    for (number, commit_ms, token_may_wait, expected_ms) in
+        [(1, 10, false, 0), (2, 10, true, 10), (3, 100, true, 20)]
+    {
+        cluster
+            .world
+            .script([Script::Slow(Duration::from_millis(commit_ms))]);
+        let commit = Op::Commit(CommitRequest {
+            token_may_wait,
+            ..Default::default()
+        });
+        let began = tokio::time::Instant::now();
+        session
+            .send(vec![(number, begin()), (number, put("a", "1"))])
+            .await;
+        assert!(matches!(session.reply().await.1, Reply::Began(_)));
+        session.send(vec![(number, commit)]).await;
+        assert!(matches!(session.reply().await.1, Reply::Committing(_)));
+        let took_ms = began.elapsed().as_millis();
+        assert!(
+            (expected_ms..expected_ms + 8).contains(&took_ms),
+            "{number}: {took_ms} ms"
+        );
+        assert!(matches!(session.reply().await.1, Reply::Committed(_)));
+    }
 }

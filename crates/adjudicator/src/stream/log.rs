@@ -101,6 +101,11 @@ impl OwnerLog {
         self.watched = watched;
     }
 
+    /// Something may wait for the records so far, at any journal node.
+    pub(super) fn watch_all(&mut self) {
+        self.watched = self.last().lsn;
+    }
+
     /// Adds the entry whose position was just taken.
     pub(super) fn push(&mut self, entry: Entry) {
         self.watched = Lsn(entry.lsn);

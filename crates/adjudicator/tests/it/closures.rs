@@ -122,25 +122,30 @@ async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_f
     let config = Config {
         lead: Lead::Fixed { ms: 0 },
         closed_interval_ms: 100,
-        lease_ms: 5_000,
+        lease_length_ms: 5_000,
         ..Config::default()
     };
     let mut cluster = Cluster::start_with(&["a1"], config).await;
     for journal in &cluster.journals {
         journal.set_delay(Duration::from_millis(1));
     }
-    let epoch = cluster.decider("a1").await.epoch;
+    // A range is closed periodically only while it is in use.
+    let mut decider = cluster.decider("a1").await;
+    decider
+        .commit(&Txn::writing(cluster.new_txn(), cluster.now(), "k"))
+        .await;
+    let epoch = decider.epoch;
     let cases = [
         (REGION, None, [false; 3]),
         ("r2", None, [true; 3]),
+        (REGION, Some(""), [true; 3]),
         (REGION, Some("j2"), [false, true, false]),
     ];
     for (region, reader, at_once) in cases {
         // Begin right after a periodic closure.
         let closures = cluster.journals[0].closures().len();
-        while cluster.journals[0].closures().len() == closures {
-            sleep(Duration::from_millis(1)).await;
-        }
+        let is_closed = |cluster: &Cluster| cluster.journals[0].closures().len() > closures;
+        cluster.until("a closure", is_closed).await;
         let mut decider = cluster.open_from(region, "a1", epoch).await;
         let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
         let lsn = decider.commit(&txn).await.lsn;

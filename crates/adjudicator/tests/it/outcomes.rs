@@ -150,15 +150,15 @@ async fn an_outcome_that_is_too_old_is_forgotten_and_never_aborted() {
 #[tokio::test(start_paused = true)]
 async fn only_query_processors_in_other_regions_get_early_decisions_and_only_over_a_distance() {
     let mut cluster = Cluster::start(&["a1"]).await;
-    cluster.journals[2].set_delay(std::time::Duration::from_millis(1));
+    cluster.journals[2].set_delay(Duration::from_millis(1));
     let epoch = cluster.decider("a1").await.epoch;
     for (region, delay_ms, early) in [(REGION, 1, 0), ("r2", 1, 1), ("r2", 0, 1), ("r2", 0, 0)] {
-        cluster.journals[2].set_delay(std::time::Duration::from_millis(delay_ms));
+        cluster.journals[2].set_delay(Duration::from_millis(delay_ms));
         let mut decider = cluster.open_from(region, "a1", epoch).await;
         let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
         decider.commit(&txn).await;
         assert_eq!(decider.decided.len(), early, "from {region}, {delay_ms} ms");
         // The owner learns the distance from the third answer.
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        sleep(Duration::from_millis(5)).await;
     }
 }

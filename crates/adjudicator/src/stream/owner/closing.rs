@@ -28,6 +28,9 @@ impl Owner {
         reply: oneshot::Sender<CloseThroughResponse>,
     ) {
         self.closing.on_read_through(&question.journal);
+        if question.journal.0.is_empty() {
+            self.log.watch_all();
+        }
         self.note_use(self.ctx.now());
         if let Some((read, closure)) = self
             .closing
@@ -125,6 +128,8 @@ impl Owner {
             target: events::TARGET, event = "raised", stream = self.stream.0, epoch = self.log.epoch().0,
             floor = raised.floor.0, lsn = lsn.0
         );
+        // The other range's closures will depend on these records.
+        self.log.watch_all();
         self.pending.request_check();
         let answer = RaiseFloorResponse {
             floor: raised.floor.0,

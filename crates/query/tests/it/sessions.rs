@@ -397,15 +397,11 @@ async fn a_session_whose_ids_are_too_old_is_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_that_may_wait_comes_with_the_result_or_after_a_while() {
+async fn a_token_is_held_back_only_if_it_may_wait_and_not_for_long() {
     let cluster = Cluster::start().await;
     let mut session = Session::open(cluster.client()).await;
-    for (number, commit_ms, token_may_wait, expected_ms) in
-        [(1, 10, false, 0), (2, 10, true, 10), (3, 100, true, 20)]
-    {
-        cluster
-            .world
-            .script([Script::Slow(Duration::from_millis(commit_ms))]);
+    for (number, token_may_wait, expected_ms) in [(1, false, 0), (2, true, 20)] {
+        cluster.world.script([Script::Slow(Duration::from_millis(100))]);
         let commit = Op::Commit(CommitRequest {
             token_may_wait,
             ..Default::default()

@@ -2,8 +2,10 @@
 //! and every committed version w of k: v <= s, and not v < w <= s.
 //!
 //! If s is not known, the newest version that T saw replaces it, because s is not below that.
+//!
+//! A deletion whose outcome stayed unknown has no timestamp here. The replay checks such reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_client::Timestamp;
 
@@ -18,22 +20,26 @@ type Versions<'a> = BTreeMap<&'a str, BTreeMap<Timestamp, (usize, bool)>>;
 /// Checks every read of every transaction.
 pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     let mut versions = Versions::new();
+    let mut perhaps_deleted = BTreeSet::new();
     for txn in evidence.txns {
         if let Some(commit) = txn.commit() {
             for (key, value) in txn.effects() {
                 let version = (txn.id, value.is_some());
                 versions.entry(key).or_default().insert(commit, version);
             }
+        } else if !txn.is_aborted() {
+            let deleted = txn.effects().into_iter().filter(|(_, value)| value.is_none());
+            perhaps_deleted.extend(deleted.map(|(key, _)| key));
         }
     }
     evidence
         .txns
         .iter()
-        .flat_map(|txn| check_one(txn, &versions))
+        .flat_map(|txn| check_one(txn, &versions, &perhaps_deleted))
         .collect()
 }
 
-fn check_one(txn: &Txn, versions: &Versions<'_>) -> Vec<Violation> {
+fn check_one(txn: &Txn, versions: &Versions<'_>, perhaps_deleted: &BTreeSet<&str>) -> Vec<Violation> {
     let found_at =
         |found: Option<&crate::history::Found>| found.map_or(Timestamp::ZERO, |found| found.timestamp);
     let newest = txn
@@ -44,6 +50,9 @@ fn check_one(txn: &Txn, versions: &Versions<'_>) -> Vec<Violation> {
     let snapshot = txn.start().unwrap_or(newest);
     let mut violations = Vec::new();
     for (key, found) in txn.reads() {
+        if found.is_none() && perhaps_deleted.contains(key) {
+            continue;
+        }
         let at = found_at(found);
         if at > snapshot {
             let what = format!(

@@ -19,7 +19,9 @@ use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse};
+use meridian_rpc::v1::{
+    BeginResponse, ExecuteResponse, SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse,
+};
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use meridian_types::{Timestamp, TxnId, limits};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -99,6 +101,8 @@ struct SessionState {
     /// When each operation was sent that the server should answer at once, by number. Numbers rise
     /// with time, so the first is the oldest.
     unanswered: BTreeMap<u64, Instant>,
+    /// The highest start in the server's tokens. Its clock never goes backwards.
+    newest_start: u64,
     lost: Option<String>,
 }
 
@@ -172,9 +176,10 @@ impl Session {
         })
     }
 
-    /// A lower bound of the snapshot of every transaction of this session.
+    /// A lower bound of the snapshot of every later transaction of this session that writes. It
+    /// must be recent: of a start older than ten minutes, the cluster cannot say *aborted*.
     pub(crate) fn lower_bound(&self) -> Timestamp {
-        Timestamp(self.hello.now)
+        Timestamp(self.hello.now.max(self.shared.lock().newest_start))
     }
 
     /// A new transaction id (UUID version 7). Its time is the server's at the greeting plus what
@@ -375,6 +380,12 @@ impl Shared {
             ))),
         };
         let mut state = self.lock();
+        if let Ok(Reply::Began(BeginResponse { token, .. }) | Reply::Executed(ExecuteResponse { token, .. })) =
+            &answer
+            && let Some(token) = token
+        {
+            state.newest_start = state.newest_start.max(token.start);
+        }
         // A commit stays pending until its caller forgets it, because its first reply is only the
         // token.
         if let Some(PendingOp {

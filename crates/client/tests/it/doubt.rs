@@ -149,3 +149,15 @@ async fn if_the_question_is_refused_the_outcome_stays_unknown() {
     let error = client.outcome(error.token().unwrap()).await.unwrap_err();
     assert!(matches!(error, Error::Kv(KvError::Invalid { .. })), "{error}");
 }
+
+/// With the time of the greeting, an old session would get the answer "forgotten".
+#[tokio::test]
+async fn a_token_is_as_recent_as_the_last_transaction_of_its_session() {
+    let client = FakeCluster::new().client();
+    let first = client.put("k", "1").await.unwrap().token.start;
+    let last = client.put("k", "2").await.unwrap().token.start;
+    let txn = client.begin(TxnOptions::default()).await.unwrap();
+    assert!(first < last && last <= txn.token().start, "{first}, {last}");
+    txn.put("k", "3").await.unwrap();
+    assert!(txn.commit().await.unwrap().token.start > last);
+}

@@ -3,25 +3,32 @@
 //!
 //! If s is not known, the newest version that T saw replaces it, because s is not below that.
 //!
-//! A deletion whose outcome stayed unknown has no timestamp here. The replay checks such reads.
+//! A deletion whose outcome stayed unknown has no timestamp here. It may explain an absent key for
+//! readers that had not ended when it began. The replay checks such reads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use meridian_client::Timestamp;
 
-use crate::history::Txn;
+use crate::history::{Moment, Txn};
 use crate::invariants::{Evidence, Violation};
 
 const NAME: &str = "R6 reads see the snapshot";
 
 /// For each key and timestamp: the writer, and whether the version has a value.
 type Versions<'a> = BTreeMap<&'a str, BTreeMap<Timestamp, (usize, bool)>>;
+/// For each key: when the first transaction began that deletes it and may have committed.
+type PerhapsDeleted<'a> = BTreeMap<&'a str, Moment>;
 
 /// Checks every read of every transaction.
 pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
+    check_all(evidence.txns)
+}
+
+fn check_all(txns: &[Txn]) -> Vec<Violation> {
     let mut versions = Versions::new();
-    let mut perhaps_deleted = BTreeSet::new();
-    for txn in evidence.txns {
+    let mut perhaps_deleted = PerhapsDeleted::new();
+    for txn in txns {
         if let Some(commit) = txn.commit() {
             for (key, value) in txn.effects() {
                 let version = (txn.id, value.is_some());
@@ -29,17 +36,18 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
             }
         } else if !txn.is_aborted() {
             let deleted = txn.effects().into_iter().filter(|(_, value)| value.is_none());
-            perhaps_deleted.extend(deleted.map(|(key, _)| key));
+            for (key, _) in deleted {
+                let since = perhaps_deleted.entry(key).or_insert(txn.began);
+                *since = txn.began.min(*since);
+            }
         }
     }
-    evidence
-        .txns
-        .iter()
+    txns.iter()
         .flat_map(|txn| check_one(txn, &versions, &perhaps_deleted))
         .collect()
 }
 
-fn check_one(txn: &Txn, versions: &Versions<'_>, perhaps_deleted: &BTreeSet<&str>) -> Vec<Violation> {
+fn check_one(txn: &Txn, versions: &Versions<'_>, perhaps_deleted: &PerhapsDeleted<'_>) -> Vec<Violation> {
     let found_at =
         |found: Option<&crate::history::Found>| found.map_or(Timestamp::ZERO, |found| found.timestamp);
     let newest = txn
@@ -50,7 +58,8 @@ fn check_one(txn: &Txn, versions: &Versions<'_>, perhaps_deleted: &BTreeSet<&str
     let snapshot = txn.start().unwrap_or(newest);
     let mut violations = Vec::new();
     for (key, found) in txn.reads() {
-        if found.is_none() && perhaps_deleted.contains(key) {
+        let is_in_time = |since: &Moment| txn.ended.is_none_or(|ended| *since <= ended);
+        if found.is_none() && perhaps_deleted.get(key).is_some_and(is_in_time) {
             continue;
         }
         let at = found_at(found);
@@ -86,4 +95,50 @@ fn check_one(txn: &Txn, versions: &Versions<'_>, perhaps_deleted: &BTreeSet<&str
         }
     }
     violations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::{Found, Op, Outcome};
+
+    /// Lasts from the moment `order` to the next one.
+    fn txn(order: u64, outcome: Outcome, ops: Vec<Op>) -> Txn {
+        let moment = |order| Moment {
+            order,
+            ..Moment::default()
+        };
+        Txn {
+            began: moment(order),
+            ended: Some(moment(order + 1)),
+            ops,
+            outcome,
+            ..Txn::default()
+        }
+    }
+
+    #[test]
+    fn a_deletion_of_unknown_outcome_excuses_only_later_reads() {
+        let write = |key: &str| Op::Write {
+            key: key.to_owned(),
+            value: "1".to_owned(),
+        };
+        let read = |key: &str, found| Op::Read {
+            key: key.to_owned(),
+            found,
+            for_update: false,
+        };
+        let timestamp = Timestamp(7);
+        let value = "1".to_owned();
+        let writer = txn(0, Outcome::Committed(timestamp), vec![write("a"), write("b")]);
+        let reads = vec![read("a", Some(Found { value, timestamp })), read("b", None)];
+        let reader = txn(20, Outcome::Committed(Timestamp::ZERO), reads);
+        for (began, violations) in [(10, 0), (30, 1)] {
+            let deleter = txn(began, Outcome::Unknown, vec![Op::Delete { key: "b".to_owned() }]);
+            assert_eq!(
+                check_all(&[writer.clone(), reader.clone(), deleter]).len(),
+                violations
+            );
+        }
+    }
 }

@@ -11,7 +11,6 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use meridian_storage::store::{BufferLimits, FjallStore, MemoryStore, SledStore, VersionStore};
 use meridian_storage::{Engine, StoreError};
@@ -57,10 +56,7 @@ impl Open {
     fn new(engine: Engine, dir: &Path) -> Result<Self, StoreError> {
         Ok(match engine {
             Engine::Fjall => {
-                let limits = BufferLimits {
-                    interval: Duration::from_millis(FLUSH_INTERVAL_MS),
-                    ..BufferLimits::default()
-                };
+                let limits = BufferLimits::flushed_every(FLUSH_INTERVAL_MS);
                 Self::Fjall(Arc::new(FjallStore::open_with(dir, CACHE_BYTES, limits)?))
             }
             Engine::Sled => Self::Sled(Arc::new(SledStore::open(dir, CACHE_BYTES, FLUSH_INTERVAL_MS)?)),

@@ -30,7 +30,7 @@ const FRONT_1: &[u8; 12] = b"MRDNIDX\n\x01\0\0\0";
 const ENTRY: u8 = 1;
 const OTHER: u8 = 2;
 const LARGE_ENTRY: u8 = 3;
-const TXN_BYTES: usize = 16;
+const TXN_BYTES: usize = size_of::<meridian_types::TxnId>();
 
 /// The file name of a segment's index.
 pub fn index_name(segment: u64) -> String {

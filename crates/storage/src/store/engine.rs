@@ -3,7 +3,6 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use meridian_files::{create_private_dir, make_private};
 use serde::{Deserialize, Serialize};
@@ -72,10 +71,7 @@ impl Engine {
                 config,
             ),
             Self::Fjall => {
-                let limits = BufferLimits {
-                    interval: Duration::from_millis(config.flush_interval_ms),
-                    ..BufferLimits::default()
-                };
+                let limits = BufferLimits::flushed_every(config.flush_interval_ms);
                 claimed(FjallStore::open_with(dir, cache_bytes, limits)?, config)
             }
         }

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use super::Direction;
 use super::tree::{Fault, MergeHorizon, Tree};
+use crate::config::Config;
 use overlay::overlay;
 use table::{Change, Table};
 
@@ -35,12 +36,19 @@ pub struct BufferLimits {
     pub interval: Duration,
 }
 
-impl Default for BufferLimits {
-    fn default() -> Self {
+impl BufferLimits {
+    /// The usual tables, written after `interval_ms` at the latest.
+    pub fn flushed_every(interval_ms: u64) -> Self {
         Self {
             table_bytes: 8 << 20,
-            interval: Duration::from_millis(500),
+            interval: Duration::from_millis(interval_ms),
         }
+    }
+}
+
+impl Default for BufferLimits {
+    fn default() -> Self {
+        Self::flushed_every(Config::default().flush_interval_ms)
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use smallvec::SmallVec;
 
 use crate::store::Direction;
+use crate::store::tree::directed;
 
 /// The memory of a change besides its key and value, in bytes, about.
 const OVERHEAD_BYTES: usize = 128;
@@ -153,9 +154,11 @@ impl<S: Clone> Range<S> {
         let rest = changes.range::<TableKey, _>((self.start.as_ref(), self.end.as_ref()));
         let rest = rest.filter_map(|(key, slot)| Some((key, slot.seen_from(self.opened)?)));
         let copy = |(key, value): (&TableKey, Option<&S>)| (TableKey::from_slice(key), value.cloned());
-        let (chunk, passed): (Vec<_>, _) = match self.direction {
-            Direction::Forward => (rest.take(self.chunk_len).map(copy).collect(), &mut self.start),
-            Direction::Reverse => (rest.rev().take(self.chunk_len).map(copy).collect(), &mut self.end),
+        let rest = directed(rest, self.direction);
+        let chunk: Vec<_> = rest.take(self.chunk_len).map(copy).collect();
+        let passed = match self.direction {
+            Direction::Forward => &mut self.start,
+            Direction::Reverse => &mut self.end,
         };
         drop(changes);
         if let Some((last, _)) = chunk.get(self.chunk_len - 1) {

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
-use fjall::config::{FilterPolicy, RestartIntervalPolicy};
+use fjall::config::{FilterPolicy, PartitioningPolicy, RestartIntervalPolicy};
 use fjall::{
     AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
     Readable, Slice,
@@ -140,6 +140,9 @@ fn options() -> KeyspaceCreateOptions {
         .max_memtable_size(TABLE_BYTES)
         // Versions are found by range, for which fjall consults no Bloom filter.
         .filter_policy(FilterPolicy::disabled())
+        // The first two levels keep their indexes in memory. Below them, a lookup that misses the
+        // cache would read a whole index: 700 KiB.
+        .index_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
         .data_block_restart_interval_policy(RestartIntervalPolicy::all(KEYS_TO_A_RESTART))
 }
 

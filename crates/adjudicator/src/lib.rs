@@ -37,6 +37,7 @@ mod timeout_check;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use meridian_rpc::carry;
 use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, Listener, ServiceFailure, Started, serve};
@@ -145,7 +146,12 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
     let stop = CancellationToken::new();
     let mut links = JoinSet::new();
     for replica in 0..ctx.journals.len() {
-        links.spawn(link::run(ctx.clone(), registry.clone(), replica, stop.clone()));
+        links.spawn(carry::carried(link::run(
+            ctx.clone(),
+            registry.clone(),
+            replica,
+            stop.clone(),
+        )));
     }
     links.spawn(timeout_check::check(ctx.clone(), stop.clone()));
     let mut streams = JoinSet::new();
@@ -158,12 +164,12 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
         let known = map.borrow_and_update().clone();
         for stream in ctx.streams() {
             if let Some(task) = stream::task(&ctx, &registry, stream) {
-                streams.spawn(task);
+                streams.spawn(carry::carried(task));
             }
         }
         for node in known.adjudicators() {
             if let Some(link) = ctx.exchange.link(&ctx, node, &stop) {
-                links.spawn(link);
+                links.spawn(carry::carried(link));
             }
         }
         tokio::select! {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_protocol::adjudication::HandedOver;
 use meridian_rpc::batch::Batches;
+use meridian_rpc::carry;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::error::KvError;
 use meridian_rpc::guard::caller_region;
@@ -172,7 +173,7 @@ impl Adjudicator for AdjudicatorService {
         let (requests, responder) = direct::accept(request);
         let (answers, queue) = mpsc::channel(self.ctx.config.connection_requests);
         let (ctx, registry) = (self.ctx.clone(), self.registry.clone());
-        tokio::spawn(connection::run(ctx, registry, requests, answers, region));
+        carry::spawn(connection::run(ctx, registry, requests, answers, region));
         let size = |_: &Decision| 1;
         let batches = Batches::new(queue, MAX_ANSWERS, MAX_ANSWERS, size);
         Ok(responder.respond(Box::pin(batches.map(|decisions| Ok(DecisionBatch { decisions })))))

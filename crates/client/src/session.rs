@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
+use meridian_rpc::carry;
 use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
@@ -165,7 +166,7 @@ impl Session {
             closing: CancellationToken::new(),
         });
         rest.into_iter().for_each(|reply| shared.dispatch(reply));
-        tokio::spawn(read(replies, shared.clone()));
+        carry::spawn(read(replies, shared.clone()));
         Ok(Self {
             hello,
             endpoint: name.clone(),

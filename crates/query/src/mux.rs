@@ -25,6 +25,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use meridian_rpc::batch::Batches;
+use meridian_rpc::carry;
 use meridian_rpc::direct::Shortcut;
 use meridian_rpc::{KvError, Transport};
 use tokio::sync::{mpsc, oneshot};
@@ -346,7 +347,7 @@ impl<P: Protocol> Mux<P> {
             shortcut: OnceLock::new(),
         });
         state.connection = Some(connection.clone());
-        tokio::spawn(self.clone().run(requests, connection.clone()));
+        carry::spawn(self.clone().run(requests, connection.clone()));
         Ok(connection)
     }
 

@@ -86,7 +86,7 @@ pub(crate) fn deadline_in_ms(timeout_ms: u64) -> Instant {
 /// The deadline from a call's `grpc-timeout`, slightly earlier so that the answer still arrives.
 /// This matters most for the token of an unknown outcome.
 pub(crate) fn named_deadline(metadata: &MetadataMap) -> Option<Instant> {
-    let timeout = parse_timeout(metadata.get("grpc-timeout")?.to_str().ok()?)?.min(limits::MAX_DEADLINE);
+    let timeout = meridian_rpc::timeout::of_call(metadata.as_ref())?.min(limits::MAX_DEADLINE);
     let margin = (timeout / 10).min(Duration::from_millis(50));
     Some(Instant::now() + (timeout - margin))
 }
@@ -96,42 +96,8 @@ pub(crate) fn call_deadline(metadata: &MetadataMap) -> Instant {
     named_deadline(metadata).unwrap_or_else(|| deadline_in_ms(0))
 }
 
-/// Parses a gRPC timeout: at most eight digits and a unit.
-fn parse_timeout(text: &str) -> Option<Duration> {
-    let unit = text.chars().last()?;
-    let digits = text.strip_suffix(unit)?;
-    if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return None;
-    }
-    let amount = digits.parse().ok()?;
-    match unit {
-        'H' => Some(Duration::from_secs(amount * 3_600)),
-        'M' => Some(Duration::from_secs(amount * 60)),
-        'S' => Some(Duration::from_secs(amount)),
-        'm' => Some(Duration::from_millis(amount)),
-        'u' => Some(Duration::from_micros(amount)),
-        'n' => Some(Duration::from_nanos(amount)),
-        _ => None,
-    }
-}
-
 /// The time until the deadline in whole milliseconds, at least one, as messages contain it.
 pub(crate) fn remaining_ms(deadline: Instant) -> u64 {
     let left = deadline.saturating_duration_since(Instant::now()).as_millis();
     u64::try_from(left).unwrap_or(u64::MAX).max(1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn grpc_timeouts_are_parsed() {
-        assert_eq!(parse_timeout("15S"), Some(Duration::from_secs(15)));
-        assert_eq!(parse_timeout("99999999n"), Some(Duration::from_nanos(99_999_999)));
-        assert_eq!(parse_timeout("2H"), Some(Duration::from_secs(7_200)));
-        for bad in ["", "S", "1", "1s", "+1S", "-1S", "999999999S", "1é", "é"] {
-            assert_eq!(parse_timeout(bad), None, "{bad:?}");
-        }
-    }
 }

@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
+use meridian_rpc::carry;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::running::Running;
@@ -84,7 +85,7 @@ pub(crate) fn open(
         running: Running::default(),
         input_ended: false,
     };
-    tokio::spawn(session.run(input, permit));
+    carry::spawn(session.run(input, permit));
     let batches = Batches::new(replies, OUTPUT_QUEUE, MESSAGE_BYTES, output::size);
     let messages = Piggyback::new(batches, OUTPUT_QUEUE);
     Ok(messages.map(|replies| Ok(SessionResponse { replies })).boxed())

@@ -50,7 +50,7 @@ impl<T: Unpin> Stream for Batches<T> {
         let may_gain = this.futile < FUTILE_BATCHES || this.futile.is_multiple_of(FUTILE_BATCHES);
         if may_gain && this.before_yield.is_none() && !this.queue.is_empty() {
             this.before_yield = Some(this.queue.len());
-            cx.waker().wake_by_ref();
+            crate::carry::yield_to_runtime(cx);
             return Poll::Pending;
         }
         let Some(first) = ready!(this.queue.poll_recv(cx)) else {

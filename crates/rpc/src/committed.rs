@@ -84,7 +84,7 @@ impl CommittedWatch {
             journals,
         };
         let rng = env.rng();
-        tokio::spawn(async move {
+        crate::carry::spawn(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}

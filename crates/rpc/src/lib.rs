@@ -7,6 +7,7 @@
 
 pub mod backoff;
 pub mod batch;
+pub mod carry;
 pub mod committed;
 pub mod convert;
 pub mod descriptors;
@@ -26,6 +27,7 @@ pub mod running;
 pub mod service;
 pub mod shorten;
 pub mod thread;
+pub mod timeout;
 pub mod write_set;
 
 pub use backoff::Backoff;

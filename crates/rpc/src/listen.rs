@@ -4,6 +4,7 @@
 mod accept;
 mod calls;
 mod connection;
+mod http2;
 mod socket;
 
 use std::io;
@@ -14,29 +15,22 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, TryStreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_tls::{NodeTls, Peer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
-use tonic::transport::Server;
 
-use crate::network::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
+use crate::carry;
 use accept::accepted;
-use calls::CountCalls;
 use connection::Accepted;
 
 pub use connection::{Connection, Remote};
 
 /// How long open calls may continue after shutdown begins.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most calls and streams that one connection may have open at once.
-const MAX_CONCURRENT_STREAMS: u32 = 4_096;
-/// Most calls on one connection that were cancelled before this node looked at them. With one more,
-/// HTTP/2 closes the connection and all other calls on it. A client may therefore cancel everything
-/// that it may have open at once.
-const MAX_CANCELLED_UNSEEN: usize = MAX_CONCURRENT_STREAMS as usize;
 
 /// A connection over any transport.
 pub struct Io(Pin<Box<dyn ReadWrite>>);
@@ -152,27 +146,26 @@ async fn serve_incoming<T>(
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let mut server = Server::builder();
-    if let Some(max_age) = max_age {
-        server = server.max_connection_age(max_age);
-    }
-    let server = server
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
-        .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_UNSEEN))
-        .layer(CountCalls)
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
-    let drained = async {
-        shutdown.cancelled().await;
-        tokio::time::sleep(DRAIN_TIMEOUT).await;
-    };
-    tokio::select! {
-        biased;
-        served = server => served.map_err(io::Error::other),
-        () = drained => Ok(()),
-    }
+    let (routes, connections) = (routes.prepare(), TaskTracker::new());
+    let shutdown = shutdown.child_token();
+    // Connections also close if their source ends, or if this future is dropped.
+    let closes = shutdown.clone().drop_guard();
+    // The end of this statement closes the socket, so that clients do not wait for it in vain.
+    incoming
+        .take_until(shutdown.cancelled())
+        .for_each(|accepted| {
+            match accepted {
+                Ok(accepted) => {
+                    let served = http2::serve(accepted, routes.clone(), max_age, shutdown.clone());
+                    connections.spawn(carry::carried(served));
+                }
+                Err(error) => tracing::debug!(%error, "a connection was not accepted"),
+            }
+            std::future::ready(())
+        })
+        .await;
+    drop(closes);
+    connections.close();
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, connections.wait()).await;
+    Ok(())
 }

@@ -106,6 +106,7 @@ impl Dialer for TcpDialer {
 /// Applies the settings that all connections share.
 pub fn tuned(endpoint: Endpoint) -> Endpoint {
     endpoint
+        .executor(crate::carry::Executor)
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)

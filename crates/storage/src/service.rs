@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_files::{Files, RealFiles};
+use meridian_rpc::carry;
 use meridian_rpc::internal::storage_server::StorageServer;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::{AppliedStatus, ServiceStatus};
@@ -100,7 +101,9 @@ pub fn start_with_store(
     ));
     workers.spawn(readiness::run(shared.clone(), env.network.clone(), journals));
     workers.spawn(applier.run());
-    workers.spawn(ClosureRequester::new(shared.clone(), env, to_applier).run());
+    workers.spawn(carry::carried(
+        ClosureRequester::new(shared.clone(), env, to_applier).run(),
+    ));
     workers.spawn(ended_streams::run(shared.clone()));
     workers.spawn(Retention::new(shared.clone()).run());
     let reads = Reads {

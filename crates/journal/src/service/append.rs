@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use meridian_rpc::KvError;
+use meridian_rpc::carry;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::internal::{AppendBatch, AppendReplyBatch};
 use meridian_types::NodeName;
@@ -25,7 +26,7 @@ pub fn serve(
 ) -> BoxStream<'static, Result<AppendReplyBatch, Status>> {
     // One slot more, for the error that ends the stream.
     let (replies, output) = mpsc::channel(journal.config().connection_queue.max(1) + 1);
-    tokio::spawn(receive(journal, input, replies));
+    carry::spawn(receive(journal, input, replies));
     ReceiverStream::new(output).boxed()
 }
 

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use meridian_protocol::closing::{Closure, FeedGate};
 use meridian_rpc::KvError;
+use meridian_rpc::carry;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{self, Entry, FeedBatch, FeedEntry, FeedEvent, FeedRequest, StreamLsn};
 use meridian_types::{LogBase, Lsn, StreamId};
@@ -63,7 +64,7 @@ pub fn serve(
         ready: VecDeque::new(),
     };
     let (batches, output) = mpsc::channel(QUEUE);
-    tokio::spawn(send(subscriber, batches));
+    carry::spawn(send(subscriber, batches));
     Ok(ReceiverStream::new(output).boxed())
 }
 

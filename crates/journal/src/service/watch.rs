@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use meridian_rpc::KvError;
+use meridian_rpc::carry;
 use meridian_rpc::internal::{CommittedPosition, WatchBatch, WatchRequest};
 use meridian_types::{Position, StreamId};
 use tokio::sync::mpsc;
@@ -31,7 +32,7 @@ pub fn serve(
     }
     let wanted: BTreeSet<StreamId> = request.streams.iter().copied().map(StreamId).collect();
     let (batches, output) = mpsc::channel(QUEUE);
-    tokio::spawn(send(journal, wanted, batches));
+    carry::spawn(send(journal, wanted, batches));
     Ok(ReceiverStream::new(output).boxed())
 }
 

@@ -17,7 +17,6 @@ use meridian_types::NodeName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 use tonic::transport::Channel;
-use tonic::transport::server::Connected;
 
 use crate::descriptors::DescriptorPermit;
 
@@ -152,14 +151,6 @@ impl<T> Accepted<T> {
             connection: Connection::new(remote),
             _permit: permit,
         }
-    }
-}
-
-impl<T> Connected for Accepted<T> {
-    type ConnectInfo = Connection;
-
-    fn connect_info(&self) -> Connection {
-        self.connection.clone()
     }
 }
 

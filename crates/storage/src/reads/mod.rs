@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::checkpoint::{self, PartStream};
+use crate::config::Origin;
 use crate::shared::Shared;
 use connection::Connection;
 
@@ -48,6 +49,10 @@ impl Storage for Reads {
         let (requests, responder) = direct::accept(request);
         self.tasks.spawn(connection.run(requests));
         let answers = Box::pin(ReceiverStream::new(answers));
+        if matches!(self.shared.config.origin, Origin::Fork(_)) {
+            // A read may wait for the archive, which must not hold up the task of its caller.
+            return Ok(responder.respond(answers));
+        }
         Ok(responder.respond_with(answers, shortcut::to(&self.shared)))
     }
 

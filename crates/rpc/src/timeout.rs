@@ -1,0 +1,44 @@
+//! Reads the timeout that a caller names for its call.
+
+use std::time::Duration;
+
+use http::HeaderMap;
+
+/// The call's `grpc-timeout`. `None` if it has none, or a malformed one.
+pub fn of_call(headers: &HeaderMap) -> Option<Duration> {
+    parse(headers.get("grpc-timeout")?.to_str().ok()?)
+}
+
+/// Parses a gRPC timeout: at most eight digits and a unit.
+fn parse(text: &str) -> Option<Duration> {
+    let unit = text.chars().last()?;
+    let digits = text.strip_suffix(unit)?;
+    if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let amount = digits.parse().ok()?;
+    match unit {
+        'H' => Some(Duration::from_secs(amount * 3_600)),
+        'M' => Some(Duration::from_secs(amount * 60)),
+        'S' => Some(Duration::from_secs(amount)),
+        'm' => Some(Duration::from_millis(amount)),
+        'u' => Some(Duration::from_micros(amount)),
+        'n' => Some(Duration::from_nanos(amount)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grpc_timeouts_are_parsed() {
+        assert_eq!(parse("15S"), Some(Duration::from_secs(15)));
+        assert_eq!(parse("99999999n"), Some(Duration::from_nanos(99_999_999)));
+        assert_eq!(parse("2H"), Some(Duration::from_secs(7_200)));
+        for bad in ["", "S", "1", "1s", "+1S", "-1S", "999999999S", "1é", "é"] {
+            assert_eq!(parse(bad), None, "{bad:?}");
+        }
+    }
+}

@@ -3,8 +3,8 @@
 //! The runtime wakes a second thread whenever two tasks are ready, a chain of tasks is longer than
 //! three, or a task wakes itself, as HTTP/2 does for every message that it sends. Waking a thread
 //! costs more than most of these tasks do. So a [`carried`] task that is woken by another one waits
-//! for that task's thread instead. What is left after [`MAX_TIME`] goes to the runtime, which spreads
-//! lasting work over all threads as usual.
+//! for that task's thread instead. What is left after `MAX_TIME` goes to the runtime, which
+//! spreads lasting work over all threads as usual.
 //!
 //! ```text
 //! wake ── by a carried task of the same runtime ──> that thread's queue ── time is up ──┐

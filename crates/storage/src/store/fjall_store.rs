@@ -140,9 +140,9 @@ fn options() -> KeyspaceCreateOptions {
         .max_memtable_size(TABLE_BYTES)
         // Versions are found by range, for which fjall consults no Bloom filter.
         .filter_policy(FilterPolicy::disabled())
-        // The first two levels keep their indexes in memory. Below them, a lookup that misses the
-        // cache would read a whole index: 700 KiB.
-        .index_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
+        // The first level keeps its indexes in memory. Below it, a lookup that misses the cache
+        // would read a whole index: 700 KiB. Ingested files get the options of the second level.
+        .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
         .data_block_restart_interval_policy(RestartIntervalPolicy::all(KEYS_TO_A_RESTART))
 }
 

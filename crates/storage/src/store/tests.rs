@@ -331,6 +331,36 @@ fn merges_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_lookup_reads_only_a_part_of_an_index_of_fjall() {
+    let bytes_read = || {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        let read = counters.lines().find_map(|line| line.strip_prefix("rchar: "));
+        read.unwrap().parse::<u64>().unwrap()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
+    // A block for each version: their index has over 100 KiB.
+    let version = |number| VersionWrite {
+        key: format!("{number:040}").as_str().into(),
+        timestamp: Timestamp(10),
+        value: Some(vec![0; 4_096].into()),
+    };
+    let versions: Vec<_> = (0..2_000).map(version).collect();
+    let check = |state| {
+        let before = bytes_read();
+        let found = store.newest(versions[1_000].key.as_ref(), Timestamp(10));
+        assert!(found.unwrap().is_some());
+        let read = bytes_read() - before;
+        assert!(read < 32 << 10, "{state}: {read} bytes");
+    };
+    store.load(&versions).unwrap();
+    check("restored");
+    store.merge();
+    check("merged");
+}
+
+#[test]
 fn versions_that_fjall_left_out_do_not_return_from_its_log() {
     let dir = tempfile::tempdir().unwrap();
     let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();

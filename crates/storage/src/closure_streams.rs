@@ -27,37 +27,7 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 /// The streams to owners.
 pub(crate) struct ClosureStreams {
     network: Network,
-    /// By the journal's stream of the range. A stream is taken out while a request is on it, so
-    /// that it is dropped with a request that is given up.
-    kept: Mutex<BTreeMap<u64, Kept>>,
-}
-
-struct Kept {
-    owner: NodeName,
-    since: Instant,
-    /// `None` after a failure. Older versions do not serve these streams.
-    stream: Option<ClosureStream>,
-}
-
-struct ClosureStream {
-    requests: mpsc::Sender<CloseThroughRequest>,
-    answers: Messages<CloseThroughResponse>,
-}
-
-impl ClosureStream {
-    /// Sends the first request without waiting for the stream to open.
-    async fn open(transport: Transport, first: CloseThroughRequest) -> Option<Self> {
-        let (requests, queue) = mpsc::channel(1);
-        let all = stream::iter([first]).chain(ReceiverStream::new(queue));
-        let mut client = ClosuresClient::new(transport);
-        let opened = client.close_through(direct::request(all.boxed())).await;
-        let answers = direct::replies(opened.ok()?);
-        Some(Self { requests, answers })
-    }
-
-    fn send(self, request: CloseThroughRequest) -> Option<Self> {
-        self.requests.try_send(request).is_ok().then_some(self)
-    }
+    kept: Mutex<KeptStreams>,
 }
 
 impl ClosureStreams {
@@ -74,41 +44,144 @@ impl ClosureStreams {
         owner: &NodeName,
         request: CloseThroughRequest,
     ) -> Result<CloseThroughResponse, Status> {
-        let (id, transport) = (request.stream, || self.network.transport(owner));
-        let kept = lock(&self.kept).remove(&id);
-        let is_valid = |kept: &Kept| kept.stream.is_some() || kept.since.elapsed() < KEPT_FOR;
-        let mut since = Instant::now();
-        let mut stream = match kept.filter(|kept| kept.owner == *owner && is_valid(kept)) {
-            Some(Kept {
-                stream: Some(stream), ..
-            }) => stream.send(request.clone()),
-            Some(failed) => {
-                since = failed.since;
-                None
-            }
-            None if self.has_room() => Box::pin(ClosureStream::open(transport(), request.clone())).await,
-            None => None,
-        };
-        let answer = match &mut stream {
-            Some(stream) => stream.answers.next().await.and_then(Result::ok),
-            None => None,
-        };
-        if self.has_room() {
-            let (owner, stream) = (owner.clone(), stream.filter(|_| answer.is_some()));
-            lock(&self.kept).insert(id, Kept { owner, since, stream });
-        }
-        if let Some(answer) = answer {
+        if let Some(answer) = self.ask_on_stream(owner, request.clone()).await {
             return Ok(answer);
         }
-        let mut client = AdjudicatorClient::new(transport());
+        let mut client = AdjudicatorClient::new(self.network.transport(owner));
         Ok(Box::pin(client.close_through(request)).await?.into_inner())
     }
 
-    fn has_room(&self) -> bool {
-        let mut kept = lock(&self.kept);
-        if kept.len() >= MAX_STREAMS {
-            kept.retain(|_, kept| kept.since.elapsed() < KEPT_FOR);
+    async fn ask_on_stream(
+        &self,
+        owner: &NodeName,
+        request: CloseThroughRequest,
+    ) -> Option<CloseThroughResponse> {
+        let id = request.stream;
+        let way = lock(&self.kept).take(id, owner);
+        let answered = match way {
+            Way::Stream(stream) => stream.ask(request).await,
+            Way::NewStream => Box::pin(ClosureStream::open(self.network.transport(owner), request)).await,
+            Way::SingleCall => return None,
+        };
+        let (answer, stream) = answered.unzip();
+        lock(&self.kept).keep(id, owner, stream);
+        answer
+    }
+}
+
+struct ClosureStream {
+    requests: mpsc::Sender<CloseThroughRequest>,
+    answers: Messages<CloseThroughResponse>,
+}
+
+/// An answer, and the stream for the next request.
+type Answered = (CloseThroughResponse, ClosureStream);
+
+impl ClosureStream {
+    /// Sends the first request without waiting for the stream to open.
+    async fn open(transport: Transport, first: CloseThroughRequest) -> Option<Answered> {
+        let (requests, queue) = mpsc::channel(1);
+        let all = stream::iter([first]).chain(ReceiverStream::new(queue));
+        let mut client = ClosuresClient::new(transport);
+        let opened = client.close_through(direct::request(all.boxed())).await;
+        let answers = direct::replies(opened.ok()?);
+        Self { requests, answers }.answer().await
+    }
+
+    async fn ask(self, request: CloseThroughRequest) -> Option<Answered> {
+        self.requests.try_send(request).ok()?;
+        self.answer().await
+    }
+
+    async fn answer(mut self) -> Option<Answered> {
+        Some((self.answers.next().await?.ok()?, self))
+    }
+}
+
+/// How a request reaches the owner.
+enum Way {
+    Stream(ClosureStream),
+    NewStream,
+    SingleCall,
+}
+
+/// The streams between two requests, by the journal's stream of their range. A stream is taken out
+/// while a request is on it, so that it is dropped with a request that is given up.
+#[derive(Default)]
+struct KeptStreams(BTreeMap<u64, Kept>);
+
+struct Kept {
+    owner: NodeName,
+    since: Instant,
+    /// `None` after a failure. Older versions do not serve these streams.
+    stream: Option<ClosureStream>,
+}
+
+impl Kept {
+    fn is_recent(&self) -> bool {
+        self.since.elapsed() < KEPT_FOR
+    }
+}
+
+impl KeptStreams {
+    fn take(&mut self, id: u64, owner: &NodeName) -> Way {
+        match self.0.remove(&id).filter(|kept| kept.owner == *owner) {
+            Some(Kept {
+                stream: Some(stream), ..
+            }) => Way::Stream(stream),
+            Some(failed) if failed.is_recent() => {
+                self.0.insert(id, failed);
+                Way::SingleCall
+            }
+            _ if self.make_room() => Way::NewStream,
+            _ => Way::SingleCall,
         }
-        kept.len() < MAX_STREAMS
+    }
+
+    fn keep(&mut self, id: u64, owner: &NodeName, stream: Option<ClosureStream>) {
+        if self.make_room() {
+            let (owner, since) = (owner.clone(), Instant::now());
+            self.0.insert(id, Kept { owner, since, stream });
+        }
+    }
+
+    /// Returns whether there is room for one more stream.
+    fn make_room(&mut self) -> bool {
+        if self.0.len() >= MAX_STREAMS {
+            self.0.retain(|_, kept| kept.is_recent());
+        }
+        self.0.len() < MAX_STREAMS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn further_ranges_use_single_calls_until_streams_have_been_idle() {
+        let (mut kept, owner) = (KeptStreams::default(), NodeName::from("a1"));
+        let further = MAX_STREAMS as u64;
+        for id in 0..further {
+            assert!(matches!(kept.take(id, &owner), Way::NewStream));
+            let (requests, answers) = (mpsc::channel(1).0, stream::empty().boxed());
+            kept.keep(id, &owner, Some(ClosureStream { requests, answers }));
+        }
+        assert!(matches!(kept.take(further, &owner), Way::SingleCall));
+        tokio::time::advance(KEPT_FOR).await;
+        assert!(matches!(kept.take(further, &owner), Way::NewStream));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_stream_is_opened_again_later_or_at_another_owner() {
+        let (mut kept, owner) = (KeptStreams::default(), NodeName::from("a1"));
+        kept.keep(1, &owner, None);
+        kept.keep(2, &owner, None);
+        assert!(matches!(kept.take(2, &"a2".into()), Way::NewStream));
+        for _ in 0..2 {
+            assert!(matches!(kept.take(1, &owner), Way::SingleCall));
+            tokio::time::advance(KEPT_FOR / 2).await;
+        }
+        assert!(matches!(kept.take(1, &owner), Way::NewStream));
     }
 }

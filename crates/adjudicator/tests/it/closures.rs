@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_adjudicator::{Config, Lead};
-use meridian_rpc::internal::CloseThroughRequest;
 use meridian_rpc::internal::entry::Kind;
+use meridian_rpc::internal::{CloseThroughRequest, RaiseFloorRequest};
 use meridian_types::Timestamp;
 use tokio::time::sleep;
 
@@ -119,6 +119,12 @@ async fn a_stream_gets_one_closure_for_each_request_and_ends_with_the_adjudicato
 /// R15.
 #[tokio::test(start_paused = true)]
 async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_for_it() {
+    #[derive(Debug)]
+    enum Waits {
+        Nothing,
+        ReaderAt(&'static str),
+        OtherRange,
+    }
     let config = Config {
         lead: Lead::Fixed { ms: 0 },
         closed_interval_ms: 100,
@@ -136,12 +142,13 @@ async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_f
         .await;
     let epoch = decider.epoch;
     let cases = [
-        (REGION, None, [false; 3]),
-        ("r2", None, [true; 3]),
-        (REGION, Some(""), [true; 3]),
-        (REGION, Some("j2"), [false, true, false]),
+        (REGION, Waits::Nothing, [false; 3]),
+        ("r2", Waits::Nothing, [true; 3]),
+        (REGION, Waits::OtherRange, [true; 3]),
+        (REGION, Waits::ReaderAt(""), [true; 3]),
+        (REGION, Waits::ReaderAt("j2"), [false, true, false]),
     ];
-    for (region, reader, at_once) in cases {
+    for (region, waits, at_once) in cases {
         // Begin right after a periodic closure.
         let closures = cluster.journals[0].closures().len();
         let is_closed = |cluster: &Cluster| cluster.journals[0].closures().len() > closures;
@@ -149,12 +156,20 @@ async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_f
         let mut decider = cluster.open_from(region, "a1", epoch).await;
         let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
         let lsn = decider.commit(&txn).await.lsn;
-        if let Some(journal) = reader {
-            cluster.close_for_reader("a1", Timestamp::ZERO, journal).await;
+        match waits {
+            Waits::Nothing => {}
+            Waits::ReaderAt(journal) => drop(cluster.close_for_reader("a1", Timestamp::ZERO, journal).await),
+            Waits::OtherRange => {
+                let request = RaiseFloorRequest {
+                    stream: STREAM,
+                    floor: 0,
+                };
+                cluster.client("a1").raise_floor(request).await.unwrap();
+            }
         }
         let knowing = || [0, 1, 2].map(|index| cluster.journals[index].committed().0 >= lsn);
         sleep(Duration::from_millis(20)).await;
-        assert_eq!(knowing(), at_once, "from {region}, read through {reader:?}");
+        assert_eq!(knowing(), at_once, "from {region}, {waits:?}");
         sleep(Duration::from_millis(100)).await;
         assert_eq!(knowing(), [true; 3]);
     }

@@ -1,5 +1,6 @@
 //! When reads are answered and when they are refused.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ClosedQuery, GetKeys, ScanKeys, StorageRead};
 use meridian_rpc::v1::Predicate;
 use meridian_rpc::v1::predicate::Op;
-use meridian_storage::Config;
-use meridian_types::Timestamp;
+use meridian_storage::store::{Base, Direction, VersionWrite};
+use meridian_storage::{Config, Origin};
+use meridian_types::{Key, KeyRange, Timestamp};
 
 use crate::journal::Mood;
 use crate::owner::Manner;
@@ -57,7 +59,7 @@ async fn the_shortcut_answers_only_what_the_stream_would_answer_at_once() {
     world.commit(NOW - 200, &[("k", Some("v"))]);
     world.close(NOW - 150);
     eventually("closed", || node.closed() == NOW - 150).await;
-    let shortcut = node.shortcut().await;
+    let shortcut = node.shortcut().await.unwrap();
     let read = |at| shortcut(&get("k", at)).map(|reply| got(reply.result.unwrap()).values.remove(0).value);
     assert_eq!(read(NOW - 201), Some(None));
     assert_eq!(read(NOW - 150), None, "the version may be in the future (R4)");
@@ -67,6 +69,32 @@ async fn the_shortcut_answers_only_what_the_stream_would_answer_at_once() {
     assert_eq!((node.figure("reads"), node.figure("reads_open")), (2, 0));
     node.stop().await;
     assert_eq!(read(NOW - 150), None, "the node has stopped");
+}
+
+#[tokio::test]
+async fn a_fork_offers_no_shortcut_because_its_reads_may_wait_for_the_archive() {
+    #[derive(Debug)]
+    struct Empty;
+    impl Base for Empty {
+        fn at(&self) -> Timestamp {
+            Timestamp::ZERO
+        }
+
+        fn page(
+            &self,
+            _: &KeyRange,
+            _: Direction,
+            _: usize,
+        ) -> Result<(Vec<VersionWrite>, Option<Key>), String> {
+            Ok((Vec::new(), None))
+        }
+    }
+    let world = World::new();
+    let node = world.start(Config {
+        origin: Origin::Fork(Arc::new(Empty)),
+        ..world.config()
+    });
+    assert!(node.shortcut().await.is_none());
 }
 
 #[tokio::test]

@@ -278,10 +278,10 @@ impl Node {
     }
 
     /// What a query processor of the same process gets with its stream.
-    pub async fn shortcut(&self) -> Shortcut<StorageRead, StorageReadReply> {
+    pub async fn shortcut(&self) -> Option<Shortcut<StorageRead, StorageReadReply>> {
         let mut client = StorageClient::new(self.network.transport(&self.name));
         let request = direct::request(Box::pin(tokio_stream::empty()));
-        direct::shortcut(&client.read(request).await.unwrap()).unwrap()
+        direct::shortcut(&client.read(request).await.unwrap())
     }
 
     pub async fn reader(&self) -> Reader {

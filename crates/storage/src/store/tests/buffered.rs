@@ -4,7 +4,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::*;
-use crate::store::tree::Tree;
+use crate::store::buffered::Buffered;
+use crate::store::tree::{Fault, Tree};
 
 const NEVER: Duration = Duration::from_secs(3_600);
 
@@ -128,4 +129,64 @@ fn changes_reach_the_engine_when_a_table_is_full_or_old() {
             assert!((0..6_000).any(has_arrived), "{table_bytes} bytes, {interval:?}");
         }
     }
+}
+
+/// An empty engine that panics in each write.
+struct Panics;
+
+impl Tree for Panics {
+    type Slice = fjall::Slice;
+    type Batch = ();
+    type Error = String;
+
+    fn get(&self, _: &[u8]) -> Result<Option<Self::Slice>, String> {
+        Ok(None)
+    }
+
+    fn range(
+        &self,
+        _: Bound<Vec<u8>>,
+        _: Bound<Vec<u8>>,
+        _: Direction,
+    ) -> impl Iterator<Item = Result<(Self::Slice, Self::Slice), String>> + 'static {
+        std::iter::empty()
+    }
+
+    fn batch(&self) {}
+
+    fn insert(&self, (): &mut (), _: &[u8], _: Self::Slice) {}
+
+    fn remove(&self, (): &mut (), _: &[u8]) {}
+
+    fn commit(&self, (): ()) -> Result<(), String> {
+        panic!("on purpose")
+    }
+
+    fn flush(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
+
+    fn fault(_: &String) -> Fault {
+        Fault::Damage
+    }
+
+    fn close(self, _: &std::path::Path) {}
+}
+
+#[test]
+fn after_a_panic_of_the_engine_commits_fail_instead_of_waiting_for_room() {
+    let limits = BufferLimits {
+        table_bytes: 1,
+        interval: NEVER,
+    };
+    let tree = Buffered::new(Panics, limits).unwrap();
+    commit(&tree, &[(1, Some(1))]);
+    commit(&tree, &[(2, Some(2))]);
+    let failure = tree.commit(tree.batch()).unwrap_err();
+    assert_eq!(failure.to_string(), "the engine panicked in a write");
+    assert_eq!(all(&tree), [(1, 1), (2, 2)], "both tables stay readable");
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use meridian_tls::{NodeTls, Peer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
@@ -108,7 +108,7 @@ pub fn serve_with_max_age(
     max_age: Option<Duration>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
-    Box::pin(accept_and_serve(listener, routes, max_age, shutdown))
+    Box::pin(accept_and_serve(listener, routes, max_age, shutdown).map(Ok))
 }
 
 async fn accept_and_serve(
@@ -116,7 +116,7 @@ async fn accept_and_serve(
     routes: Routes,
     max_age: Option<Duration>,
     shutdown: CancellationToken,
-) -> io::Result<()> {
+) {
     match listener {
         Listener::Tcp(socket) => serve_incoming(accepted(socket, None), routes, max_age, shutdown).await,
         Listener::Tls(socket, tls) => {
@@ -130,10 +130,7 @@ async fn accept_and_serve(
             let incoming = incoming.map_ok(move |io| Accepted::new(io, inside.clone(), None));
             serve_incoming(incoming, routes, max_age, shutdown).await
         }
-        Listener::Local => {
-            shutdown.cancelled().await;
-            Ok(())
-        }
+        Listener::Local => shutdown.cancelled().await,
     }
 }
 
@@ -142,8 +139,7 @@ async fn serve_incoming<T>(
     routes: Routes,
     max_age: Option<Duration>,
     shutdown: CancellationToken,
-) -> io::Result<()>
-where
+) where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (routes, connections) = (routes.prepare(), TaskTracker::new());
@@ -167,5 +163,4 @@ where
     drop(closes);
     connections.close();
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, connections.wait()).await;
-    Ok(())
 }

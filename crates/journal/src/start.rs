@@ -9,6 +9,7 @@ use meridian_rpc::guard::{Identity, guarded};
 use meridian_rpc::{Env, Listener, ServiceFailure, Started};
 use meridian_types::{DiskId, NodeName, StreamId};
 use rand::RngCore;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
@@ -277,7 +278,8 @@ async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> 
         Writer::Task => writer.run_as_task().await,
         Writer::Thread => {
             let (sender, receiver) = oneshot::channel();
-            let body = move || drop(sender.send(writer.run_on_thread()));
+            let runtime = Handle::current();
+            let body = move || drop(sender.send(writer.run_on_thread(&runtime)));
             std::thread::Builder::new()
                 .name("journal-writer".to_owned())
                 .spawn(body)

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_metrics::{Histogram, names};
-use meridian_rpc::Env;
+use meridian_rpc::{Env, carry};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::error::WriteError;
@@ -28,7 +29,6 @@ pub struct LogWriter {
 
 /// A group of records, and the result of writing it.
 struct Written {
-    began: Instant,
     messages: usize,
     records: Vec<Body>,
     result: Result<Vec<Location>, WriteError>,
@@ -66,14 +66,21 @@ impl LogWriter {
     }
 
     /// Writes on the calling thread until the node is closed or fails.
-    pub fn run_on_thread(mut self) -> Result<(), String> {
+    pub fn run_on_thread(mut self, runtime: &Handle) -> Result<(), String> {
         let idle = self.idle_sync();
         let mut patience = idle;
         loop {
             match self.journal.wait_for_work(patience) {
                 Work::Write(group) => {
+                    let began = Instant::now();
                     let written = self.write(group);
-                    self.acknowledge(written)?;
+                    if self.journal.has_work() {
+                        self.acknowledge(written)?;
+                    } else {
+                        // Sending the replies from here spares waking two threads of the runtime.
+                        carry::lend_thread(runtime, || self.acknowledge(written))?;
+                    }
+                    self.busy.record(began.elapsed());
                     patience = idle;
                 }
                 Work::Idle => {
@@ -96,11 +103,13 @@ impl LogWriter {
                     if delay > Duration::ZERO {
                         tokio::time::sleep(delay).await;
                     }
+                    let began = Instant::now();
                     let written = self.write(group);
                     if let Some(env) = &self.env {
                         env.reached("journal: persisted").await;
                     }
                     self.acknowledge(written)?;
+                    self.busy.record(began.elapsed());
                     tokio::task::yield_now().await;
                 }
                 Work::Idle => {
@@ -131,7 +140,6 @@ impl LogWriter {
         self.sync.record(began.elapsed());
         self.group.record(records.len() as f64);
         Written {
-            began,
             messages,
             records,
             result,
@@ -140,7 +148,6 @@ impl LogWriter {
 
     fn acknowledge(&mut self, written: Written) -> Result<(), String> {
         let Written {
-            began,
             messages,
             records,
             result,
@@ -150,7 +157,6 @@ impl LogWriter {
             Err(WriteError::Full(why)) => self.journal.refuse(&format!("disk full: {why}")),
             Err(WriteError::Failed(what)) => return self.fail(what),
         }
-        self.busy.record(began.elapsed());
         Ok(())
     }
 

@@ -7,8 +7,8 @@
 //! spreads lasting work over all threads as usual.
 //!
 //! ```text
-//! wake ── by a carried task of the same runtime ──> that thread's queue ── time is up ──┐
-//!      └─ by anything else ──────────────────────> the task's place in the runtime <────┘
+//! wake ── by a carried task, or a lent thread ──> that thread's queue ── time is up ──┐
+//!      └─ by anything else ────────────────────> the task's place in the runtime <────┘
 //! ```
 //! Caveat: a task that blocks its thread also delays the task that woke it, and those in the queue.
 //! Do not carry a task that waits for a disk as a rule, or ever for a network.
@@ -79,8 +79,16 @@ pub fn carried(future: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'
     run_at_home(future.boxed()).boxed()
 }
 
+/// Runs `work` on a thread outside the runtime, and then the [`carried`] tasks that it has woken.
+/// None of them runs before `work` has returned, so it may wake them while it holds a lock.
+pub fn lend_thread<R>(runtime: &Handle, work: impl FnOnce() -> R) -> R {
+    // Unlike `enter`, this gives a budget: a task whose input is always ready has to yield.
+    runtime.block_on(async { carry_after(runtime.id(), work) })
+}
+
 /// Wakes the current task through the runtime, which also gets this thread's queue. A task that the
-/// runtime itself polls thus goes behind all that are ready. The caller must return
+/// runtime itself polls thus goes behind all that are ready. One that another task carries runs
+/// again next: putting it behind the others made nothing faster. The caller must return
 /// [`Poll::Pending`].
 pub(crate) fn yield_to_runtime(cx: &Context<'_>) {
     stop_carrying();
@@ -97,7 +105,7 @@ async fn run_at_home(future: BoxFuture<'static, ()>) {
     let task = &home.0;
     poll_fn(|cx| {
         task.home.register(cx.waker());
-        carry_from(task);
+        carry_after(task.runtime, || task.poll());
         match task.flags.load(Ordering::Acquire) & ENDED {
             0 => Poll::Pending,
             _ => Poll::Ready(()),
@@ -120,17 +128,18 @@ impl Drop for Home {
     }
 }
 
-/// Polls a task, and then the tasks that are woken meanwhile.
-fn carry_from(first: &Arc<Task>) {
+/// Runs `work`, and then polls the tasks that are woken meanwhile.
+fn carry_after<R>(runtime: Id, work: impl FnOnce() -> R) -> R {
     let began = Instant::now();
-    let carrying = Carrying::begin(first.runtime);
-    first.poll();
+    let carrying = Carrying::begin(runtime);
+    let result = work();
     for _ in 0..MAX_POLLS {
         match carrying.next_if(|| began.elapsed() < MAX_TIME && coop::has_budget_remaining()) {
             Some(next) => next.poll(),
             None => break,
         }
     }
+    result
 }
 
 /// The time in which this thread takes tasks. No task stays in its queue afterwards.

@@ -1,4 +1,5 @@
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::thread;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{self, yield_now};
@@ -54,7 +55,7 @@ async fn after_a_long_poll_the_runtime_gets_the_rest() {
     let (signal, second) = waiting(|| place.send(task::id()).unwrap()).await;
     spawn(async {
         signal.send(()).unwrap();
-        std::thread::sleep(MAX_TIME);
+        thread::sleep(MAX_TIME);
     });
     assert_eq!(noted.await, Ok(second.id()));
 }
@@ -119,18 +120,59 @@ fn a_task_stays_in_its_runtime() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lent_thread_runs_the_woken_task_after_its_own_work() {
+    let has_worked = Arc::new(AtomicBool::new(false));
+    let ((ran, mut noted), seen) = (oneshot::channel(), has_worked.clone());
+    let (signal, task) = waiting(move || {
+        let seen = (seen.load(Ordering::Relaxed), Handle::current().id());
+        ran.send((thread::current().id(), seen)).unwrap();
+    })
+    .await;
+    let runtime = Handle::current();
+    let work = move || {
+        signal.send(()).unwrap();
+        has_worked.store(true, Ordering::Relaxed);
+        thread::current().id()
+    };
+    // The runtime's only thread is blocked meanwhile.
+    let lent = thread::scope(|scope| scope.spawn(|| lend_thread(&runtime, work)).join().unwrap());
+    assert_eq!(noted.try_recv(), Ok((lent, (true, runtime.id()))));
+    task.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_is_always_ready_gives_a_lent_thread_back() {
+    const STEPS: usize = 10_000;
+    let ((signal, signalled), steps) = (oneshot::channel(), Arc::new(AtomicUsize::new(0)));
+    let counted = steps.clone();
+    let task = spawn(async move {
+        signalled.await.unwrap();
+        while counted.fetch_add(1, Ordering::Relaxed) < STEPS {
+            coop::consume_budget().await;
+        }
+    });
+    yield_now().await;
+    let runtime = Handle::current();
+    let lent = thread::spawn(move || lend_thread(&runtime, || signal.send(())));
+    lent.join().unwrap().unwrap();
+    assert!((1..STEPS).contains(&steps.load(Ordering::Relaxed)));
+    task.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_task_that_keeps_waking_itself_lets_others_run() {
-    let is_done = Arc::new(AtomicBool::new(false));
-    let seen = is_done.clone();
+    const SPINS: usize = 1_000 * MAX_POLLS;
+    let polls = Arc::new(AtomicUsize::new(0));
+    let counted = polls.clone();
     let spins = spawn(poll_fn(move |cx| {
         cx.waker().wake_by_ref();
-        match seen.load(Ordering::Relaxed) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        match counted.fetch_add(1, Ordering::Relaxed) {
+            SPINS => Poll::Ready(()),
+            _ => Poll::Pending,
         }
     }));
-    yield_now().await;
-    is_done.store(true, Ordering::Relaxed);
+    let other = tokio::spawn(async move { polls.load(Ordering::Relaxed) });
+    assert_eq!(other.await.unwrap(), MAX_POLLS + 1);
     spins.await.unwrap();
 }
 

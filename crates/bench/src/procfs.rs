@@ -1,4 +1,4 @@
-//! Reads from /proc what processes use: processor time, memory and connections.
+//! Reads from /proc what processes use: processor time, memory, disk and connections.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -71,6 +71,16 @@ impl MachineCpu {
 pub fn resident_mb(roots: &[u32]) -> f64 {
     let kilobytes = with_descendants(roots).into_iter().filter_map(resident_kb);
     kilobytes.sum::<u64>() as f64 / 1024.0
+}
+
+/// The bytes that these processes have read from a disk. `None` if the system does not report it.
+pub fn disk_read_bytes(pids: &[u32]) -> Option<u64> {
+    let read = |pid| {
+        let text = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        let bytes = text.lines().find_map(|line| line.strip_prefix("read_bytes: "))?;
+        bytes.parse::<u64>().ok()
+    };
+    pids.iter().map(read).sum()
 }
 
 /// These processes and all their descendants.

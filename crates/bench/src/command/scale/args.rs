@@ -1,5 +1,6 @@
 //! Flags of `scale`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -72,6 +73,10 @@ pub struct ScaleArgs {
     /// Number of keys of the part `large`.
     #[arg(long, default_value = "30000000", value_parser = clap::value_parser!(u64).range(1_000_000..=10_000_000_000))]
     pub large_keys: u64,
+    /// The part `large`: also read while the storage node is in this control group, whose memory
+    /// limit bounds its page cache.
+    #[arg(long, value_name = "DIR")]
+    pub cgroup: Option<PathBuf>,
     /// Length of values, in bytes. Those of the log have 1,000.
     #[arg(long, default_value = "100", value_parser = clap::value_parser!(u32).range(20..=100_000))]
     pub value_bytes: u32,

@@ -132,7 +132,8 @@ impl Cluster {
         ByRole::new(|role| procfs::resident_mb(&self.pids_of(role)))
     }
 
-    fn pids_of(&self, of: Role) -> Vec<u32> {
+    /// The running processes of a role.
+    pub fn pids_of(&self, of: Role) -> Vec<u32> {
         let nodes = self.nodes.iter().filter(|(_, role)| *role == of);
         let running = nodes.filter_map(|(name, _)| self.processes.get(name));
         running.map(Process::pid).collect()

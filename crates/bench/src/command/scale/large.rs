@@ -1,6 +1,8 @@
 //! Measures a store that does not fit into memory: loading it in random order, reading it, and
 //! restarting its nodes.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use crate::error::{Error, Result};
 use crate::load::ArrivalTimer;
 use crate::measure::{LoadOptions, measure};
 use crate::output::note;
+use crate::procfs;
 use crate::system::Regions;
 use crate::timer;
 use crate::workload::{DataSize, Generators, Workload};
@@ -27,7 +30,8 @@ use crate::workload::{DataSize, Generators, Workload};
 const PARTS: u64 = 6;
 /// The keys that are generated at once.
 const BATCH: u64 = 500_000;
-const CLIENTS: [usize; 2] = [1, 64];
+/// Many clients first: they warm the caches for the single one.
+const CLIENTS: [usize; 2] = [64, 1];
 /// The blocks that measure the disk.
 const BLOCKS: usize = 2_000;
 /// The pause between two evictions of the page cache.
@@ -68,17 +72,51 @@ pub(super) async fn measure_loading(cluster: &Cluster, args: &ScaleArgs) -> Resu
     Ok(results)
 }
 
-/// Reads random keys with the page cache and without it, and then random blocks of the same files.
-pub(super) async fn measure_reads(cluster: &Cluster, args: &ScaleArgs) -> Result<Vec<Measurement>> {
+/// Opens the control group of `--cgroup`, so that a wrong one is reported before the long loading.
+pub(super) fn open_cgroup(args: &ScaleArgs) -> Result<Option<File>> {
+    let open = |dir| {
+        page_cache::open_cgroup(dir).map_err(|error| {
+            let dir = dir.display();
+            Error::Usage(format!(
+                "--cgroup {dir}: {error}: name a directory below /sys/fs/cgroup that you may write"
+            ))
+        })
+    };
+    args.cgroup.as_deref().map(open).transpose()
+}
+
+/// Reads random keys with all files in the page cache, with none, and with as much as `cgroup`
+/// allows. Then reads random blocks of the same files.
+pub(super) async fn measure_reads(
+    cluster: &Cluster,
+    args: &ScaleArgs,
+    cgroup: Option<File>,
+) -> Result<Vec<Measurement>> {
     let dirs = cluster.dirs(&[Role::Storage]);
     let mut results = Vec::new();
     for (clients, number) in CLIENTS.into_iter().zip(0..) {
+        // Some systems drop pages that were not used for a while.
+        page_cache::fill(&dirs).map_err(Error::system("meridian", "cannot read the files of storage"))?;
         results.extend(read_keys(cluster, args, "get, with page cache", clients, number).await?);
     }
     for (clients, number) in CLIENTS.into_iter().zip(100..) {
         tokio::select! {
             failed = keep_evicting(&dirs) => failed?,
             read = read_keys(cluster, args, "get, from the disk", clients, number) => results.extend(read?),
+        }
+    }
+    if let Some(mut cgroup) = cgroup {
+        for pid in cluster.pids_of(Role::Storage) {
+            let moved = cgroup.write_all(pid.to_string().as_bytes());
+            moved.map_err(Error::system(
+                "meridian",
+                "cannot move storage into the control group",
+            ))?;
+        }
+        // Pages that are cached already would not count towards the limit.
+        evict(&dirs)?;
+        for (clients, number) in CLIENTS.into_iter().zip(200..) {
+            results.extend(read_keys(cluster, args, "get, with limited memory", clients, number).await?);
         }
     }
     let times = page_cache::read_blocks(&dirs, BLOCKS, &mut SmallRng::seed_from_u64(args.seed))
@@ -89,6 +127,7 @@ pub(super) async fn measure_reads(cluster: &Cluster, args: &ScaleArgs) -> Result
         ops_per_s: BLOCKS as f64 / times.iter().sum::<Duration>().as_secs_f64(),
         p50_ms: times[BLOCKS / 2].as_secs_f64() * 1e3,
         p99_ms: times[BLOCKS * 99 / 100].as_secs_f64() * 1e3,
+        disk_kib: Some(page_cache::BLOCK_BYTES as f64 / 1024.0),
         errors: 0,
     });
     Ok(results.into_iter().map(Measurement::LargeReads).collect())
@@ -113,13 +152,26 @@ async fn read_keys(
         length: args.seconds,
         rate: None,
     };
-    let (summaries, _) = measure(cluster, &[None], load, &ArrivalTimer::Exact(timer::exact()?)).await?;
+    let storage = cluster.pids_of(Role::Storage);
+    let disk_bytes = async {
+        sleep(args.seconds).await;
+        let before = procfs::disk_read_bytes(&storage)?;
+        sleep(args.seconds).await;
+        procfs::disk_read_bytes(&storage)?.checked_sub(before)
+    };
+    let timer = ArrivalTimer::Exact(timer::exact()?);
+    let (measured, disk_bytes) = tokio::join!(measure(cluster, &[None], load, &timer), disk_bytes);
+    let (summaries, _) = measured?;
+    let disk_kib_per_s = disk_bytes.map(|bytes| bytes as f64 / 1024.0 / args.seconds.as_secs_f64());
     Ok(summaries.into_values().next().map(|summary| ReadTimes {
         what,
         clients,
         ops_per_s: summary.rate(),
         p50_ms: summary.quantile_ms(0.5),
         p99_ms: summary.quantile_ms(0.99),
+        disk_kib: disk_kib_per_s
+            .map(|kib| kib / summary.rate())
+            .filter(|kib| kib.is_finite()),
         errors: summary.errors,
     }))
 }

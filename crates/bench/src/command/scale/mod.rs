@@ -47,6 +47,7 @@ use crate::report::json_line;
 pub async fn run(args: &ScaleArgs) -> Result<()> {
     note_load_average();
     let launcher = Launcher::new(args)?;
+    let cgroup = large::open_cgroup(args)?;
     if args.has(Part::Growth) || args.has(Part::Idle) {
         let (growth, idle) = growth::measure_layouts(&launcher, args).await?;
         show(&growth, args)?;
@@ -66,7 +67,7 @@ pub async fn run(args: &ScaleArgs) -> Result<()> {
     if args.has(Part::Large) {
         let mut cluster = launcher.start(Layout::default()).await?;
         show(&large::measure_loading(&cluster, args).await?, args)?;
-        show(&large::measure_reads(&cluster, args).await?, args)?;
+        show(&large::measure_reads(&cluster, args, cgroup).await?, args)?;
         show(&large::measure_restarts(&mut cluster, args).await?, args)?;
     }
     note_load_average();

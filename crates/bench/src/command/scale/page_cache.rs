@@ -1,5 +1,5 @@
-//! Takes the servers' files out of the operating system's cache, as if they were far larger than
-//! the memory, and measures the disk beneath them.
+//! Controls how much of the servers' files the operating system caches, and measures the disk
+//! beneath them.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
-const BLOCK_BYTES: usize = 4_096;
+pub(super) const BLOCK_BYTES: usize = 4_096;
 /// Smaller files hold no versions, or so few that blocks would be read twice.
 const SMALLEST_FILE_BYTES: u64 = 8 << 20;
 
@@ -26,6 +26,16 @@ fn files_in(dirs: &[PathBuf]) -> impl Iterator<Item = File> {
         }
     }
     dirs.iter().flat_map(|dir| paths_in(dir)).flat_map(File::open)
+}
+
+/// Reads all files below these directories into the cache.
+pub(super) fn fill(dirs: &[PathBuf]) -> io::Result<()> {
+    files_in(dirs).try_for_each(|mut file| io::copy(&mut file, &mut io::sink()).map(drop))
+}
+
+/// Opens the list of a control group's processes. Writing an id there moves that process.
+pub(super) fn open_cgroup(dir: &Path) -> io::Result<File> {
+    File::options().write(true).open(dir.join("cgroup.procs"))
 }
 
 /// Drops the cached pages of all files below these directories, except unwritten ones.

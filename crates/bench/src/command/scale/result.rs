@@ -147,6 +147,8 @@ pub struct ReadTimes {
     pub p50_ms: f64,
     /// The 99th percentile.
     pub p99_ms: f64,
+    /// What one read fetches from the disk. `None` if the system does not report it.
+    pub disk_kib: Option<f64>,
     /// Reads that failed.
     pub errors: u64,
 }

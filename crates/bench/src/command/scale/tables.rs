@@ -46,7 +46,7 @@ pub(super) fn table(results: &[Measurement]) -> String {
             report::table(&with_roles(&["keys", "keys/s"]), 0, rows),
         ),
         Some(Measurement::LargeReads(_)) => {
-            let header = ["", "clients", "ops/s", "p50 ms", "p99 ms", "errors"];
+            let header = ["", "clients", "ops/s", "p50 ms", "p99 ms", "disk KiB", "errors"];
             titled("Random reads", report::table(&header, 1, rows))
         }
         Some(Measurement::Restart(_)) => {
@@ -107,6 +107,7 @@ fn row(one: &Measurement) -> Vec<String> {
             format!("{:.0}", times.ops_per_s),
             format!("{:.2}", times.p50_ms),
             format!("{:.2}", times.p99_ms),
+            times.disk_kib.map_or("-".to_owned(), |kib| format!("{kib:.1}")),
             times.errors.to_string(),
         ],
         Measurement::Restart(times) => vec![

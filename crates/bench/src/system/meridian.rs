@@ -71,11 +71,12 @@ impl Servers {
                     .threads
                     .map(|threads| format!("--threads={threads}")),
             );
+            // A server that counts for profile-guided optimisation writes its counts when it ends.
             processes.push(Process::start(
                 region.name(),
                 command,
                 &options.dir,
-                Signal::KILL,
+                Signal::TERM,
             )?);
         }
         for (region, config) in &configs {

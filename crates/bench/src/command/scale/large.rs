@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use meridian::config::Role;
@@ -72,17 +72,15 @@ pub(super) async fn measure_loading(cluster: &Cluster, args: &ScaleArgs) -> Resu
     Ok(results)
 }
 
-/// Opens the control group of `--cgroup`, so that a wrong one is reported before the long loading.
-pub(super) fn open_cgroup(args: &ScaleArgs) -> Result<Option<File>> {
-    let open = |dir| {
-        page_cache::open_cgroup(dir).map_err(|error| {
-            let dir = dir.display();
-            Error::Usage(format!(
-                "--cgroup {dir}: {error}: name a directory below /sys/fs/cgroup that you may write"
-            ))
-        })
-    };
-    args.cgroup.as_deref().map(open).transpose()
+/// Opens the list of a control group's processes. Writing an id there moves that process.
+pub(super) fn open_cgroup(dir: &Path) -> Result<File> {
+    let opened = File::options().write(true).open(dir.join("cgroup.procs"));
+    opened.map_err(|error| {
+        let dir = dir.display();
+        Error::Usage(format!(
+            "--cgroup {dir}: {error}: name a directory below /sys/fs/cgroup that you may write"
+        ))
+    })
 }
 
 /// Reads random keys with all files in the page cache, with none, and with as much as `cgroup`

@@ -47,7 +47,8 @@ use crate::report::json_line;
 pub async fn run(args: &ScaleArgs) -> Result<()> {
     note_load_average();
     let launcher = Launcher::new(args)?;
-    let cgroup = large::open_cgroup(args)?;
+    // Opened first, so that a wrong one is reported before the long loading.
+    let cgroup = args.cgroup.as_deref().map(large::open_cgroup).transpose()?;
     if args.has(Part::Growth) || args.has(Part::Idle) {
         let (growth, idle) = growth::measure_layouts(&launcher, args).await?;
         show(&growth, args)?;

@@ -33,11 +33,6 @@ pub(super) fn fill(dirs: &[PathBuf]) -> io::Result<()> {
     files_in(dirs).try_for_each(|mut file| io::copy(&mut file, &mut io::sink()).map(drop))
 }
 
-/// Opens the list of a control group's processes. Writing an id there moves that process.
-pub(super) fn open_cgroup(dir: &Path) -> io::Result<File> {
-    File::options().write(true).open(dir.join("cgroup.procs"))
-}
-
 /// Drops the cached pages of all files below these directories, except unwritten ones.
 pub(super) fn evict(dirs: &[PathBuf]) -> io::Result<()> {
     files_in(dirs).try_for_each(|file| evict_file(&file))

@@ -43,6 +43,8 @@ pub struct ResourceUsage {
     pub server_micros: Option<u64>,
     /// Processor time of this process.
     pub client_micros: u64,
+    /// The bytes that the servers' main processes have read from a disk, if the system reports it.
+    pub disk_read_bytes: Option<u64>,
     /// Memory of the servers at the end. `None` if they run in this process.
     pub rss_mb: Option<f64>,
     /// The operations of all regions in this time.
@@ -52,8 +54,9 @@ pub struct ResourceUsage {
 impl ResourceUsage {
     /// Adds the usage of another round.
     pub fn merge(&mut self, other: &Self) {
-        let both = self.server_micros.zip(other.server_micros);
-        self.server_micros = both.map(|(one, other)| one + other);
+        let sum = |one: Option<u64>, other: Option<u64>| Some(one? + other?);
+        self.server_micros = sum(self.server_micros, other.server_micros);
+        self.disk_read_bytes = sum(self.disk_read_bytes, other.disk_read_bytes);
         self.client_micros += other.client_micros;
         self.rss_mb = other.rss_mb;
         self.operations += other.operations;
@@ -138,20 +141,26 @@ async fn run(
     (summaries, usage)
 }
 
-/// Processor time within the window, and memory at its end.
+/// Processor time and disk reads within the window, and memory at its end.
 async fn usage_in(system: &dyn System, window: Window) -> ResourceUsage {
     let pids = system.pids();
     let servers = || (!pids.is_empty()).then(|| procfs::cpu_micros(&pids));
+    let counters = || {
+        (
+            servers(),
+            procfs::own_cpu_micros(),
+            procfs::disk_read_bytes(&pids),
+        )
+    };
+    let growth = |before: Option<u64>, after: Option<u64>| Some(after?.saturating_sub(before?));
     sleep_until(window.begin).await;
-    let before = (servers(), procfs::own_cpu_micros());
+    let before = counters();
     sleep_until(window.end).await;
-    let after = (servers(), procfs::own_cpu_micros());
+    let after = counters();
     ResourceUsage {
-        server_micros: after
-            .0
-            .zip(before.0)
-            .map(|(after, before)| after.saturating_sub(before)),
+        server_micros: growth(before.0, after.0),
         client_micros: after.1.saturating_sub(before.1),
+        disk_read_bytes: growth(before.2, after.2),
         rss_mb: (!pids.is_empty()).then(|| procfs::resident_mb(&pids)),
         operations: 0,
     }

@@ -27,6 +27,24 @@ fn run_args(line: &str, dir: &std::path::Path) -> RunArgs {
     }
 }
 
+#[tokio::test]
+async fn a_control_group_that_cannot_be_used_is_refused_before_anything_starts() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for (part, advice) in [
+        ("recovery", "add --part large"),
+        ("large", "name a directory below"),
+    ] {
+        let line = format!("kv-bench scale --part {part} --cgroup {}", dir.path().display());
+        let Action::Scale(args) = parsed(&line, dir.path()) else {
+            panic!("{line}");
+        };
+        let error = kv_bench::command::scale::run(&args)
+            .await
+            .expect_err("it is refused");
+        assert!(error.to_string().contains(advice), "{error}");
+    }
+}
+
 /// Every workload runs without errors, and only transactions have aborts. The tool itself checks
 /// the total of the accounts. No files are left behind.
 #[tokio::test(flavor = "multi_thread")]

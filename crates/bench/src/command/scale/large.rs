@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian::config::Role;
@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep};
 
-use super::args::ScaleArgs;
+use super::args::{Part, ScaleArgs};
 use super::cluster::Cluster;
 use super::page_cache;
 use super::recovery::{time_to_read, time_to_write};
@@ -21,7 +21,6 @@ use crate::error::{Error, Result};
 use crate::load::ArrivalTimer;
 use crate::measure::{LoadOptions, measure};
 use crate::output::note;
-use crate::procfs;
 use crate::system::Regions;
 use crate::timer;
 use crate::workload::{DataSize, Generators, Workload};
@@ -72,10 +71,17 @@ pub(super) async fn measure_loading(cluster: &Cluster, args: &ScaleArgs) -> Resu
     Ok(results)
 }
 
-/// Opens the list of a control group's processes. Writing an id there moves that process.
-pub(super) fn open_cgroup(dir: &Path) -> Result<File> {
+/// Opens the list of processes of `--cgroup`. Writing an id there moves that process.
+pub(super) fn open_cgroup(args: &ScaleArgs) -> Result<Option<File>> {
+    let Some(dir) = &args.cgroup else {
+        return Ok(None);
+    };
+    if !args.has(Part::Large) {
+        let advice = "--cgroup applies only to the part `large`: add --part large";
+        return Err(Error::Usage(advice.to_owned()));
+    }
     let opened = File::options().write(true).open(dir.join("cgroup.procs"));
-    opened.map_err(|error| {
+    opened.map(Some).map_err(|error| {
         let dir = dir.display();
         Error::Usage(format!(
             "--cgroup {dir}: {error}: name a directory below /sys/fs/cgroup that you may write"
@@ -150,26 +156,18 @@ async fn read_keys(
         length: args.seconds,
         rate: None,
     };
-    let storage = cluster.pids_of(Role::Storage);
-    let disk_bytes = async {
-        sleep(args.seconds).await;
-        let before = procfs::disk_read_bytes(&storage)?;
-        sleep(args.seconds).await;
-        procfs::disk_read_bytes(&storage)?.checked_sub(before)
-    };
     let timer = ArrivalTimer::Exact(timer::exact()?);
-    let (measured, disk_bytes) = tokio::join!(measure(cluster, &[None], load, &timer), disk_bytes);
-    let (summaries, _) = measured?;
-    let disk_kib_per_s = disk_bytes.map(|bytes| bytes as f64 / 1024.0 / args.seconds.as_secs_f64());
+    let (summaries, usage) = measure(cluster, &[None], load, &timer).await?;
+    let disk_bytes = usage
+        .disk_read_bytes
+        .and_then(|bytes| bytes.checked_div(usage.operations));
     Ok(summaries.into_values().next().map(|summary| ReadTimes {
         what,
         clients,
         ops_per_s: summary.rate(),
         p50_ms: summary.quantile_ms(0.5),
         p99_ms: summary.quantile_ms(0.99),
-        disk_kib: disk_kib_per_s
-            .map(|kib| kib / summary.rate())
-            .filter(|kib| kib.is_finite()),
+        disk_kib: disk_bytes.map(|bytes| bytes as f64 / 1024.0),
         errors: summary.errors,
     }))
 }

@@ -45,10 +45,10 @@ use crate::report::json_line;
 /// # Errors
 /// A cluster does not start, its data cannot be loaded, or acknowledged data is lost.
 pub async fn run(args: &ScaleArgs) -> Result<()> {
+    // Opened first, so that a wrong one is reported before the long loading.
+    let cgroup = large::open_cgroup(args)?;
     note_load_average();
     let launcher = Launcher::new(args)?;
-    // Opened first, so that a wrong one is reported before the long loading.
-    let cgroup = args.cgroup.as_deref().map(large::open_cgroup).transpose()?;
     if args.has(Part::Growth) || args.has(Part::Idle) {
         let (growth, idle) = growth::measure_layouts(&launcher, args).await?;
         show(&growth, args)?;

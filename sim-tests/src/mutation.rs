@@ -170,6 +170,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::CacheSpans => "storage: cached scans miss new keys",
         Rule::Pins => "the balancer changes pinned ranges",
         Rule::IndexChecksum => "journal: a node recovers from an index that a power loss has torn",
+        Rule::ReadAhead => "R7: a value that the client has read ahead hides its own write",
     }
 }
 

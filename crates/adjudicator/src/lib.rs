@@ -101,6 +101,8 @@ async fn launch(
         exchange: Exchange::new(env.node.clone(), registry.clone()),
         outdated: Outdated::default(),
         moves: Arc::new(Semaphore::new(MOVES_AT_ONCE)),
+        // A refusal that waits is an open request. Most of each connection stays free for others.
+        turns: Arc::new(Semaphore::new(config.connection_requests / 4)),
         config,
         env,
         map,

@@ -57,6 +57,8 @@ pub(crate) struct HomeData {
     /// The streams of the other ranges and their owners, as far as the sender knows. Empty if the
     /// attempt touches this range only.
     pub(crate) participants: BTreeMap<StreamId, NodeName>,
+    /// After a conflict, the client runs the transaction again when it gets its turn.
+    pub(crate) waits_for_turn: bool,
 }
 
 /// The way back for the answer to one request: a reserved place in its connection's outgoing queue,

@@ -21,6 +21,7 @@ mod pending_answers;
 mod range_status;
 mod replica_link;
 mod task;
+mod turns;
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
+use meridian_rpc::KvError;
 use meridian_rpc::v1::access_client::AccessClient;
 use meridian_rpc::v1::admin_client::AdminClient;
 use meridian_rpc::v1::archive_client::ArchiveClient;
@@ -15,9 +16,8 @@ use meridian_rpc::v1::{
     ArchiveSettings, ChangeAccessRequest, ChangeRangesRequest, ClusterStatusRequest, ClusterStatusResponse,
     FaultReport, FaultRequest, GetArchiveRequest, ListAccessRequest, ListAccessResponse, SetArchiveRequest,
 };
-use meridian_rpc::{Backoff, KvError};
 use meridian_types::{CommitToken, Key, KeyRange, Timestamp, limits};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 use tower::{BoxError, Service};
@@ -29,14 +29,12 @@ use crate::execute::{Execute, Executed};
 use crate::options::{ScanOptions, TxnOptions};
 use crate::outcome::{Outcome, resolve};
 use crate::pool::Pool;
+use crate::retries::{Retries, min_start};
 use crate::scan::Row;
 use crate::session::describe;
 use crate::transaction::{Committed, Transaction};
 use crate::transport::BoxTransport;
 use crate::txn::{TimeLimit, Txn};
-
-const FIRST_DELAY: Duration = Duration::from_millis(4);
-const MAX_DELAY: Duration = Duration::from_millis(500);
 
 /// A client of one cluster. Cheap to clone: all clones share their sessions and the retry budget.
 ///
@@ -111,6 +109,9 @@ impl Client {
     ///
     /// `work` may run several times but is applied at most once. Only the database is rolled back
     /// between runs, so `work` should have no other effects.
+    ///
+    /// After a conflict, the next run waits for up to half a second while other losers write the
+    /// same keys. It fetches the keys that the last run has read in one call.
     ///
     /// `work` gets the [`Txn`] by value, not by reference, so that the future can be spawned: a
     /// future that borrows its argument cannot be required to be `Send` in stable Rust. Clone or
@@ -203,6 +204,9 @@ impl Client {
                     continue;
                 }
             };
+            let open = txn.open.clone();
+            // A read-only transaction never conflicts.
+            open.lock().run = (!options.read_only).then(|| retries.begin_run());
             let (error, failed) = match work(txn.clone()).await {
                 Ok(value) => match txn.commit().await {
                     Ok(_) => {
@@ -216,7 +220,9 @@ impl Client {
                     None => return Err(failed),
                 },
             };
-            retries.next(&error).await.map_err(|()| failed)?;
+            let run = open.lock().run.take().unwrap_or_default();
+            drop(open);
+            retries.next_after(run, &error).await.map_err(|()| failed)?;
             options.min_start = options.min_start.max(min_start(&error));
         }
     }
@@ -439,58 +445,6 @@ impl Client {
             };
         }
         Err(last)
-    }
-}
-
-/// Decides whether to run a transaction again, and waits before the next run.
-struct Retries<'a> {
-    client: &'a Inner,
-    deadline: Instant,
-    backoff: Backoff,
-}
-
-impl<'a> Retries<'a> {
-    fn new(client: &'a Inner, deadline: Option<Duration>) -> Self {
-        Self {
-            client,
-            deadline: Instant::now() + deadline.unwrap_or(client.deadline),
-            backoff: Backoff::full_jitter(FIRST_DELAY, MAX_DELAY),
-        }
-    }
-
-    /// Waits before the next run; an error if there should be none.
-    async fn next(&mut self, error: &Error) -> Result<(), ()> {
-        // The operation has waited for the whole patience already. Waiting here again would make
-        // the queue unbounded. The retry budget is for refusals by servers.
-        if matches!(error, Error::Refused(_)) {
-            return Err(());
-        }
-        if let Some(error) = error.kv() {
-            self.client.pool.health.failed(error);
-        }
-        if !error.is_retryable() {
-            return Err(());
-        }
-        let delay = self.client.random.delay(&mut self.backoff, error.retry_after());
-        if Instant::now() + delay >= self.deadline {
-            return Err(());
-        }
-        let contention = matches!(error.kv(), Some(KvError::Conflict { .. }));
-        if !contention && !self.client.tokens.take() {
-            tracing::debug!(%error, "the retry budget is used up");
-            return Err(());
-        }
-        sleep(delay).await;
-        Ok(())
-    }
-}
-
-/// The lowest timestamp at which a retry can begin without meeting the same error.
-fn min_start(error: &Error) -> Option<Timestamp> {
-    match error.kv()? {
-        KvError::Conflict { with, .. } => Some(*with),
-        KvError::SnapshotTooOld { min_start } => Some(*min_start),
-        _ => None,
     }
 }
 

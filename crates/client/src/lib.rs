@@ -89,6 +89,8 @@ mod login;
 mod options;
 mod outcome;
 mod pool;
+mod read_ahead;
+mod retries;
 mod scan;
 mod session;
 mod slots;

@@ -90,11 +90,19 @@ impl Transaction {
         }
         let deadline = self.txn.open.deadline();
         let began = Instant::now();
-        // The server sends two replies: the token, then the result.
+        let waits_for_turn = self
+            .txn
+            .open
+            .lock()
+            .run
+            .as_ref()
+            .is_some_and(|run| run.waits_for_turn);
+        // The server sends the token, perhaps a turn, and then the result.
         let (answers, mut replies) = mpsc::channel(4);
         let commit = Op::Commit(CommitRequest {
             // The token that is known here suffices to ask for the outcome.
             token_may_wait: true,
+            waits_for_turn,
             ..CommitRequest::default()
         });
         let session = &self.txn.open.session;
@@ -134,6 +142,11 @@ impl Transaction {
         loop {
             match timeout_at(deadline, replies.recv()).await {
                 Ok(Some(Ok(Reply::Committing(token)))) => self.txn.open.lock().learn(Some(&token)),
+                Ok(Some(Ok(Reply::Turn(_)))) => {
+                    if let Some(run) = &mut self.txn.open.lock().run {
+                        run.has_turn = true;
+                    }
+                }
                 Ok(Some(Ok(Reply::Committed(committed)))) => {
                     let mut state = self.txn.open.lock();
                     state.learn(committed.token.as_ref());

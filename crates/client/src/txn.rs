@@ -15,7 +15,9 @@ use tokio::time::Instant;
 
 use crate::client::Inner;
 use crate::error::Result;
-use crate::options::{ScanOptions, TxnOptions};
+use crate::options::{Isolation, ScanOptions, TxnOptions};
+use crate::read_ahead::{ReadAhead, Source};
+use crate::retries::Run;
 use crate::scan::{Scan, wrong_answer};
 use crate::session::{Failure, Session};
 use crate::trace::{Calls, Trace};
@@ -62,6 +64,7 @@ pub(crate) struct OpenTxn {
     pub(crate) session: Arc<Session>,
     pub(crate) number: u64,
     pub(crate) read_only: bool,
+    is_serializable: bool,
     limit: TimeLimit,
     state: Mutex<TxnState>,
 }
@@ -89,6 +92,8 @@ pub(crate) struct TxnState {
     snapshot: Option<Snapshot>,
     /// What its calls waited for, if it is traced.
     pub(crate) calls: Option<Calls>,
+    /// `None` unless the library runs the transaction again after a conflict.
+    pub(crate) run: Option<Run>,
     began: Option<oneshot::Receiver<Result<Reply, Failure>>>,
     /// The last error after which the whole transaction may be run again.
     retryable: Option<KvError>,
@@ -214,6 +219,7 @@ impl OpenTxn {
             token,
             snapshot: None,
             calls: options.trace.then(Calls::default),
+            run: None,
             began: None,
             retryable: None,
             dead: None,
@@ -223,6 +229,7 @@ impl OpenTxn {
             session,
             number,
             read_only: options.read_only,
+            is_serializable: options.isolation == Isolation::Serializable,
             limit,
             state: Mutex::new(state),
         };
@@ -292,6 +299,31 @@ impl Txn {
 
     async fn read(&self, key: Key, for_update: bool) -> Result<Option<Versioned>> {
         check_key(&key)?;
+        let is_checked = for_update || self.open.is_serializable;
+        let source = (!is_checked).then(|| self.read_ahead(|ahead| ahead.on_read(&key)));
+        match source.flatten() {
+            Some(Source::Fetched(value)) => self.open.check().map(|()| value),
+            // Boxed because few reads need it.
+            Some(Source::Batch(keys)) => Box::pin(self.read_with_others(keys)).await,
+            Some(Source::Single) | None => self.read_alone(key, for_update).await,
+        }
+    }
+
+    fn read_ahead<T>(&self, note: impl FnOnce(&mut ReadAhead) -> T) -> Option<T> {
+        self.open.lock().run.as_mut().map(|run| note(&mut run.read_ahead))
+    }
+
+    /// Returns the value of the first key, and keeps the others for later reads.
+    async fn read_with_others(&self, keys: Vec<Key>) -> Result<Option<Versioned>> {
+        let wanted = keys.iter().map(|key| key.0.clone()).collect();
+        let values = self.request_batch(wanted, false).await?;
+        let mut found = keys.iter().zip(values.into_iter().map(Versioned::from_proto));
+        let first = found.next().and_then(|(_, value)| value);
+        self.read_ahead(|ahead| found.for_each(|(key, value)| ahead.on_fetched(key, value)));
+        Ok(first)
+    }
+
+    async fn read_alone(&self, key: Key, for_update: bool) -> Result<Option<Versioned>> {
         let get = Op::Get(v1::GetRequest {
             transaction: Bytes::new(),
             key: key.0,
@@ -335,16 +367,21 @@ impl Txn {
             wanted.push(key.0);
         }
         check_limit("keys of a batch read", wanted.len(), limits::MAX_BATCH_KEYS)?;
-        let count = wanted.len();
+        let values = self.request_batch(wanted, for_update).await?;
+        Ok(values.into_iter().map(|one| one.value).collect())
+    }
+
+    async fn request_batch(&self, keys: Vec<Bytes>, for_update: bool) -> Result<Vec<v1::GetResponse>> {
+        let count = keys.len();
         let get = Op::BatchGet(v1::BatchGetRequest {
             transaction: Bytes::new(),
-            keys: wanted,
+            keys,
             for_update,
         });
         match self.call(get, "reading a batch of keys").await? {
             Reply::Values(found) if found.values.len() == count => {
                 self.open.note_snapshot(found.snapshot.as_ref());
-                Ok(found.values.into_iter().map(|one| one.value).collect())
+                Ok(found.values)
             }
             _ => Err(wrong_answer("a batch read")),
         }
@@ -368,6 +405,7 @@ impl Txn {
     pub async fn put(&self, key: impl Into<Key>, value: impl Into<Bytes>) -> Result<()> {
         let (key, value) = (key.into(), value.into());
         self.check_write(&key, value.len())?;
+        self.read_ahead(|ahead| ahead.on_write(&key));
         let put = v1::PutRequest {
             transaction: Bytes::new(),
             key: key.0,
@@ -380,6 +418,7 @@ impl Txn {
     pub async fn delete(&self, key: impl Into<Key>) -> Result<()> {
         let key = key.into();
         self.check_write(&key, 0)?;
+        self.read_ahead(|ahead| ahead.on_write(&key));
         let delete = v1::DeleteRequest {
             transaction: Bytes::new(),
             key: key.0,
@@ -392,6 +431,7 @@ impl Txn {
     /// more.
     pub async fn delete_range(&self, range: KeyRange) -> Result<u64> {
         self.check_writable()?;
+        self.read_ahead(ReadAhead::on_range_write);
         let (start, end) = range_to_wire(range);
         let delete = Op::DeleteRange(v1::DeleteRangeRequest {
             transaction: Bytes::new(),
@@ -411,6 +451,7 @@ impl Txn {
     /// [`KvError::Invalid`] from servers that do not know this operation yet.
     pub async fn clear_range(&self, range: KeyRange) -> Result<()> {
         self.check_writable()?;
+        self.read_ahead(ReadAhead::on_range_write);
         let (start, end) = range_to_wire(range);
         let clear = Op::ClearRange(v1::ClearRangeRequest {
             start,

@@ -77,6 +77,8 @@ pub(crate) struct Prepared {
     start: Timestamp,
     /// The transaction has read nothing.
     is_blind: bool,
+    /// After a conflict, the owner may hold its refusal back until the transaction's turn.
+    pub(crate) waits_for_turn: bool,
     home: StreamId,
     /// The writes to all ranges, encoded as in the journal.
     write_set: bytes::Bytes,
@@ -215,6 +217,7 @@ impl Processor {
             guard,
             start,
             is_blind,
+            waits_for_turn: false,
             home,
             write_set,
             written,

@@ -31,7 +31,7 @@ use meridian_rpc::running::Running;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{SessionClosing, SessionHello, SessionOp, SessionRequest, SessionResponse};
 use meridian_rpc::{FORMAT_VERSION, KvError};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -77,6 +77,7 @@ pub(crate) fn open(
     let _ = sender.try_send(Queued::new(0, Reply::Hello(hello)));
     let session = Session {
         output: Output::new(sender, processor.clone()),
+        turn_waits: Arc::new(Semaphore::new(processor.config.session_operations / 2)),
         processor,
         client,
         table: Table::default(),
@@ -101,6 +102,9 @@ struct Session {
     /// Operations received but not started yet: at most those of one message.
     backlog: VecDeque<SessionOp>,
     running: Running<CompletedOp>,
+    /// Permits for commits that may wait for their turn. They must leave room for the operations of
+    /// the transactions for which they wait.
+    turn_waits: Arc<Semaphore>,
     input_ended: bool,
 }
 

@@ -72,6 +72,8 @@ struct TxnState {
     /// The first error of a write that was not answered.
     write_error: Option<KvError>,
     home: Option<StreamId>,
+    /// It has lost a conflict, and the owner has given it the turn to run again.
+    has_turn: bool,
     last_used: Instant,
     /// Operations in progress.
     busy: usize,
@@ -128,6 +130,7 @@ impl Txn {
                 reads: ReadSet::default(),
                 write_error: None,
                 home: None,
+                has_turn: false,
                 last_used: now,
                 busy: 0,
                 held,
@@ -159,6 +162,16 @@ impl Txn {
             start: self.start.get().copied().unwrap_or(self.begun_at),
             home: self.lock().home,
         }
+    }
+
+    /// Records that the owner has given it the turn to run again.
+    pub(crate) fn note_turn(&self) {
+        self.lock().has_turn = true;
+    }
+
+    /// Whether its client should run it again at once.
+    pub(crate) fn has_turn(&self) -> bool {
+        self.lock().has_turn
     }
 
     /// The number of the next commit attempt.

@@ -153,11 +153,13 @@ pub enum Rule {
     Pins,
     /// A journal node recovers from the index of a segment only if its checksum is right.
     IndexChecksum,
+    /// R7: the client library drops a value that it has read ahead when the key is written.
+    ReadAhead,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 65] = [
+    pub const ALL: [Self; 66] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -223,6 +225,7 @@ impl Rule {
         Self::CacheSpans,
         Self::Pins,
         Self::IndexChecksum,
+        Self::ReadAhead,
     ];
 
     /// Its name on the command line.
@@ -293,6 +296,7 @@ impl Rule {
             Self::CacheSpans => "cache-spans",
             Self::Pins => "pins",
             Self::IndexChecksum => "index-checksum",
+            Self::ReadAhead => "read-ahead",
         }
     }
 }

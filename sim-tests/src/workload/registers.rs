@@ -11,13 +11,40 @@ use super::recorder::Recorder;
 use crate::history::Mode;
 use crate::plan::Plan;
 
-/// Some reads and writes, sometimes in one call.
+/// Some reads and writes, sometimes in one call, or with the library's own retries.
 pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number: u64) {
-    if rng.random_bool(0.15) {
-        recorder.execute(call(&recorder.name, rng, plan, number)).await;
-        return;
+    match rng.random_range(0..20) {
+        0..3 => drop(recorder.execute(call(&recorder.name, rng, plan, number)).await),
+        3..7 => repeated(recorder, rng, plan, number).await,
+        _ => transaction(recorder, rng, plan, number).await,
     }
-    transaction(recorder, rng, plan, number).await;
+}
+
+/// Runs again after a conflict, and then reads ahead. Each write is read back.
+async fn repeated(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number: u64) {
+    let mode = Mode {
+        serializable: rng.random_bool(0.3),
+        ..Mode::default()
+    };
+    let mut steps = Vec::new();
+    for _ in 0..rng.random_range(2..=4) {
+        let key = format!("{REGISTERS}{:02}", rng.random_range(0..plan.keys));
+        let is_write = rng.random_bool(0.5);
+        let is_blind = is_write && rng.random_bool(0.5);
+        steps.push((key, is_write, is_blind, rng.random_bool(0.2)));
+    }
+    let (name, steps) = (&recorder.name.clone(), &steps);
+    let work = |txn: Handle, run| async move {
+        for (place, (key, is_write, is_blind, for_update)) in steps.iter().enumerate() {
+            let value = is_write.then(|| format!("{name}.{number}.{place}.{run}"));
+            touch(&txn, key, value, *is_blind, *for_update).await?;
+            if *is_write {
+                txn.get(key).await?;
+            }
+        }
+        Ok(())
+    };
+    recorder.transact(mode, work).await;
 }
 
 fn call(name: &str, rng: &mut StdRng, plan: &Plan, number: u64) -> Call {

@@ -128,6 +128,7 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
             elsewhere,
             all_deleted,
             participants,
+            waits_for_turn: request.waits_for_turn,
         }),
         deadline: deadline(request.timeout_ms),
     };

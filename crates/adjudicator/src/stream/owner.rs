@@ -10,6 +10,7 @@
 //! | [`Adjudication`] | the rules: which transactions commit, and when |
 //! | [`OwnerLog`] | the records, and how far they are replicated |
 //! | [`PendingAnswers`] | answers that wait for records |
+//! | [`Turns`] | refusals that wait until their transactions may run again |
 //! | [`Lifecycle`], [`LeaseKeeper`] | the phase, and the lease |
 //! | [`Closing`] | how far the range is closed, and the reads that wait for that |
 //! | [`PendingCommits`], [`OpenVotes`] | commits across ranges: as their home, and as a participant |
@@ -32,6 +33,7 @@ mod range_map;
 mod release;
 mod replication;
 mod status;
+mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +50,9 @@ use super::lifecycle::{InheritedBars, LeaseKeeper, LeaseQueue, Lifecycle, Phase}
 use super::log::OwnerLog;
 use super::pending_answers::PendingAnswers;
 use super::replica_link::ReplicaLink;
+use super::turns::Turns;
 use crate::context::Context;
+use crate::request::ReplyTo;
 
 /// Added to waits for a clock's reading: a timer that fires too early would fire again and again.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(1);
@@ -65,6 +69,7 @@ pub(super) struct Owner {
     adjudication: Adjudication,
     log: OwnerLog,
     answers: PendingAnswers,
+    turns: Turns<ReplyTo>,
     lifecycle: Lifecycle,
     lease: LeaseKeeper,
     lease_queue: LeaseQueue,
@@ -126,6 +131,8 @@ impl Owner {
         }
         self.decide_waiting();
         self.end_stalled_waits();
+        self.turns.expire(at);
+        self.send_due_refusals();
         self.advance_attempts(at);
         self.answer_waiting_questions();
         self.close_periodically(at, links);
@@ -153,6 +160,7 @@ impl Owner {
             stall,
             renewal.map(|due| at + due.since(self.ctx.now().latest) + TIMER_GRANULARITY),
             self.attempts_due(at),
+            self.turns.next_due(),
         ];
         due.into_iter().flatten().min()
     }

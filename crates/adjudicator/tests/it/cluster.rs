@@ -453,6 +453,7 @@ pub struct Txn {
     pub writes: Vec<(&'static str, Bytes)>,
     pub reads: Vec<KeyRange>,
     pub timeout_ms: u64,
+    pub waits_for_turn: bool,
     /// The stream of its range.
     pub home: u64,
 }
@@ -466,6 +467,7 @@ impl Txn {
             writes: vec![(key, Bytes::from_static(b"value"))],
             reads: Vec::new(),
             timeout_ms: 0,
+            waits_for_turn: false,
             home: STREAM,
         }
     }
@@ -536,6 +538,7 @@ impl Decider {
             timeout_ms: txn.timeout_ms,
             participants: Vec::new(),
             trace: false,
+            waits_for_turn: txn.waits_for_turn,
         };
         let requests = vec![request];
         self.requests

@@ -17,3 +17,4 @@ mod outcomes;
 mod real_journal;
 mod takeovers;
 mod trimming;
+mod turns;

@@ -5,6 +5,7 @@ mod doubt;
 mod isolation;
 mod operations;
 mod overload;
+mod read_ahead;
 mod reconnect;
 mod retries;
 

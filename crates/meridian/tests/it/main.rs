@@ -5,6 +5,7 @@ mod balancer;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod command;
+mod contention;
 mod embedded;
 mod init;
 #[cfg(target_os = "linux")]

@@ -117,6 +117,9 @@ impl Processor {
                 Verdict::Committed(Timestamp(committed.commit))
             }
             Ok(Some(decision::Result::Refused(refused))) => {
+                if refused.has_turn {
+                    prepared.guard.txn.note_turn();
+                }
                 match self.interpret_refusal(prepared.token(), attempt, refused) {
                     // This attempt holds keys in other ranges that another home may wait for. End
                     // it so that they are released.
@@ -294,6 +297,7 @@ fn decide_request(
         attempt: Some(attempt.into()),
         start: prepared.start.0,
         blind: prepared.is_blind,
+        waits_for_turn: prepared.waits_for_turn,
         write_set: prepared.write_set.clone(),
         reads: part.map(|part| part.reads.clone()).unwrap_or_default(),
         timeout_ms: remaining_ms(deadline),

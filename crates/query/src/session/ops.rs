@@ -7,7 +7,9 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{BeginRequest, DeleteRangeResponse, RollbackResponse, ScanNext, SessionOp};
+use meridian_rpc::v1::{
+    BeginRequest, CommitRequest, DeleteRangeResponse, RollbackResponse, ScanNext, SessionOp, Turn,
+};
 use meridian_types::limits;
 use tokio::time::Instant;
 
@@ -195,7 +197,7 @@ impl Session {
                     Err(error) => self.answer(id, Err(error)),
                 };
             }
-            Op::Commit(request) => self.commit(id, txn, request.token_may_wait, deadline),
+            Op::Commit(request) => self.commit(id, txn, request, deadline),
             read => self.read(id, read, txn, deadline),
         };
         match work {
@@ -283,12 +285,20 @@ impl Session {
         &self,
         id: u64,
         txn: Arc<Txn>,
-        token_may_wait: bool,
+        mut request: CommitRequest,
         deadline: Instant,
     ) -> KvResult<ReplyFuture> {
         let processor = self.processor.clone();
         let output = self.output.clone();
-        Ok(async move { commit(&processor, &output, id, &txn, token_may_wait, deadline).await }.boxed())
+        let turn_wait = request
+            .waits_for_turn
+            .then(|| self.turn_waits.clone().try_acquire_owned());
+        request.waits_for_turn = matches!(turn_wait, Some(Ok(_)));
+        Ok(async move {
+            let _turn_wait = turn_wait;
+            commit(&processor, &output, id, &txn, &request, deadline).await
+        }
+        .boxed())
     }
 
     fn open_scan(
@@ -410,12 +420,13 @@ async fn commit(
     output: &Output,
     id: u64,
     txn: &Arc<Txn>,
-    token_may_wait: bool,
+    request: &CommitRequest,
     deadline: Instant,
 ) -> KvResult<Reply> {
-    if let CommitStep::Ready(prepared) = processor.prepare_commit(txn, deadline).await? {
+    if let CommitStep::Ready(mut prepared) = processor.prepare_commit(txn, deadline).await? {
+        prepared.waits_for_turn = request.waits_for_turn;
         let token = Queued::new(id, Reply::Committing(prepared.token().into()));
-        if !output.enqueue(token.interim(token_may_wait)).await {
+        if !output.enqueue(token.interim(request.token_may_wait)).await {
             // The client does not know the token. Dropping `prepared` rolls the transaction back.
             return Err(KvError::Aborted {
                 why: "its client reads no replies".to_owned(),
@@ -423,6 +434,12 @@ async fn commit(
         }
         processor.launch(prepared, deadline).await;
     }
-    let committed = processor.commit_result(txn, deadline).await?;
-    Ok(Reply::Committed(commit_response(txn, committed)))
+    let ending = processor.commit_result(txn, deadline).await;
+    if ending.is_err() && request.waits_for_turn && txn.has_turn() {
+        // If the client is gone, sending the error notices that.
+        output
+            .enqueue(Queued::new(id, Reply::Turn(Turn {})).interim(true))
+            .await;
+    }
+    Ok(Reply::Committed(commit_response(txn, ending?)))
 }

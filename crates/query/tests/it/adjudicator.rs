@@ -58,6 +58,10 @@ impl FakeAdjudicator {
         let answer = match script {
             Some(Script::LoseRequest) => broken(),
             Some(Script::Refuse(reason)) => Ok(self.world.core().refuse(reason)),
+            Some(Script::Turn) => Ok(decision::Result::Refused(Refused {
+                has_turn: request.waits_for_turn,
+                ..self.world.core().refused(Reason::Conflict)
+            })),
             Some(Script::NewEpoch) => {
                 let mut core = self.world.core();
                 core.epoch = core.epoch.next();

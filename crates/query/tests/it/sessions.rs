@@ -421,3 +421,45 @@ async fn a_token_is_held_back_only_if_it_may_wait_and_not_for_long() {
         assert!(matches!(session.reply().await.1, Reply::Committed(_)));
     }
 }
+
+/// Sends a transaction whose commit waits for its turn.
+async fn send_waiting_for_turn(session: &mut Session, number: u64) {
+    let commit = Op::Commit(CommitRequest {
+        waits_for_turn: true,
+        ..Default::default()
+    });
+    let ops = vec![(number, begin()), (number, put("a", "1")), (number, commit)];
+    session.send(ops).await;
+    assert!(matches!(session.reply().await.1, Reply::Began(_)));
+    assert!(matches!(session.reply().await.1, Reply::Committing(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_precedes_its_conflict_and_half_of_a_session_may_wait_for_one() {
+    let config = Config {
+        session_operations: 4,
+        ..test_config()
+    };
+    let cluster = Cluster::with(config).await;
+    let mut session = Session::open(cluster.client()).await;
+    let slow = Script::Slow(Duration::from_secs(1));
+    for (number, script, waiting) in [
+        (1, &Script::Turn, 0),
+        (2, &slow, 1),
+        (3, &Script::Turn, 1),
+        (4, &slow, 2),
+        (5, &Script::Turn, 2),
+    ] {
+        cluster.world.script([script.clone()]);
+        send_waiting_for_turn(&mut session, number).await;
+        if matches!(script, Script::Slow(_)) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            continue;
+        }
+        if waiting < 2 {
+            assert!(matches!(session.reply().await.1, Reply::Turn(_)), "{number}");
+        }
+        let refused = error(session.reply().await.1);
+        assert!(matches!(refused, KvError::Conflict { .. }), "{number}");
+    }
+}

@@ -41,6 +41,8 @@ pub enum Script {
     LoseRequest,
     /// Refuses it.
     Refuse(Reason),
+    /// Refuses it as a conflict, with a turn if it waits for one.
+    Turn,
     /// Refuses it, and then decides another copy of it.
     RefuseAndDecide(Reason),
     /// Refuses it because a new owner has opened.
@@ -282,6 +284,7 @@ impl Core {
             epoch: self.epoch.0,
             message: "as the script says".to_owned(),
             retry_delay_ms: 1,
+            has_turn: false,
         }
     }
 

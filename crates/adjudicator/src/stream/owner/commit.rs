@@ -11,6 +11,7 @@ use crate::records;
 use crate::request::{CommitWork, HomeData, RangeRole, ReplyTo, not_ready, to_wire, wrong_epoch};
 use crate::stream::lifecycle::Phase;
 use crate::stream::pending_answers::Answer;
+use crate::stream::turns::{Conflict, Loser};
 
 /// Answers that may wait for records.
 const MAX_PENDING_ANSWERS: usize = 131_072;
@@ -117,7 +118,13 @@ impl Owner {
             written,
             reads,
             deleted,
-            role: RangeRole::Home(HomeData { payload, .. }),
+            role:
+                RangeRole::Home(HomeData {
+                    payload,
+                    waits_for_turn,
+                    ..
+                }),
+            deadline,
             mut reply,
             ..
         } = work
@@ -137,6 +144,9 @@ impl Owner {
         match self.adjudication.decide(&request, now, lead) {
             Decision::Commit { commit, lsn } => {
                 self.closing.on_write(now);
+                if !self.turns.is_empty() {
+                    self.turns.on_commit(&written, commit, Instant::now());
+                }
                 tracing::trace!(
                     target: events::TARGET, event = "decided", stream = self.stream.0,
                     epoch = self.log.epoch().0, lsn = lsn.0, txn = txn.0.as_u128(), attempt = attempt.number,
@@ -158,6 +168,20 @@ impl Owner {
                 self.answer_committed(reply, commit, lsn);
             }
             Decision::Known { commit, lsn } => self.answer_committed(reply, commit, lsn),
+            Decision::Refused(Refusal::Conflict {
+                key,
+                with,
+                is_final: true,
+            }) if waits_for_turn => {
+                let loser = Loser {
+                    written: &written,
+                    conflict: Conflict { key, with },
+                    // The next run begins after a commit that may lie ahead.
+                    run_time: now.latest.since(start) + lead,
+                    deadline,
+                };
+                self.refuse_in_turn(loser, reply);
+            }
             Decision::Refused(refused) => {
                 tracing::trace!(%txn, stream = %self.stream, %refused, "refused");
                 self.refuse(reply, &refused);

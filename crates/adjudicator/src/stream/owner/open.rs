@@ -18,6 +18,7 @@ use crate::stream::cross::{NamedMaps, OpenVotes, PendingCommits, other_streams};
 use crate::stream::lifecycle::{InheritedBars, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
 use crate::stream::log::OwnerLog;
 use crate::stream::pending_answers::PendingAnswers;
+use crate::stream::turns::Turns;
 use crate::takeover::{Fence, Won};
 
 /// What an owner knows at the beginning of an epoch.
@@ -131,6 +132,7 @@ impl Owner {
             adjudication,
             log,
             answers: PendingAnswers::default(),
+            turns: Turns::default(),
             lifecycle: Lifecycle::new(recovered.sealed),
             lease: LeaseKeeper::new(policy, lease_end, now),
             lease_queue: LeaseQueue::default(),

@@ -3,6 +3,7 @@
 use meridian_protocol::adjudication::HandedOver;
 use meridian_protocol::events;
 use meridian_types::{MAX_CARRIED_BARS, StreamEnd};
+use tokio::time::Instant;
 
 use super::Owner;
 use crate::records;
@@ -74,6 +75,8 @@ impl Owner {
         self.adjudication.stop();
         self.log_stopped();
         self.answers.abandon();
+        self.turns.clear(Instant::now());
+        self.send_due_refusals();
         self.abort_all_pending();
         self.send_outbox();
         self.closing.drop_waiting();

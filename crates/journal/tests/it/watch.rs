@@ -77,10 +77,12 @@ async fn a_successor_commits_nothing_before_an_entry_of_its_own_epoch() {
     let mut new = Link::open(world.client("j1"), "a2").await;
     assert_eq!(new.append(append(2, (1, 2), vec![], 2)).await, matched(1, 2));
     assert!(watch.is_silent().await);
-    assert_eq!(
-        new.append(append(2, (1, 2), vec![opened(2, 3)], 3)).await,
-        matched(2, 3)
-    );
+    // The others acknowledge it only afterwards. Otherwise the node could rightly report the second
+    // entry while it still syncs the third.
+    let opening = append(2, (1, 2), vec![opened(2, 3)], 2);
+    assert_eq!(new.append(opening).await, matched(2, 3));
+    assert!(watch.is_silent().await, "no other replica has it");
+    assert_eq!(new.append(append(2, (2, 3), vec![], 3)).await, matched(2, 3));
     assert_eq!(
         watch.next().await,
         [(STREAM, 2, 3)],

@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use bytes::Bytes;
 use meridian_types::{Key, Timestamp};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -120,7 +119,7 @@ impl<R> Turns<R> {
         let number = self.next;
         self.next += 1;
         // The request's keys share their memory with all of its values.
-        let copy = |key: &Key| Key(Bytes::copy_from_slice(&key.0));
+        let copy = |key: &Key| Key::from(&key.0[..]);
         let keys: Vec<Key> = loser.written.iter().map(copy).collect();
         for key in &keys {
             let queue = self.queues.entry(key.clone()).or_default();

@@ -111,7 +111,8 @@ impl Client {
     /// between runs, so `work` should have no other effects.
     ///
     /// After a conflict, the next run waits for up to half a second while other losers write the
-    /// same keys. It fetches the keys that the last run has read in one call.
+    /// same keys. It fetches up to twelve keys that the last run has read in one call, except for
+    /// serializable reads and reads for update.
     ///
     /// `work` gets the [`Txn`] by value, not by reference, so that the future can be spawned: a
     /// future that borrows its argument cannot be required to be `Send` in stable Rust. Clone or

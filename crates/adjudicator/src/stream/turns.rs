@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use meridian_protocol::adjudication::Refusal;
 use meridian_types::{Key, Timestamp};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -37,6 +38,23 @@ const LONGEST_TURN: Duration = Duration::from_millis(250);
 pub(super) struct Conflict {
     pub(super) key: Key,
     pub(super) with: Timestamp,
+}
+
+impl Conflict {
+    /// The conflict, if it is the final reason of this refusal.
+    pub(super) fn of(refused: &Refusal) -> Option<Self> {
+        match refused {
+            Refusal::Conflict {
+                key,
+                with,
+                is_final: true,
+            } => Some(Self {
+                key: key.clone(),
+                with: *with,
+            }),
+            _ => None,
+        }
+    }
 }
 
 /// A transaction that lost a conflict, and whose client will run it again.

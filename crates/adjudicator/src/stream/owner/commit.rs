@@ -168,23 +168,19 @@ impl Owner {
                 self.answer_committed(reply, commit, lsn);
             }
             Decision::Known { commit, lsn } => self.answer_committed(reply, commit, lsn),
-            Decision::Refused(Refusal::Conflict {
-                key,
-                with,
-                is_final: true,
-            }) if waits_for_turn => {
-                let loser = Loser {
+            Decision::Refused(refused) => {
+                tracing::trace!(%txn, stream = %self.stream, %refused, "refused");
+                let loser = Conflict::of(&refused).map(|conflict| Loser {
                     written: &written,
-                    conflict: Conflict { key, with },
+                    conflict,
                     // The next run begins after a commit that may lie ahead.
                     run_time: now.latest.since(start) + lead,
                     deadline,
-                };
-                self.refuse_in_turn(loser, reply);
-            }
-            Decision::Refused(refused) => {
-                tracing::trace!(%txn, stream = %self.stream, %refused, "refused");
-                self.refuse(reply, &refused);
+                });
+                match loser.filter(|_| waits_for_turn) {
+                    Some(loser) => self.refuse_in_turn(&loser, reply, &refused),
+                    None => self.refuse(reply, &refused),
+                }
             }
         }
     }

@@ -6,35 +6,27 @@ use tokio::time::Instant;
 
 use super::Owner;
 use crate::request::{ReplyTo, to_wire};
-use crate::stream::turns::{Conflict, DueRefusal, Loser};
+use crate::stream::turns::{Conflict, Loser};
 
 impl Owner {
     /// Refuses the transaction when its turn has come, or at once if it cannot take one.
-    pub(super) fn refuse_in_turn(&mut self, loser: Loser<'_>, reply: ReplyTo) {
+    pub(super) fn refuse_in_turn(&mut self, loser: &Loser<'_>, reply: ReplyTo, refused: &Refusal) {
         let now = Instant::now();
         let place = self.ctx.turns.clone().try_acquire_owned();
         match place.ok().filter(|_| loser.can_take_turn(now)) {
-            Some(place) => self.turns.join(&loser, reply, place, now),
-            None => self.send_refusal(DueRefusal {
-                reply,
-                conflict: loser.conflict,
-                has_turn: false,
-            }),
+            Some(place) => self.turns.join(loser, reply, place, now),
+            None => self.refuse(reply, refused),
         }
     }
 
     pub(super) fn send_due_refusals(&mut self) {
-        for refusal in self.turns.take_due() {
-            self.send_refusal(refusal);
+        for due in self.turns.take_due() {
+            let Conflict { key, with } = due.conflict;
+            let is_final = true;
+            due.reply.refused(Refused {
+                has_turn: due.has_turn,
+                ..to_wire(&Refusal::Conflict { key, with, is_final }, &self.ctx.env.node)
+            });
         }
-    }
-
-    fn send_refusal(&self, due: DueRefusal<ReplyTo>) {
-        let Conflict { key, with } = due.conflict;
-        let is_final = true;
-        due.reply.refused(Refused {
-            has_turn: due.has_turn,
-            ..to_wire(&Refusal::Conflict { key, with, is_final }, &self.ctx.env.node)
-        });
     }
 }

@@ -62,6 +62,7 @@ impl<'a> Retries<'a> {
             self.read_ahead = run.read_ahead.next_run();
             if run.has_turn && Instant::now() < self.deadline {
                 self.turns += 1;
+                tracing::trace!(turn = self.turns, "the transaction runs again in its turn");
                 return Ok(());
             }
         }

@@ -30,6 +30,8 @@ pub(crate) struct Retention {
     shared: Arc<Shared>,
     /// When to move the horizon next.
     next_horizon: Instant,
+    /// Sweeps and purges remove nothing after this: the horizon, or a little less.
+    removable: Timestamp,
     /// The number of applied versions when the engine last got a horizon.
     told: Option<u64>,
     effort: Effort,
@@ -46,6 +48,7 @@ impl Retention {
             effort: Effort::new(shared.clock.now().latest),
             shared,
             next_horizon: Instant::now(),
+            removable: Timestamp::ZERO,
             told: None,
             sweep_began: Instant::now(),
             clean: BTreeMap::new(),
@@ -58,6 +61,9 @@ impl Retention {
         let pause = self.interval();
         self.note_figures();
         let work = async {
+            if let Err(error) = self.release() {
+                return error;
+            }
             loop {
                 sleep(pause).await;
                 if let Err(error) = self.sweep_all().await {
@@ -86,6 +92,14 @@ impl Retention {
         self.shared.figures.disk_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    fn release(&mut self) -> Result<(), StoreError> {
+        let shared = &self.shared;
+        self.removable = shared
+            .store
+            .release(shared.horizon(), shared.clock.now().latest)?;
+        Ok(())
+    }
+
     /// Moves the horizon and updates the figures when that is due, also during a long sweep.
     fn move_horizon(&mut self) -> Result<(), StoreError> {
         if Instant::now() < self.next_horizon {
@@ -108,7 +122,7 @@ impl Retention {
         } else if self.effort.merges == Merges::Running {
             self.effort.merges = Merges::Idle;
         }
-        Ok(())
+        self.release()
     }
 
     async fn sweep_all(&mut self) -> Result<(), StoreError> {
@@ -118,13 +132,13 @@ impl Retention {
             // Without its tombstones and deletions, a fork would show the keys of its past again.
             return Ok(());
         }
-        let horizon = self.shared.horizon();
+        let (horizon, removable) = (self.shared.horizon(), self.removable);
         let map = self.shared.owners.map();
         let mut swept_below = horizon;
         for range in &map.entries {
             // Versions of one key can arrive out of order, from several streams. So a tombstone may
             // only go when no older version that it hides can still arrive.
-            let below = horizon.min(self.shared.closed(range.id));
+            let below = removable.min(self.shared.closed(range.id));
             swept_below = swept_below.min(below);
             let applied = self.applied();
             if below == Timestamp::ZERO || self.clean.get(&range.id) == Some(&applied) {
@@ -144,11 +158,10 @@ impl Retention {
 
     /// Removes what expired deletions of key ranges hide, and then these deletions.
     async fn purge_deleted(&mut self, map: &RangeMap) -> Result<(), StoreError> {
-        let horizon = self.shared.horizon();
         let is_expired = |deletion: &RangeDeletion| {
             let closed = map.overlapping(&deletion.keys);
             let closed = closed.map(|range| self.shared.closed(range.id)).min();
-            deletion.is_expired(horizon, closed.unwrap_or_default())
+            deletion.is_expired(self.removable, closed.unwrap_or_default())
         };
         let mut expired = self.shared.store.deletions()?;
         expired.retain(is_expired);

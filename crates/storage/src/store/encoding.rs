@@ -10,6 +10,7 @@
 //!           0x00  'h'                       horizon
 //!           0x00  'l'                       set by every batch without positions
 //!           0x00  'i'                       present while the store is being restored
+//!           0x00  'r'                       the newest commit that a restore has removed
 //!           0x00  'p'  stream (8 bytes)     progress
 //! escaped   0x00 -> 0x00 0xff
 //! ```
@@ -23,7 +24,9 @@ use meridian_types::{Key, KeyRange, Position, StreamId, Timestamp};
 use super::Progress;
 
 /// The version of the store's format. docs/storage.md lists which program reads which version.
-pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 3;
+/// The version of a store with deletions of key ranges, but no runs of superseded versions.
+pub(super) const FORMAT_WITHOUT_RUNS: u32 = 2;
 /// The version of a store into which no deletion of a key range was written. Older programs read
 /// it.
 pub(super) const FORMAT_WITHOUT_DELETIONS: u32 = 1;
@@ -33,6 +36,7 @@ pub(super) const KEYS_KEY: &[u8] = &[META, b'k'];
 /// Present while the store is being restored.
 pub(super) const INCOMPLETE_KEY: &[u8] = &[META, b'i'];
 pub(super) const HORIZON_KEY: &[u8] = &[META, b'h'];
+pub(super) const CLEARED_KEY: &[u8] = &[META, b'r'];
 pub(super) const BATCH_MARK_KEY: &[u8] = &[META, b'l'];
 pub(super) const PROGRESS_PREFIX: &[u8] = &[META, b'p'];
 const DELETION_PREFIX: &[u8] = &[META, b'd'];

@@ -11,6 +11,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::ops::Bound;
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::sleep;
@@ -27,6 +28,7 @@ use fjall::{
 
 use super::Direction;
 use super::buffered::{BufferLimits, Buffered};
+use super::superseded::{Mover, Superseded};
 use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
 use crate::error::StoreError;
 
@@ -34,6 +36,8 @@ use crate::error::StoreError;
 pub(super) const DIRECTORY: &str = "fjall";
 /// The temporary directory in which a new store is created.
 const BEGUN: &str = "fjall.begun";
+/// The directory of superseded versions, within that of fjall: both are moved or deleted together.
+const SUPERSEDED: &str = "superseded";
 const KEYSPACE: &str = "versions";
 /// The size at which a table in memory is written out, in bytes. Smaller tables cause more merging:
 /// at 16 MiB a transaction takes a tenth to a fifth more processor time, at 4 MiB half as much
@@ -63,6 +67,7 @@ pub struct FjallTree {
     versions: Keyspace,
     database: Database,
     merges: MergeHorizon,
+    superseded: Arc<Superseded>,
     /// How long a commit waits without progress.
     patience: Duration,
 }
@@ -102,6 +107,15 @@ impl FjallStore {
         let mut tree = FjallTree::open(&dir.join(DIRECTORY), 1 << 20, 0).unwrap();
         tree.patience = patience;
         Self::buffered(dir, tree, BufferLimits::default()).unwrap()
+    }
+
+    /// Opens a store whose merges move even a single superseded version.
+    #[cfg(test)]
+    pub(super) fn open_eager(dir: &Path) -> Result<Self> {
+        let path = dir.join(DIRECTORY);
+        let superseded = Arc::new(Superseded::eager(&path.join(SUPERSEDED)));
+        let tree = FjallTree::open_with(&path, 1 << 20, WORKERS, superseded).unwrap();
+        Self::buffered(dir, tree, BufferLimits::default())
     }
 
     /// Makes the current table in memory wait to be written out.
@@ -148,8 +162,18 @@ fn options() -> KeyspaceCreateOptions {
 
 impl FjallTree {
     fn open(path: &Path, cache_bytes: u64, workers: usize) -> fjall::Result<Self> {
+        let superseded = Superseded::new(&path.join(SUPERSEDED));
+        Self::open_with(path, cache_bytes, workers, Arc::new(superseded))
+    }
+
+    fn open_with(
+        path: &Path,
+        cache_bytes: u64,
+        workers: usize,
+        superseded: Arc<Superseded>,
+    ) -> fjall::Result<Self> {
         let merges = MergeHorizon::default();
-        let filter = Filter(merges.clone());
+        let filter = Filter(merges.clone(), superseded.clone());
         let database = Database::builder(path)
             .cache_size(cache_bytes)
             .worker_threads_unchecked(workers)
@@ -160,6 +184,7 @@ impl FjallTree {
             versions,
             database,
             merges,
+            superseded,
             patience: ROOM_PATIENCE,
         })
     }
@@ -248,6 +273,10 @@ impl Tree for FjallTree {
         Some(&self.merges)
     }
 
+    fn superseded(&self) -> Option<&Superseded> {
+        Some(&self.superseded)
+    }
+
     fn disk_bytes(&self) -> u64 {
         // A merge may delete files during the count.
         self.database.disk_space().unwrap_or_default()
@@ -271,9 +300,9 @@ impl Tree for FjallTree {
     }
 }
 
-/// Tells fjall's merges which versions to leave out.
+/// Tells fjall's merges which versions to leave out, and which to move.
 #[derive(Clone)]
-struct Filter(MergeHorizon);
+struct Filter(MergeHorizon, Arc<Superseded>);
 
 impl Factory for Filter {
     fn name(&self) -> &'static str {
@@ -281,17 +310,27 @@ impl Factory for Filter {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(self.0.begin())
+        Box::new(FilteredMerge(self.0.begin(), Mover::new(self.1.clone())))
     }
 }
 
-impl CompactionFilter for Merge {
+struct FilteredMerge(Merge, Mover);
+
+impl CompactionFilter for FilteredMerge {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
+        let Self(merge, mover) = self;
+        let goes = merge.drops(item.key()) || mover.takes(item.key(), &item.value()?)?;
         // `Destroy` leaves no tombstone, which is safe because a version is never overwritten with
         // other data.
-        Ok(match self.drops(item.key()) {
-            true => Verdict::Destroy,
-            false => Verdict::Keep,
-        })
+        Ok(if goes { Verdict::Destroy } else { Verdict::Keep })
+    }
+
+    /// fjall calls this before it replaces the merged files, and takes no error. Unwinding keeps
+    /// these files, and makes fjall refuse further writes as after any failed merge.
+    fn finish(self: Box<Self>) {
+        if let Err(error) = self.1.finish() {
+            tracing::error!(%error, "cannot write superseded versions: check the disk of the store");
+            resume_unwind(Box::new(error));
+        }
     }
 }

@@ -145,6 +145,10 @@ impl VersionStore for HidingStore {
         self.store.expire(horizon)
     }
 
+    fn release(&self, horizon: Timestamp, now: Timestamp) -> Result<Timestamp> {
+        self.store.release(horizon, now)
+    }
+
     /// All stored versions, hidden ones too.
     fn versions(
         &self,

@@ -19,6 +19,7 @@ mod fjall_store;
 mod hiding;
 mod memory;
 mod sled_store;
+mod superseded;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -164,6 +165,13 @@ pub trait VersionStore: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Frees what the engine keeps apart for reads before `horizon`, which are refused already.
+    /// Returns the timestamp through which [`Self::sweep`] and [`Self::purge`] may remove versions:
+    /// `horizon`, or a little less.
+    fn release(&self, horizon: Timestamp, _now: Timestamp) -> Result<Timestamp, StoreError> {
+        Ok(horizon)
+    }
+
     /// Visits all versions after the position `after`, ordered by key and then from the newest to
     /// the oldest, until the visitor breaks or `max_steps` were visited. Returns whether the end
     /// was reached. Not a snapshot: versions added meanwhile may be missing, but all earlier ones
@@ -179,8 +187,9 @@ pub trait VersionStore: Send + Sync + 'static {
     fn deletions(&self) -> Result<Vec<RangeDeletion>, StoreError>;
 
     /// Removes the versions of these keys that are older than `before`, examining about
-    /// `max_steps`. No read may need them, and none may arrive any more. Returns how many it has
-    /// removed, and where to continue, like [`Self::walk`].
+    /// `max_steps`. No read may need them, and none may arrive any more. Raises the stored horizon
+    /// to `before` with them. Returns how many it has removed, and where to continue, like
+    /// [`Self::walk`].
     fn purge(
         &self,
         keys: &KeyRange,

@@ -6,6 +6,7 @@ mod crash;
 mod deletions;
 mod on_disk;
 mod restarts;
+mod superseded;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

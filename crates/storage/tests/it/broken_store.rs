@@ -22,8 +22,10 @@ use crate::world::{BOUND, NOW, World, eventually, get, got};
 
 /// A store that works until a test breaks it.
 #[derive(Default)]
-struct Fragile {
+pub struct Fragile {
     inner: MemoryStore,
+    /// While set, retention may remove nothing.
+    pub holds_back: AtomicBool,
     is_read_broken: AtomicBool,
     is_write_broken: AtomicBool,
     panics: AtomicBool,
@@ -87,6 +89,11 @@ impl VersionStore for Fragile {
         max_steps: usize,
     ) -> Result<(Swept, Option<Key>), StoreError> {
         self.inner.sweep(range, below, horizon, max_steps)
+    }
+
+    fn release(&self, horizon: Timestamp, _now: Timestamp) -> Result<Timestamp, StoreError> {
+        let holds_back = self.holds_back.load(Ordering::SeqCst);
+        Ok(if holds_back { Timestamp(1) } else { horizon })
     }
 
     fn versions(

@@ -1,6 +1,7 @@
 //! Which versions retention removes, and which reads it refuses.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_files::MemoryFiles;
@@ -9,6 +10,7 @@ use meridian_storage::Config;
 use meridian_storage::store::{MemoryStore, VersionStore};
 use meridian_types::Timestamp;
 
+use crate::broken_store::Fragile;
 use crate::world::{BOUND, NOW, World, eventually};
 
 #[tokio::test]
@@ -72,6 +74,32 @@ async fn no_tombstone_is_removed_above_the_closed_timestamp() {
     );
     world.close(NOW);
     eventually("dropped", || node.figure("versions_dropped") == 1).await;
+}
+
+#[tokio::test]
+async fn tombstones_and_deleted_ranges_stay_until_the_store_releases_them() {
+    let (world, store) = (World::new(), Arc::new(Fragile::default()));
+    store.holds_back.store(true, Ordering::SeqCst);
+    let config = Config {
+        retention_ms: 1,
+        ..world.config()
+    };
+    let node = world.start_on("st1", config, store.clone());
+    world.commit(NOW - 300, &[("a", None), ("z", Some("1"))]);
+    world.delete_from(NOW - 200, "z");
+    world.close(NOW);
+    eventually("closed", || node.closed() == NOW).await;
+    for _ in 0..3 {
+        let before = node.figure("horizon");
+        world.clock.advance(Duration::from_secs(1));
+        eventually("the horizon has moved", || {
+            node.figure("horizon") > before.max(NOW)
+        })
+        .await;
+    }
+    assert_eq!(node.figure("versions_dropped"), 0);
+    store.holds_back.store(false, Ordering::SeqCst);
+    eventually("dropped", || node.figure("versions_dropped") == 2).await;
 }
 
 #[tokio::test(start_paused = true)]

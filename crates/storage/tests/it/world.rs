@@ -17,8 +17,8 @@ use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{
-    Entry, GetKeys, GotKeys, ScanKeys, ScannedPage, StorageRead, StorageReadBatch, StorageReadReply,
-    StorageReadReplyBatch, WriteRecord, WriteSet,
+    DeletedRange, Entry, GetKeys, GotKeys, ScanKeys, ScannedPage, StorageRead, StorageReadBatch,
+    StorageReadReply, StorageReadReplyBatch, WriteRecord, WriteSet,
 };
 use meridian_rpc::network::LocalNodes;
 use meridian_rpc::owner::Owners;
@@ -221,6 +221,17 @@ impl World {
             ..WriteSet::default()
         }
         .encode_to_vec();
+        self.append(Kind::Commit, timestamp, payload);
+    }
+
+    /// Appends a committed transaction that deletes all keys from `start` on.
+    pub fn delete_from(&self, timestamp: u64, start: &'static str) {
+        let deleted = vec![DeletedRange {
+            start: start.into(),
+            end: Bytes::new(),
+        }];
+        let writes = Vec::new();
+        let payload = [vec![0], WriteSet { writes, deleted }.encode_to_vec()].concat();
         self.append(Kind::Commit, timestamp, payload);
     }
 

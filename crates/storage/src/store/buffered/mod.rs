@@ -22,6 +22,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::Direction;
+use super::superseded::Superseded;
 use super::tree::{Fault, MergeHorizon, Tree};
 use crate::config::Config;
 use overlay::overlay;
@@ -62,6 +63,15 @@ pub struct Failure {
 impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.what)
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self {
+            fault: Fault::of_io(&error),
+            what: error.to_string(),
+        }
     }
 }
 
@@ -297,6 +307,10 @@ impl<T: Tree> Tree for Buffered<T> {
 
     fn merges(&self) -> Option<&MergeHorizon> {
         self.shared.engine.merges()
+    }
+
+    fn superseded(&self) -> Option<&Superseded> {
+        self.shared.engine.superseded()
     }
 
     fn disk_bytes(&self) -> u64 {

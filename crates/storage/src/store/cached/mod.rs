@@ -215,6 +215,10 @@ impl VersionStore for CachedStore {
         self.engine.expire(horizon)
     }
 
+    fn release(&self, horizon: Timestamp, now: Timestamp) -> Result<Timestamp> {
+        self.engine.release(horizon, now)
+    }
+
     fn versions(
         &self,
         after: Option<&(Key, Timestamp)>,

@@ -1,5 +1,6 @@
 //! The write buffer in front of fjall.
 
+use std::io;
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -137,9 +138,9 @@ struct Panics;
 impl Tree for Panics {
     type Slice = fjall::Slice;
     type Batch = ();
-    type Error = String;
+    type Error = io::Error;
 
-    fn get(&self, _: &[u8]) -> Result<Option<Self::Slice>, String> {
+    fn get(&self, _: &[u8]) -> Result<Option<Self::Slice>, io::Error> {
         Ok(None)
     }
 
@@ -148,7 +149,7 @@ impl Tree for Panics {
         _: Bound<Vec<u8>>,
         _: Bound<Vec<u8>>,
         _: Direction,
-    ) -> impl Iterator<Item = Result<(Self::Slice, Self::Slice), String>> + 'static {
+    ) -> impl Iterator<Item = Result<(Self::Slice, Self::Slice), io::Error>> + 'static {
         std::iter::empty()
     }
 
@@ -158,11 +159,11 @@ impl Tree for Panics {
 
     fn remove(&self, (): &mut (), _: &[u8]) {}
 
-    fn commit(&self, (): ()) -> Result<(), String> {
+    fn commit(&self, (): ()) -> Result<(), io::Error> {
         panic!("on purpose")
     }
 
-    fn flush(&self) -> Result<(), String> {
+    fn flush(&self) -> Result<(), io::Error> {
         Ok(())
     }
 
@@ -170,7 +171,7 @@ impl Tree for Panics {
         0
     }
 
-    fn fault(_: &String) -> Fault {
+    fn fault(_: &io::Error) -> Fault {
         Fault::Damage
     }
 

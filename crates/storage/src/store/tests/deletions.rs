@@ -8,9 +8,9 @@ use crate::store::cached::with_cache;
 
 /// Versions and deletions as they were applied.
 #[derive(Default)]
-struct Model {
-    versions: Vec<VersionWrite>,
-    deletions: Vec<RangeDeletion>,
+pub(super) struct Model {
+    pub versions: Vec<VersionWrite>,
+    pub deletions: Vec<RangeDeletion>,
 }
 
 impl Model {
@@ -33,11 +33,11 @@ impl Model {
     }
 }
 
-fn key(number: u8) -> Key {
+pub(super) fn key(number: u8) -> Key {
     (&[b'k', number][..]).into()
 }
 
-fn keys(from: u8, to: u8) -> KeyRange {
+pub(super) fn keys(from: u8, to: u8) -> KeyRange {
     KeyRange::new(key(from), key(to))
 }
 
@@ -59,7 +59,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Removes what deletions up to `below` hide, as retention does.
-fn purge(store: &dyn VersionStore, below: Timestamp, chunk: usize) {
+pub(super) fn purge(store: &dyn VersionStore, below: Timestamp, chunk: usize) {
     let mut expired = store.deletions().unwrap();
     expired.retain(|deletion| deletion.is_expired(below, below));
     for (mut keys, before) in newest_of(&expired).segments() {
@@ -70,7 +70,7 @@ fn purge(store: &dyn VersionStore, below: Timestamp, chunk: usize) {
     store.forget_deletions(&expired).unwrap();
 }
 
-fn check(name: &str, store: &dyn VersionStore, model: &Model, at: Timestamp) {
+pub(super) fn check(name: &str, store: &dyn VersionStore, model: &Model, at: Timestamp) {
     let expected: Vec<Row> = (0..8)
         .filter_map(|number| {
             let (timestamp, value) = model.read(&key(number), at)?;

@@ -23,6 +23,7 @@ pub struct MergeHorizon(Arc<MergeState>);
 #[derive(Debug, Default)]
 struct MergeState {
     horizon: AtomicU64,
+    cleared: AtomicU64,
     dropped: AtomicU64,
 }
 
@@ -31,6 +32,12 @@ impl MergeHorizon {
     /// that merges leave out do not come back if a crash loses the last batches.
     pub(super) fn raise_horizon(&self, to: Timestamp) {
         self.0.horizon.fetch_max(to.0, Ordering::SeqCst);
+    }
+
+    /// Tells merges that begin later the newest commit that a restore has removed. A merge can meet
+    /// a removed version, which may be of another journal. So versions up to it hide nothing.
+    pub(super) fn raise_cleared(&self, to: Timestamp) {
+        self.0.cleared.fetch_max(to.0, Ordering::SeqCst);
     }
 
     /// The number of versions left out since the last call.
@@ -42,6 +49,7 @@ impl MergeHorizon {
     pub fn begin(&self) -> Merge {
         Merge {
             horizon: Timestamp(self.0.horizon.load(Ordering::SeqCst)),
+            cleared: Timestamp(self.0.cleared.load(Ordering::SeqCst)),
             hiding: Vec::new(),
             dropped: 0,
             merges: self.clone(),
@@ -53,6 +61,7 @@ impl MergeHorizon {
 #[derive(Debug)]
 pub struct Merge {
     horizon: Timestamp,
+    cleared: Timestamp,
     /// The key whose newest version at or before the horizon was already met. All later versions of
     /// it are hidden.
     hiding: Vec<u8>,
@@ -72,7 +81,9 @@ impl Merge {
         }
         if self.hiding != prefix {
             self.hiding.clear();
-            self.hiding.extend_from_slice(prefix);
+            if timestamp > self.cleared {
+                self.hiding.extend_from_slice(prefix);
+            }
             return false;
         }
         self.dropped += 1;

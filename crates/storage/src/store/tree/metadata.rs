@@ -2,21 +2,23 @@
 
 use std::ops::Bound;
 
-use meridian_types::{ClusterId, KeyRange};
+use meridian_types::{ClusterId, KeyRange, Timestamp};
 
 use super::{Result, Tree, TreeStore};
 use crate::error::StoreError;
 use crate::store::{VersionStore, describe_keys, encoding};
 
 impl<T: Tree> TreeStore<T> {
-    /// Refuses a store of an unknown format. Marks an empty one with the format of stores without
-    /// deletions; the first deletion raises it.
+    /// Refuses a store of an unknown format. Marks an empty one with the oldest format; the first
+    /// deletion or run of superseded versions raises it.
     pub(super) fn check_format(&self) -> Result<()> {
         let ours = encoding::FORMAT;
         let empty = encoding::FORMAT_WITHOUT_DELETIONS.to_be_bytes();
+        let without_runs = encoding::FORMAT_WITHOUT_RUNS.to_be_bytes();
         let found = match self.get(encoding::FORMAT_KEY)? {
-            Some(format) if format.as_ref() == ours.to_be_bytes() || format.as_ref() == empty => {
-                return Ok(());
+            Some(format) if format.as_ref() == empty || format.as_ref() == without_runs => return Ok(()),
+            Some(format) if format.as_ref() == ours.to_be_bytes() => {
+                return self.tree.superseded().map_or(Ok(()), |runs| self.io(runs.open()));
             }
             Some(format) => match <[u8; 4]>::try_from(format.as_ref()) {
                 Ok(number) => u32::from_be_bytes(number).to_string(),
@@ -30,6 +32,18 @@ impl<T: Tree> TreeStore<T> {
             found,
             ours,
         })
+    }
+
+    /// The newest commit that a restore has removed. Merges may still meet versions up to it, which
+    /// may be those of another journal.
+    pub(super) fn newest_cleared(&self) -> Result<Timestamp> {
+        self.timestamp(encoding::CLEARED_KEY, "the newest removed commit")
+    }
+
+    /// Zero if there is none.
+    pub(super) fn timestamp(&self, key: &[u8], what: &str) -> Result<Timestamp> {
+        let number = |value: T::Slice| self.corrupt(what, encoding::number(value.as_ref()));
+        Ok(Timestamp(self.get(key)?.map_or(Ok(0), number)?))
     }
 
     fn is_empty(&self) -> Result<bool> {

@@ -9,6 +9,7 @@
 
 mod merges;
 mod metadata;
+mod past;
 mod sweep;
 mod walk;
 
@@ -25,6 +26,7 @@ use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
+use super::superseded::Superseded;
 use super::{
     AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion, aside,
     encoding,
@@ -85,7 +87,7 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// A set of atomic changes.
     type Batch;
     /// The error type of the engine.
-    type Error: Display + 'static;
+    type Error: Display + From<io::Error> + 'static;
 
     /// The value of a key.
     fn get(&self, key: &[u8]) -> std::result::Result<Option<Self::Slice>, Self::Error>;
@@ -126,6 +128,11 @@ pub trait Tree: Sized + Send + Sync + 'static {
 
     /// Controls which versions the engine's merges leave out. `None` if it has no such merges.
     fn merges(&self) -> Option<&MergeHorizon> {
+        None
+    }
+
+    /// The versions that the engine's merges have moved out of it. `None` if they never do.
+    fn superseded(&self) -> Option<&Superseded> {
         None
     }
 
@@ -187,6 +194,10 @@ impl<T: Tree> TreeStore<T> {
 
     fn ok<R>(&self, result: std::result::Result<R, T::Error>) -> Result<R> {
         result.map_err(|error| self.faulty(T::fault(&error), &error))
+    }
+
+    fn io<R>(&self, result: io::Result<R>) -> Result<R> {
+        result.map_err(|error| self.faulty(Fault::of_io(&error), &error))
     }
 
     fn corrupt<R>(&self, what: &str, decoded: Option<R>) -> Result<R> {
@@ -260,6 +271,7 @@ impl<T: Tree> TreeStore<T> {
 
 impl<T: Tree> VersionStore for TreeStore<T> {
     fn apply(&self, applied: &AppliedBatch) -> Result<()> {
+        self.allow_runs_if_wanted()?;
         let mut batch = self.tree.batch();
         for (key, value) in applied.versions.iter().map(record) {
             self.tree.insert(&mut batch, &key, value.into());
@@ -268,9 +280,9 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             self.tree
                 .insert(&mut batch, &encoding::deletion_key(deletion), Vec::new().into());
         }
-        if !applied.deletions.is_empty() {
+        if !applied.deletions.is_empty() && !self.tree.superseded().is_some_and(Superseded::is_allowed) {
             // Older programs would read the store without its deletions.
-            let format = encoding::FORMAT.to_be_bytes().to_vec();
+            let format = encoding::FORMAT_WITHOUT_RUNS.to_be_bytes().to_vec();
             self.tree.insert(&mut batch, encoding::FORMAT_KEY, format.into());
         }
         self.put_progress(&mut batch, &applied.progress);
@@ -325,8 +337,14 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         };
         let horizon = self.commit_with_horizon(self.tree.batch(), horizon)?;
         self.flush()?;
+        merges.raise_cleared(self.newest_cleared()?);
         merges.raise_horizon(horizon);
         Ok(Some(merges.take_dropped()))
+    }
+
+    fn release(&self, horizon: Timestamp, now: Timestamp) -> Result<Timestamp> {
+        let runs = self.tree.superseded();
+        runs.map_or(Ok(horizon), |runs| self.release_runs(runs, horizon, now))
     }
 
     fn versions(
@@ -339,8 +357,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             None => Bound::Included(encoding::FIRST_VERSION.to_vec()),
             Some((key, timestamp)) => Bound::Excluded(encoding::version(key.as_ref(), *timestamp)),
         };
-        let end = Bound::Excluded(encoding::AFTER_VERSIONS.to_vec());
-        let mut iter = self.range(start, end);
+        let mut iter = self.versions_from(start)?;
         for _ in 0..max_steps.max(1) {
             let Some((encoded, value)) = self.ok(iter.next().transpose())? else {
                 return Ok(true);
@@ -393,10 +410,23 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         }
         self.tree
             .insert(&mut batch, encoding::INCOMPLETE_KEY, Vec::new().into());
-        for stream in self.progress()?.keys() {
-            self.tree.remove(&mut batch, &encoding::progress_key(*stream));
+        let mut cleared = self.newest_cleared()?;
+        for (stream, progress) in self.progress()? {
+            self.tree.remove(&mut batch, &encoding::progress_key(stream));
+            cleared = cleared.max(progress.last_commit);
         }
-        self.ok(self.tree.commit(batch))
+        let value = cleared.0.to_be_bytes().to_vec();
+        self.tree.insert(&mut batch, encoding::CLEARED_KEY, value.into());
+        self.ok(self.tree.commit(batch))?;
+        if let Some(merges) = self.tree.merges() {
+            merges.raise_cleared(cleared);
+        }
+        let Some(runs) = self.tree.superseded() else {
+            return Ok(());
+        };
+        // After a crash, the store must not seem complete without its runs.
+        self.flush()?;
+        self.io(runs.delete_all(cleared))
     }
 
     fn clear(&self, max_steps: usize) -> Result<bool> {
@@ -459,13 +489,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     }
 
     fn horizon(&self) -> Result<Timestamp> {
-        match self.get(encoding::HORIZON_KEY)? {
-            None => Ok(Timestamp::ZERO),
-            Some(value) => {
-                let horizon = self.corrupt("the horizon", encoding::number(value.as_ref()))?;
-                Ok(Timestamp(horizon))
-            }
-        }
+        self.timestamp(encoding::HORIZON_KEY, "the horizon")
     }
 
     fn flush(&self) -> Result<()> {
@@ -473,7 +497,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.tree.disk_bytes()
+        self.tree.disk_bytes() + self.tree.superseded().map_or(0, Superseded::disk_bytes)
     }
 }
 

@@ -11,9 +11,9 @@ use crate::store::{Direction, SEEK_AFTER, Visit, encoding, rest_after};
 
 impl<T: Tree> TreeStore<T> {
     pub(super) fn newest_of(&self, prefix: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
-        let start = Bound::Included(encoding::at(prefix, at));
-        let end = Bound::Included(encoding::at(prefix, Timestamp::ZERO));
-        match self.ok(self.range(start, end).next().transpose())? {
+        let bound = |timestamp| Bound::Included(encoding::at(prefix, timestamp));
+        let mut versions = self.range_at(|| (bound(at), bound(Timestamp::ZERO)), at);
+        match self.ok(versions.next().transpose())? {
             None => Ok(None),
             Some((encoded, value)) => {
                 let (_, timestamp) = self.split(encoded.as_ref())?;
@@ -30,7 +30,9 @@ impl<T: Tree> TreeStore<T> {
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
         let (start, end) = tree_bounds(range);
-        let mut iter = self.range(Bound::Included(start), Bound::Excluded(end.clone()));
+        let end = &end;
+        let seek = |from: Bound<_>| self.range_at(move || (from.clone(), Bound::Excluded(end.clone())), at);
+        let mut iter = seek(Bound::Included(start));
         let mut steps = 0;
         let mut current = KeyVersions::default();
         while let Some((encoded, value)) = self.ok(iter.next().transpose())? {
@@ -50,7 +52,7 @@ impl<T: Tree> TreeStore<T> {
                         true => Bound::Excluded(encoding::at(prefix, Timestamp::ZERO)),
                         false => Bound::Included(encoding::at(prefix, at)),
                     };
-                    iter = self.range(from, Bound::Excluded(end.clone()));
+                    iter = seek(from);
                 }
                 continue;
             }

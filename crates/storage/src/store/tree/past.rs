@@ -1,0 +1,65 @@
+//! Joins the engine with its runs of [superseded versions](crate::store::superseded).
+
+use std::ops::Bound;
+
+use meridian_types::Timestamp;
+
+use super::{Item, Result, Tree, TreeStore};
+use crate::store::superseded::{Records, Superseded, period_start};
+use crate::store::{VersionStore, encoding};
+
+impl<T: Tree> TreeStore<T> {
+    /// The records between two bounds, among them every version that is visible at `at`.
+    pub(super) fn range_at(
+        &self,
+        bounds: impl Fn() -> (Bound<Vec<u8>>, Bound<Vec<u8>>),
+        at: Timestamp,
+    ) -> impl Iterator<Item = Item<T>> {
+        let (start, end) = bounds();
+        let stored = self.range(start, end);
+        let runs = self.tree.superseded().map(|runs| runs.visible_at(at));
+        runs.unwrap_or_default().with(stored, bounds)
+    }
+
+    /// All versions from `start` on that the horizon does not hide, and perhaps others.
+    pub(super) fn versions_from(&self, start: Bound<Vec<u8>>) -> Result<impl Iterator<Item = Item<T>>> {
+        let end = Bound::Excluded(encoding::AFTER_VERSIONS.to_vec());
+        let stored = self.range(start.clone(), end.clone());
+        let runs = match self.tree.superseded() {
+            Some(runs) => runs.all(self.horizon()?),
+            None => Records::default(),
+        };
+        Ok(runs.with(stored, || (start, end)))
+    }
+
+    /// Takes the format with runs, once a merge has wanted to write one. Older programs read the
+    /// store until then.
+    pub(super) fn allow_runs_if_wanted(&self) -> Result<()> {
+        let Some(runs) = self.tree.superseded().filter(|runs| runs.is_wanted()) else {
+            return Ok(());
+        };
+        self.io(runs.create())?;
+        self.note(encoding::FORMAT_KEY, encoding::FORMAT.to_be_bytes().to_vec())?;
+        self.flush()?;
+        self.io(runs.open())
+    }
+
+    /// See [`VersionStore::release`].
+    pub(super) fn release_runs(
+        &self,
+        runs: &Superseded,
+        horizon: Timestamp,
+        now: Timestamp,
+    ) -> Result<Timestamp> {
+        runs.advance(horizon.max(self.newest_cleared()?), now);
+        if runs.reaches(horizon) {
+            self.commit_with_horizon(self.tree.batch(), horizon)?;
+            self.flush()?;
+            self.io(runs.delete_expired(horizon))?;
+        }
+        Ok(match runs.reaches(horizon) {
+            true => Timestamp(period_start(horizon).0.saturating_sub(1)),
+            false => horizon,
+        })
+    }
+}

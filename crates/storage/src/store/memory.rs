@@ -327,7 +327,7 @@ impl VersionStore for MemoryStore {
             remaining = rest(&range, &key, Direction::Forward);
         }
         let purged = places.len() as u64;
-        let horizon = inner.now.horizon;
+        let horizon = inner.now.horizon.max(before);
         if purged > 0 {
             inner.change(Change::Dropped { places, horizon });
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_files::MemoryFiles;
 use meridian_rpc::KvError;
 use meridian_storage::Config;
-use meridian_storage::store::{MemoryStore, VersionStore};
+use meridian_storage::store::{FjallStore, MemoryStore, VersionStore};
 use meridian_types::Timestamp;
 
 use crate::broken_store::Fragile;
@@ -100,6 +100,35 @@ async fn tombstones_and_deleted_ranges_stay_until_the_store_releases_them() {
     assert_eq!(node.figure("versions_dropped"), 0);
     store.holds_back.store(false, Ordering::SeqCst);
     eventually("dropped", || node.figure("versions_dropped") == 2).await;
+}
+
+#[tokio::test]
+async fn reads_before_a_purged_deletion_are_refused_after_a_restart() {
+    let (world, dir) = (World::new(), tempfile::tempdir().unwrap());
+    let fjall = FjallStore::open(dir.path(), 1 << 20).unwrap();
+    let stores: [Arc<dyn VersionStore>; 2] = [Arc::new(fjall), Arc::new(MemoryStore::new())];
+    world.commit(NOW - 300, &[("k", Some("1"))]);
+    world.delete_from(NOW - 200, "k");
+    world.close(NOW - 100);
+    for store in stores {
+        let node = world.start_on("st1", world.config(), store.clone());
+        eventually("closed", || node.closed() == NOW - 100).await;
+        // The engine gets a horizon only after new versions. Let that happen before the deletion
+        // expires.
+        for _ in 0..2 {
+            let before = node.figure("horizon");
+            world.clock.advance(Duration::from_secs(1));
+            eventually("the horizon has moved", || node.figure("horizon") > before).await;
+        }
+        world.clock.advance(Duration::from_secs(3_600));
+        eventually("purged", || node.figure("versions_dropped") == 1).await;
+        node.stop().await;
+        world.clock.set(Timestamp(NOW));
+        let node = world.start_on("st1", world.config(), store);
+        let read = node.reader().await.get("k", NOW - 250).await;
+        assert!(matches!(read, Err(KvError::SnapshotTooOld { .. })), "{read:?}");
+        node.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -104,7 +104,7 @@ impl<T: Tree> TreeStore<T> {
             }
         }
         let purged = drops.len() as u64;
-        self.drop_versions(drops, Timestamp::ZERO)?;
+        self.drop_versions(drops, before)?;
         Ok((purged, resume))
     }
 

@@ -1,5 +1,5 @@
-//! Keeps superseded versions in files that no merge rewrites, so that a store which holds minutes of
-//! versions costs no more to write than a new one.
+//! Keeps superseded versions in files that no merge rewrites, so that a store which holds minutes
+//! of versions costs no more to write than a new one.
 //!
 //! ```text
 //! periods        │ 12:00                  │ 12:02
@@ -161,8 +161,8 @@ impl Superseded {
         self.retain(&control, |_| false)
     }
 
-    /// The runs that a read at `at` needs. In the others, each version is newer than `at`, or hidden
-    /// by one that is not.
+    /// The runs that a read at `at` needs. In the others, each version is newer than `at`, or
+    /// hidden by one that is not.
     pub(super) fn visible_at(&self, at: Timestamp) -> Records {
         if at.0 >= self.until.load(Ordering::SeqCst) {
             return Records::default();

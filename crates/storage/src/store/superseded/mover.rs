@@ -18,8 +18,8 @@ struct Successors {
 }
 
 impl Successors {
-    /// The successor of this version. Must be called for the versions in order. A merge may meet one
-    /// twice, if the journal delivered it again.
+    /// The successor of this version. Must be called for the versions in order. A merge may meet
+    /// one twice, if the journal delivered it again.
     fn of(&mut self, prefix: &[u8], timestamp: Timestamp) -> Option<Timestamp> {
         let previous = std::mem::replace(&mut self.previous, timestamp);
         if self.prefix != prefix {

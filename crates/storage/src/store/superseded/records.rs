@@ -154,8 +154,8 @@ impl Merged {
         Ok(record)
     }
 
-    /// Skips blocks without wanted versions. Their keys may be gone from the engine, so nothing else
-    /// would limit how many of them one step reads.
+    /// Skips blocks without wanted versions. Their keys may be gone from the engine, so nothing
+    /// else would limit how many of them one step reads.
     fn enter_block(&mut self, index: usize) {
         let Cursor { run, block, .. } = &mut self.cursors[index];
         while let Some(next) = run.blocks.get(*block) {

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use meridian_files::FILE_MODE;
 use meridian_types::Timestamp;
 
 use crate::store::encoding;
@@ -264,7 +265,7 @@ pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
 
 pub(super) fn create_file(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
+    let options = options.write(true).create(true).truncate(true).mode(FILE_MODE);
     options.open(path).map_err(|error| about(path, &error))
 }
 

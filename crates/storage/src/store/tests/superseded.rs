@@ -60,14 +60,19 @@ fn in_engine(store: &FjallStore) -> Vec<Timestamp> {
         .collect()
 }
 
-/// A store with one key that was written at each tick from 1 to 14. Its next merge moves versions.
+/// One key that was written at each tick from 1 to 14.
+fn one_busy_key() -> Model {
+    Model {
+        versions: (1..=14).map(|ticks| write(0, ticks)).collect(),
+        ..Model::default()
+    }
+}
+
+/// A store with [`one_busy_key`]. Its next merge moves versions.
 fn written(dir: &Path) -> (FjallStore, Model) {
     let store = FjallStore::open_eager(dir).unwrap();
     store.release(at(0), at(0)).unwrap();
-    let model = Model {
-        versions: (1..=14).map(|ticks| write(0, ticks)).collect(),
-        ..Model::default()
-    };
+    let model = one_busy_key();
     apply(&store, &model.versions);
     store.merge();
     assert_eq!((format(&store), in_engine(&store).len()), (1, 14));
@@ -222,6 +227,10 @@ fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool) {
     store.end_restore(&BTreeMap::new(), at(0)).unwrap();
     store.expire(at(horizon)).unwrap();
     store.release(at(horizon), at(1)).unwrap();
+    // No reader outlives a restart, so fjall's own merge may not meet the removed record then.
+    let mut merge = store.tree.merges().unwrap().begin();
+    let drops = [4, 2].map(|ticks| merge.drops(&encoding::version(&key(0).0, at(ticks))));
+    assert_eq!(drops, [false, false]);
     store.merge();
     drop(reader);
     check_from(&store, &model, horizon..=6);
@@ -322,17 +331,13 @@ fn reads_of_the_past_are_right_while_merges_move_their_versions() {
 #[test]
 fn a_released_store_with_runs_opens() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, model) = written(dir.path());
-    store.merge();
-    store.close();
-    let dir = tempfile::tempdir().unwrap();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/store-3.tar.gz");
     let mut tar = std::process::Command::new("tar");
     tar.args(["-xzf", fixture, "-C"]).arg(dir.path());
     assert!(tar.status().unwrap().success());
     let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
     assert_eq!(in_engine(&store).len(), 3);
-    check_from(&store, &model, 0..=15);
+    check_from(&store, &one_busy_key(), 0..=15);
 }
 
 #[derive(Clone, Debug)]

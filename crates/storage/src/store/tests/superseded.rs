@@ -189,12 +189,13 @@ fn a_missing_or_changed_file_is_damage() {
 }
 
 /// Replaces the versions at the ticks 3 and 4 by another journal's at 2, while the clock is at 1.
-/// Then merges with this horizon, and with the removed records still in the files.
-fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool) {
+/// Then merges with this horizon, and with the removed records still in the files. The position in
+/// the old journal is at `last_commit`: an unfinished restore leaves versions beyond it.
+fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool, last_commit: u64) {
     let dir = tempfile::tempdir().unwrap();
     let mut store = FjallStore::open_eager(dir.path()).unwrap();
     let progress = Progress {
-        last_commit: at(4),
+        last_commit: at(last_commit),
         ..Progress::default()
     };
     store.release(at(0), at(0)).unwrap();
@@ -230,22 +231,24 @@ fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool) {
     // No reader outlives a restart, so fjall's own merge may not meet the removed record then.
     let mut merge = store.tree.merges().unwrap().begin();
     let drops = [4, 2].map(|ticks| merge.drops(&encoding::version(&key(0).0, at(ticks))));
-    assert_eq!(drops, [false, false]);
     store.merge();
     drop(reader);
     check_from(&store, &model, horizon..=6);
+    assert_eq!(drops, [false, false]);
 }
 
 #[test]
 fn removed_versions_of_another_journal_are_not_moved_and_supersede_nothing() {
-    merges_after_a_restore_keep_the_new_journal(0, false);
-    merges_after_a_restore_keep_the_new_journal(0, true);
+    for (restarts, last_commit) in [(false, 4), (true, 4), (false, 0)] {
+        merges_after_a_restore_keep_the_new_journal(0, restarts, last_commit);
+    }
 }
 
 #[test]
 fn removed_versions_of_another_journal_hide_nothing() {
-    merges_after_a_restore_keep_the_new_journal(5, false);
-    merges_after_a_restore_keep_the_new_journal(5, true);
+    for (restarts, last_commit) in [(false, 4), (true, 4), (false, 0)] {
+        merges_after_a_restore_keep_the_new_journal(5, restarts, last_commit);
+    }
 }
 
 /// Runs without an engine, which allow merges to move the versions after tick 0.

@@ -40,6 +40,12 @@ impl<T: Tree> TreeStore<T> {
         self.timestamp(encoding::CLEARED_KEY, "the newest removed commit")
     }
 
+    /// Adds a new [`Self::newest_cleared`] to the batch.
+    pub(super) fn put_cleared(&self, batch: &mut T::Batch, cleared: Timestamp) {
+        let value = cleared.0.to_be_bytes().to_vec();
+        self.tree.insert(batch, encoding::CLEARED_KEY, value.into());
+    }
+
     /// Zero if there is none.
     pub(super) fn timestamp(&self, key: &[u8], what: &str) -> Result<Timestamp> {
         let number = |value: T::Slice| self.corrupt(what, encoding::number(value.as_ref()));

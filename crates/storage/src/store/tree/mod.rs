@@ -415,18 +415,11 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             self.tree.remove(&mut batch, &encoding::progress_key(stream));
             cleared = cleared.max(progress.last_commit);
         }
-        let value = cleared.0.to_be_bytes().to_vec();
-        self.tree.insert(&mut batch, encoding::CLEARED_KEY, value.into());
+        self.put_cleared(&mut batch, cleared);
         self.ok(self.tree.commit(batch))?;
-        if let Some(merges) = self.tree.merges() {
-            merges.raise_cleared(cleared);
-        }
-        let Some(runs) = self.tree.superseded() else {
-            return Ok(());
-        };
         // After a crash, the store must not seem complete without its runs.
         self.flush()?;
-        self.io(runs.delete_all(cleared))
+        self.disown_through(cleared)
     }
 
     fn clear(&self, max_steps: usize) -> Result<bool> {
@@ -437,12 +430,20 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         let mut iter = self.range(start, end());
         let mut batch = self.tree.batch();
         let mut last = None;
+        let mut newest = Timestamp::ZERO;
         for item in iter.by_ref().take(max_steps.max(1)) {
             let (encoded, _) = self.ok(item)?;
+            newest = newest.max(encoding::split(encoded.as_ref()).map_or(newest, |(_, at)| at));
             last = Some(encoded.as_ref().to_vec());
             self.tree.remove(&mut batch, encoded.as_ref());
         }
         let rest = self.ok(iter.next().transpose())?;
+        // A checkpoint has versions beyond its positions, and an unfinished restore has no
+        // positions.
+        if newest > self.newest_cleared()? {
+            self.put_cleared(&mut batch, newest);
+            self.disown_through(newest)?;
+        }
         self.ok(self.tree.commit(batch))?;
         if rest.is_some() {
             self.cleared(last);

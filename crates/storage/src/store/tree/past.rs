@@ -44,6 +44,16 @@ impl<T: Tree> TreeStore<T> {
         self.io(runs.open())
     }
 
+    /// Tells merges that a restore removes the versions up to `cleared`, and deletes all runs. The
+    /// store must be durably incomplete.
+    pub(super) fn disown_through(&self, cleared: Timestamp) -> Result<()> {
+        if let Some(merges) = self.tree.merges() {
+            merges.raise_cleared(cleared);
+        }
+        let runs = self.tree.superseded();
+        runs.map_or(Ok(()), |runs| self.io(runs.delete_all(cleared)))
+    }
+
     /// See [`VersionStore::release`].
     pub(super) fn release_runs(
         &self,

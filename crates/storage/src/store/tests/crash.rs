@@ -114,6 +114,48 @@ fn a_killed_process_leaves_whole_batches_without_gaps() {
     }
 }
 
+/// Runs in the process that is killed. It spends most of its time in merges that write runs.
+#[test]
+fn merges_until_it_is_killed() {
+    let Some(dir) = std::env::var_os(DIR) else {
+        return;
+    };
+    let store = FjallStore::open_eager(Path::new(&dir)).unwrap();
+    let first = applied(&store) + 1;
+    store.release(Timestamp::ZERO, Timestamp(first * WIDTH)).unwrap();
+    for lsn in first.. {
+        store.apply(&entry(lsn)).unwrap();
+        if lsn % 8 == 0 {
+            store.merge();
+        }
+    }
+}
+
+#[test]
+fn a_process_that_is_killed_in_a_merge_loses_no_superseded_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = || fs::read_dir(dir.path().join("fjall/superseded")).map_or(0, Iterator::count);
+    for round in 0..12 {
+        // The list, and one more run than before.
+        let expected = files().max(1) + 1;
+        let mut child = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "store::tests::crash::merges_until_it_is_killed"])
+            .env(DIR, dir.path())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
+        while files() < expected {
+            assert_eq!(child.try_wait().unwrap(), None);
+            sleep(Duration::from_micros(100));
+        }
+        // From the beginning of the run until after fjall has replaced its files.
+        sleep(Duration::from_micros(200 * round * round));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        check(&*open("fjall", dir.path()), &format!("round {round}"));
+    }
+}
+
 fn config(engine: &str, dir: &Path) -> Config {
     Config {
         data_dir: dir.to_owned(),

@@ -180,6 +180,10 @@ impl FjallTree {
             .with_compaction_filter_factories(Arc::new(move |_| Some(Arc::new(filter.clone()))))
             .open()?;
         let versions = database.keyspace(KEYSPACE, options)?;
+        // Without its log, fjall would hide what its files hold, and number new records below it.
+        if versions.tree.get_highest_persisted_seqno() >= Some(database.seqno()) {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "its log (*.jnl) is missing").into());
+        }
         Ok(Self {
             versions,
             database,

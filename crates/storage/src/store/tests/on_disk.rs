@@ -142,6 +142,22 @@ fn the_next_start_moves_a_damaged_store_aside() {
     is_moved_aside_after_damage(open_fjall);
 }
 
+/// fjall would open it, hide what its files hold, and number new records below them.
+#[test]
+fn a_store_of_fjall_without_its_log_is_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_fjall(dir.path()).unwrap();
+    for timestamp in 1..20 {
+        store.apply(&batch(&[("a", timestamp, Some("1"))])).unwrap();
+        store.flush().unwrap();
+    }
+    store.merge();
+    store.close();
+    fs::remove_file(dir.path().join("fjall/0.jnl")).unwrap();
+    let refused = open_fjall(dir.path()).map(|_| ()).unwrap_err();
+    assert!(matches!(refused, StoreError::Damaged { .. }), "{refused}");
+}
+
 /// The files of a directory with their contents.
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut found = BTreeMap::new();

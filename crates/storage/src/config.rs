@@ -34,7 +34,8 @@ pub struct Config {
     /// whose files are in the directory, and fjall if it is empty. Files of the other engine are
     /// refused.
     pub engine: Option<Engine>,
-    /// Memory for the engine's cached pages or blocks, in bytes.
+    /// Memory for the engine's cached pages or blocks, in bytes. With fjall, key filters take up to
+    /// half as much again.
     pub cache_bytes: u64,
     /// Memory for the newest versions of keys that are read, in bytes, about, in front of either
     /// engine: half for single keys, half for scans. 0 for none.

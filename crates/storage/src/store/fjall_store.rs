@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use either::Either;
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
@@ -28,6 +29,7 @@ use fjall::{
 
 use super::Direction;
 use super::buffered::{BufferLimits, Buffered};
+use super::filters::{FilterLimits, KeyFilters, KeyHash};
 use super::superseded::{Mover, Superseded};
 use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
 use crate::error::StoreError;
@@ -64,7 +66,8 @@ pub type FjallStore = TreeStore<Buffered<FjallTree>>;
 
 /// The keyspace of fjall. Dropping it waits for fjall's threads, then releases the directory.
 pub struct FjallTree {
-    versions: Keyspace,
+    pub(super) filters: KeyFilters,
+    pub(super) versions: Keyspace,
     database: Database,
     merges: MergeHorizon,
     superseded: Arc<Superseded>,
@@ -72,9 +75,16 @@ pub struct FjallTree {
     patience: Duration,
 }
 
+/// Changes for fjall, and the keys whose versions they insert or remove.
+pub struct FjallBatch {
+    changes: OwnedWriteBatch,
+    keys: Vec<KeyHash>,
+}
+
 impl FjallStore {
-    /// Opens or creates the store in `dir`. Uses `cache_bytes` of memory for blocks, plus the
-    /// tables in memory of `TABLE_BYTES` each, and two of the write buffer.
+    /// Opens or creates the store in `dir`. Uses `cache_bytes` of memory for blocks and up to half
+    /// as much for filters, plus the tables in memory of `TABLE_BYTES` each, and two of the write
+    /// buffer.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<Self> {
         Self::open_with(dir, cache_bytes, BufferLimits::default())
     }
@@ -109,12 +119,13 @@ impl FjallStore {
         Self::buffered(dir, tree, BufferLimits::default()).unwrap()
     }
 
-    /// Opens a store whose merges move even a single superseded version.
+    /// Opens a store whose merges move even a single superseded version, and that builds filters at
+    /// once.
     #[cfg(test)]
     pub(super) fn open_eager(dir: &Path) -> Result<Self> {
         let path = dir.join(DIRECTORY);
         let superseded = Arc::new(Superseded::eager(&path.join(SUPERSEDED)));
-        let tree = FjallTree::open_with(&path, 1 << 20, WORKERS, superseded).unwrap();
+        let tree = FjallTree::open_with(&path, 1 << 20, WORKERS, superseded, FilterLimits::eager()).unwrap();
         Self::buffered(dir, tree, BufferLimits::default())
     }
 
@@ -152,7 +163,7 @@ fn create(dir: &Path, path: &Path, cache_bytes: u64) -> fjall::Result<()> {
 fn options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(TABLE_BYTES)
-        // Versions are found by range, for which fjall consults no Bloom filter.
+        // Versions are found by range, for which fjall consults none of its own Bloom filters.
         .filter_policy(FilterPolicy::disabled())
         // The first level keeps its indexes in memory. Below it, a lookup that misses the cache
         // would read a whole index: 700 KiB. Ingested files get the options of the second level.
@@ -163,14 +174,16 @@ fn options() -> KeyspaceCreateOptions {
 impl FjallTree {
     fn open(path: &Path, cache_bytes: u64, workers: usize) -> fjall::Result<Self> {
         let superseded = Superseded::new(&path.join(SUPERSEDED));
-        Self::open_with(path, cache_bytes, workers, Arc::new(superseded))
+        let filters = FilterLimits::beside(cache_bytes);
+        Self::open_with(path, cache_bytes, workers, Arc::new(superseded), filters)
     }
 
-    fn open_with(
+    pub(super) fn open_with(
         path: &Path,
         cache_bytes: u64,
         workers: usize,
         superseded: Arc<Superseded>,
+        filters: FilterLimits,
     ) -> fjall::Result<Self> {
         let merges = MergeHorizon::default();
         let filter = Filter(merges.clone(), superseded.clone());
@@ -185,6 +198,7 @@ impl FjallTree {
             return Err(io::Error::new(io::ErrorKind::NotFound, "its log (*.jnl) is missing").into());
         }
         Ok(Self {
+            filters: KeyFilters::new(versions.tree.clone(), filters)?,
             versions,
             database,
             merges,
@@ -222,7 +236,7 @@ impl FjallTree {
 
 impl Tree for FjallTree {
     type Slice = Slice;
-    type Batch = OwnedWriteBatch;
+    type Batch = FjallBatch;
     type Error = fjall::Error;
 
     fn get(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
@@ -235,27 +249,39 @@ impl Tree for FjallTree {
         end: Bound<Vec<u8>>,
         direction: Direction,
     ) -> impl Iterator<Item = fjall::Result<(Slice, Slice)>> + 'static {
-        // The keyspace's own range would show later batches, and parts of them.
+        // The keyspace's own range would show later batches. A search with filters needs no
+        // snapshot, but an idle fjall frees merged files only after it has counted many of them.
         let snapshot = self.database.snapshot();
+        if direction == Direction::Forward
+            && let Some(records) = self.filters.search(&start, &end)
+        {
+            return Either::Left(records);
+        }
         let records = snapshot.range::<Vec<u8>, _>(&self.versions, (start, end));
-        directed(records, direction).map(Guard::into_inner)
+        Either::Right(directed(records, direction).map(Guard::into_inner))
     }
 
-    fn batch(&self) -> OwnedWriteBatch {
-        self.database.batch()
+    fn batch(&self) -> FjallBatch {
+        FjallBatch {
+            changes: self.database.batch(),
+            keys: Vec::new(),
+        }
     }
 
-    fn insert(&self, batch: &mut OwnedWriteBatch, key: &[u8], value: Slice) {
-        batch.insert(&self.versions, key, value);
+    fn insert(&self, batch: &mut FjallBatch, key: &[u8], value: Slice) {
+        batch.keys.extend(KeyHash::of(key));
+        batch.changes.insert(&self.versions, key, value);
     }
 
-    fn remove(&self, batch: &mut OwnedWriteBatch, key: &[u8]) {
-        batch.remove(&self.versions, key);
+    fn remove(&self, batch: &mut FjallBatch, key: &[u8]) {
+        batch.keys.extend(KeyHash::of(key));
+        batch.changes.remove(&self.versions, key);
     }
 
-    fn commit(&self, batch: OwnedWriteBatch) -> fjall::Result<()> {
+    fn commit(&self, batch: FjallBatch) -> fjall::Result<()> {
         self.wait_for_room()?;
-        batch.commit()
+        let commit = || batch.changes.commit();
+        self.filters.committing(&batch.keys, &self.database, commit)
     }
 
     /// Writes a sorted file, without the log and the table in memory. fjall writes out that table

@@ -15,6 +15,7 @@ mod buffered;
 pub(crate) mod cached;
 mod encoding;
 pub(crate) mod engine;
+mod filters;
 mod fjall_store;
 mod hiding;
 mod memory;

@@ -4,6 +4,7 @@ mod buffered;
 mod cached;
 mod crash;
 mod deletions;
+mod filters;
 mod on_disk;
 mod restarts;
 mod superseded;

@@ -131,6 +131,11 @@ fn merges_until_it_is_killed() {
     }
 }
 
+/// The name of fjall's current list of files.
+fn version_of_files(dir: &Path) -> Vec<u8> {
+    fs::read(dir.join("fjall/keyspaces/1/current")).unwrap()
+}
+
 #[test]
 fn a_process_that_is_killed_in_a_merge_loses_no_superseded_version() {
     let dir = tempfile::tempdir().unwrap();
@@ -148,8 +153,12 @@ fn a_process_that_is_killed_in_a_merge_loses_no_superseded_version() {
             assert_eq!(child.try_wait().unwrap(), None);
             sleep(Duration::from_micros(100));
         }
-        // From the beginning of the run until after fjall has replaced its files.
-        sleep(Duration::from_micros(200 * round * round));
+        // In odd rounds, until fjall has replaced its files: the run must count by then.
+        let before = version_of_files(dir.path());
+        while round % 2 == 1 && version_of_files(dir.path()) == before {
+            assert_eq!(child.try_wait().unwrap(), None);
+        }
+        sleep(Duration::from_micros(round * round * round));
         child.kill().unwrap();
         child.wait().unwrap();
         check(&*open("fjall", dir.path()), &format!("round {round}"));

@@ -175,6 +175,15 @@ fn a_key_is_left_to_fjall_until_it_is_in_a_file() {
 }
 
 #[test]
+fn a_range_of_several_keys_is_left_to_fjall() {
+    let dir = tempfile::tempdir().unwrap();
+    let tree = two_files(dir.path(), FilterLimits::eager());
+    commit(&tree, [((2, 5), true)]);
+    let [start, end] = [(1, 9), (3, 0)].map(|place| Bound::Included(encoded(place)));
+    assert_eq!(timestamps(tree.range(start, end, Direction::Forward)), [2, 5, 1]);
+}
+
+#[test]
 fn a_search_sees_every_finished_commit_while_files_come_and_go() {
     let dir = tempfile::tempdir().unwrap();
     let tree = open(dir.path(), FilterLimits::eager());

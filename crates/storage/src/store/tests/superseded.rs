@@ -296,6 +296,30 @@ fn an_unfinished_run_holds_back_sweeps_and_ends_with_a_restore() {
 }
 
 #[test]
+fn blocks_of_periods_that_the_horizon_has_left_are_not_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let runs = runs(dir.path());
+    let mut mover = Mover::new(runs.clone());
+    for ticks in [11, 10, 5, 4] {
+        let place = encoding::version(b"k", at(ticks));
+        mover.takes(&place, &[0; 20_000]).unwrap();
+    }
+    mover.finish().unwrap();
+    // The second block has the version at 4.
+    let mut bytes = fs::read(dir.path().join("0.run")).unwrap();
+    bytes[30_000] ^= 1;
+    fs::write(dir.path().join("0.run"), bytes).unwrap();
+    let read = |horizon| {
+        let stored = std::iter::empty::<std::io::Result<(Vec<u8>, Vec<u8>)>>();
+        let all = runs.all(at(horizon));
+        let records = all.with(stored, || (Bound::Unbounded, Bound::Unbounded));
+        records.collect::<Result<Vec<_>, _>>().map(|all| all.len())
+    };
+    assert_eq!(read(6).unwrap(), 1);
+    assert!(read(5).is_err());
+}
+
+#[test]
 fn the_number_of_runs_is_bounded() {
     let dir = tempfile::tempdir().unwrap();
     let runs = runs(dir.path());

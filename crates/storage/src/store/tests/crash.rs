@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -22,6 +22,17 @@ fn open(engine: &str, dir: &Path) -> Box<dyn VersionStore> {
         "sled" => Box::new(SledStore::open(dir, CACHE_BYTES, 50).unwrap()),
         _ => Box::new(FjallStore::open(dir, CACHE_BYTES).unwrap()),
     }
+}
+
+/// Runs a test of this module in a process of its own.
+fn spawn(test: &str, engine: &str, dir: &Path) -> Child {
+    Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", &format!("store::tests::crash::{test}")])
+        .env(DIR, dir)
+        .env(ENGINE, engine)
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap()
 }
 
 fn key(at: u64) -> Key {
@@ -94,13 +105,7 @@ fn a_killed_process_leaves_whole_batches_without_gaps() {
         let dir = tempfile::tempdir().unwrap();
         let mut last = 0;
         for round in 0..4 {
-            let mut child = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "store::tests::crash::applies_until_it_is_killed"])
-                .env(DIR, dir.path())
-                .env(ENGINE, engine)
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap();
+            let mut child = spawn("applies_until_it_is_killed", engine, dir.path());
             sleep(Duration::from_millis(700 + 130 * round));
             child.kill().unwrap();
             child.wait().unwrap();
@@ -143,12 +148,7 @@ fn a_process_that_is_killed_in_a_merge_loses_no_superseded_version() {
     for round in 0..12 {
         // The list, and one more run than before.
         let expected = files().max(1) + 1;
-        let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "store::tests::crash::merges_until_it_is_killed"])
-            .env(DIR, dir.path())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
+        let mut child = spawn("merges_until_it_is_killed", "fjall", dir.path());
         while files() < expected {
             assert_eq!(child.try_wait().unwrap(), None);
             sleep(Duration::from_micros(100));
@@ -194,13 +194,7 @@ fn a_node_starts_after_it_was_killed_during_its_first_start() {
         let mut begun = 0;
         for millis in (0..80).step_by(4) {
             let dir = tempfile::tempdir().unwrap();
-            let mut child = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "store::tests::crash::creates_a_store_and_is_killed"])
-                .env(DIR, dir.path())
-                .env(ENGINE, engine)
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap();
+            let mut child = spawn("creates_a_store_and_is_killed", engine, dir.path());
             sleep(Duration::from_millis(millis));
             child.kill().unwrap();
             child.wait().unwrap();

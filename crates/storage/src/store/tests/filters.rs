@@ -88,7 +88,7 @@ fn is_filtered(tree: &FjallTree, number: u8) -> bool {
     tree.filters.search(&start, &end).is_some()
 }
 
-/// Searches for a key until one more filter is there.
+/// Searches for a key until the first filter is there.
 fn miss_until_built(tree: &FjallTree, number: u8) {
     assert!(is_filtered(tree, number));
     for _ in 0..60_000 {

@@ -433,7 +433,9 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         let mut newest = Timestamp::ZERO;
         for item in iter.by_ref().take(max_steps.max(1)) {
             let (encoded, _) = self.ok(item)?;
-            newest = newest.max(encoding::split(encoded.as_ref()).map_or(newest, |(_, at)| at));
+            if let Some((_, timestamp)) = encoding::split(encoded.as_ref()) {
+                newest = newest.max(timestamp);
+            }
             last = Some(encoded.as_ref().to_vec());
             self.tree.remove(&mut batch, encoded.as_ref());
         }

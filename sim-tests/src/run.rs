@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use meridian_archive::objects::MemoryObjects;
 use meridian_client::{Key, KeyRange, Timestamp};
-use meridian_storage::store::{Direction, HidingStore, VersionStore};
+use meridian_storage::store::{Direction, HidingStore, VersionStore, VersionWrite};
 use turmoil::Sim;
 
 use crate::cluster::time::{SimTime, TICK};
@@ -351,7 +351,8 @@ fn values(nodes: &[Rc<crate::cluster::node::Node>]) -> i10_archive::Values {
     let storage = nodes.iter().filter(|node| node.role == Role::Storage);
     for store in storage.filter_map(|node| node.disk.versions.store().ok()) {
         // The check names the versions that cannot be read.
-        let _ = store.versions(None, usize::MAX, &mut |write| {
+        let _ = store.versions(None, usize::MAX, &mut |version| {
+            let write = VersionWrite::from(version);
             values.insert((write.key, write.timestamp), write.value);
             ControlFlow::Continue(())
         });

@@ -89,7 +89,8 @@ pub struct Config {
     /// at most a fifth of a processor while it lasts. The journal is kept for at least this
     /// interval.
     pub checkpoint_interval_ms: u64,
-    /// The versions that are copied to or from a checkpoint in one step.
+    /// The versions that are copied to or from a checkpoint in one step. A writer with a thread of
+    /// its own takes eight times as many.
     pub checkpoint_chunk: usize,
     /// What runs the writer of checkpoints.
     #[serde(skip)]

@@ -37,6 +37,8 @@ mod retention;
 mod service;
 mod shared;
 pub mod store;
+#[cfg(test)]
+mod test_node;
 mod wanted_closures;
 
 pub use checkpoint::InitialCheckpoint;

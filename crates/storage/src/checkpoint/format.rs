@@ -20,7 +20,7 @@ use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use meridian_types::{ClusterId, Key, KeyRange, Position, StreamId, Timestamp};
 
-use crate::store::{Progress, VersionWrite, decode_key_range, encode_key_range};
+use crate::store::{Progress, VersionRef, VersionWrite, decode_key_range, encode_key_range};
 
 /// The version of the format. docs/storage.md lists which program reads which version.
 pub(crate) const FORMAT: u32 = 2;
@@ -75,7 +75,7 @@ pub(crate) struct Footer {
 pub(crate) enum Body {
     Header(Header),
     Deletions(Vec<RangeDeletion>),
-    Versions(Vec<VersionWrite>),
+    Versions(EncodedVersions),
     Footer(Footer),
 }
 
@@ -103,15 +103,14 @@ impl Checksums {
     }
 }
 
-/// Encodes a frame. Returns it with its crc.
-pub(crate) fn frame(body: &[u8]) -> (Bytes, u32) {
+/// Encodes a frame, in two parts so that the body is not copied. Returns them with its crc.
+pub(crate) fn frame(body: Vec<u8>) -> ([Bytes; 2], u32) {
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
-    let crc = frame_crc(length, body);
-    let mut frame = BytesMut::with_capacity(FRAME_BYTES + body.len());
-    frame.put_u32(length);
-    frame.put_u32(crc);
-    frame.put_slice(body);
-    (frame.freeze(), crc)
+    let crc = frame_crc(length, &body);
+    let mut start = BytesMut::with_capacity(FRAME_BYTES);
+    start.put_u32(length);
+    start.put_u32(crc);
+    ([start.freeze(), body.into()], crc)
 }
 
 /// Decodes the length and the crc before a body. `None` if no body can have this length.
@@ -176,20 +175,17 @@ pub(crate) struct Versions {
     pub count: u64,
 }
 
-impl Default for Versions {
-    fn default() -> Self {
-        Self {
-            body: vec![VERSIONS],
-            count: 0,
-        }
-    }
-}
-
 impl Versions {
-    pub fn push(&mut self, write: &VersionWrite) {
-        put_bytes(&mut self.body, write.key.as_ref());
-        self.body.put_u64(write.timestamp.0);
-        match &write.value {
+    pub fn with_capacity(bytes: usize) -> Self {
+        let mut body = Vec::with_capacity(bytes);
+        body.push(VERSIONS);
+        Self { body, count: 0 }
+    }
+
+    pub fn push(&mut self, version: VersionRef<'_>) {
+        put_bytes(&mut self.body, version.key);
+        self.body.put_u64(version.timestamp.0);
+        match version.value {
             None => self.body.put_u8(TOMBSTONE),
             Some(value) => {
                 self.body.put_u8(VALUE);
@@ -203,8 +199,30 @@ impl Versions {
         self.body.len()
     }
 
-    pub fn body(&self) -> &[u8] {
-        &self.body
+    pub fn into_body(self) -> Vec<u8> {
+        self.body
+    }
+}
+
+/// The versions of a frame. They stay encoded, because verifying a file keeps none of them.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct EncodedVersions(Bytes);
+
+impl EncodedVersions {
+    /// All versions, in order.
+    pub fn iter(&self) -> impl Iterator<Item = VersionRef<'_>> {
+        let mut rest = Rest(&self.0);
+        // `decode` has seen that each can be read.
+        std::iter::from_fn(move || rest.version())
+    }
+
+    /// The same as writes, which share the frame's memory.
+    pub fn writes(&self) -> impl Iterator<Item = VersionWrite> {
+        self.iter().map(|version| VersionWrite {
+            key: Key(self.0.slice_ref(version.key)),
+            timestamp: version.timestamp,
+            value: version.value.map(|value| self.0.slice_ref(value)),
+        })
     }
 }
 
@@ -219,11 +237,11 @@ pub(crate) fn footer(footer: &Footer) -> Vec<u8> {
 
 /// Decodes a body whose crc is correct. It can still have another format.
 pub(crate) fn decode(body: &Bytes) -> Result<Body, Unreadable> {
-    let mut rest = Rest(body.clone());
+    let mut rest = Rest(body);
     let decoded = match rest.u8() {
         Some(HEADER) => return decode_header(rest),
         Some(DELETIONS) => decode_deletions(&mut rest).map(Body::Deletions),
-        Some(VERSIONS) => decode_versions(&mut rest).map(Body::Versions),
+        Some(VERSIONS) => skip_versions(&mut rest).map(|()| Body::Versions(EncodedVersions(body.slice(1..)))),
         Some(FOOTER) => decode_footer(&mut rest).map(Body::Footer),
         _ => None,
     };
@@ -232,7 +250,7 @@ pub(crate) fn decode(body: &Bytes) -> Result<Body, Unreadable> {
         .ok_or(Unreadable::Corrupt("a frame cannot be read"))
 }
 
-fn decode_header(mut rest: Rest) -> Result<Body, Unreadable> {
+fn decode_header(mut rest: Rest<'_>) -> Result<Body, Unreadable> {
     if rest.array::<8>().as_ref() != Some(MAGIC) {
         return Err(Unreadable::Corrupt("it is not a checkpoint"));
     }
@@ -248,11 +266,11 @@ fn decode_header(mut rest: Rest) -> Result<Body, Unreadable> {
         .ok_or(Unreadable::Corrupt("its header cannot be read"))
 }
 
-fn decode_fields(rest: &mut Rest, has_deletions: bool) -> Option<Header> {
+fn decode_fields(rest: &mut Rest<'_>, has_deletions: bool) -> Option<Header> {
     let id = rest.array()?;
     let cluster = ClusterId::from_slice(&rest.array::<16>()?)?;
     let begun = Timestamp(rest.u64()?);
-    let keys = decode_key_range(&rest.bytes(4 * MAX_KEY_BYTES)?)?;
+    let keys = decode_key_range(rest.bytes(4 * MAX_KEY_BYTES)?)?;
     let mut progress = BTreeMap::new();
     for _ in 0..rest.u32()? {
         let stream = StreamId(rest.u64()?);
@@ -279,37 +297,25 @@ fn decode_fields(rest: &mut Rest, has_deletions: bool) -> Option<Header> {
     })
 }
 
-fn decode_deletions(rest: &mut Rest) -> Option<Vec<RangeDeletion>> {
+fn decode_deletions(rest: &mut Rest<'_>) -> Option<Vec<RangeDeletion>> {
     let mut deletions = Vec::new();
     while !rest.0.is_empty() {
         deletions.push(RangeDeletion {
             timestamp: Timestamp(rest.u64()?),
-            keys: decode_key_range(&rest.bytes(4 * MAX_KEY_BYTES)?)?,
+            keys: decode_key_range(rest.bytes(4 * MAX_KEY_BYTES)?)?,
         });
     }
     Some(deletions)
 }
 
-fn decode_versions(rest: &mut Rest) -> Option<Vec<VersionWrite>> {
-    let mut versions = Vec::new();
+fn skip_versions(rest: &mut Rest<'_>) -> Option<()> {
     while !rest.0.is_empty() {
-        let key = Key(rest.bytes(MAX_KEY_BYTES)?);
-        let timestamp = Timestamp(rest.u64()?);
-        let value = match rest.u8()? {
-            TOMBSTONE => None,
-            VALUE => Some(rest.bytes(MAX_VALUE_BYTES)?),
-            _ => return None,
-        };
-        versions.push(VersionWrite {
-            key,
-            timestamp,
-            value,
-        });
+        rest.version()?;
     }
-    Some(versions)
+    Some(())
 }
 
-fn decode_footer(rest: &mut Rest) -> Option<Footer> {
+fn decode_footer(rest: &mut Rest<'_>) -> Option<Footer> {
     Some(Footer {
         frames: rest.u64()?,
         versions: rest.u64()?,
@@ -324,15 +330,11 @@ fn put_bytes(body: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// The bytes that are not decoded yet.
-struct Rest(Bytes);
+struct Rest<'a>(&'a [u8]);
 
-impl Rest {
-    fn take(&mut self, length: usize) -> Option<Bytes> {
-        (length <= self.0.len()).then(|| self.0.split_to(length))
-    }
-
+impl<'a> Rest<'a> {
     fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.take(N)?.as_ref().try_into().ok()
+        self.0.split_off(..N)?.try_into().ok()
     }
 
     fn u8(&mut self) -> Option<u8> {
@@ -347,8 +349,20 @@ impl Rest {
         self.array().map(u64::from_be_bytes)
     }
 
-    fn bytes(&mut self, most: usize) -> Option<Bytes> {
+    fn bytes(&mut self, most: usize) -> Option<&'a [u8]> {
         let length = usize::try_from(self.u32()?).ok()?;
-        (length <= most).then(|| self.take(length))?
+        (length <= most).then(|| self.0.split_off(..length))?
+    }
+
+    fn version(&mut self) -> Option<VersionRef<'a>> {
+        Some(VersionRef {
+            key: self.bytes(MAX_KEY_BYTES)?,
+            timestamp: Timestamp(self.u64()?),
+            value: match self.u8()? {
+                TOMBSTONE => None,
+                VALUE => Some(self.bytes(MAX_VALUE_BYTES)?),
+                _ => return None,
+            },
+        })
     }
 }

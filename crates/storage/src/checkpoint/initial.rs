@@ -61,10 +61,10 @@ impl InitialCheckpoint {
             && (Header { id, ..found }) == header
         {
             // The first frame that is torn or missing marks where to continue.
-            while let Ok(Next::Versions(mut frame)) = reader.next() {
+            while let Ok(Next::Versions(frame)) = reader.next() {
                 (end, sums) = (reader.at(), reader.sums());
-                versions += frame.len() as u64;
-                last = frame.pop().map(|write| write.key);
+                versions += frame.iter().count() as u64;
+                last = frame.iter().last().map(|version| version.key.into());
             }
         }
         file.set_len(end)?;
@@ -75,7 +75,7 @@ impl InitialCheckpoint {
             sums,
         };
         if end == 0 {
-            out.frame(&format::header(&header))?;
+            out.frame(format::header(&header))?;
         }
         Ok(Some(Self {
             files,
@@ -95,19 +95,19 @@ impl InitialCheckpoint {
     pub fn append(&mut self, versions: impl IntoIterator<Item = VersionWrite>) -> io::Result<()> {
         let mut versions = versions.into_iter().peekable();
         while versions.peek().is_some() {
-            let mut frame = Versions::default();
+            let mut frame = Versions::with_capacity(PART_BYTES);
             while let Some(write) = versions.next_if(|_| frame.bytes() < PART_BYTES) {
-                frame.push(&write);
+                frame.push(write.borrowed());
             }
             self.versions += frame.count;
-            self.out.frame(frame.body())?;
+            self.out.frame(frame.into_body())?;
         }
         self.out.sync_if_due()
     }
 
     /// Makes it the node's checkpoint, durably. Returns the number of its keys.
     pub fn finish(mut self) -> io::Result<u64> {
-        self.out.frame(&format::footer(&Footer {
+        self.out.frame(format::footer(&Footer {
             frames: self.out.sums.frames,
             versions: self.versions,
             horizon: self.at,

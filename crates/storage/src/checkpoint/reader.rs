@@ -1,5 +1,6 @@
 //! Reads a checkpoint and checks everything that it reads.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,9 +8,8 @@ use meridian_files::{File, read_exact_at};
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::{Key, Timestamp};
 
-use super::format::{self, Body, Checksums, FRAME_BYTES, Footer, Header, Unreadable};
+use super::format::{self, Body, Checksums, EncodedVersions, FRAME_BYTES, Footer, Header, Unreadable};
 use crate::error::CheckpointFault;
-use crate::store::VersionWrite;
 
 /// Reads a file frame by frame.
 pub(crate) struct Reader {
@@ -28,7 +28,7 @@ pub(crate) struct Reader {
 pub(crate) enum Next {
     /// They come before the versions.
     Deletions(Vec<RangeDeletion>),
-    Versions(Vec<VersionWrite>),
+    Versions(EncodedVersions),
     /// The end. The whole file is intact.
     End(Footer),
 }
@@ -91,17 +91,20 @@ impl Reader {
         }
     }
 
-    fn take(&mut self, versions: &[VersionWrite]) -> Result<(), CheckpointFault> {
-        for write in versions {
-            let follows = self.last.as_ref().is_none_or(|(key, timestamp)| {
-                *key < write.key || (*key == write.key && *timestamp > write.timestamp)
-            });
-            if !follows {
+    fn take(&mut self, versions: &EncodedVersions) -> Result<(), CheckpointFault> {
+        let mut last = self
+            .last
+            .as_ref()
+            .map(|(key, timestamp)| (key.as_ref(), Reverse(*timestamp)));
+        for version in versions.iter() {
+            let next = Some((version.key, Reverse(version.timestamp)));
+            if next <= last {
                 return Err(self.corrupt("its versions are out of order"));
             }
-            self.last = Some((write.key.clone(), write.timestamp));
+            last = next;
+            self.versions += 1;
         }
-        self.versions += versions.len() as u64;
+        self.last = last.map(|(key, Reverse(timestamp))| (key.into(), timestamp));
         Ok(())
     }
 

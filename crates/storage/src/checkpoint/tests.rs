@@ -64,16 +64,16 @@ fn some_versions() -> Vec<VersionWrite> {
 fn encode(header: &Header, versions: &[VersionWrite], per_frame: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut sums = Checksums::default();
-    let mut frame = |body: &[u8], sums: &mut Checksums| {
+    let mut frame = |body: Vec<u8>, sums: &mut Checksums| {
         let (frame, crc) = format::frame(body);
         sums.add(crc);
-        bytes.extend_from_slice(&frame);
+        bytes.extend(frame.concat());
     };
-    frame(&format::header(header), &mut sums);
+    frame(format::header(header), &mut sums);
     for chunk in versions.chunks(per_frame) {
-        let mut gathered = Versions::default();
-        chunk.iter().for_each(|write| gathered.push(write));
-        frame(gathered.body(), &mut sums);
+        let mut gathered = Versions::with_capacity(0);
+        chunk.iter().for_each(|write| gathered.push(write.borrowed()));
+        frame(gathered.into_body(), &mut sums);
     }
     let footer = Footer {
         frames: sums.frames,
@@ -81,7 +81,7 @@ fn encode(header: &Header, versions: &[VersionWrite], per_frame: usize) -> Vec<u
         horizon: Timestamp(5),
         sums: sums.sums,
     };
-    frame(&format::footer(&footer), &mut Checksums::default());
+    frame(format::footer(&footer), &mut Checksums::default());
     bytes
 }
 
@@ -98,7 +98,7 @@ fn read(bytes: &[u8]) -> Result<(Header, Vec<VersionWrite>, Footer), CheckpointF
     loop {
         match reader.next()? {
             Next::Deletions(_) => {}
-            Next::Versions(versions) => all.extend(versions),
+            Next::Versions(versions) => all.extend(versions.writes()),
             Next::End(footer) => return Ok((header, all, footer)),
         }
     }
@@ -143,9 +143,9 @@ fn deletions_of_key_ranges_follow_the_header_in_format_2() {
             ..header()
         };
         for body in [format::header(&header), format::deletions(&deletions, 1_000).0] {
-            let (frame, crc) = format::frame(&body);
+            let (frame, crc) = format::frame(body);
             sums.add(crc);
-            bytes.extend_from_slice(&frame);
+            bytes.extend(frame.concat());
         }
         let footer = format::footer(&Footer {
             frames: sums.frames,
@@ -153,7 +153,7 @@ fn deletions_of_key_ranges_follow_the_header_in_format_2() {
             horizon: Timestamp(5),
             sums: sums.sums,
         });
-        bytes.extend_from_slice(&format::frame(&footer).0);
+        bytes.extend(format::frame(footer).0.concat());
         file(&bytes)
     };
     let (header, mut reader) = Reader::open(file_of(true)).unwrap();
@@ -183,16 +183,42 @@ fn truncated_damaged_and_extended_files_are_refused() {
 }
 
 #[test]
+fn versions_out_of_order_are_refused_although_all_sums_match() {
+    let versions = some_versions();
+    for per_frame in 1..=versions.len() {
+        for second in 1..versions.len() {
+            let (mut swapped, mut repeated) = (versions.clone(), versions.clone());
+            swapped.swap(second - 1, second);
+            repeated[second] = versions[second - 1].clone();
+            for wrong in [swapped, repeated] {
+                let error = read(&encode(&header(), &wrong, per_frame)).unwrap_err();
+                assert!(error.to_string().contains("out of order"), "{error}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_frame_that_ends_within_a_version_is_refused() {
+    let mut gathered = Versions::with_capacity(0);
+    gathered.push(write("key", 1, Some("value")).borrowed());
+    let body = Bytes::from(gathered.into_body());
+    for cut in 2..body.len() {
+        assert!(format::decode(&body.slice(..cut)).is_err(), "cut at {cut}");
+    }
+}
+
+#[test]
 fn missing_repeated_and_reordered_frames_are_refused() {
     let versions = some_versions();
     let frames = |order: &[usize]| {
         let mut bytes = Vec::new();
-        let (head, _) = format::frame(&format::header(&header()));
-        bytes.extend_from_slice(&head);
+        let (head, _) = format::frame(format::header(&header()));
+        bytes.extend(head.concat());
         for index in order {
-            let mut gathered = Versions::default();
-            gathered.push(&versions[*index]);
-            bytes.extend_from_slice(&format::frame(gathered.body()).0);
+            let mut gathered = Versions::with_capacity(0);
+            gathered.push(versions[*index].borrowed());
+            bytes.extend(format::frame(gathered.into_body()).0.concat());
         }
         let whole = encode(&header(), &versions, 1);
         let footer = format::FRAME_BYTES + 29;
@@ -286,7 +312,7 @@ fn foreign_checkpoints_are_not_overwritten_and_ones_with_fewer_keys_are_ignored(
     assert!(matches!(other, CheckpointFault::OtherCluster { .. }), "{other}");
     let mut body = format::header(&header());
     body[12] = 99;
-    let files = directory(&format::frame(&body).0);
+    let files = directory(&format::frame(body).0.concat());
     let other = open(&files, 7, KeyRange::point("b".into())).err().unwrap();
     assert!(
         matches!(other, CheckpointFault::UnknownFormat { found: 99 }),

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::format::{self, Checksums, Footer, Versions};
 use super::{CheckpointId, Header, NEXT, PART_BYTES, Throttle};
+use crate::config::{Config, Writer};
 use crate::error::{CheckpointFault, StoreError};
 use crate::shared::{Figures, Shared};
 
@@ -145,11 +146,11 @@ async fn copy_and_sync(
     if body.len() > format::MAX_BODY_BYTES {
         return Err(WriteError::Failed(io::Error::other("too many streams")));
     }
-    out.frame(&body)?;
+    out.frame(body)?;
     let mut rest = deletions.as_slice();
     while !rest.is_empty() {
         let (body, count) = format::deletions(rest, PART_BYTES);
-        out.frame(&body)?;
+        out.frame(body)?;
         rest = rest.get(count..).unwrap_or_default();
     }
     let mut versions = 0;
@@ -159,7 +160,7 @@ async fn copy_and_sync(
         let (chunk, last, is_end) = chunk(shared, after.as_ref())?;
         versions += chunk.count;
         if chunk.count > 0 {
-            out.frame(chunk.body())?;
+            out.frame(chunk.into_body())?;
         }
         if is_end {
             break;
@@ -175,7 +176,7 @@ async fn copy_and_sync(
         sums: out.sums.sums,
     };
     drop(sweeping);
-    out.frame(&format::footer(&footer))?;
+    out.frame(format::footer(&footer))?;
     out.file.sync_data()?;
     sleep(files.delay()).await;
     Ok(())
@@ -185,23 +186,35 @@ async fn copy_and_sync(
 type Chunk = (Versions, Option<(Key, Timestamp)>, bool);
 
 fn chunk(shared: &Shared, after: Option<&(Key, Timestamp)>) -> Result<Chunk, StoreError> {
-    let mut chunk = Versions::default();
-    let mut last = after.cloned();
+    let (most_versions, most_bytes) = step_limits(&shared.config);
+    // The last version goes beyond the limit.
+    let mut chunk = Versions::with_capacity(most_bytes + most_bytes / 8);
+    let (mut last_key, mut last_timestamp) = (Vec::new(), None);
     let keys = &shared.config.keys;
-    let is_end = shared
-        .store
-        .versions(after, shared.config.checkpoint_chunk, &mut |write| {
-            // Skip keys that the node held under an earlier configuration.
-            if keys.contains(write.key.as_ref()) {
-                chunk.push(&write);
-            }
-            last = Some((write.key, write.timestamp));
-            match chunk.bytes() < PART_BYTES {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        })?;
-    Ok((chunk, last, is_end))
+    let is_end = shared.store.versions(after, most_versions, &mut |version| {
+        // Skip keys that the node held under an earlier configuration.
+        if keys.contains(version.key) {
+            chunk.push(version);
+        }
+        version.key.clone_into(&mut last_key);
+        last_timestamp = Some(version.timestamp);
+        match chunk.bytes() < most_bytes {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        }
+    })?;
+    let last = last_timestamp.map(|timestamp| (Key(last_key.into()), timestamp));
+    Ok((chunk, last.or_else(|| after.cloned()), is_end))
+}
+
+/// The versions and the bytes at which a step ends. Each step seeks in all files of the store, and
+/// its pause lets the processor's caches go cold, so a writer with its own thread takes long ones.
+/// A restore takes the same in its task: they are still shorter than its steps of loading.
+fn step_limits(config: &Config) -> (usize, usize) {
+    match config.checkpoint_writer {
+        Writer::Task => (config.checkpoint_chunk, PART_BYTES),
+        Writer::Thread => (config.checkpoint_chunk.saturating_mul(8), 4 * PART_BYTES),
+    }
 }
 
 /// The id contains the time, so that it is new even if the random numbers repeat.
@@ -219,11 +232,11 @@ pub(super) struct FrameWriter {
 }
 
 impl FrameWriter {
-    pub fn frame(&mut self, body: &[u8]) -> io::Result<()> {
+    pub fn frame(&mut self, body: Vec<u8>) -> io::Result<()> {
+        let bytes = (format::FRAME_BYTES + body.len()) as u64;
         let (frame, crc) = format::frame(body);
         self.sums.add(crc);
-        let bytes = frame.len() as u64;
-        self.file.write_all_at(self.at, &[frame])?;
+        self.file.write_all_at(self.at, &frame)?;
         self.at += bytes;
         Ok(())
     }

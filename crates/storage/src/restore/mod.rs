@@ -276,7 +276,7 @@ impl StoreRestorer {
                 Next::End(footer) => break footer,
             };
             let ours = versions
-                .into_iter()
+                .writes()
                 .filter(|write| keys.contains(write.key.as_ref()));
             run.extend(ours);
             let (at, size) = (reader.at(), reader.size());

@@ -17,6 +17,8 @@
 //! The terminator sorts below every byte that can follow in a longer key, so the versions of
 //! different keys are never mixed.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::{Key, KeyRange, Position, StreamId, Timestamp};
@@ -131,10 +133,18 @@ pub(super) fn version_place(encoded: &[u8]) -> Option<(&[u8], Timestamp)> {
 
 /// Decodes the key from a prefix.
 pub(super) fn key(prefix: &[u8]) -> Option<Key> {
+    Some(Key(match key_bytes(prefix)? {
+        Cow::Borrowed(key) => Bytes::copy_from_slice(key),
+        Cow::Owned(key) => key.into(),
+    }))
+}
+
+/// Like [`key`], but copies only a key that has escapes.
+pub(super) fn key_bytes(prefix: &[u8]) -> Option<Cow<'_, [u8]>> {
     let escaped = prefix.strip_prefix(&[VERSIONS])?.strip_suffix(&TERMINATOR)?;
     let zeros = escaped.iter().filter(|byte| **byte == 0).count();
     if zeros == 0 {
-        return Some(Key(Bytes::copy_from_slice(escaped)));
+        return Some(escaped.into());
     }
     // A vector with spare room would need a second allocation to become `Bytes`.
     let mut key = Vec::with_capacity(escaped.len() - zeros);
@@ -145,7 +155,7 @@ pub(super) fn key(prefix: &[u8]) -> Option<Key> {
             return None;
         }
     }
-    Some(Key(key.into()))
+    Some(key.into())
 }
 
 /// Encodes a value, or a tombstone for `None`.
@@ -161,13 +171,18 @@ pub(super) fn value(value: Option<&Bytes>) -> Vec<u8> {
     }
 }
 
-/// Whether the encoded value is a tombstone. `None` if it is neither a tombstone nor a value.
-pub(super) fn is_tombstone(encoded: &[u8]) -> Option<bool> {
-    match *encoded.first()? {
-        TOMBSTONE => Some(true),
-        VALUE => Some(false),
+/// Decodes what [`value`] encodes. `None` if it is neither a tombstone nor a value.
+pub(super) fn decode_value(encoded: &[u8]) -> Option<Option<&[u8]>> {
+    match encoded.split_first()? {
+        (&TOMBSTONE, _) => Some(None),
+        (&VALUE, value) => Some(Some(value)),
         _ => None,
     }
+}
+
+/// Whether the encoded value is a tombstone. `None` if it is neither a tombstone nor a value.
+pub(super) fn is_tombstone(encoded: &[u8]) -> Option<bool> {
+    decode_value(encoded).map(|value| value.is_none())
 }
 
 /// Encodes a deletion as a key. Its value is empty.

@@ -12,7 +12,7 @@ use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
 use super::{
-    AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion,
+    AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, Visit, VisitVersion,
     newest_below_may_go, rest_after,
 };
 use crate::error::StoreError;
@@ -295,12 +295,12 @@ impl VersionStore for MemoryStore {
         });
         let mut versions = inner.now.versions.range((start, Bound::Unbounded));
         for ((key, Reverse(timestamp)), value) in versions.by_ref().take(max_steps.max(1)) {
-            let write = VersionWrite {
-                key: key.clone(),
+            let version = VersionRef {
+                key: key.as_ref(),
                 timestamp: *timestamp,
-                value: value.clone(),
+                value: value.as_deref(),
             };
-            if visit(write).is_break() {
+            if visit(version).is_break() {
                 break;
             }
         }

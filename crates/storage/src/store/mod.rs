@@ -58,6 +58,39 @@ pub struct VersionWrite {
     pub value: Option<Bytes>,
 }
 
+impl VersionWrite {
+    /// The same version, without a copy.
+    pub fn borrowed(&self) -> VersionRef<'_> {
+        VersionRef {
+            key: self.key.as_ref(),
+            timestamp: self.timestamp,
+            value: self.value.as_deref(),
+        }
+    }
+}
+
+/// A version in the memory of an engine or a file. A checkpoint passes millions of them on, and
+/// keeps none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VersionRef<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The transaction's commit timestamp.
+    pub timestamp: Timestamp,
+    /// `None` is a tombstone.
+    pub value: Option<&'a [u8]>,
+}
+
+impl From<VersionRef<'_>> for VersionWrite {
+    fn from(version: VersionRef<'_>) -> Self {
+        Self {
+            key: version.key.into(),
+            timestamp: version.timestamp,
+            value: version.value.map(Bytes::copy_from_slice),
+        }
+    }
+}
+
 /// The progress of one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -115,7 +148,7 @@ pub struct Swept {
 pub type Visit<'a> = dyn FnMut(Key, Version<Bytes>) -> ControlFlow<()> + 'a;
 
 /// Called for each version.
-pub type VisitVersion<'a> = dyn FnMut(VersionWrite) -> ControlFlow<()> + 'a;
+pub type VisitVersion<'a> = dyn FnMut(VersionRef<'_>) -> ControlFlow<()> + 'a;
 
 /// The versions of all keys, the deletions of key ranges, the position of each stream, and the
 /// horizon.

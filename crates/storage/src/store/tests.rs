@@ -165,7 +165,7 @@ fn all_versions(store: &dyn VersionStore, max_steps: usize) -> Vec<VersionWrite>
     loop {
         let after = all.last().map(|last| (last.key.clone(), last.timestamp));
         let is_end = store.versions(after.as_ref(), max_steps, &mut |write| {
-            all.push(write);
+            all.push(write.into());
             ControlFlow::Continue(())
         });
         if is_end.unwrap() {
@@ -301,8 +301,8 @@ fn merges_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
     }
     let left = || {
         let mut left = Vec::new();
-        let mut visit = |write: VersionWrite| {
-            left.push((write.key, write.timestamp.0));
+        let mut visit = |write: VersionRef<'_>| {
+            left.push((Key::from(write.key), write.timestamp.0));
             ControlFlow::Continue(())
         };
         assert!(store.versions(None, 100, &mut visit).unwrap());

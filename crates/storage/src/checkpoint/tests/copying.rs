@@ -11,25 +11,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_clock::{Clock, ManualClock};
+use meridian_clock::Clock;
 use meridian_files::{Fault, Files, MemoryFiles};
-use meridian_rpc::network::LocalNodes;
-use meridian_rpc::owner::Owners;
-use meridian_rpc::{Env, Identity, Network, TcpDialer};
-use meridian_types::{ClusterId, Key, Lsn, Position, RangeId, RangeMap, StreamId, Timestamp};
+use meridian_types::{Key, Lsn, Position, RangeId, StreamId, Timestamp};
 use proptest::prelude::*;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 use crate::checkpoint::writer::{self, WriteError};
-use crate::checkpoint::{CHECKPOINT, Checkpoints, Throttle};
-use crate::config::Config;
+use crate::checkpoint::{CHECKPOINT, Throttle};
+use crate::config::{Config, Writer};
 use crate::history::JournalHistory;
 use crate::restore::StoreRestorer;
 use crate::retention::Retention;
 use crate::shared::Shared;
 use crate::store::{AppliedBatch, FjallStore, MemoryStore, Progress, SledStore, VersionStore, VersionWrite};
+use crate::test_node::TestNode;
 
 const START: u64 = 1_000_000_000_000;
 const MILLI: u64 = 1_000_000;
@@ -43,43 +39,20 @@ const KEYS: [&str; 24] = [
 type Entry = (bool, usize, bool);
 
 /// A node between a start and a crash.
-struct Life {
-    shared: Arc<Shared>,
-    env: Env,
-    clock: Arc<ManualClock>,
-    _map: watch::Sender<Arc<RangeMap>>,
-}
+type Life = TestNode;
 
 impl Life {
     fn new(store: Arc<dyn VersionStore>, files: &MemoryFiles, chunk: usize) -> Self {
-        let identity = Identity {
-            cluster: ClusterId::default(),
-            node: "st1".into(),
-            region: String::new(),
-        };
-        let dialer = Arc::new(TcpDialer::new(BTreeMap::new()));
-        let network = Network::new(&identity, LocalNodes::default(), dialer);
-        let clock = Arc::new(ManualClock::new(Timestamp(START), Duration::ZERO));
-        let env = Env::new("st1".into(), "home".into(), clock.clone(), network.clone(), 7);
-        let map = watch::Sender::new(Arc::new(RangeMap::single(vec![])));
         let config = Config {
             retention_ms: 2,
             sweep_interval_ms: 1,
             sweep_pause_ms: 1,
             sweep_chunk: 100,
             checkpoint_chunk: chunk,
+            checkpoint_writer: Writer::Task,
             ..Config::default()
         };
-        let keys = config.keys.clone();
-        let checkpoints = Checkpoints::open(Arc::new(files.clone()), "st1".into(), None, keys).unwrap();
-        let owners = Owners::new(network, map.subscribe());
-        let shared = Shared::new(config, &env, owners, store, checkpoints, CancellationToken::new());
-        Self {
-            shared: Arc::new(shared.unwrap()),
-            env,
-            clock,
-            _map: map,
-        }
+        Self::at(Timestamp(START), config, store, files)
     }
 
     /// Returns whether the checkpoint counts.
@@ -413,4 +386,32 @@ fn a_full_disk_leaves_the_old_checkpoint() {
         files.set_fault(Fault::default());
         assert!(life.write().await.unwrap());
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_large_steps_of_a_thread_copy_every_version_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Arc::new(FjallStore::open(dir.path(), 1 << 20).unwrap());
+    // Steps end by their number of versions at first, and by their bytes later. Zeros are escaped.
+    let version = |number: u32| VersionWrite {
+        key: Key::from(&(number / 3).to_be_bytes()[..]),
+        timestamp: Timestamp(START - u64::from(number)),
+        value: match number {
+            _ if number.is_multiple_of(7) => None,
+            0..20_000 => Some(number.to_string().into()),
+            _ => Some(vec![1; 3_000].into()),
+        },
+    };
+    let versions: Vec<_> = (0..21_000).map(version).collect();
+    let applied = AppliedBatch {
+        versions: versions.clone(),
+        ..batch(&[(false, 0, false)], 0)
+    };
+    store.apply(&applied).unwrap();
+    let files = MemoryFiles::new();
+    let life = Life::at(Timestamp(START), Config::default(), store, &files);
+    assert!(life.write().await.unwrap());
+    let (_, copied, footer) = super::read(&files.content(CHECKPOINT).unwrap()).unwrap();
+    assert!(copied == versions);
+    assert_eq!(footer.frames, 6);
 }

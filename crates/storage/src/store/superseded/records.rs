@@ -1,9 +1,10 @@
 //! Reads several runs and a range of the engine as one sorted sequence.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -48,7 +49,7 @@ impl Records {
                 None => None,
             };
             match merged.next_before(limit) {
-                Ok(Some((key, value))) => Some(Ok((S::from(&key), S::from(&value)))),
+                Ok(Some(record)) => Some(Ok(record)),
                 Ok(None) => stored.next(),
                 Err(error) => Some(Err(error.into())),
             }
@@ -56,113 +57,149 @@ impl Records {
     }
 }
 
-/// The position in one run.
+/// The position in one run. Ordered by its key.
 struct Cursor {
     run: Arc<Run>,
     block: usize,
-    /// The rest of the block; `None` until it is needed, because a block can have a megabyte.
+    /// `None` until the block is needed, because it can have a megabyte.
     pairs: Option<Bytes>,
+    /// Where the current record lies in `pairs`.
+    key: Range<usize>,
+    value: Range<usize>,
+}
+
+impl Cursor {
+    /// The key of the current record, or the first key of the block if that was not read yet.
+    fn key(&self) -> &[u8] {
+        match &self.pairs {
+            Some(pairs) => &pairs[self.key.clone()],
+            None => &self.run.blocks[self.block].first,
+        }
+    }
+
+    /// The value of the current record, if there is one.
+    fn value(&self) -> Option<&[u8]> {
+        self.pairs.as_ref()?.get(self.value.clone())
+    }
+
+    /// Moves to the next wanted record, or to the next block. Returns `false` at the run's end.
+    fn advance(&mut self, start: Bound<&[u8]>, from: Timestamp) -> io::Result<bool> {
+        let (pairs, at, start) = match self.pairs.take() {
+            // The current record has reached the start.
+            Some(pairs) => (pairs, self.value.end, Bound::Unbounded),
+            None => (self.run.read(&self.run.blocks[self.block])?, 0, start),
+        };
+        let mut rest = &pairs[at..];
+        while !rest.is_empty() {
+            let (key, value) = take_pair(&mut rest).ok_or_else(|| self.run.damaged())?;
+            let (_, timestamp) = encoding::split(key).ok_or_else(|| self.run.damaged())?;
+            if timestamp >= from && !is_before(key, start) {
+                let end = pairs.len() - rest.len();
+                self.value = end - value.len()..end;
+                self.key = self.value.start - key.len()..self.value.start;
+                self.pairs = Some(pairs);
+                return Ok(true);
+            }
+        }
+        self.block += 1;
+        Ok(self.enter_block(from))
+    }
+
+    /// Skips blocks without wanted versions. Their keys may be gone from the engine, so nothing
+    /// else would limit how many of them one step reads. Returns `false` at the run's end.
+    fn enter_block(&mut self, from: Timestamp) -> bool {
+        let rest = &self.run.blocks[self.block..];
+        self.block += rest.iter().take_while(|block| block.newest < from).count();
+        self.block < self.run.blocks.len()
+    }
+}
+
+impl Ord for Cursor {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.key().cmp(other.key())
+    }
+}
+
+impl PartialOrd for Cursor {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Cursor {
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Cursor {}
+
+fn is_before(key: &[u8], start: Bound<&[u8]>) -> bool {
+    !RangeBounds::<[u8]>::contains(&(start, Bound::Unbounded), key)
+}
+
+fn is_after(key: &[u8], end: Bound<&[u8]>) -> bool {
+    !RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), key)
 }
 
 /// Several runs in the order of their keys.
 struct Merged {
-    cursors: Vec<Cursor>,
-    /// Each cursor's next key, or the first key of its block if that was not read yet.
-    heads: BinaryHeap<Reverse<(Bytes, usize)>>,
+    /// The cursors that have not reached the end of their run.
+    cursors: BinaryHeap<Reverse<Cursor>>,
     bounds: Bounds,
     from: Timestamp,
     /// The key that was returned last. After a crash, two runs can have the same version.
-    previous: Bytes,
+    previous: Vec<u8>,
 }
 
 impl Merged {
-    fn new(records: Records, bounds: Bounds) -> Self {
-        let mut merged = Self {
-            cursors: Vec::new(),
-            heads: BinaryHeap::new(),
-            bounds,
-            from: records.from,
-            previous: Bytes::new(),
+    fn new(Records { runs, from }: Records, bounds: Bounds) -> Self {
+        let start = bounds.0.as_ref().map(Vec::as_slice);
+        let open = |run: Arc<Run>| {
+            let mut cursor = Cursor {
+                block: run.blocks.partition_point(|block| is_before(&block.last, start)),
+                run,
+                pairs: None,
+                key: 0..0,
+                value: 0..0,
+            };
+            cursor.enter_block(from).then_some(Reverse(cursor))
         };
-        for run in records.runs {
-            let block = run
-                .blocks
-                .partition_point(|block| merged.is_before_start(&block.last));
-            let pairs = None;
-            merged.cursors.push(Cursor { run, block, pairs });
-            merged.enter_block(merged.cursors.len() - 1);
+        Self {
+            cursors: runs.into_iter().filter_map(open).collect(),
+            bounds,
+            from,
+            previous: Vec::new(),
         }
-        merged
-    }
-
-    fn is_before_start(&self, key: &[u8]) -> bool {
-        let start = self.bounds.0.as_ref().map(Vec::as_slice);
-        !RangeBounds::<[u8]>::contains(&(start, Bound::Unbounded), key)
-    }
-
-    fn is_after_end(&self, key: &[u8]) -> bool {
-        let end = self.bounds.1.as_ref().map(Vec::as_slice);
-        !RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), key)
     }
 
     /// The next record, if its key is below `limit`.
-    fn next_before(&mut self, limit: Option<&[u8]>) -> io::Result<Option<(Bytes, Bytes)>> {
-        while let Some(Reverse((key, index))) = self.heads.peek() {
-            if limit.is_some_and(|limit| key[..] > *limit) || self.is_after_end(key) {
+    fn next_before<S>(&mut self, limit: Option<&[u8]>) -> io::Result<Option<(S, S)>>
+    where
+        S: for<'a> From<&'a [u8]>,
+    {
+        let start = self.bounds.0.as_ref().map(Vec::as_slice);
+        let end = self.bounds.1.as_ref().map(Vec::as_slice);
+        while let Some(mut first) = self.cursors.peek_mut() {
+            let key = first.0.key();
+            let order = limit.map_or(Ordering::Less, |limit| key.cmp(limit));
+            if order.is_gt() || is_after(key, end) {
                 break;
             }
-            let index = *index;
-            self.heads.pop();
-            if let Some((key, value)) = self.step(index)?
-                && key != self.previous
-                && limit != Some(&key[..])
-            {
-                self.previous = key.clone();
-                return Ok(Some((key, value)));
+            let is_new = order.is_lt() && key != self.previous;
+            let record = first.0.value().filter(|_| is_new).map(|value| {
+                key.clone_into(&mut self.previous);
+                (key.into(), value.into())
+            });
+            let goes_on = first.0.advance(start, self.from);
+            if !matches!(goes_on, Ok(true)) {
+                PeekMut::pop(first);
             }
-        }
-        Ok(None)
-    }
-
-    /// Reads the cursor's block, or takes its next record. Then moves to the next wanted one.
-    fn step(&mut self, index: usize) -> io::Result<Option<(Bytes, Bytes)>> {
-        let cursor = &mut self.cursors[index];
-        let is_at_record = cursor.pairs.is_some();
-        let pairs = match cursor.pairs.take() {
-            Some(pairs) => pairs,
-            None => cursor.run.read(&cursor.run.blocks[cursor.block])?,
-        };
-        let damaged = || self.cursors[index].run.damaged();
-        let mut rest = &pairs[..];
-        let mut record = None;
-        if is_at_record {
-            let (key, value) = take_pair(&mut rest).ok_or_else(damaged)?;
-            record = Some((pairs.slice_ref(key), pairs.slice_ref(value)));
-        }
-        while !rest.is_empty() {
-            let unread = rest;
-            let (key, _) = take_pair(&mut rest).ok_or_else(damaged)?;
-            let (_, timestamp) = encoding::split(key).ok_or_else(damaged)?;
-            if timestamp >= self.from && !self.is_before_start(key) {
-                self.heads.push(Reverse((pairs.slice_ref(key), index)));
-                self.cursors[index].pairs = Some(pairs.slice_ref(unread));
+            goes_on?;
+            if record.is_some() {
                 return Ok(record);
             }
         }
-        self.cursors[index].block += 1;
-        self.enter_block(index);
-        Ok(record)
-    }
-
-    /// Skips blocks without wanted versions. Their keys may be gone from the engine, so nothing
-    /// else would limit how many of them one step reads.
-    fn enter_block(&mut self, index: usize) {
-        let Cursor { run, block, .. } = &mut self.cursors[index];
-        while let Some(next) = run.blocks.get(*block) {
-            if next.newest >= self.from {
-                return self.heads.push(Reverse((next.first.clone(), index)));
-            }
-            *block += 1;
-        }
+        Ok(None)
     }
 }

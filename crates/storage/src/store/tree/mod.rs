@@ -28,8 +28,8 @@ use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
 use super::superseded::Superseded;
 use super::{
-    AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion, aside,
-    encoding,
+    AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitVersion,
+    aside, encoding,
 };
 use crate::error::StoreError;
 
@@ -363,12 +363,12 @@ impl<T: Tree> VersionStore for TreeStore<T> {
                 return Ok(true);
             };
             let (prefix, timestamp) = self.split(encoded.as_ref())?;
-            let write = VersionWrite {
-                key: self.key(prefix)?,
+            let version = VersionRef {
+                key: &self.corrupt("a key", encoding::key_bytes(prefix))?,
                 timestamp,
-                value: self.version(timestamp, value)?.value,
+                value: self.corrupt("a value", encoding::decode_value(value.as_ref()))?,
             };
-            if visit(write).is_break() {
+            if visit(version).is_break() {
                 break;
             }
         }

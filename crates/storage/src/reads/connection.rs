@@ -79,13 +79,17 @@ impl Connection {
                 changed = closed.changed(), if has_waiting => changed.map_err(|_| ReaderGone)?,
                 Ok(()) = map.changed(), if has_waiting => self.reads.follow_map(),
                 () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
-                batch = input.next(), if is_open && has_room => match batch {
-                    Some(Ok(batch)) => self.admit_all(batch).await?,
-                    Some(Err(_)) => return Err(ReaderGone),
-                    None => is_open = false,
-                },
+                message = input.next(), if is_open && has_room => is_open = self.receive(message).await?,
                 fetched = self.prefetcher.next(), if !self.prefetcher.is_empty() => self.reads.on_fetched(fetched),
                 () = tokio::task::yield_now(), if has_room && has_running => {}
+            }
+            // A read is not lone if another message has arrived already.
+            if is_open
+                && has_room
+                && self.shared.pace.is_slow()
+                && let Some(message) = input.next().now_or_never()
+            {
+                is_open = self.receive(message).await?;
             }
             // Also if new requests never cease.
             while !self.prefetcher.is_empty()
@@ -93,11 +97,37 @@ impl Connection {
             {
                 self.reads.on_fetched(fetched);
             }
+            self.run_slice();
+        }
+    }
+
+    /// Works on the running reads, and has the data fetched that they need from the disk.
+    fn run_slice(&mut self) {
+        self.reads.run_slice();
+        let mut on_disk = self.reads.take_on_disk();
+        if let [(reading, lookups)] = &on_disk[..]
+            && !self.reads.has_work()
+            && self.prefetcher.fetch_if_lone(lookups, reading.at)
+        {
+            self.reads.on_fetched(on_disk.pop().map(|(reading, _)| reading));
             self.reads.run_slice();
-            for (reading, lookups) in self.reads.take_on_disk() {
-                let (at, deadline) = (reading.at, reading.deadline);
-                self.prefetcher.start(reading, lookups, at, deadline);
-            }
+            on_disk = self.reads.take_on_disk();
+        }
+        for (reading, lookups) in on_disk {
+            let (at, deadline) = (reading.at, reading.deadline);
+            self.prefetcher.start(reading, lookups, at, deadline);
+        }
+    }
+
+    /// Returns whether more messages may follow.
+    async fn receive(
+        &mut self,
+        message: Option<Result<StorageReadBatch, Status>>,
+    ) -> Result<bool, ReaderGone> {
+        match message {
+            Some(Ok(batch)) => self.admit_all(batch).await.map(|()| true),
+            Some(Err(_)) => Err(ReaderGone),
+            None => Ok(false),
         }
     }
 
@@ -131,3 +161,6 @@ impl Connection {
             .map_err(|_| ReaderGone)
     }
 }
+
+#[cfg(test)]
+mod tests;

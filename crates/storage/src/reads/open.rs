@@ -100,6 +100,11 @@ impl OpenReads {
         !self.running.is_empty()
     }
 
+    /// Whether a read is running, or an answer has yet to be sent.
+    pub fn has_work(&self) -> bool {
+        self.has_running() || !self.replies.is_empty()
+    }
+
     /// Whether a read waits for a closure or for the clock.
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()

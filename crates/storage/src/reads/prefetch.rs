@@ -2,7 +2,8 @@
 //!
 //! Engines read their files synchronously. That is fastest while the files are in memory. Beyond
 //! that, the disk would get one request at a time, and every read would wait for all before it. So
-//! once lookups are slow, each runs first on a thread of its own, which fills the caches.
+//! once lookups are slow, each runs first on a thread of its own, which fills the caches. Only a
+//! lone lookup on a quick disk stays in its task: the two wake-ups would take as long as the disk.
 //!
 //! Its result is dropped: the read then runs as always, and no answer depends on this module.
 
@@ -34,6 +35,11 @@ const SLOW_READ_SCORE: u32 = 16;
 const SLOW_PREFETCH_SCORE: u32 = 2;
 const FULL_SCORE: u32 = 128;
 
+/// A disk is quick if so many slow lookups of keys in a row took no longer than this. Reads that
+/// arrive during a lone lookup wait for it.
+const QUICK_KEYS: u32 = 8;
+const QUICK_KEY: Duration = Duration::from_micros(500);
+
 /// One access to the store.
 pub(super) enum Lookup {
     Key(Bytes),
@@ -45,13 +51,13 @@ pub(super) enum Lookup {
 }
 
 impl Lookup {
-    /// Returns whether it was slow. The read itself meets an error again, and reports it.
-    fn run(&self, store: &dyn VersionStore, at: Timestamp) -> bool {
+    /// The read itself meets an error again, and reports it.
+    fn run(&self, store: &dyn VersionStore, at: Timestamp) -> Took {
         let began = Instant::now();
         match self {
             Self::Key(key) => {
                 let _ = store.newest(key, at);
-                began.elapsed() > SLOW_KEY
+                Took::Key(began.elapsed())
             }
             Self::Chunk {
                 keys,
@@ -65,10 +71,19 @@ impl Lookup {
                     *steps,
                     &mut |_, _| ControlFlow::Continue(()),
                 );
-                began.elapsed() > SLOW_CHUNK
+                Took::Chunk(began.elapsed())
             }
         }
     }
+}
+
+/// The time of a [`Lookup`].
+#[derive(Clone, Copy)]
+enum Took {
+    Key(Duration),
+    Chunk(Duration),
+    /// It did not run, or not to its end.
+    Unknown,
 }
 
 /// Concludes from the time of a node's recent lookups whether they wait for the disk. Of notes at
@@ -77,6 +92,8 @@ impl Lookup {
 pub(crate) struct Pace {
     score: AtomicU32,
     is_slow: AtomicBool,
+    /// The slow keys since the last one that was not quick, up to [`QUICK_KEYS`].
+    quick_keys: AtomicU32,
 }
 
 impl Pace {
@@ -90,6 +107,34 @@ impl Pace {
         if !self.is_slow() {
             self.note(was_slow, SLOW_READ_SCORE);
         }
+    }
+
+    /// Concludes that all lookups of keys take this long.
+    #[cfg(test)]
+    pub(super) fn assume(&self, time: Duration) {
+        (0..FULL_SCORE).for_each(|_| self.note_prefetch(Took::Key(time)));
+    }
+
+    fn is_disk_quick(&self) -> bool {
+        self.quick_keys.load(Relaxed) == QUICK_KEYS
+    }
+
+    fn note_prefetch(&self, took: Took) {
+        let was_slow = match took {
+            // It says nothing about the disk.
+            Took::Key(time) if time <= SLOW_KEY => false,
+            Took::Key(time) => {
+                let quick_keys = match time <= QUICK_KEY {
+                    true => QUICK_KEYS.min(self.quick_keys.load(Relaxed) + 1),
+                    false => 0,
+                };
+                self.quick_keys.store(quick_keys, Relaxed);
+                true
+            }
+            Took::Chunk(time) => time > SLOW_CHUNK,
+            Took::Unknown => true,
+        };
+        self.note(was_slow, SLOW_PREFETCH_SCORE);
     }
 
     fn note(&self, was_slow: bool, weight: u32) {
@@ -114,8 +159,8 @@ pub(super) struct Prefetcher<R> {
     tasks: TaskTracker,
     max_threads: usize,
     threads: Arc<Semaphore>,
-    /// Each read, and whether each of its lookups was slow.
-    under_way: FuturesUnordered<BoxFuture<'static, (R, Vec<bool>)>>,
+    /// Each read, and the times of its lookups.
+    under_way: FuturesUnordered<BoxFuture<'static, (R, Vec<Took>)>>,
 }
 
 impl<R: Send + 'static> Prefetcher<R> {
@@ -134,6 +179,19 @@ impl<R: Send + 'static> Prefetcher<R> {
         self.under_way.is_empty()
     }
 
+    /// Runs these lookups on the calling thread if they are a single key, no other is under way,
+    /// and the disk is quick. Returns whether it did.
+    pub fn fetch_if_lone(&self, lookups: &[Lookup], at: Timestamp) -> bool {
+        let pace = &self.shared.pace;
+        match lookups {
+            [key @ Lookup::Key(_)] if self.is_empty() && pace.is_disk_quick() => {
+                pace.note_prefetch(key.run(&*self.shared.store, at));
+                true
+            }
+            _ => false,
+        }
+    }
+
     /// Starts the lookups of a read. None begins after its deadline.
     pub fn start(&mut self, read: R, lookups: Vec<Lookup>, at: Timestamp, deadline: Instant) {
         let (store, tasks, threads) = (
@@ -146,10 +204,10 @@ impl<R: Send + 'static> Prefetcher<R> {
             async move {
                 let _thread = threads.acquire().await;
                 if deadline <= Instant::now() {
-                    return true;
+                    return Took::Unknown;
                 }
                 let ran = tasks.spawn_blocking(move || lookup.run(&*store, at));
-                ran.await.unwrap_or_default()
+                ran.await.unwrap_or(Took::Unknown)
             }
         };
         // A read of many keys leaves threads to the others.
@@ -157,14 +215,14 @@ impl<R: Send + 'static> Prefetcher<R> {
             .map(run)
             .buffer_unordered(self.max_threads.div_ceil(2));
         self.under_way
-            .push(all.collect().map(|slow| (read, slow)).boxed());
+            .push(all.collect().map(|times| (read, times)).boxed());
     }
 
     /// A read whose data was fetched; `None` if none is under way. Safe to cancel.
     pub async fn next(&mut self) -> Option<R> {
-        let (read, slow) = self.under_way.next().await?;
-        for was_slow in slow {
-            self.shared.pace.note(was_slow, SLOW_PREFETCH_SCORE);
+        let (read, times) = self.under_way.next().await?;
+        for took in times {
+            self.shared.pace.note_prefetch(took);
         }
         Some(read)
     }
@@ -185,5 +243,20 @@ mod tests {
         assert!(is_slow_after(10, SLOW_READ_SCORE));
         assert!(is_slow_after(2, SLOW_PREFETCH_SCORE));
         assert!(!is_slow_after(5, SLOW_PREFETCH_SCORE));
+    }
+
+    #[test]
+    fn a_disk_is_quick_only_after_a_row_of_quick_keys() {
+        let pace = Pace::default();
+        let is_quick_after = |count, took| {
+            (0..count).for_each(|_| pace.note_prefetch(took));
+            pace.is_disk_quick()
+        };
+        assert!(!is_quick_after(100, Took::Chunk(QUICK_KEY)));
+        assert!(!is_quick_after(100, Took::Key(SLOW_KEY)));
+        assert!(is_quick_after(100, Took::Key(QUICK_KEY)));
+        assert!(!is_quick_after(1, Took::Key(2 * QUICK_KEY)));
+        assert!(!is_quick_after(QUICK_KEYS - 1, Took::Key(QUICK_KEY)));
+        assert!(is_quick_after(1, Took::Key(QUICK_KEY)));
     }
 }

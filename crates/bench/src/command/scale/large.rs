@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian::config::Role;
-use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::args::{Part, ScaleArgs};
@@ -23,7 +23,7 @@ use crate::measure::{LoadOptions, measure};
 use crate::output::note;
 use crate::system::Regions;
 use crate::timer;
-use crate::workload::{DataSize, Generators, Workload};
+use crate::workload::{DataSize, Generators, Workload, keys};
 
 /// The loading rate is reported for this many parts.
 const PARTS: u64 = 6;
@@ -103,6 +103,11 @@ pub(super) async fn measure_reads(
         page_cache::fill(&dirs).map_err(Error::system("meridian", "cannot read the files of storage"))?;
         results.extend(read_keys(cluster, args, "get, with page cache", clients, number).await?);
     }
+    let names = [
+        "in turns, with page cache: any key",
+        "in turns, with page cache: a cached key",
+    ];
+    results.extend(read_in_turns(cluster, args, names, 1).await?);
     for (clients, number) in CLIENTS.into_iter().zip(100..) {
         tokio::select! {
             failed = keep_evicting(&dirs) => failed?,
@@ -122,19 +127,60 @@ pub(super) async fn measure_reads(
         for (clients, number) in CLIENTS.into_iter().zip(200..) {
             results.extend(read_keys(cluster, args, "get, with limited memory", clients, number).await?);
         }
+        let names = [
+            "in turns, with limited memory: any key",
+            "in turns, with limited memory: a cached key",
+        ];
+        results.extend(read_in_turns(cluster, args, names, 2).await?);
     }
     let times = page_cache::read_blocks(&dirs, BLOCKS, &mut SmallRng::seed_from_u64(args.seed))
         .map_err(Error::system("meridian", "cannot read the files of storage"))?;
     results.push(ReadTimes {
-        what: "4 KiB of a file, from the disk",
-        clients: 1,
-        ops_per_s: BLOCKS as f64 / times.iter().sum::<Duration>().as_secs_f64(),
-        p50_ms: times[BLOCKS / 2].as_secs_f64() * 1e3,
-        p99_ms: times[BLOCKS * 99 / 100].as_secs_f64() * 1e3,
         disk_kib: Some(page_cache::BLOCK_BYTES as f64 / 1024.0),
-        errors: 0,
+        ..summarise("4 KiB of a file, from the disk", times)
     });
     Ok(results.into_iter().map(Measurement::LargeReads).collect())
+}
+
+/// The figures of reads that ran one after the other. There must be at least one.
+fn summarise(what: &'static str, mut times: Vec<Duration>) -> ReadTimes {
+    times.sort_unstable();
+    let count = times.len();
+    ReadTimes {
+        what,
+        clients: 1,
+        ops_per_s: count as f64 / times.iter().sum::<Duration>().as_secs_f64(),
+        p50_ms: times[count / 2].as_secs_f64() * 1e3,
+        p99_ms: times[count * 99 / 100].as_secs_f64() * 1e3,
+        disk_kib: None,
+        errors: 0,
+    }
+}
+
+/// One client reads a random key, then always the same one, and so on. The difference is the cost
+/// of the engine and the disk. Between two runs, the machine's speed changes by more than that.
+async fn read_in_turns(
+    cluster: &Cluster,
+    args: &ScaleArgs,
+    [any_name, cached_name]: [&'static str; 2],
+    number: u64,
+) -> Result<[ReadTimes; 2]> {
+    let client = cluster.client(1)?;
+    let mut random = SmallRng::seed_from_u64(args.seed ^ number);
+    let (mut any, mut cached) = (Vec::new(), Vec::new());
+    let end = Instant::now() + args.seconds;
+    while any.is_empty() || Instant::now() < end {
+        let drawn = random.random_range(0..args.large_keys.max(1));
+        for (index, times) in [(drawn, &mut any), (0, &mut cached)] {
+            let (key, began) = (keys::user(index), Instant::now());
+            client
+                .get(key)
+                .await
+                .map_err(Error::system("meridian", "cannot read a key"))?;
+            times.push(began.elapsed());
+        }
+    }
+    Ok([summarise(any_name, any), summarise(cached_name, cached)])
 }
 
 /// Each `number` reads other keys.

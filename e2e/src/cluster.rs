@@ -342,9 +342,15 @@ impl Cluster {
         init(None, &self.config, &["--replace-lost-disk", name]);
     }
 
-    /// Sends SIGSTOP: the process keeps its connections but does nothing.
+    /// Stops the process with SIGSTOP: it keeps its connections but does nothing.
     pub fn pause(&self, name: &str) {
         self.signal(name, "-STOP");
+        // One thread takes the signal. Until that one gets a processor, the others go on working.
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while !is_stopped(self.process_id(name)) {
+            assert!(Instant::now() < deadline, "{name} does not stop");
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Sends SIGCONT.
@@ -370,14 +376,14 @@ impl Cluster {
         }
     }
 
+    fn process_id(&self, name: &str) -> u32 {
+        let child = self.processes.get(name).and_then(Option::as_ref);
+        child.expect("the process runs").id()
+    }
+
     fn signal(&self, name: &str, signal: &str) {
-        let child = self
-            .processes
-            .get(name)
-            .and_then(Option::as_ref)
-            .expect("the process runs");
         let status = Command::new("kill")
-            .args([signal, &child.id().to_string()])
+            .args([signal, &self.process_id(name).to_string()])
             .status();
         assert!(status.expect("kill runs").success());
     }
@@ -493,6 +499,16 @@ fn init(program: Option<&Path>, config: &Path, args: &[&str]) {
     let init = init.expect("meridian init runs");
     let why = String::from_utf8_lossy(&init.stderr);
     assert!(init.status.success(), "init failed: {why}");
+}
+
+/// Whether all threads of a process are stopped. Also true on systems without `/proc`.
+fn is_stopped(process: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{process}/task"))
+        .into_iter()
+        .flatten();
+    threads
+        .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok())
+        .all(|status| status.contains("State:\tT"))
 }
 
 impl Drop for Cluster {

@@ -48,7 +48,7 @@ fn evict_file(_: &File) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// The times of reading `count` random blocks of these files from the disk, sorted.
+/// The times of reading `count` random blocks of these files from the disk.
 pub(super) fn read_blocks(
     dirs: &[PathBuf],
     count: usize,
@@ -67,6 +67,5 @@ pub(super) fn read_blocks(
         file.read_exact_at(&mut [0; BLOCK_BYTES], offset)?;
         times.push(began.elapsed());
     }
-    times.sort();
     Ok(times)
 }

@@ -85,9 +85,9 @@ pub struct Config {
     /// in a crash are read from the journal again.
     pub flush_interval_ms: u64,
     /// How often the node writes a checkpoint, in milliseconds, if anything was applied since the
-    /// last one. Large stores write less often: the work takes at most a twentieth of the time, and
-    /// at most a fifth of a processor while it lasts. The journal is kept for at least this
-    /// interval.
+    /// last one. Large stores write less often: the work takes at most a twentieth of the time. It
+    /// takes a twelfth of a processor for three quarters of this interval, and then a fifth. The
+    /// journal is kept for at least this interval.
     pub checkpoint_interval_ms: u64,
     /// The versions that are copied to or from a checkpoint in one step. A writer with a thread of
     /// its own takes eight times as many.

@@ -69,7 +69,7 @@ impl CheckpointScheduler {
             let throttle = tokio::select! {
                 biased;
                 () = shared.checkpoints.requested.notified() => Throttle::awaited(),
-                () = sleep_until(due) => Throttle::background(),
+                () = sleep_until(due) => Throttle::background(interval),
             };
             if due > Instant::now() && shared.checkpoints.verified().is_some() {
                 // The caller already has its checkpoint.

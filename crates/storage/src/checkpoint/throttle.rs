@@ -12,6 +12,9 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// A pause is this many times as long as the work before it, so that a checkpoint takes at most a
 /// fifth of a processor.
 const PAUSES: u32 = 4;
+/// The same while a checkpoint is spread: a twelfth of a processor. That is still more than the
+/// share of the time that checkpoints get, so sweeps run between two of them.
+const SPREAD_PAUSES: u32 = 11;
 
 /// Pauses between the steps of a long task.
 pub(crate) struct Throttle {
@@ -26,8 +29,8 @@ enum Urgency {
     Urgent,
     /// Short pauses: a task or a peer waits for the checkpoint.
     Awaited,
-    /// Pauses that are longer than the work.
-    Background,
+    /// Pauses that are longer than the work, and longer still until this time.
+    Background { spread_until: Instant },
 }
 
 impl Throttle {
@@ -39,9 +42,13 @@ impl Throttle {
         Self::new(Urgency::Awaited)
     }
 
+    /// Spreads the work over most of `interval`, so that a busy node hardly slows down. What is
+    /// left then goes faster: the journal keeps its log until the checkpoint is complete.
+    ///
     /// Becomes [`Self::awaited`] when a task or a peer waits for the checkpoint.
-    pub fn background() -> Self {
-        Self::new(Urgency::Background)
+    pub fn background(interval: Duration) -> Self {
+        let spread_until = Instant::now() + interval * 3 / 4;
+        Self::new(Urgency::Background { spread_until })
     }
 
     fn new(urgency: Urgency) -> Self {
@@ -60,11 +67,12 @@ impl Throttle {
         }
         let began = Instant::now();
         sleep(PAUSE.max(checkpoints.files.delay())).await;
-        if self.urgency == Urgency::Background {
+        if let Urgency::Background { spread_until } = self.urgency {
+            let end = spread_until.clamp(began + work * PAUSES, began + work * SPREAD_PAUSES);
             tokio::select! {
                 biased;
                 () = checkpoints.requested.notified() => self.urgency = Urgency::Awaited,
-                () = sleep_until(began + work * PAUSES) => {}
+                () = sleep_until(end) => {}
             }
         }
         self.paused += began.elapsed();

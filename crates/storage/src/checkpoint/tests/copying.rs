@@ -61,7 +61,7 @@ impl Life {
             &self.shared,
             &self.env,
             &mut self.env.rng(),
-            Throttle::background(),
+            Throttle::background(Duration::ZERO),
         )
         .await;
         written.map(|work| work.is_some())
@@ -281,14 +281,26 @@ fn no_checkpoint_is_written_without_changes_or_of_an_incomplete_store() {
 }
 
 #[test]
-fn a_checkpoint_takes_a_fifth_of_a_processor_until_a_task_waits_for_it() {
+fn a_checkpoint_is_spread_over_most_of_its_interval_and_then_goes_faster() {
     in_simulated_time(async {
         let life = settled(&MemoryFiles::new(), 1).await;
-        let mut throttle = Throttle::background();
+        let mut throttle = Throttle::background(Duration::from_millis(400));
+        let (work, mut pauses) = (Duration::from_millis(10), Vec::new());
+        for _ in 0..5 {
+            let began = Instant::now();
+            throttle.pause_after(work, &life.shared.checkpoints).await;
+            pauses.push(began.elapsed().as_millis());
+        }
+        assert_eq!(pauses, [110, 110, 80, 40, 40]);
+    });
+}
+
+#[test]
+fn a_checkpoint_hurries_once_a_task_waits_for_it() {
+    in_simulated_time(async {
+        let life = settled(&MemoryFiles::new(), 1).await;
+        let mut throttle = Throttle::background(Duration::from_secs(600));
         let work = Duration::from_millis(10);
-        let began = Instant::now();
-        throttle.pause_after(work, &life.shared.checkpoints).await;
-        assert_eq!(began.elapsed(), work * 4);
         let began = Instant::now();
         life.shared.checkpoints.requested.notify_one();
         throttle.pause_after(work, &life.shared.checkpoints).await;

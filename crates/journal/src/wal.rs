@@ -155,7 +155,8 @@ impl Wal {
 
     /// Encodes the records for the current end.
     fn encode(&self, records: &[Body]) -> Result<Group, WriteError> {
-        let mut gathered = BytesMut::new();
+        let small = records.iter().map(Body::size).filter(|size| *size < GATHER_BYTES);
+        let mut gathered = BytesMut::with_capacity(small.map(|size| size + format::FRAME_BYTES).sum());
         let mut group = Group {
             parts: Vec::new(),
             locations: Vec::with_capacity(records.len()),

@@ -183,11 +183,13 @@ impl Adjudicators {
 
     fn stream(&self, node: &NodeName) -> Arc<Mux<Decide>> {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        let open = || {
-            let transport = self.network.transport(node);
-            Mux::new(transport, self.limits, self.retry.clone(), self.shutdown.clone())
-        };
-        streams.entry(node.clone()).or_insert_with(open).clone()
+        if let Some(stream) = streams.get(node) {
+            return stream.clone();
+        }
+        let transport = self.network.transport(node);
+        let stream = Mux::new(transport, self.limits, self.retry.clone(), self.shutdown.clone());
+        streams.insert(node.clone(), stream.clone());
+        stream
     }
 
     /// Asks `node` for the outcome of one attempt, and has it aborted if it is undecided.

@@ -96,6 +96,10 @@ impl Plan {
     /// writes.
     pub(crate) fn choose_home(&self, round_trip: impl Fn(StreamId) -> Duration) -> KvResult<StreamId> {
         let written = self.parts.iter().filter(|(_, part)| part.is_written());
+        let mut streams = written.clone().map(|(stream, _)| *stream);
+        if let (Some(only), None) = (streams.next(), streams.next()) {
+            return Ok(only);
+        }
         let candidates: Vec<_> = written
             .map(|(stream, part)| (*stream, round_trip(*stream), part.written.len()))
             .collect();

@@ -1,5 +1,6 @@
 //! Keys, ranges of keys, and writes.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Bound;
 
@@ -7,8 +8,32 @@ use bytes::Bytes;
 
 /// A key: 1 to [`crate::limits::MAX_KEY_BYTES`] bytes where it names a value; also used, without
 /// that limit, for the bounds of ranges. Ordered bytewise.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Key(pub Bytes);
+
+/// The order of slices. The empty key, with which the first range begins, stays away from `memcmp`:
+/// its address is not mapped, and there the masked loads of AVX-512 are many times slower.
+#[inline]
+fn compare(left: &[u8], right: &[u8]) -> Ordering {
+    match left.is_empty() || right.is_empty() {
+        true => left.len().cmp(&right.len()),
+        false => left.cmp(right),
+    }
+}
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        compare(&self.0, &other.0)
+    }
+}
+
+impl PartialOrd for Key {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Key {
     /// A key that shares the given static bytes.
@@ -168,7 +193,7 @@ impl KeyRange {
 
     /// Whether the key lies in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
-        key >= self.start.as_ref() && self.end.as_ref().is_none_or(|end| key < end.as_ref())
+        compare(key, &self.start.0).is_ge() && self.end.as_ref().is_none_or(|end| key < end.as_ref())
     }
 
     /// Whether no key lies in the range.
@@ -216,6 +241,16 @@ pub struct Write {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_are_ordered_like_their_bytes() {
+        let all: [&[u8]; 5] = [b"", b"\0", b"a", b"a\0", b"b"];
+        for (left, right) in all.into_iter().flat_map(|left| all.map(|right| (left, right))) {
+            assert_eq!(Key::from(left).cmp(&right.into()), left.cmp(right));
+            let (start, end) = (right.into(), None);
+            assert_eq!(KeyRange { start, end }.contains(left), left >= right);
+        }
+    }
 
     #[test]
     fn displayed_keys_can_be_parsed() {

@@ -28,7 +28,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_files::{File, Files};
 use meridian_protocol::events;
-use meridian_types::{ClusterId, KeyRange, Lsn, NodeName, StreamId};
+use meridian_types::{ClusterId, Key, KeyRange, Lsn, NodeName, StreamId};
 use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -298,7 +298,8 @@ pub(crate) fn check_header(
 
 /// Whether `held` includes all `keys`.
 pub(crate) fn holds(held: &KeyRange, keys: &KeyRange) -> bool {
-    keys.is_empty() || held.intersection(keys).as_ref() == Some(keys)
+    let ends_within = |end: &Key| keys.end.as_ref().is_some_and(|own| own <= end);
+    keys.is_empty() || (held.start <= keys.start && held.end.as_ref().is_none_or(ends_within))
 }
 
 fn log_unusable(node: &NodeName, file: &str, error: &CheckpointFault) {

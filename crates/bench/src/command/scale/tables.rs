@@ -105,7 +105,7 @@ fn row(one: &Measurement) -> Vec<String> {
             times.what.to_owned(),
             times.clients.to_string(),
             format!("{:.0}", times.ops_per_s),
-            format!("{:.2}", times.p50_ms),
+            format!("{:.3}", times.p50_ms),
             format!("{:.2}", times.p99_ms),
             times.disk_kib.map_or("-".to_owned(), |kib| format!("{kib:.1}")),
             times.errors.to_string(),

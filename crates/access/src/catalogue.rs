@@ -179,15 +179,7 @@ fn merge(ranges: &mut Vec<KeyRange>) {
 }
 
 fn covers(merged: &[KeyRange], range: &KeyRange) -> bool {
-    range.is_empty()
-        || merged.iter().any(|granted| {
-            let reaches = match (&granted.end, &range.end) {
-                (None, _) => true,
-                (Some(_), None) => false,
-                (Some(granted), Some(end)) => end <= granted,
-            };
-            granted.start <= range.start && reaches
-        })
+    range.is_empty() || merged.iter().any(|granted| granted.includes(range))
 }
 
 fn permission(action: Action) -> Permission {

@@ -16,7 +16,7 @@ use meridian_types::{KeyRange, Lsn, NodeName, RangeId, StreamId, Timestamp};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::checkpoint::{Checkpoints, holds};
+use crate::checkpoint::Checkpoints;
 use crate::config::{Config, Origin};
 use crate::error::StoreError;
 use crate::reads::Pace;
@@ -178,7 +178,7 @@ impl Shared {
     /// Refuses keys that this node does not hold.
     pub fn check_held(&self, keys: &KeyRange) -> Result<(), KvError> {
         let held = &self.config.keys;
-        if holds(held, keys) || is_broken(Rule::HeldKeys) {
+        if held.includes(keys) || is_broken(Rule::HeldKeys) {
             return Ok(());
         }
         let (node, key) = (&self.node, &keys.start);

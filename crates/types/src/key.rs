@@ -201,6 +201,12 @@ impl KeyRange {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
+    /// Whether every key of `other` lies in this range.
+    pub fn includes(&self, other: &Self) -> bool {
+        let ends_within = |end: &Key| other.end.as_ref().is_some_and(|own| own <= end);
+        other.is_empty() || (self.start <= other.start && self.end.as_ref().is_none_or(ends_within))
+    }
+
     /// Whether the ranges share a key.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.intersection(other).is_some()
@@ -249,6 +255,27 @@ mod tests {
             assert_eq!(Key::from(left).cmp(&right.into()), left.cmp(right));
             let (start, end) = (right.into(), None);
             assert_eq!(KeyRange { start, end }.contains(left), left >= right);
+        }
+    }
+
+    #[test]
+    fn a_range_includes_another_one_if_it_has_each_of_its_keys() {
+        let keys = ["", "a", "b", "c"].map(Key::from);
+        let ends = || keys.iter().cloned().map(Some).chain([None]);
+        let from = |start: &Key| {
+            let start = start.clone();
+            ends().map(move |end| KeyRange {
+                start: start.clone(),
+                end,
+            })
+        };
+        let ranges: Vec<KeyRange> = keys.iter().flat_map(from).collect();
+        for held in &ranges {
+            for wanted in &ranges {
+                let is_missing = |key: &Key| wanted.contains(key.as_ref()) && !held.contains(key.as_ref());
+                let has_each = !keys.iter().any(is_missing);
+                assert_eq!(held.includes(wanted), has_each, "{held:?}, {wanted:?}");
+            }
         }
     }
 

@@ -28,7 +28,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_files::{File, Files};
 use meridian_protocol::events;
-use meridian_types::{ClusterId, Key, KeyRange, Lsn, NodeName, StreamId};
+use meridian_types::{ClusterId, KeyRange, Lsn, NodeName, StreamId};
 use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -287,19 +287,13 @@ pub(crate) fn check_header(
             ours: cluster,
         });
     }
-    if !holds(&header.keys, keys) {
+    if !header.keys.includes(keys) {
         return Err(CheckpointFault::MissingKeys {
             found: describe_keys(&header.keys),
             wanted: describe_keys(keys),
         });
     }
     Ok(())
-}
-
-/// Whether `held` includes all `keys`.
-pub(crate) fn holds(held: &KeyRange, keys: &KeyRange) -> bool {
-    let ends_within = |end: &Key| keys.end.as_ref().is_some_and(|own| own <= end);
-    keys.is_empty() || (held.start <= keys.start && held.end.as_ref().is_none_or(ends_within))
 }
 
 fn log_unusable(node: &NodeName, file: &str, error: &CheckpointFault) {

@@ -14,7 +14,7 @@ use meridian_types::limits::MAX_KEY_BYTES;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use super::{Checkpoint, PART_BYTES, holds};
+use super::{Checkpoint, PART_BYTES};
 use crate::shared::Shared;
 
 /// The parts that the caller lacks.
@@ -41,7 +41,7 @@ pub(crate) fn serve(shared: &Arc<Shared>, request: CheckpointRequest) -> Result<
         let why = format!("storage node {node} has no checkpoint yet: it writes one if it has any data");
         return Err(KvError::unavailable(why).into());
     };
-    if !holds(&checkpoint.header.keys, &keys) {
+    if !checkpoint.header.keys.includes(&keys) {
         let why = format!("the checkpoint of storage node {node} does not hold all of these keys");
         return Err(KvError::unavailable(why).into());
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_files::{File, Files, MemoryFiles};
 use meridian_protocol::deletions::RangeDeletion;
-use meridian_types::{ClusterId, Key, KeyRange, Position, StreamId, Timestamp};
+use meridian_types::{ClusterId, KeyRange, Position, StreamId, Timestamp};
 use proptest::prelude::*;
 
 use super::format::{self, Checksums, Footer, Header, Versions};
@@ -318,25 +318,4 @@ fn foreign_checkpoints_are_not_overwritten_and_ones_with_fewer_keys_are_ignored(
         matches!(other, CheckpointFault::UnknownFormat { found: 99 }),
         "{other}"
     );
-}
-
-#[test]
-fn a_range_holds_another_one_if_it_has_each_of_its_keys() {
-    let keys = ["", "a", "b", "c"].map(Key::from);
-    let ends = || keys.iter().cloned().map(Some).chain([None]);
-    let from = |start: &Key| {
-        let start = start.clone();
-        ends().map(move |end| KeyRange {
-            start: start.clone(),
-            end,
-        })
-    };
-    let ranges: Vec<KeyRange> = keys.iter().flat_map(from).collect();
-    for held in &ranges {
-        for wanted in &ranges {
-            let is_missing = |key: &Key| wanted.contains(key.as_ref()) && !held.contains(key.as_ref());
-            let has_each = !keys.iter().any(is_missing);
-            assert_eq!(super::holds(held, wanted), has_each, "{held:?}, {wanted:?}");
-        }
-    }
 }

@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::{PAUSE, RestoreError, TrimmedStream};
 use crate::checkpoint::{
-    COPY, Checkpoint, CheckpointId, Header, PART_BYTES, Reader, Throttle, check_header, holds, lsn_of,
+    COPY, Checkpoint, CheckpointId, Header, PART_BYTES, Reader, Throttle, check_header, lsn_of,
 };
 use crate::error::CheckpointFault;
 use crate::history::{HistoryMatch, JournalHistory};
@@ -75,7 +75,7 @@ pub(super) async fn from_peers(
 ) -> Result<Arc<Checkpoint>, RestoreError> {
     let peers = shared.config.peers.iter();
     let peers: Vec<&NodeName> = peers
-        .filter(|peer| holds(&peer.keys, &shared.config.keys))
+        .filter(|peer| peer.keys.includes(&shared.config.keys))
         .map(|peer| &peer.name)
         .collect();
     let mut peers = peers.iter().cycle();

@@ -310,9 +310,10 @@ fn keys() {
     let KeyRange { start, end } = range.clone();
     let _: (Key, Option<Key>) = (start, end);
     let _: [KeyRange; 2] = [KeyRange::point(key.clone()), KeyRange::prefix(key)];
-    let _: [bool; 3] = [
+    let _: [bool; 4] = [
         KeyRange::contains(&range, b"a"),
         KeyRange::is_empty(&range),
+        KeyRange::includes(&range, &KeyRange::all()),
         KeyRange::overlaps(&range, &KeyRange::all()),
     ];
     let _: Option<KeyRange> = KeyRange::intersection(&range, &KeyRange::all());

@@ -3,16 +3,17 @@
 use std::future::Future;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
 use meridian_rpc::Transport;
+use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{
     Entry, FenceRequest, FenceResponse, ReadRequest, ReadResponse, StateRequest, StateResponse,
 };
 use meridian_types::{Epoch, LogBase, Lsn, Position, StreamId, Timestamp, limits};
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::context::Context;
 
@@ -94,7 +95,7 @@ pub(crate) enum ReadFrom {
 
 /// A part of a log, read message by message.
 pub(crate) struct LogReader {
-    messages: Streaming<ReadResponse>,
+    messages: Messages<ReadResponse>,
     timeout: Duration,
     base: Option<LogBase>,
 }
@@ -122,9 +123,9 @@ impl LogReader {
         };
         let timeout = ctx.config.call_timeout();
         let mut client = client(ctx, replica);
-        match tokio::time::timeout(timeout, client.read(request)).await {
+        match tokio::time::timeout(timeout, client.read(direct::subscription(request))).await {
             Ok(answer) => Ok(Self {
-                messages: answer?.into_inner(),
+                messages: direct::replies(answer?),
                 timeout,
                 base: None,
             }),
@@ -134,7 +135,7 @@ impl LogReader {
 
     /// The next entries; `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Entry>>, Status> {
-        match tokio::time::timeout(self.timeout, self.messages.message()).await {
+        match tokio::time::timeout(self.timeout, self.messages.try_next()).await {
             Ok(message) => Ok(message?.map(|message| {
                 self.base = self.base.or(message.base.map(LogBase::from));
                 message.entries

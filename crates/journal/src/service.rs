@@ -110,10 +110,8 @@ impl JournalRpc for JournalService {
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        Ok(Response::new(read::serve(
-            self.journal.clone(),
-            request.get_ref(),
-        )?))
+        let batches = read::serve(self.journal.clone(), request.get_ref())?;
+        Ok(Responder::to(&request).respond(batches))
     }
 
     async fn feed(&self, request: Request<FeedRequest>) -> Result<Response<Self::FeedStream>, Status> {

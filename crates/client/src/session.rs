@@ -450,7 +450,10 @@ impl PendingReply<'_> {
 
 impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
-        self.shared.lock().forget(self.id);
+        // Delivering the reply has removed the operation.
+        if !self.answer.is_terminated() {
+            self.shared.lock().forget(self.id);
+        }
     }
 }
 

@@ -14,6 +14,7 @@
 mod ops;
 mod output;
 mod piggyback;
+mod started;
 mod table;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -76,7 +77,7 @@ pub(crate) fn open(
     // The queue is still empty, so this cannot fail.
     let _ = sender.try_send(Queued::new(0, Reply::Hello(hello)));
     let session = Session {
-        output: Output::new(sender, processor.clone()),
+        output: Arc::new(Output::new(sender, processor.clone())),
         turn_waits: Arc::new(Semaphore::new(processor.config.session_operations / 2)),
         processor,
         client,
@@ -95,7 +96,7 @@ pub(crate) fn open(
 struct Session {
     processor: Arc<Processor>,
     client: Client,
-    output: Output,
+    output: Arc<Output>,
     table: Table,
     /// Open scans by the id of the operation that opened them.
     scans: BTreeMap<u64, ScanSlot>,
@@ -128,7 +129,7 @@ impl Session {
                 () = output.closed() => break,
                 () = processor.draining.cancelled(), if !closing_sent => {
                     closing_sent = true;
-                    if !output.send(0, Reply::Closing(SessionClosing {})).await {
+                    if !output.send(Queued::new(0, Reply::Closing(SessionClosing {}))).await {
                         break;
                     }
                 }
@@ -179,15 +180,14 @@ impl Session {
     /// client does not read its answers.
     fn finish(&mut self, done: CompletedOp) -> bool {
         let CompletedOp {
-            txn,
-            generation,
+            place,
             kind,
             answered,
         } = done;
         let exclusive = matches!(kind, CompletedKind::Exclusive);
-        self.finish_page(txn, kind);
-        self.table.on_done(txn, generation, exclusive);
-        self.start_waiting(txn);
+        self.finish_page(place.txn, kind);
+        self.table.on_done(place, exclusive);
+        self.start_waiting(place.txn);
         answered
     }
 }

@@ -3,22 +3,25 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use futures::future::{BoxFuture, Either};
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    BeginRequest, CommitRequest, DeleteRangeResponse, RollbackResponse, ScanNext, SessionOp, Turn,
+    BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, OutcomeRequest, RollbackResponse,
+    ScanNext, SessionOp, Turn,
 };
 use meridian_types::limits;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::Session;
-use super::output::{Output, Queued};
-use super::table::{CompletedKind, CompletedOp, ScanSlot};
+use super::output::{Queued, Sending};
+use super::started::Started;
+use super::table::{CompletedKind, CompletedOp, Place, ScanSlot};
 use crate::commit::CommitStep;
 use crate::figures::Operation;
-use crate::processor::Processor;
 use crate::retry::deadline_in_ms;
 use crate::scan::{Scan, ScanSpec};
 use crate::txn::Txn;
@@ -29,8 +32,8 @@ fn is_exclusive(op: &SessionOp) -> bool {
     matches!(op.op, Some(Op::Commit(_) | Op::DeleteRange(_)))
 }
 
-/// The part of an operation that runs asynchronously.
-type ReplyFuture = futures::future::BoxFuture<'static, KvResult<Reply>>;
+/// The part of an operation that runs asynchronously, including its reply.
+type Work = BoxFuture<'static, CompletedOp>;
 
 impl Session {
     /// Starts an operation, or queues it behind earlier ones of its transaction.
@@ -46,25 +49,12 @@ impl Session {
             }
             Some(Op::Execute(execute)) => {
                 self.end_if_stale(&execute.txn_id);
-                let processor = self.processor.clone();
-                let deadline = deadline_in_ms(timeout_ms);
-                // Clients that use sessions must accept the largest messages.
-                let most = limits::MAX_MESSAGE_BYTES as u64;
-                let client = self.client.clone();
-                let work = async move {
-                    let executed = processor.execute(execute, &client, most, deadline).await;
-                    executed.map(Reply::Executed)
-                };
-                self.run_standalone(id, Operation::Execute, work.boxed());
+                let executing = self.execute(id, execute, deadline_in_ms(timeout_ms));
+                self.launch(id, executing);
             }
             Some(Op::Outcome(outcome)) => {
-                let processor = self.processor.clone();
-                let deadline = deadline_in_ms(timeout_ms);
-                let work = async move {
-                    let outcome = processor.outcome(outcome_token(&outcome)?, deadline).await;
-                    outcome.map(Reply::Outcome)
-                };
-                self.run_standalone(id, Operation::Outcome, work.boxed());
+                let asking = self.outcome(id, outcome, deadline_in_ms(timeout_ms));
+                self.launch(id, asking);
             }
             Some(Op::ScanNext(next)) => self.scan_next(id, timeout_ms, &next),
             Some(_) if self.table.may_start(txn, is_exclusive(&op)) => self.start(op),
@@ -92,28 +82,64 @@ impl Session {
 
     /// Sends a reply that is already known.
     fn answer(&mut self, id: u64, result: KvResult<Reply>) {
-        let output = self.output.clone();
-        let answered = async move { output.answer(id, result).await };
-        self.running.push(answered.map(CompletedOp::standalone).boxed());
+        self.complete(self.output.answer(id, result));
     }
 
-    /// Runs an operation that belongs to no transaction of the session.
-    fn run_standalone(&mut self, id: u64, operation: Operation, work: ReplyFuture) {
-        let permit = match self.processor.admit() {
-            Ok(permit) => permit,
-            Err(error) => return self.answer(id, Err(error)),
-        };
-        let (output, processor) = (self.output.clone(), self.processor.clone());
-        self.running.push(
-            async move {
-                let began = Instant::now();
-                let result = work.await;
-                processor.figures.time(Some(operation), began.elapsed());
-                drop(permit);
-                CompletedOp::standalone(output.answer(id, result).await)
-            }
-            .boxed(),
-        );
+    /// A reply that waits for room counts as an operation in progress. If the client is gone, the
+    /// session notices that by itself.
+    fn complete(&mut self, sending: Sending) {
+        if let Either::Right(waiting) = sending {
+            self.running.push(waiting.map(CompletedOp::standalone).boxed());
+        }
+    }
+
+    /// Runs an operation, or reports why it could not start.
+    fn launch(&mut self, id: u64, work: KvResult<Work>) {
+        match work {
+            Ok(work) => self.running.push(work),
+            Err(error) => self.answer(id, Err(error)),
+        }
+    }
+
+    fn started(
+        &self,
+        id: u64,
+        place: Place,
+        operation: Option<Operation>,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Started {
+        Started {
+            id,
+            place,
+            operation,
+            permit,
+            output: self.output.clone(),
+            began: Instant::now(),
+        }
+    }
+
+    fn execute(&self, id: u64, request: ExecuteRequest, deadline: Instant) -> KvResult<Work> {
+        let permit = self.processor.admit()?;
+        let op = self.started(id, Place::NONE, Some(Operation::Execute), Some(permit));
+        let client = self.client.clone();
+        Ok(Box::pin(async move {
+            // Clients that use sessions must accept the largest messages.
+            let most = limits::MAX_MESSAGE_BYTES as u64;
+            let executed = op.processor().execute(request, &client, most, deadline).await;
+            op.finish(CompletedKind::Shared, executed.map(Reply::Executed))
+                .await
+        }))
+    }
+
+    fn outcome(&self, id: u64, request: OutcomeRequest, deadline: Instant) -> KvResult<Work> {
+        let permit = self.processor.admit()?;
+        let token = outcome_token(&request)?;
+        let op = self.started(id, Place::NONE, Some(Operation::Outcome), Some(permit));
+        Ok(Box::pin(async move {
+            let outcome = op.processor().outcome(token, deadline).await;
+            op.finish(CompletedKind::Shared, outcome.map(Reply::Outcome))
+                .await
+        }))
     }
 
     fn begin(&mut self, id: u64, number: u64, request: BeginRequest) {
@@ -148,9 +174,7 @@ impl Session {
         match (reply, next.and_then(|next| next.op.as_ref())) {
             // The client has sent a read without waiting for this reply.
             (Ok(began), Some(op)) if is_read(op) => {
-                let output = self.output.clone();
-                let answered = async move { output.enqueue(Queued::new(id, began).interim(true)).await };
-                self.running.push(answered.map(CompletedOp::standalone).boxed());
+                self.complete(self.output.send(Queued::new(id, began).interim(true)));
             }
             (reply, _) => self.answer(id, reply),
         }
@@ -158,7 +182,6 @@ impl Session {
 
     /// Starts an operation of a transaction whose turn has come.
     fn start(&mut self, op: SessionOp) {
-        let exclusive = is_exclusive(&op);
         let SessionOp {
             id,
             txn: number,
@@ -166,7 +189,6 @@ impl Session {
             op,
         } = op;
         let Some(op) = op else { return };
-        let operation = Operation::of(&op);
         let txn = match self.table.get(number).map(|slot| slot.txn.clone()) {
             Some(Ok(txn)) => txn,
             Some(Err(error)) => return self.refuse(id, &op, error),
@@ -197,13 +219,10 @@ impl Session {
                     Err(error) => self.answer(id, Err(error)),
                 };
             }
-            Op::Commit(request) => self.commit(id, txn, request, deadline),
-            read => self.read(id, read, txn, deadline),
+            Op::Commit(request) => Ok(self.commit(id, number, txn, request, deadline)),
+            read => self.read(id, number, read, txn, deadline),
         };
-        match work {
-            Ok(work) => self.run_in_txn(id, number, exclusive, operation, work),
-            Err(error) => self.answer(id, Err(error)),
-        }
+        self.launch(id, work);
     }
 
     /// Reports an error, unless the operation is one that is not answered.
@@ -214,91 +233,62 @@ impl Session {
         }
     }
 
-    /// Runs the asynchronous part of a transaction's operation.
-    fn run_in_txn(
-        &mut self,
-        id: u64,
-        number: u64,
-        exclusive: bool,
-        operation: Option<Operation>,
-        work: ReplyFuture,
-    ) {
-        let generation = self.table.on_start(number, exclusive);
-        let (output, processor) = (self.output.clone(), self.processor.clone());
-        self.running.push(
-            async move {
-                let began = Instant::now();
-                let result = work.await;
-                processor.figures.time(operation, began.elapsed());
-                CompletedOp {
-                    txn: number,
-                    generation,
-                    kind: if exclusive {
-                        CompletedKind::Exclusive
-                    } else {
-                        CompletedKind::Shared
-                    },
-                    answered: output.answer(id, result).await,
-                }
-            }
-            .boxed(),
-        );
-    }
-
-    fn read(&self, id: u64, op: Op, txn: Arc<Txn>, deadline: Instant) -> KvResult<ReplyFuture> {
+    fn read(&mut self, id: u64, number: u64, op: Op, txn: Arc<Txn>, deadline: Instant) -> KvResult<Work> {
         let permit = self.processor.admit()?;
-        let processor = self.processor.clone();
+        let operation = Operation::of(&op);
+        let start = |exclusive| {
+            let place = self.table.on_start(number, exclusive);
+            self.started(id, place, operation, Some(permit))
+        };
         Ok(match op {
             Op::Get(get) => {
                 let issued = txn.issue_get(vec![get.key], get.for_update)?.numbered(id);
-                async move {
-                    let got = issued.run_one(&processor, deadline).await?;
-                    drop(permit);
-                    Ok(Reply::Value(got))
-                }
-                .boxed()
+                let op = start(false);
+                Box::pin(async move {
+                    let got = issued.run_one(op.processor(), deadline).await;
+                    op.finish(CompletedKind::Shared, got.map(Reply::Value)).await
+                })
             }
             Op::BatchGet(get) => {
                 let issued = txn.issue_get(get.keys, get.for_update)?.numbered(id);
-                async move {
-                    let got = issued.run_batch(&processor, deadline).await?;
-                    drop(permit);
-                    Ok(Reply::Values(got))
-                }
-                .boxed()
+                let op = start(false);
+                Box::pin(async move {
+                    let got = issued.run_batch(op.processor(), deadline).await;
+                    op.finish(CompletedKind::Shared, got.map(Reply::Values)).await
+                })
             }
             Op::DeleteRange(range) => {
                 let spec = delete_range_spec(range)?;
-                async move {
-                    let deleted = processor.delete_range(&txn, spec, deadline).await?;
-                    drop(permit);
-                    Ok(Reply::Deleted(DeleteRangeResponse { deleted }))
-                }
-                .boxed()
+                let op = start(true);
+                Box::pin(async move {
+                    let deleted = op.processor().delete_range(&txn, spec, deadline).await;
+                    let reply = deleted.map(|deleted| Reply::Deleted(DeleteRangeResponse { deleted }));
+                    op.finish(CompletedKind::Exclusive, reply).await
+                })
             }
             _ => return Err(KvError::internal("not an operation of a transaction")),
         })
     }
 
-    /// Sends the token to the client before the commit is sent (R1), unless it may wait.
     fn commit(
-        &self,
+        &mut self,
         id: u64,
+        number: u64,
         txn: Arc<Txn>,
         mut request: CommitRequest,
         deadline: Instant,
-    ) -> KvResult<ReplyFuture> {
-        let processor = self.processor.clone();
-        let output = self.output.clone();
+    ) -> Work {
         let turn_wait = request
             .waits_for_turn
             .then(|| self.turn_waits.clone().try_acquire_owned());
         request.waits_for_turn = matches!(turn_wait, Some(Ok(_)));
-        Ok(async move {
-            let _turn_wait = turn_wait;
-            commit(&processor, &output, id, &txn, &request, deadline).await
-        }
-        .boxed())
+        let place = self.table.on_start(number, true);
+        let op = self.started(id, place, Some(Operation::Commit), None);
+        Box::pin(async move {
+            let committed = commit(&op, &txn, &request, deadline).await;
+            drop(turn_wait);
+            op.finish(CompletedKind::Exclusive, committed).await
+        })
     }
 
     fn open_scan(
@@ -335,25 +325,14 @@ impl Session {
             wanted: std::collections::VecDeque::new(),
         });
         slot.scan = None;
-        let generation = self.table.on_start(number, false);
-        let processor = self.processor.clone();
-        let output = self.output.clone();
-        self.running.push(
-            async move {
-                let began = Instant::now();
-                let page = scan.next_page(&processor, deadline).await;
-                processor.figures.time(Some(Operation::ScanPage), began.elapsed());
-                drop(permit);
-                let rest = page.as_ref().is_ok_and(|page| !page.last).then_some(scan);
-                CompletedOp {
-                    txn: number,
-                    generation,
-                    kind: CompletedKind::Page(id, rest),
-                    answered: output.answer(id, page.map(Reply::Page)).await,
-                }
-            }
-            .boxed(),
-        );
+        let place = self.table.on_start(number, false);
+        let op = self.started(id, place, Some(Operation::ScanPage), Some(permit));
+        self.running.push(Box::pin(async move {
+            let page = scan.next_page(op.processor(), deadline).await;
+            let rest = page.as_ref().is_ok_and(|page| !page.last).then_some(scan);
+            op.finish(CompletedKind::Page(id, rest), page.map(Reply::Page))
+                .await
+        }));
     }
 
     /// Handles a request for the next page, which may arrive before the last page was read, or the
@@ -415,18 +394,13 @@ fn pipelined(txn: &Txn, written: KvResult<()>) {
     }
 }
 
-async fn commit(
-    processor: &Arc<Processor>,
-    output: &Output,
-    id: u64,
-    txn: &Arc<Txn>,
-    request: &CommitRequest,
-    deadline: Instant,
-) -> KvResult<Reply> {
+/// Sends the token to the client before the commit is sent (R1), unless it may wait.
+async fn commit(op: &Started, txn: &Arc<Txn>, request: &CommitRequest, deadline: Instant) -> KvResult<Reply> {
+    let processor = op.processor();
     if let CommitStep::Ready(mut prepared) = processor.prepare_commit(txn, deadline).await? {
         prepared.waits_for_turn = request.waits_for_turn;
-        let token = Queued::new(id, Reply::Committing(prepared.token().into()));
-        if !output.enqueue(token.interim(request.token_may_wait)).await {
+        let announced = op.announce(Reply::Committing(prepared.token().into()), request.token_may_wait);
+        if !announced.await {
             // The client does not know the token. Dropping `prepared` rolls the transaction back.
             return Err(KvError::Aborted {
                 why: "its client reads no replies".to_owned(),
@@ -437,9 +411,7 @@ async fn commit(
     let ending = processor.commit_result(txn, deadline).await;
     if ending.is_err() && request.waits_for_turn && txn.has_turn() {
         // If the client is gone, sending the error notices that.
-        output
-            .enqueue(Queued::new(id, Reply::Turn(Turn {})).interim(true))
-            .await;
+        op.announce(Reply::Turn(Turn {}), true).await;
     }
     Ok(Reply::Committed(commit_response(txn, ending?)))
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, Ready, ready};
 use meridian_rpc::KvError;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{GetResponse, SessionReply};
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::processor::Processor;
 
@@ -32,40 +34,39 @@ impl Queued {
     }
 }
 
-/// The sender of replies. Cheap to clone.
-#[derive(Clone)]
+/// Says whether the client got a reply: `false` if it is gone or reads nothing. The right side
+/// waits for room in the queue. It is boxed, because it would be a large part of every operation.
+pub(super) type Sending = Either<Ready<bool>, BoxFuture<'static, bool>>;
+
+/// The sender of replies.
 pub(super) struct Output {
     queue: mpsc::Sender<Queued>,
-    slow_client: Duration,
-    /// Counts errors.
-    processor: Arc<Processor>,
+    pub(super) processor: Arc<Processor>,
 }
 
 impl Output {
-    /// Gives up on a client that reads nothing for `slow_client_ms`.
     pub(super) fn new(queue: mpsc::Sender<Queued>, processor: Arc<Processor>) -> Self {
-        Self {
-            queue,
-            slow_client: Duration::from_millis(processor.config.slow_client_ms),
-            processor,
+        Self { queue, processor }
+    }
+
+    /// Sends a reply at once if the queue has room. Otherwise the result must be awaited; it gives
+    /// up on a client that reads nothing for `slow_client_ms`.
+    pub(super) fn send(&self, queued: Queued) -> Sending {
+        match self.queue.try_send(queued) {
+            Err(TrySendError::Full(queued)) => {
+                let queue = self.queue.clone();
+                let patience = Duration::from_millis(self.processor.config.slow_client_ms);
+                Either::Right(async move { queue.send_timeout(queued, patience).await.is_ok() }.boxed())
+            }
+            sent => Either::Left(ready(sent.is_ok())),
         }
     }
 
-    /// Sends a reply; waits for room. Returns `false` if the client is gone or reads nothing.
-    pub(super) async fn send(&self, id: u64, reply: Reply) -> bool {
-        self.enqueue(Queued::new(id, reply)).await
-    }
-
-    /// Like [`Self::send`].
-    pub(super) async fn enqueue(&self, queued: Queued) -> bool {
-        self.queue.send_timeout(queued, self.slow_client).await.is_ok()
-    }
-
     /// Sends the result of an operation.
-    pub(super) async fn answer(&self, id: u64, result: Result<Reply, KvError>) -> bool {
+    pub(super) fn answer(&self, id: u64, result: Result<Reply, KvError>) -> Sending {
         self.processor.figures.count_answer(&result);
         let reply = result.unwrap_or_else(|error| Reply::Error(error.to_proto()));
-        self.send(id, reply).await
+        self.send(Queued::new(id, reply))
     }
 
     /// Returns when the client is gone.

@@ -14,7 +14,7 @@ pub(super) struct Slot {
     /// The transaction, or the error of its `Begin`, which all of its operations then get.
     pub(super) txn: KvResult<Arc<Txn>>,
     /// Distinguishes transactions that used the same number one after the other.
-    pub(super) generation: u64,
+    generation: u64,
     /// Operations in progress.
     running: usize,
     /// Whether one of them is exclusive, so that the others wait.
@@ -43,12 +43,26 @@ pub(super) struct ScanSlot {
     pub(super) wanted: VecDeque<u64>,
 }
 
-/// An operation that has ended.
-pub(super) struct CompletedOp {
-    /// The client's number of the transaction; 0 for none.
+/// The transaction to which an operation belongs.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    /// The client's number of the transaction.
     pub(super) txn: u64,
     /// The slot's generation.
-    pub(super) generation: u64,
+    generation: u64,
+}
+
+impl Place {
+    /// For an operation outside the session's transactions.
+    pub(super) const NONE: Self = Self {
+        txn: 0,
+        generation: u64::MAX,
+    };
+}
+
+/// An operation that has ended.
+pub(super) struct CompletedOp {
+    pub(super) place: Place,
     pub(super) kind: CompletedKind,
     /// Whether the client received the reply.
     pub(super) answered: bool,
@@ -58,8 +72,7 @@ impl CompletedOp {
     /// An operation for which no other one waits.
     pub(super) fn standalone(answered: bool) -> Self {
         Self {
-            txn: 0,
-            generation: u64::MAX,
+            place: Place::NONE,
             kind: CompletedKind::Shared,
             answered,
         }
@@ -118,20 +131,23 @@ impl Table {
         }
     }
 
-    /// Records the start of an operation, and returns the slot's generation.
-    pub(super) fn on_start(&mut self, number: u64, exclusive: bool) -> u64 {
+    /// Records the start of an operation.
+    pub(super) fn on_start(&mut self, number: u64, exclusive: bool) -> Place {
         let Some(slot) = self.slots.get_mut(&number) else {
-            return u64::MAX;
+            return Place::NONE;
         };
         slot.running += 1;
         slot.exclusive |= exclusive;
-        slot.generation
+        Place {
+            txn: number,
+            generation: slot.generation,
+        }
     }
 
     /// Records the end of an operation.
-    pub(super) fn on_done(&mut self, number: u64, generation: u64, exclusive: bool) {
-        if let Some(slot) = self.slots.get_mut(&number)
-            && slot.generation == generation
+    pub(super) fn on_done(&mut self, place: Place, exclusive: bool) {
+        if let Some(slot) = self.slots.get_mut(&place.txn)
+            && slot.generation == place.generation
         {
             slot.running = slot.running.saturating_sub(1);
             slot.exclusive &= !exclusive;

@@ -1,7 +1,6 @@
 //! The buffered writes of a transaction, with savepoints.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_rpc::KvError;
@@ -60,7 +59,7 @@ pub(crate) type Buffered = Option<Bytes>;
 pub(crate) struct WriteBuffer {
     writes: BTreeMap<Key, Buffered>,
     bytes: usize,
-    deleted: Arc<DeletedRanges>,
+    deleted: DeletedRanges,
     savepoints: Vec<Savepoint>,
     undo_entries: usize,
     undo_bytes: usize,
@@ -72,7 +71,7 @@ struct Savepoint {
     /// The key's earlier buffered write; `None` if it had none.
     undo: BTreeMap<Key, Option<Buffered>>,
     /// The ranges that were deleted before it.
-    deleted: Arc<DeletedRanges>,
+    deleted: DeletedRanges,
 }
 
 fn size(key: &Key, value: &Buffered) -> usize {
@@ -113,7 +112,7 @@ impl WriteBuffer {
         let own: Vec<Key> = own.map(|(key, _)| key.clone()).collect();
         own.iter().try_for_each(|key| self.keep_for_undo(key))?;
         own.into_iter().for_each(|key| self.restore(key, None));
-        self.deleted = Arc::new(deleted);
+        self.deleted = deleted;
         Ok(())
     }
 
@@ -224,7 +223,7 @@ impl WriteBuffer {
     }
 
     /// The ranges that the transaction has deleted. Writes of keys in them came later.
-    pub(crate) fn deleted(&self) -> &Arc<DeletedRanges> {
+    pub(crate) fn deleted(&self) -> &DeletedRanges {
         &self.deleted
     }
 

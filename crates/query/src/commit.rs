@@ -34,6 +34,7 @@ mod resolve;
 mod send;
 mod verdict;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,7 @@ use meridian_types::{
 };
 use tokio::time::Instant;
 
+use crate::buffer::Buffered;
 use crate::plan::Plan;
 use crate::processor::Processor;
 use crate::trace::Span;
@@ -82,6 +84,7 @@ pub(crate) struct Prepared {
     home: StreamId,
     /// The writes to all ranges, encoded as in the journal.
     write_set: bytes::Bytes,
+    /// Sorted.
     written: Vec<Key>,
     /// The ranges that it deletes.
     deleted: Vec<KeyRange>,
@@ -192,14 +195,14 @@ impl Processor {
             .map_err(abort_on_timeout)?;
         let began = Instant::now();
         let (deleted, writes) = work.buffer.into_parts();
-        let written: Vec<Key> = writes.keys().cloned().collect();
+        let (write_set, written) = encode(writes, &deleted);
         let mut reads = work.reads.into_ranges();
         let first_of_tables = written.partition_point(|key| key.as_ref() < TABLES_PREFIX);
         let writes_tables = written
             .get(first_of_tables)
             .is_some_and(|key| is_table_key(key.as_ref()));
         if (writes_tables || deletes_tables(&deleted)) && !txn.options.changes_tables {
-            reads.push(self.check_tables(start, deadline, &span).await?);
+            reads.push(Box::pin(self.check_tables(start, deadline, &span)).await?);
         }
         let plan = Plan::new(&self.owners.map(), &written, &deleted, &reads)?;
         let home = plan.choose_home(|stream| self.round_trip(stream))?;
@@ -207,11 +210,6 @@ impl Processor {
         if !plan.is_single_range(home) {
             self.measure_delays(&plan);
         }
-        let writes = writes.into_iter().map(|(key, value)| Write { key, value }.into());
-        let write_set = write_set::encode(&WriteSet {
-            writes: writes.collect(),
-            deleted: deleted.iter().cloned().map(DeletedRange::from).collect(),
-        });
         span.step(Kind::Plan, began);
         Ok(move |guard| Prepared {
             guard,
@@ -305,6 +303,20 @@ impl Processor {
             Err(_) => Err(KvError::OutcomeUnknown { token }),
         }
     }
+}
+
+/// The payload of the journal entry, and the written keys in their order.
+fn encode(writes: BTreeMap<Key, Buffered>, deleted: &[KeyRange]) -> (bytes::Bytes, Vec<Key>) {
+    let writes = writes.into_iter().map(|(key, value)| Write { key, value }.into());
+    let set = WriteSet {
+        writes: writes.collect(),
+        deleted: deleted.iter().cloned().map(DeletedRange::from).collect(),
+    };
+    let payload = write_set::encode(&set);
+    (
+        payload,
+        set.writes.into_iter().map(|write| Key(write.key)).collect(),
+    )
 }
 
 /// Whether one of these ranges has keys of SQL.

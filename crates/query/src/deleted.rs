@@ -1,12 +1,14 @@
 //! The ranges of keys that a transaction has deleted as a whole.
 
+use std::sync::Arc;
+
 use meridian_types::{Key, KeyRange};
 
-/// Deleted ranges.
+/// Deleted ranges. Cheap to clone, and without an allocation while there are none.
 ///
 /// Invariant: in key order; no two of them overlap or touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DeletedRanges(Vec<KeyRange>);
+pub(crate) struct DeletedRanges(Option<Arc<[KeyRange]>>);
 
 /// A part of a scan, from its begin on, that is deleted as a whole or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,8 +24,8 @@ impl DeletedRanges {
             return self.clone();
         }
         let mut joined = range;
-        let mut ranges = Vec::with_capacity(self.0.len() + 1);
-        for other in &self.0 {
+        let mut ranges = Vec::with_capacity(self.ranges().len() + 1);
+        for other in self.ranges() {
             if touch(other, &joined) {
                 joined.start = joined.start.min(other.start.clone());
                 joined.end = joined.end.zip(other.end.clone()).map(|(a, b)| a.max(b));
@@ -33,35 +35,45 @@ impl DeletedRanges {
         }
         let place = ranges.partition_point(|other| other.start < joined.start);
         ranges.insert(place, joined);
-        Self(ranges)
+        Self(Some(ranges.into()))
+    }
+
+    fn ranges(&self) -> &[KeyRange] {
+        self.0.as_deref().unwrap_or_default()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.ranges().is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.ranges().len()
     }
 
     /// The ranges in key order.
     pub(crate) fn iter(&self) -> std::slice::Iter<'_, KeyRange> {
-        self.0.iter()
+        self.ranges().iter()
     }
 
     /// The total length of all bounds.
     pub(crate) fn bytes(&self) -> usize {
         let end = |range: &KeyRange| range.end.as_ref().map_or(0, |end| end.0.len());
-        self.0.iter().map(|range| range.start.0.len() + end(range)).sum()
+        self.ranges()
+            .iter()
+            .map(|range| range.start.0.len() + end(range))
+            .sum()
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        self.0.iter().any(|range| range.contains(key))
+        self.ranges().iter().any(|range| range.contains(key))
     }
 
     /// The first part of a scan that has to read `rest`, which is not empty.
     pub(crate) fn next_part(&self, rest: &KeyRange, reverse: bool) -> ScanPart {
-        let mut in_rest = self.0.iter().filter_map(|deleted| deleted.intersection(rest));
+        let mut in_rest = self
+            .ranges()
+            .iter()
+            .filter_map(|deleted| deleted.intersection(rest));
         let next = if reverse {
             in_rest.next_back()
         } else {
@@ -123,7 +135,7 @@ mod tests {
             }
             let is_deleted = |key: u8| added.iter().any(|range| range.contains(&[key]));
             prop_assert!((0..21).all(|key| deleted.contains(&[key]) == is_deleted(key)));
-            prop_assert!(deleted.0.windows(2).all(|pair| pair[0] < pair[1] && !touch(&pair[0], &pair[1])));
+            prop_assert!(deleted.ranges().windows(2).all(|pair| pair[0] < pair[1] && !touch(&pair[0], &pair[1])));
             let (mut rest, mut seen) = (scanned.clone(), Vec::new());
             while !rest.is_empty() {
                 let part = deleted.next_part(&rest, reverse);

@@ -121,7 +121,7 @@ impl Processor {
             check_answer(&values, request)?;
         }
         for Mutation { key, value } in &request.mutations {
-            txn.write(key.clone(), value.clone())?;
+            txn.write_shared(key.clone(), value.clone())?;
         }
         let ending = self.commit(&txn, deadline).await;
         *attempts = txn.attempts();

@@ -282,10 +282,10 @@ impl<P: Protocol> Mux<P> {
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         P::set_id(&mut request, id);
-        let permit = match tokio::time::timeout_at(deadline, connection.queue.reserve()).await {
-            Ok(Ok(permit)) => permit,
-            Ok(Err(_)) => return Err(CallError::NotSent(self.named("the stream ended"))),
-            Err(_) => return Err(CallError::NotSent(self.named("its queue stayed full"))),
+        let permit = match connection.queue.try_reserve() {
+            Ok(permit) => permit,
+            // Boxed because few calls need it.
+            Err(_) => Box::pin(self.wait_for_room(&connection, deadline)).await?,
         };
         let (answer, answered) = oneshot::channel();
         {
@@ -307,7 +307,11 @@ impl<P: Protocol> Mux<P> {
         permit.send(request);
         let mut answered = answered;
         match tokio::time::timeout_at(deadline, &mut answered).await {
-            Ok(Ok(result)) => result,
+            Ok(Ok(result)) => {
+                // Delivering the result has removed the call.
+                std::mem::forget(call);
+                result
+            }
             Ok(Err(_)) => Err(CallError::Lost(self.named("the stream ended"))),
             Err(_) => match call.withdraw() {
                 Some(false) => Err(CallError::NotSent(self.named("not sent in time"))),
@@ -316,6 +320,18 @@ impl<P: Protocol> Mux<P> {
                     .try_recv()
                     .unwrap_or_else(|_| Err(CallError::Lost(self.named("no answer in time")))),
             },
+        }
+    }
+
+    async fn wait_for_room<'a>(
+        &self,
+        connection: &'a Connection<P>,
+        deadline: Instant,
+    ) -> Result<mpsc::Permit<'a, P::Request>, CallError> {
+        match tokio::time::timeout_at(deadline, connection.queue.reserve()).await {
+            Ok(Ok(permit)) => Ok(permit),
+            Ok(Err(_)) => Err(CallError::NotSent(self.named("the stream ended"))),
+            Err(_) => Err(CallError::NotSent(self.named("its queue stayed full"))),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Groups the keys of a commit by range, and chooses the home.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use meridian_rpc::KvError;
@@ -12,8 +12,8 @@ use meridian_types::{Key, KeyRange, RangeMap, StreamId};
 /// What a transaction writes and checks in one range.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RangePart {
-    /// The keys it writes there.
-    pub(crate) written: Vec<Key>,
+    /// The positions of the keys it writes there, among all of its written keys.
+    pub(crate) written: Range<usize>,
     /// The reads to be checked there.
     pub(crate) reads: Vec<ReadRange>,
     /// The parts of the deleted ranges there.
@@ -31,48 +31,63 @@ impl RangePart {
 pub(crate) struct Plan {
     /// The version of the range map used for grouping.
     pub(crate) map_version: u64,
-    parts: BTreeMap<StreamId, RangePart>,
+    /// In the order of the streams. Most transactions have one.
+    parts: Vec<(StreamId, RangePart)>,
 }
 
 impl Plan {
-    /// Groups keys and ranges by the ranges of the map.
+    /// Groups keys and ranges by the ranges of the map. `written` must be sorted.
     pub(crate) fn new(
         map: &RangeMap,
         written: &[Key],
         deleted: &[KeyRange],
         reads: &[KeyRange],
     ) -> KvResult<Self> {
-        let mut parts: BTreeMap<StreamId, RangePart> = BTreeMap::new();
-        for key in written {
+        debug_assert!(written.is_sorted(), "the keys of a range must be neighbours");
+        let mut plan = Self {
+            map_version: map.version,
+            parts: Vec::with_capacity(1),
+        };
+        for (position, key) in written.iter().enumerate() {
             let entry = map.lookup(key);
             let entry =
                 entry.ok_or_else(|| KvError::unavailable(format!("no range holds key {}", ShortKey(key))))?;
-            parts.entry(entry.stream).or_default().written.push(key.clone());
+            let keys = &mut plan.part_mut(entry.stream).written;
+            *keys = position - keys.len()..position + 1;
         }
         for range in reads {
             for entry in map.overlapping(range) {
                 if let Some(read) = entry.keys.intersection(range) {
-                    parts.entry(entry.stream).or_default().reads.push(read.into());
+                    plan.part_mut(entry.stream).reads.push(read.into());
                 }
             }
         }
         for range in deleted {
             for entry in map.overlapping(range) {
                 if let Some(part) = entry.keys.intersection(range) {
-                    let deleted = &mut parts.entry(entry.stream).or_default().deleted;
-                    deleted.push(part.into());
+                    plan.part_mut(entry.stream).deleted.push(part.into());
                 }
             }
         }
-        Ok(Self {
-            map_version: map.version,
-            parts,
-        })
+        Ok(plan)
+    }
+
+    /// Adds the part if it is missing.
+    fn part_mut(&mut self, stream: StreamId) -> &mut RangePart {
+        let index = self.find(stream).unwrap_or_else(|index| {
+            self.parts.insert(index, (stream, RangePart::default()));
+            index
+        });
+        &mut self.parts[index].1
+    }
+
+    fn find(&self, stream: StreamId) -> Result<usize, usize> {
+        self.parts.binary_search_by_key(&stream, |(stream, _)| *stream)
     }
 
     /// The streams that the transaction touches.
     pub(crate) fn streams(&self) -> impl Iterator<Item = StreamId> + '_ {
-        self.parts.keys().copied()
+        self.parts.iter().map(|(stream, _)| *stream)
     }
 
     /// Whether the transaction touches no range besides the home.
@@ -82,12 +97,12 @@ impl Plan {
 
     /// The part in one stream's range.
     pub(crate) fn part(&self, stream: StreamId) -> Option<&RangePart> {
-        self.parts.get(&stream)
+        Some(&self.parts.get(self.find(stream).ok()?)?.1)
     }
 
     /// The parts in all ranges besides the home.
     pub(crate) fn others(&self, home: StreamId) -> impl Iterator<Item = (StreamId, &RangePart)> {
-        let others = self.parts.iter().filter(move |(stream, _)| **stream != home);
+        let others = self.parts.iter().filter(move |(stream, _)| *stream != home);
         others.map(|(stream, part)| (*stream, part))
     }
 
@@ -140,11 +155,11 @@ mod tests {
         let plan = Plan::new(&map(), &keys(&["a", "fz", "g", "o"]), &[], &reads).unwrap();
         let part = |stream| plan.part(StreamId(stream)).unwrap();
         let read = |start, end| ReadRange::from(range(start, end));
-        assert_eq!(part(1).written, keys(&["a", "fz"]));
+        assert_eq!(part(1).written, 0..2);
         assert_eq!(part(1).reads, [read("b", Some("c")), read("f", Some("g"))]);
-        assert_eq!(part(2).written, keys(&["g", "o"]));
+        assert_eq!(part(2).written, 2..4);
         assert_eq!(part(2).reads, [read("g", Some("p"))]);
-        assert_eq!(part(3).written, []);
+        assert!(part(3).written.is_empty());
         assert_eq!(part(3).reads, [read("x", None)]);
         let others: Vec<u64> = plan.others(StreamId(2)).map(|(stream, _)| stream.0).collect();
         assert_eq!(others, [1, 3]);

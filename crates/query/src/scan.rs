@@ -77,7 +77,7 @@ pub(crate) struct Scan {
     checked: bool,
     overlay: Overlay,
     /// What the transaction had deleted: storage is not asked for these keys.
-    deleted: Arc<DeletedRanges>,
+    deleted: DeletedRanges,
     /// The keys that have not been read yet.
     rest: KeyRange,
     /// Rows that were read but not returned yet.
@@ -98,7 +98,7 @@ impl Scan {
         txn: Arc<Txn>,
         spec: ScanSpec,
         checked: bool,
-        (own, deleted): (Vec<(Key, Buffered)>, Arc<DeletedRanges>),
+        (own, deleted): (Vec<(Key, Buffered)>, DeletedRanges),
         held: Reservation,
     ) -> Self {
         Self {

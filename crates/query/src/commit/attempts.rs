@@ -44,7 +44,7 @@ struct AttemptState {
     /// owner.
     may_be_decided: bool,
     /// The error to return when no time is left for another attempt.
-    last_error: KvError,
+    last_error: Option<KvError>,
 }
 
 impl AttemptState {
@@ -65,7 +65,7 @@ impl Processor {
         let mut state = AttemptState {
             current: None,
             may_be_decided: false,
-            last_error: too_late(),
+            last_error: None,
         };
         let ended = self
             .try_until(prepared, Deadlines::until(deadline), &mut state)
@@ -110,7 +110,7 @@ impl Processor {
             // A request sent after its deadline could arrive when no node remembers any more what
             // the client was told.
             if Instant::now() >= deadlines.client {
-                return Err(state.last_error.clone());
+                return Err(state.last_error.take().unwrap_or_else(too_late));
             }
             let attempt = *state
                 .current
@@ -132,7 +132,7 @@ impl Processor {
                     (Verdict::Refused(refusal.error), Duration::ZERO)
                 }
                 Some(refusal) if is_over => {
-                    state.last_error = refusal.error;
+                    state.last_error = Some(refusal.error);
                     (Verdict::GivenUp, refusal.pause)
                 }
                 _ => (verdict, Duration::ZERO),
@@ -157,17 +157,17 @@ impl Processor {
                     at_least
                 }
                 Verdict::RetrySame(error, pause) => {
-                    state.last_error = error;
+                    state.last_error = Some(error);
                     pause
                 }
                 Verdict::NotSent(error) => {
-                    state.last_error = error;
+                    state.last_error = Some(error);
                     Duration::ZERO
                 }
             };
             let failed = Instant::now();
             if !backoff.pause(pause, deadlines.last_attempt).await {
-                return Err(state.last_error.clone());
+                return Err(state.last_error.take().unwrap_or_else(too_late));
             }
             prepared.span.step(Kind::Retry, failed);
         }

@@ -170,7 +170,10 @@ fn prepare_request(
         start: prepared.start.0,
         blind: prepared.is_blind,
         stream: stream.0,
-        keys: part.written.iter().map(|key| key.0.clone()).collect(),
+        keys: prepared.written[part.written.clone()]
+            .iter()
+            .map(|key| key.0.clone())
+            .collect(),
         reads: part.reads.clone(),
         home_node: home_node.0.clone(),
         timeout_ms: 0,

@@ -77,18 +77,14 @@ impl Processor {
                 .boxed(),
         };
         let mut refusal: Option<VoteRefusal> = None;
-        let mut until = if is_single_range {
-            deadlines.client + AFTER_REFUSAL
-        } else {
-            deadlines.last_attempt
-        };
+        let mut until = deadlines.last_attempt;
         let verdict = loop {
             tokio::select! {
                 biased;
                 // Check the decision first: it says more than an error of the stream after it.
                 decided = &mut decision_notice => break self.wait_until_durable(call, &decided, answer).await,
                 answer = &mut answer => {
-                    call.note(None, home_trace(&answer));
+                    call.note(None, || home_trace(&answer));
                     break self.interpret_answer(prepared, attempt, is_single_range, answer, &mut refusal);
                 }
                 refused = &mut votes, if refusal.is_none() => {
@@ -96,8 +92,9 @@ impl Processor {
                     refusal = Some(refused);
                     until = until.min(Instant::now() + AFTER_REFUSAL);
                 }
-                // No decision arrived in time, so the caller resolves the attempt.
-                () = tokio::time::sleep_until(until) => break Verdict::Unknown,
+                // No decision arrived in time, so the caller resolves the attempt. In one range, the
+                // call's own deadline ends the wait.
+                () = async move { tokio::time::sleep_until(until).await }, if !is_single_range => break Verdict::Unknown,
             }
         };
         Sent { verdict, refusal }
@@ -177,7 +174,7 @@ impl Processor {
             biased;
             answer = &mut answer => match answer {
                 Ok(Some(decision::Result::Committed(committed))) => {
-                    call.note(Some((heard, call.node.0.clone())), committed.trace);
+                    call.note(Some(heard), || committed.trace);
                     return Verdict::Committed(Timestamp(committed.commit));
                 }
                 _ => self.owners.forget(attempt.home, attempt.home_epoch),
@@ -242,12 +239,13 @@ impl Processor {
 }
 
 impl Call<'_> {
-    /// Records an answer that arrived now. `heard`: when the decision arrived, if it came before
-    /// the answer, and which node reported the record as durable.
-    fn note(&self, heard: Option<(Instant, String)>, trace: Option<HomeTrace>) {
-        let (until, by) = heard.unzip();
-        let learned = until.map(|heard| heard.elapsed()).zip(by);
-        self.add(until.unwrap_or_else(Instant::now), learned, trace);
+    /// Records the home's answer, which arrived now. `heard`: when the decision arrived, if it came
+    /// before the answer.
+    fn note(&self, heard: Option<Instant>, trace: impl FnOnce() -> Option<HomeTrace>) {
+        if self.prepared.span.is_on() {
+            let learned = heard.map(|heard| (heard.elapsed(), self.node.0.clone()));
+            self.add(heard.unwrap_or_else(Instant::now), learned, trace());
+        }
     }
 
     /// Records the call. `until`: when the decision or the answer arrived.

@@ -23,23 +23,51 @@ impl Txn {
         deadline: Instant,
         span: &Span,
     ) -> KvResult<Timestamp> {
-        let asked = Instant::now();
-        let choose = || self.choose_start(processor, keys, deadline);
         if is_broken(Rule::StartFixed) {
-            return choose().await;
+            return Box::pin(self.choose_start(processor, keys, deadline)).await;
         }
         if let Some(start) = self.start.get() {
             return Ok(*start);
         }
-        match tokio::time::timeout_at(deadline, self.start.get_or_try_init(choose)).await {
-            Ok(start) => {
-                span.step(v1::hop::Kind::Snapshot, asked);
-                start.copied()
-            }
+        let asked = Instant::now();
+        let start = match self.start_at_once(processor) {
+            Some(start) => Ok(start),
+            // Boxed because few transactions need it.
+            None => Box::pin(self.wait_for_start(processor, keys, deadline)).await,
+        };
+        span.step(v1::hop::Kind::Snapshot, asked);
+        start
+    }
+
+    /// Fixes the snapshot at the present, unless that needs a wait or another caller is earlier.
+    fn start_at_once(&self, processor: &Processor) -> Option<Timestamp> {
+        let now = present(processor);
+        let is_possible = self.options.snapshot == Snapshot::Present
+            && now >= self.options.min_start
+            && !self.is_too_old(processor, now);
+        (is_possible && self.start.set(now).is_ok()).then(|| self.log_started(now, true))
+    }
+
+    async fn wait_for_start(
+        &self,
+        processor: &Processor,
+        keys: &KeyRange,
+        deadline: Instant,
+    ) -> KvResult<Timestamp> {
+        let chosen = self
+            .start
+            .get_or_try_init(|| self.choose_start(processor, keys, deadline));
+        match tokio::time::timeout_at(deadline, chosen).await {
+            Ok(start) => start.copied(),
             Err(_) => Err(KvError::DeadlineExceeded {
                 waiting_for: "waiting for the clock to reach the requested snapshot".to_owned(),
             }),
         }
+    }
+
+    /// The age by the clock. Timers stop while a machine is suspended.
+    fn is_too_old(&self, processor: &Processor, now: Timestamp) -> bool {
+        now.since(self.begun_at) > processor.config.max_age()
     }
 
     /// Whether the snapshot is fixed. Reads fix it even if they find only own writes.
@@ -55,13 +83,9 @@ impl Txn {
         keys: &KeyRange,
         deadline: Instant,
     ) -> KvResult<Timestamp> {
-        let clock = &*processor.env.clock;
         let min_start = self.options.min_start;
         let now = loop {
-            let now = match is_broken(Rule::StartLatest) {
-                true => clock.now().earliest,
-                false => clock.now().latest,
-            };
+            let now = present(processor);
             if now >= min_start {
                 break now;
             }
@@ -69,12 +93,9 @@ impl Txn {
             tokio::time::sleep(min_start.since(now).min(Duration::from_secs(1))).await;
         };
         match self.options.snapshot {
-            // Check the age by the clock too, because timers stop while a machine is suspended.
-            Snapshot::Present if now.since(self.begun_at) > processor.config.max_age() => {
-                Err(KvError::Aborted {
-                    why: format!("it began {:?} ago; begin again", now.since(self.begun_at)),
-                })
-            }
+            Snapshot::Present if self.is_too_old(processor, now) => Err(KvError::Aborted {
+                why: format!("it began {:?} ago; begin again", now.since(self.begun_at)),
+            }),
             Snapshot::Present => Ok(self.log_started(now, true)),
             Snapshot::At(at) => Ok(self.log_started(at, false)),
             Snapshot::NotOlderThan(staleness) => {
@@ -86,8 +107,7 @@ impl Txn {
                 let mut closed = Timestamp::ZERO;
                 for keys in [&KeyRange::all(), keys] {
                     if closed < oldest {
-                        let asked = Box::pin(processor.storage.closed(keys, deadline));
-                        closed = asked.await.unwrap_or(oldest);
+                        closed = processor.storage.closed(keys, deadline).await.unwrap_or(oldest);
                     }
                 }
                 let _ = self.closed.set(closed);
@@ -138,5 +158,14 @@ impl Txn {
         let txn = self.id.0.as_u128();
         tracing::trace!(target: events::TARGET, event = "started", txn, start = start.0, present);
         start
+    }
+}
+
+/// R1: at or above every commit that was acknowledged before.
+fn present(processor: &Processor) -> Timestamp {
+    let now = processor.env.clock.now();
+    match is_broken(Rule::StartLatest) {
+        true => now.earliest,
+        false => now.latest,
     }
 }

@@ -85,8 +85,7 @@ impl Session {
         self.complete(self.output.answer(id, result));
     }
 
-    /// A reply that waits for room counts as an operation in progress. If the client is gone, the
-    /// session notices that by itself.
+    /// A reply that waits for room counts as an operation in progress.
     fn complete(&mut self, sending: Sending) {
         if let Either::Right(waiting) = sending {
             self.running.push(waiting.map(CompletedOp::standalone).boxed());

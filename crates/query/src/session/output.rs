@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::{BoxFuture, Either, Ready, ready};
 use meridian_rpc::KvError;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{GetResponse, SessionReply};
-use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::mpsc;
 
 use crate::processor::Processor;
 
@@ -40,26 +39,53 @@ pub(super) type Sending = Either<Ready<bool>, BoxFuture<'static, bool>>;
 
 /// The sender of replies.
 pub(super) struct Output {
-    queue: mpsc::Sender<Queued>,
+    queue: ReplyQueue,
     pub(super) processor: Arc<Processor>,
 }
 
+struct ReplyQueue {
+    sender: mpsc::Sender<Queued>,
+    /// How long a reply waits for room.
+    patience: Duration,
+    /// Each reply that waits has a clone. Later replies must not overtake it.
+    waiters: Arc<()>,
+}
+
+impl ReplyQueue {
+    fn new(sender: mpsc::Sender<Queued>, patience: Duration) -> Self {
+        Self {
+            sender,
+            patience,
+            waiters: Arc::default(),
+        }
+    }
+
+    fn send(&self, queued: Queued) -> Sending {
+        if Arc::strong_count(&self.waiters) == 1
+            && let Ok(room) = self.sender.try_reserve()
+        {
+            room.send(queued);
+            return Either::Left(ready(true));
+        }
+        let (sender, patience, waiter) = (self.sender.clone(), self.patience, self.waiters.clone());
+        Either::Right(Box::pin(async move {
+            let sent = sender.send_timeout(queued, patience).await;
+            drop(waiter);
+            sent.is_ok()
+        }))
+    }
+}
+
 impl Output {
-    pub(super) fn new(queue: mpsc::Sender<Queued>, processor: Arc<Processor>) -> Self {
+    /// Gives up on a client that reads nothing for `slow_client_ms`.
+    pub(super) fn new(sender: mpsc::Sender<Queued>, processor: Arc<Processor>) -> Self {
+        let queue = ReplyQueue::new(sender, Duration::from_millis(processor.config.slow_client_ms));
         Self { queue, processor }
     }
 
-    /// Sends a reply at once if the queue has room. Otherwise the result must be awaited; it gives
-    /// up on a client that reads nothing for `slow_client_ms`.
+    /// Sends a reply at once if it can. Otherwise the result must be awaited.
     pub(super) fn send(&self, queued: Queued) -> Sending {
-        match self.queue.try_send(queued) {
-            Err(TrySendError::Full(queued)) => {
-                let queue = self.queue.clone();
-                let patience = Duration::from_millis(self.processor.config.slow_client_ms);
-                Either::Right(async move { queue.send_timeout(queued, patience).await.is_ok() }.boxed())
-            }
-            sent => Either::Left(ready(sent.is_ok())),
-        }
+        self.queue.send(queued)
     }
 
     /// Sends the result of an operation.
@@ -71,7 +97,7 @@ impl Output {
 
     /// Returns when the client is gone.
     pub(super) async fn closed(&self) {
-        self.queue.closed().await;
+        self.queue.sender.closed().await;
     }
 }
 
@@ -91,4 +117,27 @@ pub(super) fn size(queued: &Queued) -> usize {
         _ => 0,
     };
     content + 64
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_rpc::v1::SessionClosing;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_does_not_overtake_one_that_waits_for_room() {
+        let (sender, mut replies) = mpsc::channel(2);
+        let queue = ReplyQueue::new(sender, Duration::from_secs(1));
+        let send = |id| queue.send(Queued::new(id, Reply::Closing(SessionClosing {})));
+        let mut take = || std::iter::from_fn(|| Some(replies.try_recv().ok()?.reply.id)).collect::<Vec<_>>();
+        assert!(send(1).await && send(2).await);
+        let third = send(3);
+        assert_eq!(take(), [1, 2]);
+        let fourth = send(4);
+        assert!(third.await && fourth.await);
+        assert!(!send(5).await, "the client reads nothing");
+        assert_eq!(take(), [3, 4]);
+        assert!(matches!(send(6), Either::Left(_)), "no reply waits any more");
+    }
 }

@@ -251,14 +251,15 @@ impl Txn {
 
     /// Buffers a write. If it is refused, nothing changes.
     pub(crate) fn write(&self, key: Bytes, value: Option<Bytes>) -> KvResult<()> {
-        self.write_shared(compact(key), value.map(compact))
+        self.write_shared(key, value.map(compact))
     }
 
-    /// Like [`Self::write`], without a copy: for a request that stays in memory until the commit.
+    /// Like [`Self::write`], without a copy of the value: for a request that stays in memory until
+    /// its writes are encoded. The key is copied, because a commit can outlive its request.
     pub(crate) fn write_shared(&self, key: Bytes, value: Option<Bytes>) -> KvResult<()> {
         WriteBuffer::check(&key, value.as_ref())?;
         self.rights.write(&key)?;
-        self.change(|state| state.write(Key(key), value))
+        self.change(|state| state.write(Key(compact(key)), value))
     }
 
     /// Deletes all keys of a range without reading them. If it is refused, nothing changes.

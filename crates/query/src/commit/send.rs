@@ -92,8 +92,8 @@ impl Processor {
                     refusal = Some(refused);
                     until = until.min(Instant::now() + AFTER_REFUSAL);
                 }
-                // No decision arrived in time, so the caller resolves the attempt. In one range, the
-                // call's own deadline ends the wait.
+                // No decision arrived in time, so the caller resolves the attempt. In one range,
+                // the call's own deadline ends the wait.
                 () = async move { tokio::time::sleep_until(until).await }, if !is_single_range => break Verdict::Unknown,
             }
         };

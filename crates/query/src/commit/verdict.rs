@@ -73,7 +73,7 @@ impl Processor {
             epoch,
             ..
         } = refused;
-        let key = Key(key);
+        let key = own_key(&key);
         match reason {
             Reason::WrongEpoch => {
                 let current = Epoch(epoch);
@@ -149,7 +149,7 @@ impl VoteRefusal {
         let with = Timestamp(refused.with);
         let reason = refused.reason();
         let Refused { key, message, .. } = refused;
-        let key = Key(key);
+        let key = own_key(&key);
         Some(match reason {
             Reason::WrongEpoch | Reason::NotReady | Reason::Overloaded => return None,
             Reason::Held => Self::temporary(KvError::Conflict { key, with }, pause),
@@ -168,6 +168,12 @@ impl VoteRefusal {
     }
 }
 
+/// An ended transaction keeps its error. An owner in this process returns a slice of the request,
+/// which would keep all of its values in memory.
+fn own_key(key: &[u8]) -> Key {
+    Key::from(key)
+}
+
 fn start_ahead(message: &str) -> KvError {
     KvError::unavailable(named(
         "this node's clock is too far ahead of the adjudicator's",
@@ -180,5 +186,27 @@ fn named(what: &str, message: &str) -> String {
         what.to_owned()
     } else {
         format!("{what}: {message}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn a_conflict_does_not_keep_the_request_in_memory() {
+        let request = Bytes::from(b"key and a large value".to_vec());
+        let refusal = VoteRefusal::from_participant(Refused {
+            reason: Reason::Conflict.into(),
+            key: request.slice(..3),
+            ..Refused::default()
+        });
+        let Some(KvError::Conflict { key, .. }) = refusal.map(|refusal| refusal.error) else {
+            panic!("not a conflict");
+        };
+        assert!(request.is_unique());
+        assert_eq!(key, Key::from("key"));
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use meridian_metrics::{Counters, Histogram, names};
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::v1::session_op::Op;
 
 use crate::txn::Ending;
 
@@ -71,28 +70,6 @@ pub(crate) enum Operation {
     Outcome,
 }
 
-impl Operation {
-    /// How an operation is timed. `None` for those that take effect at once.
-    pub(crate) fn of(op: &Op) -> Option<Self> {
-        match op {
-            Op::Get(_) => Some(Self::Get),
-            Op::BatchGet(_) => Some(Self::BatchGet),
-            Op::DeleteRange(_) => Some(Self::DeleteRange),
-            Op::Scan(_) | Op::ScanNext(_) => Some(Self::ScanPage),
-            Op::Commit(_) => Some(Self::Commit),
-            Op::Execute(_) => Some(Self::Execute),
-            Op::Outcome(_) => Some(Self::Outcome),
-            Op::Begin(_)
-            | Op::Put(_)
-            | Op::Delete(_)
-            | Op::ClearRange(_)
-            | Op::Savepoint(_)
-            | Op::RollbackTo(_)
-            | Op::Rollback(_) => None,
-        }
-    }
-}
-
 impl Figures {
     /// Counts the result of a commit.
     pub(crate) fn count(&self, ending: &Ending) {
@@ -119,8 +96,8 @@ impl Figures {
     }
 
     /// Records the duration of a session's operation.
-    pub(crate) fn time(&self, operation: Option<Operation>, took: Duration) {
-        if let Some(histogram) = operation.and_then(|operation| self.operations.get(operation as usize)) {
+    pub(crate) fn time(&self, operation: Operation, took: Duration) {
+        if let Some(histogram) = self.operations.get(operation as usize) {
             histogram.record(took);
         }
     }

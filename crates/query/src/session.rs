@@ -40,7 +40,7 @@ use crate::client::Client;
 use crate::processor::Processor;
 use output::{Output, Queued};
 use piggyback::Piggyback;
-use table::{CompletedKind, CompletedOp, ScanSlot, Table};
+use table::{CompletedOp, ScanSlot, Table};
 
 /// Most replies that wait to be sent.
 const OUTPUT_QUEUE: usize = 256;
@@ -184,9 +184,8 @@ impl Session {
             kind,
             answered,
         } = done;
-        let exclusive = matches!(kind, CompletedKind::Exclusive);
         self.finish_page(place.txn, kind);
-        self.table.on_done(place, exclusive);
+        self.table.on_done(place);
         self.start_waiting(place.txn);
         answered
     }

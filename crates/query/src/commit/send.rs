@@ -84,7 +84,7 @@ impl Processor {
                 // Check the decision first: it says more than an error of the stream after it.
                 decided = &mut decision_notice => break self.wait_until_durable(call, &decided, answer).await,
                 answer = &mut answer => {
-                    call.note(None, || home_trace(&answer));
+                    call.note(None, home_trace(&answer));
                     break self.interpret_answer(prepared, attempt, is_single_range, answer, &mut refusal);
                 }
                 refused = &mut votes, if refusal.is_none() => {
@@ -174,7 +174,7 @@ impl Processor {
             biased;
             answer = &mut answer => match answer {
                 Ok(Some(decision::Result::Committed(committed))) => {
-                    call.note(Some(heard), || committed.trace);
+                    call.note(Some(heard), committed.trace);
                     return Verdict::Committed(Timestamp(committed.commit));
                 }
                 _ => self.owners.forget(attempt.home, attempt.home_epoch),
@@ -241,10 +241,10 @@ impl Processor {
 impl Call<'_> {
     /// Records the home's answer, which arrived now. `heard`: when the decision arrived, if it came
     /// before the answer.
-    fn note(&self, heard: Option<Instant>, trace: impl FnOnce() -> Option<HomeTrace>) {
+    fn note(&self, heard: Option<Instant>, trace: Option<HomeTrace>) {
         if self.prepared.span.is_on() {
             let learned = heard.map(|heard| (heard.elapsed(), self.node.0.clone()));
-            self.add(heard.unwrap_or_else(Instant::now), learned, trace());
+            self.add(heard.unwrap_or_else(Instant::now), learned, trace);
         }
     }
 

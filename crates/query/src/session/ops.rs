@@ -104,7 +104,7 @@ impl Session {
         &self,
         id: u64,
         place: Place,
-        operation: Option<Operation>,
+        operation: Operation,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Started {
         Started {
@@ -119,13 +119,13 @@ impl Session {
 
     fn execute(&self, id: u64, request: ExecuteRequest, deadline: Instant) -> KvResult<Work> {
         let permit = self.processor.admit()?;
-        let op = self.started(id, Place::NONE, Some(Operation::Execute), Some(permit));
+        let op = self.started(id, Place::NONE, Operation::Execute, Some(permit));
         let client = self.client.clone();
         Ok(Box::pin(async move {
             // Clients that use sessions must accept the largest messages.
             let most = limits::MAX_MESSAGE_BYTES as u64;
             let executed = op.processor().execute(request, &client, most, deadline).await;
-            op.finish(CompletedKind::Shared, executed.map(Reply::Executed))
+            op.finish(CompletedKind::Final, executed.map(Reply::Executed))
                 .await
         }))
     }
@@ -133,11 +133,10 @@ impl Session {
     fn outcome(&self, id: u64, request: OutcomeRequest, deadline: Instant) -> KvResult<Work> {
         let permit = self.processor.admit()?;
         let token = outcome_token(&request)?;
-        let op = self.started(id, Place::NONE, Some(Operation::Outcome), Some(permit));
+        let op = self.started(id, Place::NONE, Operation::Outcome, Some(permit));
         Ok(Box::pin(async move {
             let outcome = op.processor().outcome(token, deadline).await;
-            op.finish(CompletedKind::Shared, outcome.map(Reply::Outcome))
-                .await
+            op.finish(CompletedKind::Final, outcome.map(Reply::Outcome)).await
         }))
     }
 
@@ -181,6 +180,7 @@ impl Session {
 
     /// Starts an operation of a transaction whose turn has come.
     fn start(&mut self, op: SessionOp) {
+        let exclusive = is_exclusive(&op);
         let SessionOp {
             id,
             txn: number,
@@ -218,8 +218,11 @@ impl Session {
                     Err(error) => self.answer(id, Err(error)),
                 };
             }
-            Op::Commit(request) => Ok(self.commit(id, number, txn, request, deadline)),
-            read => self.read(id, number, read, txn, deadline),
+            Op::Commit(request) => {
+                let place = self.table.on_start(number, exclusive);
+                Ok(self.commit(id, place, txn, request, deadline))
+            }
+            read => self.read(id, number, exclusive, read, txn, deadline),
         };
         self.launch(id, work);
     }
@@ -232,37 +235,44 @@ impl Session {
         }
     }
 
-    fn read(&mut self, id: u64, number: u64, op: Op, txn: Arc<Txn>, deadline: Instant) -> KvResult<Work> {
+    fn read(
+        &mut self,
+        id: u64,
+        number: u64,
+        exclusive: bool,
+        op: Op,
+        txn: Arc<Txn>,
+        deadline: Instant,
+    ) -> KvResult<Work> {
         let permit = self.processor.admit()?;
-        let operation = Operation::of(&op);
-        let start = |exclusive| {
+        let start = |operation| {
             let place = self.table.on_start(number, exclusive);
             self.started(id, place, operation, Some(permit))
         };
         Ok(match op {
             Op::Get(get) => {
                 let issued = txn.issue_get(vec![get.key], get.for_update)?.numbered(id);
-                let op = start(false);
+                let op = start(Operation::Get);
                 Box::pin(async move {
                     let got = issued.run_one(op.processor(), deadline).await;
-                    op.finish(CompletedKind::Shared, got.map(Reply::Value)).await
+                    op.finish(CompletedKind::Final, got.map(Reply::Value)).await
                 })
             }
             Op::BatchGet(get) => {
                 let issued = txn.issue_get(get.keys, get.for_update)?.numbered(id);
-                let op = start(false);
+                let op = start(Operation::BatchGet);
                 Box::pin(async move {
                     let got = issued.run_batch(op.processor(), deadline).await;
-                    op.finish(CompletedKind::Shared, got.map(Reply::Values)).await
+                    op.finish(CompletedKind::Final, got.map(Reply::Values)).await
                 })
             }
             Op::DeleteRange(range) => {
                 let spec = delete_range_spec(range)?;
-                let op = start(true);
+                let op = start(Operation::DeleteRange);
                 Box::pin(async move {
                     let deleted = op.processor().delete_range(&txn, spec, deadline).await;
                     let reply = deleted.map(|deleted| Reply::Deleted(DeleteRangeResponse { deleted }));
-                    op.finish(CompletedKind::Exclusive, reply).await
+                    op.finish(CompletedKind::Final, reply).await
                 })
             }
             _ => return Err(KvError::internal("not an operation of a transaction")),
@@ -270,9 +280,9 @@ impl Session {
     }
 
     fn commit(
-        &mut self,
+        &self,
         id: u64,
-        number: u64,
+        place: Place,
         txn: Arc<Txn>,
         mut request: CommitRequest,
         deadline: Instant,
@@ -281,12 +291,11 @@ impl Session {
             .waits_for_turn
             .then(|| self.turn_waits.clone().try_acquire_owned());
         request.waits_for_turn = matches!(turn_wait, Some(Ok(_)));
-        let place = self.table.on_start(number, true);
-        let op = self.started(id, place, Some(Operation::Commit), None);
+        let op = self.started(id, place, Operation::Commit, None);
         Box::pin(async move {
             let committed = commit(&op, &txn, &request, deadline).await;
             drop(turn_wait);
-            op.finish(CompletedKind::Exclusive, committed).await
+            op.finish(CompletedKind::Final, committed).await
         })
     }
 
@@ -325,7 +334,7 @@ impl Session {
         });
         slot.scan = None;
         let place = self.table.on_start(number, false);
-        let op = self.started(id, place, Some(Operation::ScanPage), Some(permit));
+        let op = self.started(id, place, Operation::ScanPage, Some(permit));
         self.running.push(Box::pin(async move {
             let page = scan.next_page(op.processor(), deadline).await;
             let rest = page.as_ref().is_ok_and(|page| !page.last).then_some(scan);

@@ -18,7 +18,7 @@ use crate::processor::Processor;
 pub(super) struct Started {
     pub(super) id: u64,
     pub(super) place: Place,
-    pub(super) operation: Option<Operation>,
+    pub(super) operation: Operation,
     /// Counts it as in progress on this node. A commit needs none.
     pub(super) permit: Option<OwnedSemaphorePermit>,
     pub(super) output: Arc<Output>,

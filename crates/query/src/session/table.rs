@@ -50,6 +50,8 @@ pub(super) struct Place {
     pub(super) txn: u64,
     /// The slot's generation.
     generation: u64,
+    /// The other operations of the transaction wait for it.
+    is_exclusive: bool,
 }
 
 impl Place {
@@ -57,6 +59,7 @@ impl Place {
     pub(super) const NONE: Self = Self {
         txn: 0,
         generation: u64::MAX,
+        is_exclusive: false,
     };
 }
 
@@ -73,7 +76,7 @@ impl CompletedOp {
     pub(super) fn standalone(answered: bool) -> Self {
         Self {
             place: Place::NONE,
-            kind: CompletedKind::Shared,
+            kind: CompletedKind::Final,
             answered,
         }
     }
@@ -81,9 +84,8 @@ impl CompletedOp {
 
 /// The kind of an operation that has ended.
 pub(super) enum CompletedKind {
-    Shared,
-    /// Operations that waited for it may start.
-    Exclusive,
+    /// It has sent its last reply.
+    Final,
     /// A page of the scan with this id was read. The scan is `None` if it has ended.
     Page(u64, Option<Box<Scan>>),
 }
@@ -141,16 +143,17 @@ impl Table {
         Place {
             txn: number,
             generation: slot.generation,
+            is_exclusive: exclusive,
         }
     }
 
     /// Records the end of an operation.
-    pub(super) fn on_done(&mut self, place: Place, exclusive: bool) {
+    pub(super) fn on_done(&mut self, place: Place) {
         if let Some(slot) = self.slots.get_mut(&place.txn)
             && slot.generation == place.generation
         {
             slot.running = slot.running.saturating_sub(1);
-            slot.exclusive &= !exclusive;
+            slot.exclusive &= !place.is_exclusive;
         }
     }
 

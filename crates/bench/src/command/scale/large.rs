@@ -2,7 +2,7 @@
 //! restarting its nodes.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::args::{Part, ScaleArgs};
 use super::cluster::Cluster;
-use super::page_cache;
+use super::page_cache::{self, Disk};
 use super::recovery::{time_to_read, time_to_write};
 use super::result::{LoadingRate, Measurement, ReadTimes, RestartTimes};
 use crate::data::load_users;
@@ -100,12 +100,13 @@ pub(super) async fn measure_reads(
     let mut results = Vec::new();
     for (clients, number) in CLIENTS.into_iter().zip(0..) {
         // Some systems drop pages that were not used for a while.
-        page_cache::fill(&dirs).map_err(Error::system("meridian", "cannot read the files of storage"))?;
+        page_cache::fill(&dirs).map_err(unreadable())?;
         results.extend(read_keys(cluster, args, "get, with page cache", clients, number).await?);
     }
     let names = [
         "in turns, with page cache: any key",
         "in turns, with page cache: a cached key",
+        "in turns, with page cache: 4 KiB from the disk",
     ];
     results.extend(read_in_turns(cluster, args, names, 1).await?);
     for (clients, number) in CLIENTS.into_iter().zip(100..) {
@@ -130,14 +131,16 @@ pub(super) async fn measure_reads(
         let names = [
             "in turns, with limited memory: any key",
             "in turns, with limited memory: a cached key",
+            "in turns, with limited memory: 4 KiB from the disk",
         ];
         results.extend(read_in_turns(cluster, args, names, 2).await?);
     }
-    let times = page_cache::read_blocks(&dirs, BLOCKS, &mut SmallRng::seed_from_u64(args.seed))
-        .map_err(Error::system("meridian", "cannot read the files of storage"))?;
+    let disk = Disk::open(&dirs).map_err(unreadable())?;
+    let mut random = SmallRng::seed_from_u64(args.seed);
+    let times: io::Result<_> = (0..BLOCKS).map(|_| disk.time_read(&mut random)).collect();
     results.push(ReadTimes {
         disk_kib: Some(page_cache::BLOCK_BYTES as f64 / 1024.0),
-        ..summarise("4 KiB of a file, from the disk", times)
+        ..summarise("4 KiB of a file, from the disk", times.map_err(unreadable())?)
     });
     Ok(results.into_iter().map(Measurement::LargeReads).collect())
 }
@@ -157,17 +160,19 @@ fn summarise(what: &'static str, mut times: Vec<Duration>) -> ReadTimes {
     }
 }
 
-/// One client reads a random key, then always the same one, and so on. The difference is the cost
-/// of the engine and the disk. Between two runs, the machine's speed changes by more than that.
+/// One client reads a random key, then always the same one, and so on, with a block of a file in
+/// between. The difference of the keys is the cost of the engine and the disk. Between two runs,
+/// the speeds of machine and disk change by more than that.
 async fn read_in_turns(
     cluster: &Cluster,
     args: &ScaleArgs,
-    [any_name, cached_name]: [&'static str; 2],
+    [any_name, cached_name, block_name]: [&'static str; 3],
     number: u64,
-) -> Result<[ReadTimes; 2]> {
+) -> Result<[ReadTimes; 3]> {
     let client = cluster.client(1)?;
     let mut random = SmallRng::seed_from_u64(args.seed ^ number);
-    let (mut any, mut cached) = (Vec::new(), Vec::new());
+    let disk = Disk::open(&cluster.dirs(&[Role::Storage])).map_err(unreadable())?;
+    let (mut any, mut cached, mut blocks) = (Vec::new(), Vec::new(), Vec::new());
     let end = Instant::now() + args.seconds;
     while any.is_empty() || Instant::now() < end {
         let drawn = random.random_range(0..args.large_keys.max(1));
@@ -178,9 +183,15 @@ async fn read_in_turns(
                 .await
                 .map_err(Error::system("meridian", "cannot read a key"))?;
             times.push(began.elapsed());
+            // After each, so that both keys find the servers equally idle.
+            blocks.push(disk.time_read(&mut random).map_err(unreadable())?);
         }
     }
-    Ok([summarise(any_name, any), summarise(cached_name, cached)])
+    Ok([
+        summarise(any_name, any),
+        summarise(cached_name, cached),
+        summarise(block_name, blocks),
+    ])
 }
 
 /// Each `number` reads other keys.
@@ -216,6 +227,10 @@ async fn read_keys(
         disk_kib: disk_bytes.map(|bytes| bytes as f64 / 1024.0),
         errors: summary.errors,
     }))
+}
+
+fn unreadable() -> impl FnOnce(io::Error) -> Error {
+    Error::system("meridian", "cannot read the files of storage")
 }
 
 fn evict(dirs: &[PathBuf]) -> Result<()> {

@@ -48,24 +48,46 @@ fn evict_file(_: &File) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// The times of reading `count` random blocks of these files from the disk.
-pub(super) fn read_blocks(
-    dirs: &[PathBuf],
-    count: usize,
-    random: &mut impl Rng,
-) -> io::Result<Vec<Duration>> {
-    evict(dirs)?;
-    let sized = files_in(dirs).filter_map(|file| Some((file.metadata().ok()?.len(), file)));
-    let files: Vec<_> = sized.filter(|(bytes, _)| *bytes >= SMALLEST_FILE_BYTES).collect();
-    let mut times = Vec::new();
-    for _ in 0..count {
-        let (bytes, file) = files
+/// Reads random blocks of the servers' files past the page cache, and leaves that cache as it is.
+pub(super) struct Disk {
+    /// With their sizes in bytes.
+    files: Vec<(u64, File)>,
+}
+
+/// A read past the page cache needs aligned memory.
+#[repr(align(4096))]
+struct Block([u8; BLOCK_BYTES]);
+
+impl Disk {
+    /// Opens the large files below these directories.
+    pub(super) fn open(dirs: &[PathBuf]) -> io::Result<Self> {
+        let sized = files_in(dirs).filter_map(|file| Some((file.metadata().ok()?.len(), file)));
+        let files: Vec<_> = sized.filter(|(bytes, _)| *bytes >= SMALLEST_FILE_BYTES).collect();
+        files.iter().try_for_each(|(_, file)| bypass_cache(file))?;
+        Ok(Self { files })
+    }
+
+    /// The time of reading one random block.
+    pub(super) fn time_read(&self, random: &mut impl Rng) -> io::Result<Duration> {
+        let (bytes, file) = self
+            .files
             .choose(random)
             .ok_or_else(|| io::Error::other("there is no large file"))?;
         let offset = random.random_range(0..bytes / BLOCK_BYTES as u64) * BLOCK_BYTES as u64;
+        let mut block = Block([0; BLOCK_BYTES]);
         let began = Instant::now();
-        file.read_exact_at(&mut [0; BLOCK_BYTES], offset)?;
-        times.push(began.elapsed());
+        file.read_exact_at(&mut block.0, offset)?;
+        Ok(began.elapsed())
     }
-    Ok(times)
+}
+
+#[cfg(target_os = "linux")]
+fn bypass_cache(file: &File) -> io::Result<()> {
+    rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::DIRECT)
+        .map_err(|error| io::Error::other(format!("O_DIRECT: {error}: put --dir on a disk")))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn bypass_cache(_: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }

@@ -183,6 +183,11 @@ impl OwnerLog {
         self.in_flight.oldest_sent_at()
     }
 
+    /// How long the last batch took to commit.
+    pub(super) fn last_commit_time(&self) -> Duration {
+        self.in_flight.last_commit_time()
+    }
+
     /// Removes the committed batches from what is in flight. Returns about the longest time that a
     /// batch took lately to commit.
     pub(super) fn on_committed(&mut self, committed: Lsn) -> Duration {

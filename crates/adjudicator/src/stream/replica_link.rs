@@ -13,6 +13,10 @@ use crate::registry::{Connection, ConnectionId, LinkMessage};
 
 /// At such a distance, handling one more message takes about as long as its way.
 const NEAR_ROUND_TRIP: Duration = Duration::from_micros(300);
+/// A longer round trip is near too while commits take this many times as long, as on a busy owner.
+const NEAR_TRIPS_IN_A_COMMIT: u32 = 4;
+/// This one never is: a stalled disk must not make other regions count as near.
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(2);
 
 /// An append that was handed to a connection. Replies come in the order of the appends.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +44,8 @@ pub(crate) struct ReplicaLink {
     /// About how long an empty append takes to be answered. Until there was one: how long the first
     /// append took.
     round_trip: Option<Duration>,
-    /// An append on this connection was answered within [`NEAR_ROUND_TRIP`].
-    is_near: bool,
+    /// The shortest time in which an append on this connection was answered.
+    fastest_reply: Option<Duration>,
     /// Older entries are being read for this node.
     pub(crate) is_fetching: bool,
 }
@@ -53,7 +57,7 @@ impl ReplicaLink {
             return false;
         }
         self.sent.clear();
-        self.is_near = false;
+        self.fastest_reply = None;
         self.connection = Some(connection);
         true
     }
@@ -104,7 +108,7 @@ impl ReplicaLink {
     pub(crate) fn on_reply(&mut self, now: Instant) -> Option<SentAppend> {
         let sent = self.sent.pop_front()?;
         let took = now.duration_since(sent.at);
-        self.is_near |= took < NEAR_ROUND_TRIP;
+        self.fastest_reply = Some(self.fastest_reply.map_or(took, |before| before.min(took)));
         if sent.is_empty || self.round_trip.is_none() {
             // A moving average, so that one slow answer does not count for ever.
             self.round_trip = Some(self.round_trip.map_or(took, |before| (before * 7 + took) / 8));
@@ -117,13 +121,41 @@ impl ReplicaLink {
         self.sent.drain(..replies.min(self.sent.len()));
     }
 
-    /// Whether the way to this node is known to take next to no time.
-    pub(crate) fn is_near(&self) -> bool {
-        self.is_near
+    /// Whether the way to this node is known to add next to nothing to a commit that takes so long.
+    pub(crate) fn is_near(&self, commit: Duration) -> bool {
+        let limit = (commit / NEAR_TRIPS_IN_A_COMMIT).clamp(NEAR_ROUND_TRIP, FAR_ROUND_TRIP);
+        self.fastest_reply.is_some_and(|fastest| fastest < limit)
     }
 
     /// About how long a message takes to this node, once that is known.
     pub(crate) fn one_way(&self) -> Option<Duration> {
         self.round_trip.map(|round_trip| round_trip / 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_near_if_its_fastest_reply_is_short_beside_a_commit() {
+        let is_near = |replies_us: &[u64], commit_us| {
+            let (mut link, at) = (ReplicaLink::default(), Instant::now());
+            for took in replies_us {
+                link.on_append_sent(SentAppend {
+                    epoch: Epoch(1),
+                    prev: Position::START,
+                    is_empty: true,
+                    at,
+                });
+                link.on_reply(at + Duration::from_micros(*took));
+            }
+            link.is_near(Duration::from_micros(commit_us))
+        };
+        assert!(!is_near(&[], 5_000), "nothing is known");
+        assert!(is_near(&[200], 0));
+        assert!(!is_near(&[900], 2_000), "another zone");
+        assert!(is_near(&[3_000, 900, 3_000], 5_000), "the same under load");
+        assert!(!is_near(&[20_000], 1_000_000), "another region, after a stall");
     }
 }

@@ -18,6 +18,7 @@ pub(super) struct InFlight {
     unsent_bytes: usize,
     /// About the longest time that a batch took lately to commit.
     slowest_commit: Duration,
+    last_commit_time: Duration,
 }
 
 /// The records that were handed to the links at one time.
@@ -52,6 +53,10 @@ impl InFlight {
         self.batches.front().map(|batch| batch.sent_at)
     }
 
+    pub(super) fn last_commit_time(&self) -> Duration {
+        self.last_commit_time
+    }
+
     /// Removes the committed batches. Returns about the longest time that a batch took lately.
     pub(super) fn on_committed(&mut self, committed: Lsn, now: Instant) -> Duration {
         while let Some(batch) = self.batches.front().copied()
@@ -61,6 +66,7 @@ impl InFlight {
             self.bytes = self.bytes.saturating_sub(batch.bytes);
             let latency = now.duration_since(batch.sent_at);
             self.slowest_commit = latency.max(self.slowest_commit * 15 / 16);
+            self.last_commit_time = latency;
         }
         self.slowest_commit
     }

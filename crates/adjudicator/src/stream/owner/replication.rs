@@ -22,7 +22,8 @@ impl Owner {
         let (is_closing, time) = (self.closes_periodically(now), self.ctx.now());
         let may_lag = |journal| is_closing && self.closing.may_lag(journal, time);
         self.log.send(links, now, may_lag);
-        self.are_journals_near = links.iter().all(ReplicaLink::is_near);
+        let commit = self.log.last_commit_time();
+        self.are_journals_near = links.iter().all(|link| link.is_near(commit));
         self.closing.measure(self.log.replication(), links, now);
         self.log.trim_tail();
     }

@@ -10,6 +10,7 @@
 mod admission;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -98,10 +99,8 @@ struct Shared {
 struct SessionState {
     last_op: u64,
     last_txn: u64,
+    /// By number. Numbers rise with time, so the first is the oldest.
     pending: BTreeMap<u64, PendingOp>,
-    /// When each operation was sent that the server should answer at once, by number. Numbers rise
-    /// with time, so the first is the oldest.
-    unanswered: BTreeMap<u64, Instant>,
     /// The highest start in the server's tokens. Its clock never goes backwards.
     newest_start: u64,
     lost: Option<String>,
@@ -110,14 +109,10 @@ struct SessionState {
 /// An operation that has no final reply yet.
 struct PendingOp {
     reply_to: ReplyTo,
+    /// When it was sent. `None` for a scan: that may wait for its reader, so it does not show
+    /// whether the server is silent.
+    sent: Option<Instant>,
     _slot: Option<Slot>,
-}
-
-impl SessionState {
-    fn forget(&mut self, id: u64) -> Option<PendingOp> {
-        self.unanswered.remove(&id);
-        self.pending.remove(&id)
-    }
 }
 
 struct Outgoing {
@@ -222,8 +217,8 @@ impl Session {
     /// How long the oldest unanswered operation has been waiting.
     pub(crate) fn silent_for(&self) -> Duration {
         let state = self.shared.lock();
-        let oldest = state.unanswered.first_key_value();
-        oldest.map_or(Duration::ZERO, |(_, since)| since.elapsed())
+        let oldest = state.pending.values().find_map(|op| op.sent);
+        oldest.map_or(Duration::ZERO, |sent| sent.elapsed())
     }
 
     /// Fails all pending operations, as if the stream had broken.
@@ -311,7 +306,7 @@ impl Session {
 
     /// Drops all further replies to this operation.
     pub(crate) fn forget(&self, id: u64) {
-        self.shared.lock().forget(id);
+        self.shared.lock().pending.remove(&id);
     }
 
     async fn send(
@@ -349,13 +344,12 @@ impl Shared {
         state.last_op += 1;
         let id = state.last_op;
         if let Some(reply_to) = reply_to {
-            let _slot = admitted.slot;
-            state.pending.insert(id, PendingOp { reply_to, _slot });
-            // An open scan may wait for its reader, so it does not show whether the server is
-            // silent.
-            if !matches!(op, Op::Scan(_)) {
-                state.unanswered.insert(id, now);
-            }
+            let pending = PendingOp {
+                reply_to,
+                sent: (!matches!(op, Op::Scan(_))).then_some(now),
+                _slot: admitted.slot,
+            };
+            state.pending.insert(id, pending);
         }
         admitted.queue.send(Outgoing {
             op: SessionOp {
@@ -387,21 +381,16 @@ impl Shared {
         {
             state.newest_start = state.newest_start.max(token.start);
         }
+        let Entry::Occupied(pending) = state.pending.entry(reply.id) else {
+            return;
+        };
         // A commit stays pending until its caller forgets it, because its first reply is only the
         // token.
-        if let Some(PendingOp {
-            reply_to: ReplyTo::Many(sender),
-            ..
-        }) = state.pending.get(&reply.id)
-        {
+        if let ReplyTo::Many(sender) = &pending.get().reply_to {
             if sender.try_send(answer).is_err() {
-                state.forget(reply.id);
+                pending.remove();
             }
-        } else if let Some(PendingOp {
-            reply_to: ReplyTo::Once(sender),
-            ..
-        }) = state.forget(reply.id)
-        {
+        } else if let ReplyTo::Once(sender) = pending.remove().reply_to {
             let _ = sender.send(answer);
         }
     }
@@ -411,7 +400,6 @@ impl Shared {
         let pending = {
             let mut state = self.lock();
             state.lost.get_or_insert_with(|| why.clone());
-            state.unanswered.clear();
             std::mem::take(&mut state.pending)
         };
         self.lost.cancel();
@@ -452,7 +440,7 @@ impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
         // Delivering the reply has removed the operation.
         if !self.answer.is_terminated() {
-            self.shared.lock().forget(self.id);
+            self.shared.lock().pending.remove(&self.id);
         }
     }
 }

@@ -190,7 +190,7 @@ impl Processor {
     ) -> KvResult<impl FnOnce(CommitGuard) -> Prepared + use<>> {
         let is_blind = !txn.has_started();
         let start = txn
-            .start(self, &KeyRange::all(), deadline, &span)
+            .start(self, KeyRange::all, deadline, &span)
             .await
             .map_err(abort_on_timeout)?;
         let began = Instant::now();

@@ -130,7 +130,10 @@ impl Scan {
         self.txn.rights.still_reads(&self.spec.range)?;
         let span = self.txn.span(Kind::ScanPage);
         let range = &self.spec.range;
-        let at = self.txn.start(processor, range, deadline, &span).await?;
+        let at = self
+            .txn
+            .start(processor, || range.clone(), deadline, &span)
+            .await?;
         while !self.read_all && (self.spec.count_only || self.ready.is_empty()) {
             let part = self.deleted.next_part(&self.rest, self.spec.reverse);
             let page = if part.is_deleted {

@@ -57,7 +57,8 @@ impl<T: Unpin> Stream for Batches<T> {
             return Poll::Ready(None);
         };
         let mut bytes = (this.size)(&first);
-        let mut batch = vec![first];
+        let mut batch = Vec::with_capacity(this.max_items.min(this.queue.len() + 1));
+        batch.push(first);
         while batch.len() < this.max_items && bytes < this.max_bytes {
             match this.queue.try_recv() {
                 Ok(item) => {

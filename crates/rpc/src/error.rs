@@ -4,7 +4,7 @@
 //! Both conversions match exhaustively: a new error does not compile until it has a code, a reason
 //! and a way back.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use http::HeaderMap;
@@ -320,7 +320,7 @@ impl KvError {
 
     /// The fields that are sent besides the message so that the receiver can rebuild the error,
     /// each at most `most` bytes long.
-    fn metadata(&self, most: usize) -> BTreeMap<&'static str, String> {
+    fn metadata(&self, most: usize) -> HashMap<String, String> {
         let encode_key = |key| encode_key(key, most);
         let pairs: Vec<(&'static str, String)> = match self {
             Self::Invalid { what } | Self::Internal { what } => vec![("what", what.clone())],
@@ -370,7 +370,7 @@ impl KvError {
             } else {
                 shorten::text(&value, most).into_owned()
             };
-            (name, value)
+            (name.to_owned(), value)
         });
         shortened.collect()
     }
@@ -378,12 +378,7 @@ impl KvError {
     /// The error as a status with texts of at most `most` bytes.
     fn status(&self, most: usize) -> Status {
         let (code, reason) = self.code_and_reason();
-        let metadata: HashMap<String, String> = self
-            .metadata(most)
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value))
-            .collect();
-        let mut details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
+        let mut details = ErrorDetails::with_error_info(reason, DOMAIN, self.metadata(most));
         if let Some(delay) = self.retry_after() {
             details.set_retry_info(Some(delay));
         }
@@ -471,10 +466,6 @@ impl KvError {
 
     /// The error as a session message.
     pub fn to_proto(&self) -> v1::Error {
-        let metadata = self
-            .metadata(SESSION_TEXT_BYTES)
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value));
         let retry = self
             .retry_after()
             .map_or(0, |delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
@@ -482,7 +473,7 @@ impl KvError {
             code: self.code() as i32,
             reason: self.reason().to_owned(),
             message: shorten::text(&self.to_string(), SESSION_TEXT_BYTES).into_owned(),
-            metadata: metadata.collect(),
+            metadata: self.metadata(SESSION_TEXT_BYTES),
             retry_delay_ms: retry,
         }
     }
@@ -525,7 +516,7 @@ fn wire_bytes(status: &Status) -> usize {
 /// Encodes a key as text, with `\xNN` for bytes that are not printable. Cuts a key that takes more
 /// than `most` bytes.
 fn encode_key(key: &Key, most: usize) -> String {
-    let mut text = String::new();
+    let mut text = String::with_capacity(key.0.len().min(most));
     for byte in key.0.iter() {
         let escaped = std::ascii::escape_default(*byte);
         if text.len() + escaped.len() > most {

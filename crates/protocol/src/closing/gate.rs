@@ -141,6 +141,7 @@ pub struct ClosedMap {
     closed: BTreeMap<RangeId, Timestamp>,
     /// Invariant: each reaches further than the range's entry in `closed`.
     partial: BTreeMap<RangeId, PartialClosure>,
+    furthest: Timestamp,
 }
 
 /// A range is complete through `x`, except for the keys in flight.
@@ -162,6 +163,7 @@ impl ClosedMap {
         let closed = self.closed.entry(range).or_default();
         let rose = x > *closed;
         *closed = (*closed).max(x);
+        self.furthest = self.furthest.max(x);
         if self.partial.get(&range).is_some_and(|partial| partial.x <= x) {
             self.partial.remove(&range);
         }
@@ -175,6 +177,7 @@ impl ClosedMap {
             return false;
         }
         self.partial.insert(range, PartialClosure { x, in_flight });
+        self.furthest = self.furthest.max(x);
         true
     }
 
@@ -187,6 +190,11 @@ impl ClosedMap {
     pub fn reach(&self, range: RangeId) -> Timestamp {
         let partial = self.partial.get(&range).map(|partial| partial.x);
         partial.unwrap_or_else(|| self.closed(range))
+    }
+
+    /// No range has a [reach](Self::reach) beyond this, so every later read has to wait.
+    pub fn furthest(&self) -> Timestamp {
+        self.furthest
     }
 
     /// R5: whether a read of this key of the range at `s` may be answered.

@@ -160,7 +160,7 @@ impl IssuedGet {
         deadline: Instant,
     ) -> KvResult<Vec<v1::GetResponse>> {
         let txn = self.busy.txn.clone();
-        let keys = span(&self.keys);
+        let keys = || span(&self.keys);
         let stored: Vec<Bytes> = self
             .keys
             .iter()
@@ -169,7 +169,7 @@ impl IssuedGet {
             .map(|(key, _)| key.clone())
             .collect();
         // Needed even if every key is an own write: the first read fixes the snapshot (R1).
-        let at = txn.start(processor, &keys, deadline, &self.span).await?;
+        let at = txn.start(processor, keys, deadline, &self.span).await?;
         let mut values = if stored.is_empty() {
             Vec::new()
         } else {

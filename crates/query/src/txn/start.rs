@@ -15,16 +15,16 @@ use crate::processor::Processor;
 use crate::trace::Span;
 
 impl Txn {
-    /// The snapshot. The first caller fixes it (R1); `keys` are those that it wants to read.
+    /// The snapshot. The first caller fixes it (R1); `keys` gives those that it wants to read.
     pub(crate) async fn start(
         &self,
         processor: &Processor,
-        keys: &KeyRange,
+        keys: impl FnOnce() -> KeyRange,
         deadline: Instant,
         span: &Span,
     ) -> KvResult<Timestamp> {
         if is_broken(Rule::StartFixed) {
-            return Box::pin(self.choose_start(processor, keys, deadline)).await;
+            return Box::pin(self.choose_start(processor, &keys(), deadline)).await;
         }
         if let Some(start) = self.start.get() {
             return Ok(*start);
@@ -33,7 +33,7 @@ impl Txn {
         let start = match self.start_at_once(processor) {
             Some(start) => Ok(start),
             // Boxed because few transactions need it.
-            None => Box::pin(self.wait_for_start(processor, keys, deadline)).await,
+            None => Box::pin(self.wait_for_start(processor, &keys(), deadline)).await,
         };
         span.step(v1::hop::Kind::Snapshot, asked);
         start

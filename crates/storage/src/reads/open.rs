@@ -21,7 +21,7 @@ use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ClosedAnswer, ReadTrace, StorageRead, StorageReadReply};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{RangeId, Timestamp, limits};
+use meridian_types::{KeyRange, RangeId, Timestamp, limits};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -189,7 +189,9 @@ impl OpenReads {
         self.shared.admit(at)?;
         let permit = self.shared.permit_read(bytes)?;
         let (job, ranges) = Job::new(read, &map, &self.shared.config)?;
-        if let Some(keys) = job.span() {
+        if self.shared.config.keys != KeyRange::all()
+            && let Some(keys) = job.span()
+        {
             self.shared.check_held(&keys)?;
         }
         let timeout = match timeout_ms {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::{StorageRead, StorageReadReply};
+use meridian_types::Timestamp;
 
 use super::open::OpenReads;
 use crate::shared::{Figures, Shared};
@@ -28,6 +29,10 @@ fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadRep
         Read::Closed(_) => true,
     };
     if !is_small || shared.shutdown.is_cancelled() {
+        return None;
+    }
+    // Under writes this is so for the first read of nearly every transaction.
+    if Timestamp(read.at) > shared.closed.borrow().furthest() {
         return None;
     }
     let mut reads = OpenReads::new(shared.clone());

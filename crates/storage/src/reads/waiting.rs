@@ -15,7 +15,8 @@ use super::open::Reading;
 #[derive(Default)]
 pub(super) struct WaitingReads {
     next: u64,
-    reads: BTreeMap<u64, Entry>,
+    /// Boxed, because each removal moves the neighbours in a node of the tree.
+    reads: BTreeMap<u64, Box<Entry>>,
     on_range: BTreeSet<(RangeId, Timestamp, u64)>,
     on_time: BTreeSet<(Timestamp, u64)>,
     deadlines: BTreeSet<(Instant, u64)>,
@@ -67,7 +68,7 @@ impl WaitingReads {
             }
         }
         self.deadlines.insert((deadline, number));
-        self.reads.insert(number, Entry { deadline, wait });
+        self.reads.insert(number, Box::new(Entry { deadline, wait }));
     }
 
     /// The ranges that reads wait for.

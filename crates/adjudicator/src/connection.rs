@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_rpc::direct::Messages;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{DecideBatch, Decision, Refused};
 use meridian_types::StreamId;
 use tokio::sync::mpsc;
@@ -35,11 +36,13 @@ pub(crate) async fn run(
     region: String,
 ) {
     let is_near = !region.is_empty() && region == ctx.env.region;
+    let mut shutdown = Dormant::new(ctx.shutdown.cancelled());
+    let mut caller_gone = Dormant::new(answers.closed());
     loop {
         let batch = tokio::select! {
             biased;
-            () = ctx.shutdown.cancelled() => return,
-            () = answers.closed() => return,
+            () = &mut shutdown => return,
+            () = &mut caller_gone => return,
             batch = requests.try_next() => batch,
         };
         let batch = match batch {

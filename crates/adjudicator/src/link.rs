@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::direct::{self, Messages};
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{AppendBatch, AppendReply, AppendReplyBatch};
 use meridian_types::StreamId;
 use rand::Rng;
@@ -134,10 +135,11 @@ async fn serve(
             .await;
     }
     drop(connection);
+    let mut stopped = Dormant::new(stop.cancelled());
     let why = loop {
         let received = tokio::select! {
             biased;
-            () = stop.cancelled() => break "shutdown".to_owned(),
+            () = &mut stopped => break "shutdown".to_owned(),
             received = replies.try_next() => received,
         };
         match received {

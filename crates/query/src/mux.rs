@@ -27,6 +27,7 @@ use futures::{Stream, StreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
 use meridian_rpc::direct::Shortcut;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::{KvError, Transport};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -372,7 +373,7 @@ impl<P: Protocol> Mux<P> {
         let waiters = &connection.waiters;
         let ended = tokio::select! {
             biased;
-            () = self.shutdown.cancelled() => "this node is shutting down".to_owned(),
+            () = Dormant::new(self.shutdown.cancelled()) => "this node is shutting down".to_owned(),
             why = self.exchange(requests, &connection) => self.named(&why),
         };
         {

@@ -27,6 +27,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
 use meridian_rpc::direct::Messages;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::running::Running;
 use meridian_rpc::v1::session_reply::Reply;
@@ -115,6 +116,9 @@ impl Session {
         let output = self.output.clone();
         let idle = Duration::from_millis(processor.config.session_idle_ms);
         let mut closing_sent = false;
+        let mut closed = Dormant::new(processor.closed.cancelled());
+        let mut client_gone = Dormant::new(output.closed());
+        let mut draining = Dormant::new(processor.draining.cancelled());
         loop {
             let began = Instant::now();
             self.dispatch_backlog();
@@ -125,9 +129,9 @@ impl Session {
             let reads_on = !self.input_ended && self.backlog.is_empty();
             tokio::select! {
                 biased;
-                () = processor.closed.cancelled() => break,
-                () = output.closed() => break,
-                () = processor.draining.cancelled(), if !closing_sent => {
+                () = &mut closed => break,
+                () = &mut client_gone => break,
+                () = &mut draining, if !closing_sent => {
                     closing_sent = true;
                     if !output.send(Queued::new(0, Reply::Closing(SessionClosing {}))).await {
                         break;
@@ -144,14 +148,14 @@ impl Session {
                     }
                 }
                 message = input.try_next(), if reads_on => match message {
-                    Ok(Some(request)) => self.backlog.extend(request.ops),
+                    Ok(Some(request)) => self.backlog = request.ops.into(),
                     Ok(None) => self.input_ended = true,
                     Err(status) => {
                         tracing::debug!(code = ?status.code(), "the session's input broke");
                         break;
                     }
                 },
-                () = tokio::time::sleep(idle), if self.running.is_empty() => {
+                () = async { tokio::time::sleep(idle).await }, if self.running.is_empty() => {
                     if !self.table.has_open() {
                         break;
                     }

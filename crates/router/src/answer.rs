@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame};
-use tokio_util::sync::WaitForCancellationFutureOwned;
+use meridian_rpc::dormant::Dormant;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -23,7 +23,7 @@ pub(crate) struct Answer<T> {
     head_has_status: bool,
     broken: Arc<AtomicU64>,
     /// Wakes the answer when the call ends while there is nothing to pass on.
-    ended: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    ended: Option<Dormant<'static>>,
     /// `None` if the call is not a session.
     notice: Option<ClosingNotice>,
     /// `None` once the answer has ended.
@@ -89,8 +89,8 @@ impl<T> Answer<T> {
     /// The status if the call has ended early. Otherwise registers to be woken when it does.
     fn ended_early(&mut self, cx: &mut Context<'_>) -> Option<Status> {
         let (OpenCall(call), _) = self.open.as_ref()?;
-        let ended = self.ended.get_or_insert_with(|| Box::pin(call.ended()));
-        ended.as_mut().poll(cx).is_ready().then(|| early_end(call))
+        let ended = self.ended.get_or_insert_with(|| call.ended());
+        Pin::new(ended).poll(cx).is_ready().then(|| early_end(call))
     }
 }
 

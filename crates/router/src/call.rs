@@ -8,7 +8,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use meridian_rpc::dormant::Dormant;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 /// The state shared by both directions of a call.
@@ -32,8 +33,8 @@ impl Call {
     }
 
     /// Returns when the call has ended.
-    pub(crate) fn ended(&self) -> WaitForCancellationFutureOwned {
-        self.ended.clone().cancelled_owned()
+    pub(crate) fn ended(&self) -> Dormant<'static> {
+        Dormant::new(self.ended.clone().cancelled_owned())
     }
 
     /// Why the call ended early; `None` if the router was cut.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Context;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::future::BoxFuture;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{SessionClosing, SessionReply, SessionResponse};
 use meridian_types::limits;
@@ -30,7 +30,7 @@ pub(crate) struct ClosingNotice {
     phase: NoticePhase,
     frames: MessageBorders,
     /// Completes when the notice is due; after it was sent, when the session is cut.
-    next: BoxFuture<'static, ()>,
+    next: Dormant<'static>,
     call: Arc<Call>,
 }
 
@@ -39,7 +39,7 @@ impl ClosingNotice {
         Self {
             phase: NoticePhase::Waiting,
             frames: MessageBorders::default(),
-            next: Box::pin(router.session_renewal_due()),
+            next: Dormant::new(router.session_renewal_due()),
             call: call.clone(),
         }
     }
@@ -49,7 +49,7 @@ impl ClosingNotice {
         if self.frames.check(data).is_err() {
             // The borders between messages are lost, so the notice can never be inserted.
             self.phase = NoticePhase::Sent;
-            self.next = Box::pin(std::future::pending());
+            self.next = Dormant::new(std::future::pending());
         }
     }
 
@@ -62,7 +62,7 @@ impl ClosingNotice {
         if matches!(self.phase, NoticePhase::Due) && self.frames.is_between() {
             self.phase = NoticePhase::Sent;
             // After this time, no transaction that was open can still be.
-            self.next = Box::pin(tokio::time::sleep(limits::MAX_TXN_AGE));
+            self.next = Dormant::new(tokio::time::sleep(limits::MAX_TXN_AGE));
             return Some(message());
         }
         if matches!(self.phase, NoticePhase::Sent) && self.is_due(cx) {
@@ -75,7 +75,7 @@ impl ClosingNotice {
     fn is_due(&mut self, cx: &mut Context<'_>) -> bool {
         let is_ready = Pin::new(&mut self.next).poll(cx).is_ready();
         if is_ready {
-            self.next = Box::pin(std::future::pending());
+            self.next = Dormant::new(std::future::pending());
         }
         is_ready
     }

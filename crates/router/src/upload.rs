@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame};
-use tokio_util::sync::WaitForCancellationFutureOwned;
+use meridian_rpc::dormant::Dormant;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -148,14 +148,14 @@ struct LentBody {
     upload: Upload,
     turn: u32,
     /// Wakes the reader when the call ends while there is nothing to read.
-    ended: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    ended: Option<Dormant<'static>>,
 }
 
 impl LentBody {
     fn has_ended(&mut self, cx: &mut Context<'_>) -> bool {
         let call = &self.upload.call;
-        let ended = self.ended.get_or_insert_with(|| Box::pin(call.ended()));
-        ended.as_mut().poll(cx).is_ready()
+        let ended = self.ended.get_or_insert_with(|| call.ended());
+        Pin::new(ended).poll(cx).is_ready()
     }
 }
 

@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::dormant::Dormant;
 use crate::env::Env;
 
 use follower::Follower;
@@ -87,7 +88,7 @@ impl CommittedWatch {
         crate::carry::spawn(async move {
             tokio::select! {
                 biased;
-                () = stop.cancelled() => {}
+                () = Dormant::new(stop.cancelled()) => {}
                 () = follower.run(rng) => {}
             }
         });

@@ -12,6 +12,7 @@ pub mod committed;
 pub mod convert;
 pub mod descriptors;
 pub mod direct;
+pub mod dormant;
 mod env;
 pub mod error;
 pub mod fair;

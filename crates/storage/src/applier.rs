@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use meridian_protocol::events;
 use meridian_rpc::direct::{self, Messages};
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{FeedBatch, FeedRequest, FeedStart};
 use meridian_rpc::{Env, KvError};
@@ -169,7 +170,7 @@ impl Applier {
         let shutdown = self.shared.shutdown.clone();
         tokio::select! {
             biased;
-            () = shutdown.cancelled() => {}
+            () = Dormant::new(shutdown.cancelled()) => {}
             why = self.follow_all() => self.shared.fail(why),
         }
         self.shared.figures.feed_connected.store(false, Ordering::Relaxed);
@@ -299,8 +300,8 @@ impl Applier {
         let pause = Duration::from_millis(self.shared.config.feed_return_ms);
         let pause = pause.mul_f64(self.rng.random_range(0.5..=1.0));
         let feeds = self.feeds();
-        let mut nearer = feeds.clone().wait_for_nearer(place, pause).boxed();
-        let mut ahead = feeds.wait_for_one_ahead(place).boxed();
+        let mut nearer = Dormant::new(feeds.clone().wait_for_nearer(place, pause));
+        let mut ahead = Dormant::new(feeds.wait_for_one_ahead(place));
         tracing::info!(node = %self.shared.node, %journal, "following the feed");
         let quiet = Duration::from_millis(self.shared.config.feed_quiet_ms);
         let mut heard = Instant::now();
@@ -325,7 +326,8 @@ impl Applier {
                     return FeedEnd::SwitchTo(other);
                 }
             };
-            if streams(&self.shared.owners.map()) != streams(&map) {
+            let current = self.shared.owners.map();
+            if !Arc::ptr_eq(&current, &map) && streams(&current) != streams(&map) {
                 return FeedEnd::MapChanged;
             }
             let batch = match next {

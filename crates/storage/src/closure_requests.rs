@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_rpc::Env;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{CloseThroughRequest, CloseThroughResponse, Closure};
 use meridian_rpc::running::Running;
 use meridian_types::{Epoch, Key, RangeId, StreamId, Timestamp};
@@ -80,14 +81,14 @@ impl ClosureRequester {
 
     /// Runs until shutdown.
     pub async fn run(mut self) {
-        let shutdown = self.shared.shutdown.clone();
         let shared = self.shared.clone();
+        let mut shutdown = Dormant::new(shared.shutdown.cancelled());
         let mut requests = Requests::default();
         loop {
             let again = self.ask(&mut requests);
             tokio::select! {
                 biased;
-                () = shutdown.cancelled() => return,
+                () = &mut shutdown => return,
                 (range, asked, answer) = requests.next() => self.answered(range, asked, answer),
                 () = shared.wanted.changed.notified() => {}
                 () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {}

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use meridian_rpc::dormant::Dormant;
 use meridian_types::{RangeMap, StreamId};
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
@@ -138,8 +139,9 @@ impl Task {
     pub(super) async fn run(mut self) {
         self.publish_status();
         self.update_following();
+        let mut shutdown = Dormant::new(self.ctx.shutdown.clone().cancelled_owned());
         loop {
-            let event = self.next_event().await;
+            let event = self.next_event(&mut shutdown).await;
             let began = Instant::now();
             match event {
                 Event::Shutdown => self.begin_shutdown(),
@@ -163,11 +165,10 @@ impl Task {
         self.end();
     }
 
-    async fn next_event(&mut self) -> Event {
+    async fn next_event(&mut self, shutdown: &mut Dormant<'_>) -> Event {
         let wake = self.next_wake();
         let takes_commits = self.takes_commits();
         let Self {
-            ctx,
             inbox,
             recovery,
             following,
@@ -183,7 +184,7 @@ impl Task {
         };
         tokio::select! {
             biased;
-            () = ctx.shutdown.cancelled(), if release_until.is_none() => Event::Shutdown,
+            () = shutdown, if release_until.is_none() => Event::Shutdown,
             Some(event) = inbox.link_events.recv() => Event::Link(event),
             verdict = finished(recovery) => Event::Verdict(verdict),
             is_accepted = handover.transferred() => Event::Transferred(is_accepted),

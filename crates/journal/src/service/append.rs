@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use meridian_rpc::KvError;
 use meridian_rpc::carry;
 use meridian_rpc::direct::Messages;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{AppendBatch, AppendReplyBatch};
 use meridian_types::NodeName;
 use tokio::sync::mpsc;
@@ -52,11 +53,13 @@ async fn receive_all(
     replies: &mpsc::Sender<Result<AppendReplyBatch, Status>>,
     connection: &mut Option<u64>,
 ) -> Result<(), Status> {
+    let mut stopped = Dormant::new(journal.stopped().cancelled());
+    let mut owner_gone = Dormant::new(replies.closed());
     loop {
         let message = tokio::select! {
             biased;
-            () = journal.stopped().cancelled() => return Err(stopped_status(journal)),
-            () = replies.closed() => return Ok(()),
+            () = &mut stopped => return Err(stopped_status(journal)),
+            () = &mut owner_gone => return Ok(()),
             message = input.try_next() => message,
         };
         // A broken connection needs no error.
@@ -73,12 +76,12 @@ async fn receive_all(
         };
         let room = tokio::select! {
             biased;
-            () = journal.stopped().cancelled() => return Err(stopped_status(journal)),
+            () = &mut stopped => return Err(stopped_status(journal)),
             room = journal.room_for(message_bytes(&batch)) => room?,
         };
         let slot = tokio::select! {
             biased;
-            () = journal.stopped().cancelled() => return Err(stopped_status(journal)),
+            () = &mut stopped => return Err(stopped_status(journal)),
             slot = replies.clone().reserve_owned() => slot,
         };
         // The peer closed its side.

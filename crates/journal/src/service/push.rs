@@ -1,6 +1,7 @@
 //! Sends batches on a stream whenever there is progress, until the caller disconnects.
 
 use meridian_rpc::KvError;
+use meridian_rpc::dormant::Dormant;
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -22,13 +23,14 @@ pub enum Next<T> {
 
 /// Sends what `next` returns, and waits for progress when there is nothing. Ends after the last
 /// message or an error, and when the caller or the node is gone.
-pub async fn push<T>(
+pub async fn push<T: Send>(
     journal: &Journal,
     batches: mpsc::Sender<Result<T, Status>>,
     mut next: impl FnMut() -> Result<Next<T>, KvError>,
 ) {
     let mut progress = journal.progress();
-    let stopped = journal.stopped();
+    let mut stopped = Dormant::new(journal.stopped().cancelled());
+    let mut caller_gone = Dormant::new(batches.closed());
     loop {
         progress.mark_unchanged();
         let (result, is_last) = match next() {
@@ -38,11 +40,11 @@ pub async fn push<T>(
             Ok(Next::Nothing) => {
                 tokio::select! {
                     biased;
-                    () = stopped.cancelled() => {
+                    () = &mut stopped => {
                         let _ = batches.try_send(Err(stopped_status(journal)));
                         break;
                     }
-                    () = batches.closed() => break,
+                    () = &mut caller_gone => break,
                     changed = progress.changed() => if changed.is_err() { break },
                 }
                 continue;
@@ -50,7 +52,7 @@ pub async fn push<T>(
         };
         let sent = tokio::select! {
             biased;
-            () = stopped.cancelled() => {
+            () = &mut stopped => {
                 let _ = batches.try_send(Err(stopped_status(journal)));
                 break;
             }

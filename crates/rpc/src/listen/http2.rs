@@ -21,6 +21,7 @@ use tower::ServiceExt;
 use super::calls::{CountedBody, OpenCall};
 use super::connection::{Accepted, Connection};
 use crate::carry::Executor;
+use crate::dormant::Dormant;
 use crate::network::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 
 /// Most calls and streams that one connection may have open at once.
@@ -63,7 +64,7 @@ pub(super) async fn serve<T>(
     let ended = tokio::select! {
         biased;
         ended = &mut served => ended,
-        _ = shutdown.run_until_cancelled(is_due) => {
+        _ = Dormant::new(shutdown.run_until_cancelled(is_due)) => {
             served.as_mut().graceful_shutdown();
             served.await
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::{FutureExt, StreamExt};
 use meridian_rpc::KvError;
 use meridian_rpc::direct::Messages;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{StorageReadBatch, StorageReadReplyBatch};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -47,13 +48,13 @@ impl Connection {
         let out = self.out.clone();
         let ended = tokio::select! {
             biased;
-            () = shutdown.cancelled() => {
+            () = Dormant::new(shutdown.cancelled()) => {
                 let status = Status::from(KvError::unavailable(format!("storage node {} stops", self.shared.node)));
                 // Do not wait for a reader that does not read.
                 let _ = out.try_send(Err(status));
                 return;
             }
-            () = out.closed() => Ok(()),
+            () = Dormant::new(out.closed()) => Ok(()),
             ended = self.serve(&mut input) => ended,
         };
         if ended.is_err() {

@@ -155,6 +155,7 @@ impl Session {
                         break;
                     }
                 },
+                // In a block, so that a busy session creates no timer.
                 () = async { tokio::time::sleep(idle).await }, if self.running.is_empty() => {
                     if !self.table.has_open() {
                         break;

@@ -141,6 +141,7 @@ pub struct ClosedMap {
     closed: BTreeMap<RangeId, Timestamp>,
     /// Invariant: each reaches further than the range's entry in `closed`.
     partial: BTreeMap<RangeId, PartialClosure>,
+    /// Kept, so that a read need not look at every range. It does not fall when one is forgotten.
     furthest: Timestamp,
 }
 

@@ -189,6 +189,7 @@ impl OpenReads {
         self.shared.admit(at)?;
         let permit = self.shared.permit_read(bytes)?;
         let (job, ranges) = Job::new(read, &map, &self.shared.config)?;
+        // The span allocates, and a node with all keys refuses none.
         if self.shared.config.keys != KeyRange::all()
             && let Some(keys) = job.span()
         {

@@ -122,3 +122,21 @@ fn a_range_is_complete_except_for_keys_in_flight() {
     assert!(closed.close(RANGE, Timestamp(20)));
     assert!(covers(&closed, 20, "b") && !covers(&closed, 21, "c"));
 }
+
+proptest! {
+    /// Storage declines a shortcut beyond `furthest`, so it must be neither too low nor too high.
+    #[test]
+    fn furthest_is_the_highest_reach_of_all_ranges(
+        closures in vec((0..3_u64, 1..50_u64, any::<bool>()), 1..20),
+    ) {
+        let mut closed = ClosedMap::new();
+        for (range, x, is_partial) in closures {
+            match is_partial {
+                true => closed.close_except(RangeId(range), Timestamp(x), Arc::default()),
+                false => closed.close(RangeId(range), Timestamp(x)),
+            };
+            let highest = (0..3).map(|range| closed.reach(RangeId(range))).max();
+            prop_assert_eq!(Some(closed.furthest()), highest);
+        }
+    }
+}

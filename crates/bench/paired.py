@@ -1,0 +1,107 @@
+#!/usr/bin/env python3
+"""Compares builds of Meridian on a machine whose speed keeps changing.
+
+Each build runs its own `kv-bench run`, with its own cluster. They take short turns on the processors
+(SIGSTOP and SIGCONT), so all meet the same machine. Prints medians of the ratios to the first build,
+with the lowest and the highest. Latencies include the pauses, and are not shown. Needs Linux.
+
+    crates/bench/paired.py --workload put,hot old/kv-bench new/kv-bench
+"""
+
+import argparse
+import contextlib
+import itertools
+import json
+import os
+import shlex
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+TURN_S = 0.06
+# The pauses of more builds would come near the cluster's timeouts.
+MAX_BUILDS = 4
+
+
+def family(pid):
+    """A process and its children."""
+    pids = [pid]
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                pids += map(int, (thread / "children").read_text().split())
+    return pids
+
+
+def send(run, number):
+    if run.poll() is None:
+        for pid in family(run.pid):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+
+def measure(builds, workload, args, tries=3):
+    """One result of each build."""
+    options = ["run", "--system", "meridian", "--json", "--workload", workload, "--clients", str(args.clients)]
+    options += ["--keys", str(args.keys), "--seconds", str(args.seconds * len(builds)), "--warm-up", str(len(builds))]
+    runs = [
+        subprocess.Popen(shlex.split(build) + options, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        for build in builds
+    ]
+    try:
+        for run in runs:
+            send(run, signal.SIGSTOP)
+        # A build that has ended keeps its turn, or the others would get more time.
+        for run in itertools.cycle(runs):
+            if all(other.poll() is not None for other in runs):
+                break
+            send(run, signal.SIGCONT)
+            time.sleep(TURN_S)
+            send(run, signal.SIGSTOP)
+    finally:
+        for run in runs:
+            send(run, signal.SIGTERM)
+            send(run, signal.SIGCONT)
+    outputs = [run.communicate() for run in runs]
+    # Clusters that start at the same time may choose the same free port.
+    if tries > 1 and any("Address already in use" in messages for _, messages in outputs):
+        return measure(builds, workload, args, tries - 1)
+    return [result_of(build, *output) for build, output in zip(builds, outputs)]
+
+
+def result_of(build, output, messages):
+    if not output or json.loads(output)["errors"]:
+        sys.exit(f"{build} failed:\n{messages}")
+    return json.loads(output)
+
+
+def spread(ratios):
+    return f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("builds", nargs="+", help="commands that start kv-bench, each with its meridian beside it")
+    parser.add_argument("--workload", default="put,get,txn,hot")
+    parser.add_argument("--clients", type=int, default=64)
+    parser.add_argument("--keys", type=int, default=10_000)
+    parser.add_argument("--seconds", type=float, default=4, help="for each build in each run")
+    parser.add_argument("--runs", type=int, default=4)
+    args = parser.parse_args()
+    if not 2 <= len(args.builds) <= MAX_BUILDS:
+        parser.error(f"name 2 to {MAX_BUILDS} builds")
+    for workload in args.workload.split(","):
+        runs = [measure(args.builds, workload, args) for _ in range(args.runs)]
+        for index, build in enumerate(args.builds[1:], 1):
+            operations, server, client = (
+                spread([results[index][field] / results[0][field] for results in runs])
+                for field in ("ops_per_s", "server_cpu_us_per_op", "client_cpu_us_per_op")
+            )
+            print(f"{workload}, {build}: operations {operations}, server CPU {server}, client CPU {client}", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -13,7 +13,7 @@ mod entry;
 mod holds;
 mod summary;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
@@ -118,9 +118,9 @@ pub struct CommittedWrite {
 /// The memory for a [`CommittedWrite`] beside its key's bytes.
 const COMMITTED_WRITE_BYTES: usize = 64;
 
-/// The memory for an entry beside its key's bytes: its places in the table and in both sets, which
+/// The memory for an entry beside its key's bytes: its places in the table and in both trees, which
 /// are about two thirds full, and the allocations.
-const ENTRY_OVERHEAD_BYTES: usize = 320;
+const ENTRY_OVERHEAD_BYTES: usize = 336;
 /// The summary has one span for so many bytes of the limit, between these bounds.
 const BYTES_PER_SPAN: usize = 32 << 10;
 const MIN_SPANS: usize = 8;
@@ -128,15 +128,19 @@ const MAX_SPANS: usize = 512;
 
 /// The newest write of each key, as far back as a fixed number of bytes allows.
 ///
-/// Invariant: `by_time` holds exactly the `(newest timestamp, key)` of `by_key`, and `in_order` its
-/// keys. Every write that was forgotten is in `summary` or has a timestamp `<= oldest_start`.
+/// Invariant: `by_time` holds exactly the keys of `by_key`, each under the newest timestamp and the
+/// number of its entry, and `in_order` holds the same keys. Every write that was forgotten is in
+/// `summary` or has a timestamp `<= oldest_start`.
 #[derive(Clone, Debug)]
 pub struct RecentWrites {
     /// A hash table, because nearly all lookups are for single keys. No result depends on its
     /// order.
     by_key: HashMap<Key, Entry>,
     in_order: BTreeSet<Key>,
-    by_time: BTreeSet<(Timestamp, Key)>,
+    /// Numbers instead of keys make its searches read less than half as much memory.
+    by_time: BTreeMap<(Timestamp, u64), Key>,
+    /// How many entries were created.
+    created: u64,
     holds: Holds,
     deletions: Deletions,
     size_bytes: usize,
@@ -152,7 +156,8 @@ impl RecentWrites {
         Self {
             by_key: HashMap::new(),
             in_order: BTreeSet::new(),
-            by_time: BTreeSet::new(),
+            by_time: BTreeMap::new(),
+            created: 0,
             holds: Holds::default(),
             deletions: Deletions::default(),
             size_bytes: 0,
@@ -224,7 +229,7 @@ impl RecentWrites {
         if since < self.window_low() || self.deletions.reach_beyond(since) {
             return None;
         }
-        let newer = self.by_time.iter().rev().take_while(|(at, _)| *at > since);
+        let newer = self.by_time.iter().rev().take_while(|((at, _), _)| *at > since);
         let keys: Vec<Key> = newer
             .take(most.saturating_add(1))
             .map(|(_, key)| key.clone())
@@ -264,7 +269,11 @@ impl RecentWrites {
             .check(txn, start, is_blind, written, [reads, deleted]);
         let found = with_reads.into_iter().chain(with_deletions);
         // Shortcut for most transactions: no write is newer than the start.
-        if self.by_time.last().is_none_or(|(newest, _)| *newest <= start) {
+        if self
+            .by_time
+            .last_key_value()
+            .is_none_or(|((newest, _), _)| *newest <= start)
+        {
             return found.max_by_key(Conflict::rank);
         }
         let in_written = written.iter().filter_map(|key| {
@@ -304,7 +313,7 @@ impl RecentWrites {
             }
         };
         let mut in_range = self.in_order.range::<[u8], _>(range.bounds());
-        let mut newer = self.by_time.iter().rev().take_while(|(at, _)| *at > start);
+        let mut newer = self.by_time.iter().rev().take_while(|((at, _), _)| *at > start);
         loop {
             if let Some(conflict) = conflict_of(in_range.next()?) {
                 return Some(conflict);
@@ -404,7 +413,8 @@ impl RecentWrites {
         if self.by_key.contains_key(key) {
             return self.change(key, change);
         }
-        let mut entry = Entry::default();
+        let mut entry = Entry::new(self.created);
+        self.created += 1;
         change(&mut entry);
         let Some(newest) = entry.newest() else {
             return;
@@ -412,7 +422,7 @@ impl RecentWrites {
         // Copy the key: it may be a slice of a whole request's buffer and would keep that alive.
         let own = Key::from(key.as_ref());
         self.size_bytes += entry_bytes(&own);
-        self.by_time.insert((newest, own.clone()));
+        self.by_time.insert((newest, entry.number), own.clone());
         self.in_order.insert(own.clone());
         self.by_key.insert(own, entry);
     }
@@ -428,10 +438,10 @@ impl RecentWrites {
         if after == Some(before) {
             return;
         }
-        let own = self.by_time.take(&(before, key.clone()));
+        let own = self.by_time.remove(&(before, entry.number));
         match (after, own) {
-            (Some(after), Some((_, own))) => {
-                self.by_time.insert((after, own));
+            (Some(after), Some(own)) => {
+                self.by_time.insert((after, entry.number), own);
             }
             _ => {
                 self.by_key.remove(key);
@@ -444,7 +454,7 @@ impl RecentWrites {
     /// Forgets the oldest entries until the rest fits. An open vote counts with its promise.
     fn forget_oldest(&mut self) {
         while self.size_bytes > self.limit_bytes {
-            let Some((at, key)) = self.by_time.pop_first() else {
+            let Some(((at, _), key)) = self.by_time.pop_first() else {
                 return;
             };
             self.by_key.remove(&key);

@@ -10,12 +10,21 @@ use super::{Conflict, RecentWrite};
 /// whatever order the attempts end.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
+    /// Tells it from other entries with the same timestamp.
+    pub(super) number: u64,
     committed: Option<(Timestamp, TxnId)>,
     /// Nearly always at most one: another attempt gets a promise only if it began after this one.
     promised: Vec<(Attempt, Timestamp)>,
 }
 
 impl Entry {
+    pub(super) fn new(number: u64) -> Self {
+        Self {
+            number,
+            ..Self::default()
+        }
+    }
+
     /// The newest timestamp, which counts in checks and for forgetting. `None` if there is nothing
     /// to remember.
     pub(super) fn newest(&self) -> Option<Timestamp> {

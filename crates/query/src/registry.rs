@@ -1,14 +1,14 @@
 //! The transactions of this node: all open ones, and recently ended ones.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, fair};
-use meridian_types::TxnId;
+use meridian_types::{CommitToken, TxnId};
 
 use crate::client::ClientUsage;
 use crate::txn::Txn;
@@ -24,15 +24,61 @@ pub(crate) struct Registry {
     known: Mutex<RegistryState>,
 }
 
-/// Invariants: `unfinished` lists the transactions of `txns` that have not ended, so that the many
-/// ended ones need not be searched. `finished` lists each remembered one once, the oldest first. If
-/// an entry's `generation` differs from that in `txns`, its id was used again since.
+/// Invariants: no id is in both maps. `by_age` lists each transaction of `finished` once, the oldest
+/// first. If an entry's generation differs from that in a map, its id was used again since.
 #[derive(Default)]
 struct RegistryState {
-    txns: BTreeMap<TxnId, (u64, Arc<Txn>)>,
-    unfinished: BTreeSet<(TxnId, u64)>,
-    finished: VecDeque<(TxnId, u64)>,
+    unfinished: BTreeMap<TxnId, (u64, Arc<Txn>)>,
+    finished: BTreeMap<TxnId, (u64, Finished)>,
+    by_age: VecDeque<(TxnId, u64)>,
     next_generation: u64,
+}
+
+/// What is remembered of an ended transaction.
+enum Finished {
+    /// Its client has a handle, and may repeat the commit or the rollback.
+    Begun(Arc<Txn>),
+    /// An `Execute` that has committed or still may. Keeping all of it would make every new
+    /// transaction use memory that has left the processor's caches.
+    Executed(CommitToken),
+}
+
+impl RegistryState {
+    fn txn(&self, id: TxnId) -> Option<&Arc<Txn>> {
+        match self.unfinished.get(&id) {
+            Some((_, txn)) => Some(txn),
+            None => match self.finished.get(&id)? {
+                (_, Finished::Begun(txn)) => Some(txn),
+                (_, Finished::Executed(_)) => None,
+            },
+        }
+    }
+
+    /// Refuses the id of a transaction that is open, has committed or may still commit (I9).
+    fn check_unused(&self, id: TxnId, purpose: IdPurpose) -> KvResult<()> {
+        let other = match (self.unfinished.get(&id), self.finished.get(&id)) {
+            (Some((_, other)), _) | (_, Some((_, Finished::Begun(other)))) => other,
+            (_, Some((_, Finished::Executed(token)))) => {
+                return Err(KvError::OutcomeUnknown { token: *token });
+            }
+            (None, None) => return Ok(()),
+        };
+        if other.is_aborted() {
+            Ok(())
+        } else if purpose == IdPurpose::Begin && other.is_open() {
+            Err(KvError::invalid(format!("transaction id {id} is in use")))
+        } else {
+            Err(KvError::OutcomeUnknown { token: other.token() })
+        }
+    }
+}
+
+/// Removes an entry, unless its id was used again.
+fn remove<T>(map: &mut BTreeMap<TxnId, (u64, T)>, id: TxnId, generation: u64) -> Option<T> {
+    match map.entry(id) {
+        Entry::Occupied(entry) if entry.get().0 == generation => Some(entry.remove().1),
+        _ => None,
+    }
 }
 
 /// The request that begins a transaction. It decides what a repeated id means.
@@ -93,17 +139,7 @@ impl Registry {
         make: impl FnOnce(OpenSlot) -> Txn,
     ) -> KvResult<Arc<Txn>> {
         let mut known = self.lock();
-        if let Some((_, other)) = known.txns.get(&id) {
-            match other.ending() {
-                Some(Err(error)) if error.is_definite() => {}
-                None if purpose == IdPurpose::Begin && other.is_open() => {
-                    return Err(KvError::invalid(format!("transaction id {id} is in use")));
-                }
-                // This request has not committed, but the transaction with this id has or still may
-                // (I9).
-                _ => return Err(KvError::OutcomeUnknown { token: other.token() }),
-            }
-        }
+        known.check_unused(id, purpose)?;
         let free = self.max_open.saturating_sub(self.open.load(Ordering::Relaxed));
         if free == 0 {
             return Err(KvError::overloaded(
@@ -129,32 +165,32 @@ impl Registry {
             generation,
             purpose,
         }));
-        known.txns.insert(id, (generation, txn.clone()));
-        known.unfinished.insert((id, generation));
+        known.finished.remove(&id);
+        known.unfinished.insert(id, (generation, txn.clone()));
         Ok(txn)
     }
 
     /// Finds an open or recently ended transaction.
     pub(crate) fn get(&self, id: TxnId) -> KvResult<Arc<Txn>> {
-        let known = self.lock();
-        let txn = known.txns.get(&id).map(|(_, txn)| txn.clone());
+        let txn = self.lock().txn(id).cloned();
         txn.ok_or_else(|| KvError::TransactionNotFound { txn: id.to_string() })
     }
 
     fn on_end(&self, id: TxnId, generation: u64, purpose: IdPurpose) {
         let mut known = self.lock();
-        known.unfinished.remove(&(id, generation));
-        let forgotten = if purpose == IdPurpose::Read {
-            Some((id, generation))
-        } else {
-            known.finished.push_back((id, generation));
-            let is_full = known.finished.len() > self.max_finished;
-            is_full.then(|| known.finished.pop_front()).flatten()
+        let Some(txn) = remove(&mut known.unfinished, id, generation) else {
+            return;
         };
-        let freed = forgotten.and_then(|(id, generation)| match known.txns.entry(id) {
-            Entry::Occupied(entry) if entry.get().0 == generation => Some(entry.remove()),
-            _ => None,
-        });
+        let finished = match purpose {
+            IdPurpose::Begin => Finished::Begun(txn),
+            IdPurpose::Execute if !txn.is_aborted() => Finished::Executed(txn.token()),
+            IdPurpose::Execute | IdPurpose::Read => return,
+        };
+        known.finished.insert(id, (generation, finished));
+        known.by_age.push_back((id, generation));
+        let is_full = known.by_age.len() > self.max_finished;
+        let oldest = is_full.then(|| known.by_age.pop_front()).flatten();
+        let freed = oldest.and_then(|(id, generation)| remove(&mut known.finished, id, generation));
         drop(known);
         drop(freed);
     }
@@ -167,7 +203,6 @@ impl Registry {
     /// All transactions that have not ended.
     pub(crate) fn unfinished(&self) -> Vec<Arc<Txn>> {
         let known = self.lock();
-        let all = known.unfinished.iter().filter_map(|(id, _)| known.txns.get(id));
-        all.map(|(_, txn)| txn.clone()).collect()
+        known.unfinished.values().map(|(_, txn)| txn.clone()).collect()
     }
 }

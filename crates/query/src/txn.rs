@@ -372,10 +372,8 @@ impl Txn {
                 Ok(())
             }
             Phase::Committing => Err(KvError::invalid("the transaction's commit was already requested")),
-            Phase::Ended => match self.ending.get() {
-                Some(Err(error)) if error.is_definite() => Ok(()),
-                _ => Err(self.not_found()),
-            },
+            Phase::Ended if self.is_aborted() => Ok(()),
+            Phase::Ended => Err(self.not_found()),
         }
     }
 
@@ -411,6 +409,11 @@ impl Txn {
     /// How it ended, if it has.
     pub(crate) fn ending(&self) -> Option<Ending> {
         self.ending.get().cloned()
+    }
+
+    /// Whether it has ended, and certainly without a commit.
+    pub(crate) fn is_aborted(&self) -> bool {
+        matches!(self.ending.get(), Some(Err(error)) if error.is_definite())
     }
 
     /// Waits for its end; `None` if the deadline passes first.

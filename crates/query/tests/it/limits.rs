@@ -176,6 +176,37 @@ async fn a_limited_number_of_ended_transactions_is_remembered() {
 }
 
 #[tokio::test]
+async fn an_execute_is_remembered_by_its_token_unless_it_has_failed() {
+    let cluster = Cluster::with(Config {
+        finished_transactions: 1,
+        ..test_config()
+    })
+    .await;
+    let run = async |id: u8, key: &'static str| {
+        let request = ExecuteRequest {
+            txn_id: vec![id; 16].into(),
+            mutations: vec![Mutation {
+                key: key.into(),
+                value: None,
+            }],
+            ..Default::default()
+        };
+        execute(&mut cluster.client(), request).await
+    };
+    let first = run(1, "a").await.unwrap();
+    assert!(matches!(run(2, "").await, Err(KvError::Invalid { .. })));
+    let Err(KvError::OutcomeUnknown { token }) = run(1, "a").await else {
+        panic!("the failed call has displaced the commit");
+    };
+    assert_eq!(Some(token.into()), first.token);
+    run(2, "a").await.unwrap();
+    assert!(
+        matches!(run(1, "").await, Err(KvError::Invalid { .. })),
+        "forgotten"
+    );
+}
+
+#[tokio::test]
 async fn calls_that_only_read_displace_no_remembered_transaction() {
     let cluster = Cluster::with(Config {
         finished_transactions: 1,

@@ -130,7 +130,7 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         run_steps(&SledStore::open(dir.path(), CACHE_BYTES, FLUSH_INTERVAL_MS).unwrap(), |_| {}, &log, &steps);
         let dir = tempfile::tempdir().unwrap();
-        let cached = CachedStore::new(Arc::new(MemoryStore::new()), 1 << 10, Arc::default());
+        let cached = CachedStore::new(Arc::new(MemoryStore::new()), 4 << 10, Arc::default());
         run_steps(&cached, |_| {}, &log, &steps);
         let fjall = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
         let merge = |step: &Step| {

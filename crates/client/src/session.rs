@@ -8,6 +8,7 @@
 //! rise on the wire.
 
 mod admission;
+mod cork;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -38,6 +39,7 @@ use crate::transport::Target;
 
 use admission::Admitted;
 pub(crate) use admission::Need;
+use cork::Cork;
 
 /// Operations that may wait to be sent.
 const QUEUE_OPS: usize = 1_024;
@@ -45,6 +47,8 @@ const QUEUE_OPS: usize = 1_024;
 const QUEUE_BYTES: u32 = 8 << 20;
 const BATCH_OPS: usize = 512;
 const BATCH_BYTES: usize = 512 << 10;
+/// A lone caller that awaits each call gets up to so many replies in one message. It needs no cork.
+const REPLIES_OF_ONE_CALLER: usize = 3;
 /// How long the server may take to greet.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 /// How much longer than the server we wait. The server's own error says what it waited for.
@@ -132,7 +136,8 @@ impl Session {
                     ops: batch.into_iter().map(|item| item.op).collect(),
                 }
             });
-        let request = direct::request(requests.boxed());
+        let cork = Arc::<Cork>::default();
+        let request = direct::request(cork.clone().on(requests).boxed());
         let mut kv = KvClient::new(target.transport())
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
@@ -161,7 +166,7 @@ impl Session {
             closing: CancellationToken::new(),
         });
         rest.into_iter().for_each(|reply| shared.dispatch(reply));
-        carry::spawn(read(replies, shared.clone()));
+        carry::spawn(read(replies, shared.clone(), cork));
         Ok(Self {
             hello,
             endpoint: name.clone(),
@@ -447,10 +452,17 @@ impl Drop for PendingReply<'_> {
 
 /// Reads replies until the stream ends. That also happens after the session is dropped, because the
 /// server closes its side when ours is closed.
-async fn read(mut replies: Messages<SessionResponse>, shared: Arc<Shared>) {
+async fn read(mut replies: Messages<SessionResponse>, shared: Arc<Shared>, cork: Arc<Cork>) {
     let why = loop {
         match replies.try_next().await {
-            Ok(Some(batch)) => batch.replies.into_iter().for_each(|reply| shared.dispatch(reply)),
+            Ok(Some(SessionResponse { replies })) => {
+                let wakes_several = replies.len() > REPLIES_OF_ONE_CALLER;
+                let dispatch = || replies.into_iter().for_each(|reply| shared.dispatch(reply));
+                match wakes_several {
+                    true => cork.while_waking(dispatch),
+                    false => dispatch(),
+                }
+            }
             Ok(None) => break "the server closed the session".to_owned(),
             Err(status) => break describe(&status),
         }

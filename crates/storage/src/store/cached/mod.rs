@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! newest(k, at) ── cached, not newer than at ─> the answer
-//!               ── cached, but newer ─────────> the previous version if that is cached, or the engine's answer at `at`
+//!               ── cached, but newer ─────────> the engine's answer at `at`, not cached
 //!               ── not cached ── the engine's newest of all ── cached, if nothing changed meanwhile
 //! walk, forwards ─ the same for spans of neighbouring keys, in the other half of the memory
 //! apply(batch)  ── the engine applies ── then the cached versions of its keys are updated
@@ -210,7 +210,7 @@ impl VersionStore for CachedStore {
         Ok((swept, resume))
     }
 
-    /// The cache stays valid: a version that goes is hidden from every read that is still allowed.
+    /// The cache stays valid: it has only newest versions, which nothing hides.
     fn expire(&self, horizon: Timestamp) -> Result<Option<u64>> {
         self.engine.expire(horizon)
     }

@@ -1,7 +1,6 @@
 //! One shard of the cache: the newest versions of some keys, and a count of changes. Callers hold
 //! its lock.
 
-use std::cell::Cell;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
@@ -20,64 +19,9 @@ pub(super) type Hashing = BuildHasherDefault<DefaultHasher>;
 /// The newest version of a key; `None` if it has no version.
 type Newest = Option<Version<Bytes>>;
 
-/// What is cached of one key.
-///
-/// Invariant: the key has no version between `previous` and `newest`.
-struct Entry {
-    newest: Newest,
-    /// A busy key is often overwritten between a transaction's start and its read.
-    previous: Option<Box<Version<Bytes>>>,
-    /// Whether that has happened. Other keys spend no memory on `previous`.
-    is_read_behind: Cell<bool>,
-}
-
-impl Entry {
-    fn new(newest: Newest) -> Self {
-        Self {
-            newest,
-            previous: None,
-            is_read_behind: Cell::new(false),
-        }
-    }
-
-    fn at(&self, at: Timestamp) -> CacheLookup {
-        if self.newest.as_ref().is_none_or(|newest| newest.timestamp <= at) {
-            return CacheLookup::Hit(self.newest.clone());
-        }
-        self.is_read_behind.set(true);
-        match self.previous.as_deref() {
-            Some(previous) if previous.timestamp <= at => CacheLookup::Hit(Some(previous.clone())),
-            _ => CacheLookup::Bypass,
-        }
-    }
-
-    /// The entry after a write, without the previous version if both exceed `room` bytes.
-    fn after(&self, write: &VersionWrite, room: u64) -> Self {
-        let written = || Version {
-            timestamp: write.timestamp,
-            value: write.value.as_ref().map(copy),
-        };
-        let (newest, previous) = match &self.newest {
-            // Streams progress independently: the write may lie between the two cached versions.
-            Some(known) if known.timestamp > write.timestamp => (known.clone(), None),
-            Some(known) if known.timestamp < write.timestamp && self.is_read_behind.get() => {
-                let fits = bytes(write.key.as_ref(), write.value.as_ref()) + bytes(&[], known.value.as_ref())
-                    <= room;
-                (written(), fits.then(|| Box::new(known.clone())))
-            }
-            _ => (written(), None),
-        };
-        Self {
-            newest: Some(newest),
-            previous,
-            is_read_behind: self.is_read_behind.clone(),
-        }
-    }
-}
-
 /// The approximate memory of an entry without its key and value: a slot in the table and three heap
 /// allocations.
-const ENTRY_BYTES: u64 = 208;
+const ENTRY_BYTES: u64 = 192;
 /// The assumed average size of an entry. It determines how many evicted keys the cache remembers by
 /// their hashes, which takes about a tenth of the capacity on top.
 const USUAL_ENTRY_BYTES: u64 = 512;
@@ -100,7 +44,7 @@ pub(super) struct Shard {
     changes: u64,
     is_off: bool,
     largest: u64,
-    newest: Cache<Box<[u8]>, Entry, EntryWeight, Hashing>,
+    newest: Cache<Box<[u8]>, Newest, EntryWeight, Hashing>,
 }
 
 impl Shard {
@@ -124,7 +68,8 @@ impl Shard {
             None => CacheLookup::Miss {
                 changes: self.changes,
             },
-            Some(entry) => entry.at(at),
+            Some(Some(version)) if version.timestamp > at => CacheLookup::Bypass,
+            Some(newest) => CacheLookup::Hit(newest.clone()),
         }
     }
 
@@ -133,7 +78,7 @@ impl Shard {
     pub fn keep(&mut self, key: &[u8], newest: Option<&Version<Bytes>>, changes: u64) {
         let is_stale = self.changes != changes && !is_broken(Rule::CacheNewest);
         if !is_stale && self.fits(key, newest.and_then(|version| version.value.as_ref())) {
-            self.newest.insert(key.into(), Entry::new(newest.map(own)));
+            self.newest.insert(key.into(), newest.map(own));
         }
     }
 
@@ -143,10 +88,15 @@ impl Shard {
         self.changes += 1;
         let key = write.key.as_ref();
         match self.newest.peek(key) {
-            Some(entry) if self.fits(key, write.value.as_ref()) => {
-                let entry = entry.after(write, self.largest);
+            // Streams progress independently: a newer version may have arrived first.
+            Some(Some(known)) if known.timestamp > write.timestamp => {}
+            Some(_) if self.fits(key, write.value.as_ref()) => {
+                let version = Version {
+                    timestamp: write.timestamp,
+                    value: write.value.as_ref().map(copy),
+                };
                 // A write does not count as a use of the entry.
-                let replaced = self.newest.replace(key.into(), entry, true);
+                let replaced = self.newest.replace(key.into(), Some(version), true);
                 debug_assert!(replaced.is_ok(), "it was there");
             }
             Some(_) => {
@@ -183,11 +133,9 @@ impl Shard {
 #[derive(Clone)]
 struct EntryWeight;
 
-impl Weighter<Box<[u8]>, Entry> for EntryWeight {
-    fn weight(&self, key: &Box<[u8]>, entry: &Entry) -> u64 {
-        let newest = entry.newest.as_ref().and_then(|version| version.value.as_ref());
-        let previous = entry.previous.as_ref();
-        bytes(key, newest) + previous.map_or(0, |version| bytes(&[], version.value.as_ref()))
+impl Weighter<Box<[u8]>, Newest> for EntryWeight {
+    fn weight(&self, key: &Box<[u8]>, newest: &Newest) -> u64 {
+        bytes(key, newest.as_ref().and_then(|version| version.value.as_ref()))
     }
 }
 

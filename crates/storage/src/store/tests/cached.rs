@@ -58,23 +58,6 @@ fn reads_fill_the_cache_and_writes_update_it() {
 }
 
 #[test]
-fn a_key_that_is_read_behind_its_writes_keeps_its_previous_version() {
-    let (cached, _) = Engine::cached(SMALL);
-    cached.apply(&write(10)).unwrap();
-    assert_eq!(found(&*cached, 10), Some(10));
-    cached.apply(&write(20)).unwrap();
-    assert_eq!((found(&*cached, 19), counts(&cached)), (Some(10), (0, 2)));
-    let one_version = cached.bytes();
-    cached.apply(&write(30)).unwrap();
-    assert!(cached.bytes() > one_version);
-    assert_eq!((found(&*cached, 20), found(&*cached, 29)), (Some(20), Some(20)));
-    assert_eq!((found(&*cached, 19), counts(&cached)), (Some(10), (2, 3)));
-    // Another stream's write arrives late, between the two.
-    cached.apply(&write(25)).unwrap();
-    assert_eq!((found(&*cached, 29), found(&*cached, 30)), (Some(25), Some(30)));
-}
-
-#[test]
 fn missing_keys_are_cached_too() {
     let (cached, _) = Engine::cached(SMALL);
     assert_eq!((found(&*cached, 5), found(&*cached, 9)), (None, None));
@@ -250,8 +233,8 @@ fn memory_is_bounded_and_values_are_copied() {
 fn readers_see_everything_applied_before_they_began() {
     const KEYS: u64 = 7;
     let last: u64 = if cfg!(debug_assertions) { 5_000 } else { 40_000 };
-    // Room for two versions of a key, but not of all keys.
-    let cached = CachedStore::new(Arc::new(MemoryStore::new()), 4 << 10, Arc::default());
+    // Room for some of the keys, so that lookups keep filling it.
+    let cached = CachedStore::new(Arc::new(MemoryStore::new()), 2 << 10, Arc::default());
     let (closed, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let key = |index: u64| [b'a' + u8::try_from(index).unwrap()];
     std::thread::scope(|scope| {

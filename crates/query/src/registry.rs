@@ -24,8 +24,8 @@ pub(crate) struct Registry {
     known: Mutex<RegistryState>,
 }
 
-/// Invariants: no id is in both maps. `by_age` lists each transaction of `finished` once, the oldest
-/// first. If an entry's generation differs from that in a map, its id was used again since.
+/// Invariants: no id is in both maps. `by_age` lists each of `finished` once, the oldest first.
+/// If an entry's generation differs from that in a map, its id was used again since.
 #[derive(Default)]
 struct RegistryState {
     unfinished: BTreeMap<TxnId, (u64, Arc<Txn>)>,

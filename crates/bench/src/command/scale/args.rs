@@ -77,6 +77,10 @@ pub struct ScaleArgs {
     /// limit bounds its page cache.
     #[arg(long, value_name = "DIR")]
     pub cgroup: Option<PathBuf>,
+    /// The part `large`: run the router and the query processor in the storage node's process, as
+    /// `compare` does. Their memory then counts as that of storage.
+    #[arg(long)]
+    pub colocated: bool,
     /// Length of values, in bytes. Those of the log have 1,000.
     #[arg(long, default_value = "100", value_parser = clap::value_parser!(u32).range(20..=100_000))]
     pub value_bytes: u32,

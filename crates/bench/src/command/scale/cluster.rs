@@ -43,7 +43,7 @@ impl Cluster {
         let router = nodes
             .iter()
             .zip(&addresses)
-            .find(|((_, role), _)| *role == Role::Router);
+            .find(|((_, role), _)| *role == layout.host_of(Role::Router));
         let mut cluster = Self {
             program,
             config: dir.path().join("cluster.toml"),

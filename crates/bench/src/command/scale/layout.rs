@@ -21,6 +21,9 @@ pub struct Layout {
     pub storages: u32,
     /// Query processors.
     pub queries: u32,
+    /// Whether the storage nodes are also the routers and query processors, so that a read stays in
+    /// one process.
+    pub is_colocated: bool,
 }
 
 impl Default for Layout {
@@ -30,6 +33,7 @@ impl Default for Layout {
             adjudicators: 1,
             storages: 1,
             queries: 1,
+            is_colocated: false,
         }
     }
 }
@@ -83,6 +87,14 @@ impl Layout {
         all
     }
 
+    /// The role of the nodes that run this one.
+    pub fn host_of(&self, role: Role) -> Role {
+        match role {
+            Role::Router | Role::Query if self.is_colocated => Role::Storage,
+            _ => role,
+        }
+    }
+
     /// The nodes, in the order in which they start.
     pub fn nodes(&self) -> Vec<(String, Role)> {
         let count = |role| match role {
@@ -94,7 +106,8 @@ impl Layout {
             Role::Sql | Role::Archive => 0,
         };
         let of = |role: Role| (1..=count(role)).map(move |number| (format!("{role}-{number}"), role));
-        Role::ALL.into_iter().flat_map(of).collect()
+        let hosts = Role::ALL.into_iter().filter(|role| self.host_of(*role) == *role);
+        hosts.flat_map(of).collect()
     }
 
     /// The start keys of the ranges. Users' keys are evenly spread hexadecimal numbers of 64 bits.
@@ -111,11 +124,13 @@ impl Layout {
         for start in self.starts() {
             let _ = write!(text, "[[cluster.range]]\nstart = \"{start}\"\n");
         }
-        for ((name, role), address) in self.nodes().iter().zip(addresses) {
+        for ((name, host), address) in self.nodes().iter().zip(addresses) {
+            let roles = Role::ALL.into_iter().filter(|role| self.host_of(*role) == *host);
+            let roles: Vec<_> = roles.map(|role| role.to_string()).collect();
             // All nodes read the clock of this machine.
             let _ = write!(
                 text,
-                "[[node]]\nname = \"{name}\"\naddress = \"{address}\"\nroles = [\"{role}\"]\ndata_dir = \"{name}\"\n\
+                "[[node]]\nname = \"{name}\"\naddress = \"{address}\"\nroles = {roles:?}\ndata_dir = \"{name}\"\n\
                  clock = {{ source = \"fixed\", bound_us = 50 }}\n"
             );
         }
@@ -132,7 +147,12 @@ mod tests {
 
     #[test]
     fn meridian_accepts_the_configuration() {
-        for layout in Layout::series(&[1, 16, 256], &[1, 4]) {
+        let colocated = Layout {
+            is_colocated: true,
+            ..Layout::default()
+        };
+        assert_eq!(colocated.nodes().len(), Layout::default().nodes().len() - 2);
+        for layout in [Layout::series(&[1, 16, 256], &[1, 4]), vec![colocated]].concat() {
             let addresses = free_addresses(layout.nodes().len()).unwrap();
             let text = layout.configuration(&addresses);
             let file = File::parse(&text).unwrap();

@@ -66,7 +66,11 @@ pub async fn run(args: &ScaleArgs) -> Result<()> {
         show(&takeover::measure_takeover(&launcher, args).await?, args)?;
     }
     if args.has(Part::Large) {
-        let mut cluster = launcher.start(Layout::default()).await?;
+        let layout = Layout {
+            is_colocated: args.colocated,
+            ..Layout::default()
+        };
+        let mut cluster = launcher.start(layout).await?;
         show(&large::measure_loading(&cluster, args).await?, args)?;
         show(&large::measure_reads(&cluster, args, cgroup).await?, args)?;
         show(&large::measure_restarts(&mut cluster, args).await?, args)?;

@@ -28,13 +28,15 @@ fn run_args(line: &str, dir: &std::path::Path) -> RunArgs {
 }
 
 #[tokio::test]
-async fn a_control_group_that_cannot_be_used_is_refused_before_anything_starts() {
+async fn a_directory_that_cannot_be_used_is_refused_before_anything_starts() {
     let dir = tempfile::tempdir().expect("a directory");
-    for (part, advice) in [
-        ("recovery", "add --part large"),
-        ("large", "name a directory below"),
+    for (flags, advice) in [
+        ("recovery --cgroup", "add --part large"),
+        ("recovery --reuse", "add --part large"),
+        ("large --cgroup", "name a directory below"),
+        ("large --meridian /bin/false --reuse", "a run with --keep"),
     ] {
-        let line = format!("kv-bench scale --part {part} --cgroup {}", dir.path().display());
+        let line = format!("kv-bench scale --part {flags} {}", dir.path().display());
         let Action::Scale(args) = parsed(&line, dir.path()) else {
             panic!("{line}");
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::super::args::{FilesArgs, rate, seconds};
+use crate::error::{Error, Result};
 use crate::workload::DataSize;
 
 /// A part of the measurements.
@@ -81,6 +82,10 @@ pub struct ScaleArgs {
     /// `compare` does. Their memory then counts as that of storage.
     #[arg(long)]
     pub colocated: bool,
+    /// The part `large`: load nothing, and use the directory `cluster-*` that a run with --keep and
+    /// the same --large-keys has left.
+    #[arg(long, value_name = "DIR", conflicts_with = "colocated")]
+    pub reuse: Option<PathBuf>,
     /// Length of values, in bytes. Those of the log have 1,000.
     #[arg(long, default_value = "100", value_parser = clap::value_parser!(u32).range(20..=100_000))]
     pub value_bytes: u32,
@@ -99,6 +104,21 @@ impl ScaleArgs {
     /// Whether to measure this part.
     pub fn has(&self, part: Part) -> bool {
         self.part.contains(&part)
+    }
+
+    /// Refuses flags that none of the chosen parts would use.
+    pub(super) fn check(&self) -> Result<()> {
+        let of_large = [
+            ("--cgroup", self.cgroup.is_some()),
+            ("--colocated", self.colocated),
+            ("--reuse", self.reuse.is_some()),
+        ];
+        match of_large.into_iter().find(|(_, is_given)| *is_given) {
+            Some((flag, _)) if !self.has(Part::Large) => Err(Error::Usage(format!(
+                "{flag} applies only to the part `large`: add --part large"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// How much data is loaded while layouts are measured.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian::config::Role;
+use meridian::config::{File, Role};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -22,14 +22,19 @@ use crate::system::{
     wait_until_ready,
 };
 
-/// A running cluster. Dropping it kills its processes and removes their files.
+const CONFIG: &str = "cluster.toml";
+
+/// A running cluster. Dropping it kills its processes.
 pub struct Cluster {
     processes: BTreeMap<String, Process>,
     program: PathBuf,
     config: PathBuf,
+    /// A node with several roles counts for the first.
     nodes: Vec<(String, Role)>,
     router: String,
-    dir: TempDir,
+    dir: PathBuf,
+    /// Removes the files of a new cluster, after its processes have ended.
+    cleanup: Option<TempDir>,
 }
 
 impl Cluster {
@@ -38,23 +43,41 @@ impl Cluster {
     /// # Errors
     /// It does not start.
     pub async fn start(program: PathBuf, dir: TempDir, layout: Layout) -> Result<Self> {
-        let nodes = layout.nodes();
-        let addresses = free_addresses(nodes.len())?;
-        let router = nodes
-            .iter()
-            .zip(&addresses)
-            .find(|((_, role), _)| *role == layout.host_of(Role::Router));
+        let addresses = free_addresses(layout.nodes().len())?;
+        let config = dir.path().join(CONFIG);
+        let written = fs::write(&config, layout.configuration(&addresses));
+        written.map_err(Error::io("write the configuration", &config))?;
+        output_of(command(&program, "init", &config)).await?;
+        let mut cluster = Self::resume(program, dir.path()).await?;
+        cluster.cleanup = Some(dir);
+        Ok(cluster)
+    }
+
+    /// Starts the cluster that [`Self::start`] has created in `dir`. Its files stay.
+    ///
+    /// # Errors
+    /// There is none, or it does not start.
+    pub async fn resume(program: PathBuf, dir: &Path) -> Result<Self> {
+        let dir = std::path::absolute(dir).map_err(Error::io("find the directory", dir))?;
+        let config = dir.join(CONFIG);
+        let text = fs::read_to_string(&config).map_err(|error| error.to_string());
+        let file = text.and_then(|text| File::parse(&text)).map_err(|why| {
+            let advice = "name the directory cluster-* that a run with --keep has left";
+            Error::Usage(format!("{}: {why}: {advice}", config.display()))
+        })?;
+        let router = file.nodes.iter().find(|node| node.roles.contains(&Role::Router));
+        let router = router.map(|node| node.address.clone()).unwrap_or_default();
+        let nodes = file.nodes.into_iter();
+        let nodes = nodes.filter_map(|node| Some((node.name, *node.roles.first()?)));
         let mut cluster = Self {
-            program,
-            config: dir.path().join("cluster.toml"),
-            dir,
-            router: router.map(|(_, address)| address.to_string()).unwrap_or_default(),
-            nodes,
             processes: BTreeMap::new(),
+            program,
+            config,
+            nodes: nodes.collect(),
+            router,
+            dir,
+            cleanup: None,
         };
-        let written = fs::write(&cluster.config, layout.configuration(&addresses));
-        written.map_err(Error::io("write the configuration", &cluster.config))?;
-        output_of(command(&cluster.program, "init", &cluster.config)).await?;
         cluster.start_stopped()?;
         cluster.wait_until_ready().await?;
         Ok(cluster)
@@ -66,7 +89,7 @@ impl Cluster {
             if !self.processes.contains_key(name) {
                 let mut command = command(&self.program, "serve", &self.config);
                 command.args(["--node", name, "--log", "warn"]);
-                let process = Process::start(name, command, self.dir.path(), Signal::KILL)?;
+                let process = Process::start(name, command, &self.dir, Signal::KILL)?;
                 self.processes.insert(name.clone(), process);
             }
         }
@@ -101,7 +124,7 @@ impl Cluster {
     /// The directories of all nodes with one of these roles.
     pub fn dirs(&self, roles: &[Role]) -> Vec<PathBuf> {
         let nodes = self.nodes.iter().filter(|(_, role)| roles.contains(role));
-        nodes.map(|(name, _)| self.dir.path().join(name)).collect()
+        nodes.map(|(name, _)| self.dir.join(name)).collect()
     }
 
     /// Removes the files of all nodes with this role. They must not be running.

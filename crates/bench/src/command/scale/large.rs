@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use meridian::config::Role;
@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
-use super::args::{Part, ScaleArgs};
+use super::args::ScaleArgs;
 use super::cluster::Cluster;
 use super::page_cache::{self, Disk};
 use super::recovery::{time_to_read, time_to_write};
@@ -71,15 +71,25 @@ pub(super) async fn measure_loading(cluster: &Cluster, args: &ScaleArgs) -> Resu
     Ok(results)
 }
 
+/// Starts the cluster of an earlier run, which must hold all keys: missing ones are read faster.
+pub(super) async fn reuse(dir: &Path, args: &ScaleArgs) -> Result<Cluster> {
+    let cluster = Cluster::resume(args.files.programs.programs().meridian()?, dir).await?;
+    let last = cluster.client(1)?.get(keys::user(args.large_keys - 1)).await;
+    match last.map_err(Error::system("meridian", "cannot read a key"))? {
+        Some(_) => Ok(cluster),
+        None => Err(Error::Usage(format!(
+            "{} has fewer than {} keys: pass the --large-keys with which it was loaded",
+            dir.display(),
+            args.large_keys
+        ))),
+    }
+}
+
 /// Opens the list of processes of `--cgroup`. Writing an id there moves that process.
 pub(super) fn open_cgroup(args: &ScaleArgs) -> Result<Option<File>> {
     let Some(dir) = &args.cgroup else {
         return Ok(None);
     };
-    if !args.has(Part::Large) {
-        let advice = "--cgroup applies only to the part `large`: add --part large";
-        return Err(Error::Usage(advice.to_owned()));
-    }
     let opened = File::options().write(true).open(dir.join("cgroup.procs"));
     opened.map(Some).map_err(|error| {
         let dir = dir.display();

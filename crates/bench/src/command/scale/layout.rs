@@ -88,7 +88,7 @@ impl Layout {
     }
 
     /// The role of the nodes that run this one.
-    pub fn host_of(&self, role: Role) -> Role {
+    fn host_of(&self, role: Role) -> Role {
         match role {
             Role::Router | Role::Query if self.is_colocated => Role::Storage,
             _ => role,
@@ -159,7 +159,8 @@ mod tests {
             let problems = meridian::config::check::check(&file, &text);
             let errors: Vec<_> = problems.iter().filter(|problem| problem.is_error).collect();
             assert!(errors.is_empty(), "{errors:?}\n{text}");
-            assert_eq!(file.nodes.len(), layout.nodes().len());
+            let first_roles = file.nodes.iter().map(|node| (node.name.clone(), node.roles[0]));
+            assert_eq!(first_roles.collect::<Vec<_>>(), layout.nodes());
             assert_eq!(file.cluster.ranges.len(), layout.ranges as usize);
         }
     }

@@ -45,6 +45,7 @@ use crate::report::json_line;
 /// # Errors
 /// A cluster does not start, its data cannot be loaded, or acknowledged data is lost.
 pub async fn run(args: &ScaleArgs) -> Result<()> {
+    args.check()?;
     // Opened first, so that a wrong one is reported before the long loading.
     let cgroup = large::open_cgroup(args)?;
     note_load_average();
@@ -66,12 +67,17 @@ pub async fn run(args: &ScaleArgs) -> Result<()> {
         show(&takeover::measure_takeover(&launcher, args).await?, args)?;
     }
     if args.has(Part::Large) {
-        let layout = Layout {
-            is_colocated: args.colocated,
-            ..Layout::default()
+        let mut cluster = if let Some(dir) = &args.reuse {
+            large::reuse(dir, args).await?
+        } else {
+            let layout = Layout {
+                is_colocated: args.colocated,
+                ..Layout::default()
+            };
+            let cluster = launcher.start(layout).await?;
+            show(&large::measure_loading(&cluster, args).await?, args)?;
+            cluster
         };
-        let mut cluster = launcher.start(layout).await?;
-        show(&large::measure_loading(&cluster, args).await?, args)?;
         show(&large::measure_reads(&cluster, args, cgroup).await?, args)?;
         show(&large::measure_restarts(&mut cluster, args).await?, args)?;
     }

@@ -13,7 +13,8 @@ use crate::config::Balance;
 
 /// A change is made when so many rounds in a row have proposed it.
 const PATIENCE: u64 = 3;
-/// A range that was moved is left alone for so many rounds.
+/// A range that was moved is neither moved nor merged for so many rounds. It may be split, or a hot
+/// range would wait so long at each new owner; `max_ranges` bounds that.
 const REST: u64 = 15;
 /// A busy owner gives load to an adjudicator that has less than this fraction of its own.
 const IMBALANCE: u64 = 3;
@@ -79,6 +80,7 @@ impl Policy {
     }
 
     /// Takes the measurements of a round. Returns the change that is due for the busiest range.
+    /// Changes that follow the writers go first: they alter the load that a region has to share.
     pub(super) fn round(&mut self, map: &RangeMap, load: &ClusterLoad) -> Option<Proposal> {
         self.round += 1;
         let may_merge = map.reshaping.retired.len() < MAX_RETIRED;
@@ -87,18 +89,19 @@ impl Policy {
         let mut due = Vec::new();
         for (place, range) in cluster.ranges.iter().enumerate() {
             let before = cluster.ranges[..place].last().filter(|_| may_merge);
-            let proposal = cluster
-                .follow_writers(range)
+            let for_writers = cluster.follow_writers(range);
+            let priority = (for_writers.is_some(), range.rate);
+            let proposal = for_writers
                 .or_else(|| cluster.spread(range, self.config.busy_commits_per_s))
                 .or_else(|| self.merge(map, before?, range))
-                .filter(|_| self.is_free(map, range));
-            due.extend(
-                self.confirm(range, proposal)
-                    .map(|proposal| (range.rate, proposal)),
-            );
+                .filter(|proposal| match proposal.change {
+                    Rebalance::Split(_) => map.may_rebalance(range.entry.id),
+                    _ => self.is_free(map, range),
+                });
+            due.extend(self.confirm(range, proposal).map(|proposal| (priority, proposal)));
         }
         due.into_iter()
-            .max_by_key(|(rate, _)| *rate)
+            .max_by_key(|(priority, _)| *priority)
             .map(|(_, proposal)| proposal)
     }
 

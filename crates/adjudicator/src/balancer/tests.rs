@@ -151,6 +151,27 @@ fn a_hot_range_spreads_over_the_adjudicators_of_its_region() {
 }
 
 #[test]
+fn a_busy_range_is_split_right_after_its_move() {
+    let mut world = World::new(&["a1", "a2", "a3", "a4"]);
+    world.run(MINUTE, HOT, |rng| put("a", any_key(rng)));
+    let mut owners = world.owners();
+    owners.sort_unstable();
+    assert_eq!(owners, ["a1", "a2", "a3", "a4"]);
+    assert_eq!(world.run(5 * MINUTE, HOT, |rng| put("a", any_key(rng))), 0);
+}
+
+#[test]
+fn keys_of_another_region_leave_before_a_busy_owner_shares_its_load() {
+    let mut world = World::new(&["a1", "a2", "b1"]);
+    // Region a is busy only as long as it also orders the keys of b.
+    let changes = world.run(5 * MINUTE, 6_000, |rng| {
+        let region = if rng.random_bool(0.65) { "a" } else { "b" };
+        put(region, format!("{region}/{}", any_key(rng)))
+    });
+    assert_eq!((changes, world.owners()), (2, vec!["a1", "b1"]));
+}
+
+#[test]
 fn nothing_changes_where_it_would_not_help() {
     let changes = |rate, draw: &mut dyn FnMut(&mut StdRng) -> LoadSample| {
         World::new(&["a1", "a2", "b1"]).run(10 * MINUTE, rate, draw)

@@ -14,6 +14,8 @@ use crate::wal::Location;
 
 /// The most bytes that one trimming copies to the base file.
 pub const MAX_COPIED_BYTES: u64 = 64 << 20;
+/// Copying so little costs less than keeping a segment for it.
+const CHEAP_COPY_BYTES: u64 = 1 << 20;
 /// The most bytes that one trimming frees.
 pub const MAX_FREED_BYTES: u64 = 4 << 30;
 
@@ -95,6 +97,15 @@ impl TrimCandidates {
         self.sizes.keys().next_back().map_or(0, |last| last + 1)
     }
 
+    /// The segment in which the needed part of a busy log begins. Its entries soon become old, so
+    /// it is left to a later pass: copying them would write much of the log a second time.
+    fn expiring(&self) -> Option<u32> {
+        let first_kept = self.first_kept();
+        let before = first_kept.checked_sub(1)?;
+        let is_busy = self.sizes.contains_key(&first_kept);
+        (is_busy && *self.needed.get(&before)? > CHEAP_COPY_BYTES).then_some(before)
+    }
+
     /// The last segment to delete, with all before it. `None` if no segment can go or too little
     /// would be freed.
     pub fn choose(&self) -> Option<u32> {
@@ -102,7 +113,8 @@ impl TrimCandidates {
         let mut freed = self.base_bytes;
         let mut needed = self.needed.iter().peekable();
         let mut copied = 0;
-        for (segment, size) in &self.sizes {
+        let expiring = self.expiring();
+        for (segment, size) in self.sizes.iter().take_while(|(at, _)| Some(**at) != expiring) {
             freed += size;
             while let Some((_, bytes)) = needed.next_if(|(at, _)| *at <= segment) {
                 copied += bytes;
@@ -286,7 +298,22 @@ mod tests {
         let (mut segments, mut read) = (large_segments(), 0);
         let entries = (0..1_000).map(|number| entry(5 + number / 64, 1));
         segments.add_needed(entries.inspect(|_| read += 1));
-        assert_eq!((read, segments.choose()), (65, Some(5)));
+        assert_eq!((read, segments.choose()), (65, Some(4)));
+    }
+
+    #[test]
+    fn a_busy_log_is_trimmed_without_copying_what_soon_expires() {
+        let chosen = |needed: &[(u32, u32)]| {
+            let mut segments = large_segments();
+            segments.add_needed(needed.iter().map(|(segment, size)| entry(*segment, *size)));
+            segments.choose()
+        };
+        assert_eq!(chosen(&[(1, 30), (2, 64)]), None);
+        assert_eq!(chosen(&[(3, 30), (4, 64)]), Some(2));
+        // The remains of an idle stream never expire.
+        assert_eq!(chosen(&[(1, 10), (3, 30), (4, 64)]), Some(2));
+        assert_eq!(chosen(&[(3, 1), (4, 64)]), Some(3));
+        assert_eq!(chosen(&[(20, 30)]), Some(20));
     }
 
     proptest::proptest! {

@@ -14,8 +14,8 @@ use crate::wal::Location;
 
 /// The most bytes that one trimming copies to the base file.
 pub const MAX_COPIED_BYTES: u64 = 64 << 20;
-/// Copying so little costs less than keeping a segment for it.
-const CHEAP_COPY_BYTES: u64 = 1 << 20;
+/// Copying one part in this many of a segment costs less than keeping the segment for it.
+const CHEAP_PART: u64 = 64;
 /// The most bytes that one trimming frees.
 pub const MAX_FREED_BYTES: u64 = 4 << 30;
 
@@ -101,9 +101,20 @@ impl TrimCandidates {
     /// it is left to a later pass: copying them would write much of the log a second time.
     fn expiring(&self) -> Option<u32> {
         let first_kept = self.first_kept();
-        let before = first_kept.checked_sub(1)?;
-        let is_busy = self.sizes.contains_key(&first_kept);
-        (is_busy && *self.needed.get(&before)? > CHEAP_COPY_BYTES).then_some(before)
+        if !self.sizes.contains_key(&first_kept) {
+            return None;
+        }
+        let mut first = first_kept;
+        for (segment, size) in self.sizes.range(..first_kept).rev() {
+            let needed = self.needed.get(segment).copied().unwrap_or_default();
+            if needed > size / CHEAP_PART {
+                first = *segment;
+            }
+            if needed <= size / 2 {
+                break;
+            }
+        }
+        Some(first)
     }
 
     /// The last segment to delete, with all before it. `None` if no segment can go or too little
@@ -314,6 +325,17 @@ mod tests {
         assert_eq!(chosen(&[(1, 10), (3, 30), (4, 64)]), Some(2));
         assert_eq!(chosen(&[(3, 1), (4, 64)]), Some(3));
         assert_eq!(chosen(&[(20, 30)]), Some(20));
+    }
+
+    #[test]
+    fn small_segments_that_soon_expire_are_not_copied_either() {
+        let mut segments = TrimCandidates {
+            sizes: (1..=100).map(|segment| (segment, 4 << 20)).collect(),
+            ..TrimCandidates::default()
+        };
+        segments.add_needed([entry(3, 1), entry(20, 1)].into_iter());
+        segments.add_needed((21..=100).map(|segment| entry(segment, 4)));
+        assert_eq!(segments.choose(), Some(19));
     }
 
     proptest::proptest! {

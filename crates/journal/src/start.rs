@@ -67,9 +67,10 @@ async fn launch(
         active_segment: wal.active(),
     };
     let journal = Arc::new(Journal::new(parts, streams));
+    let spares = wal.spares();
     let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
-    let trimmer = Trimmer::new(journal.clone(), files, label, unread, lock);
-    let stopped = tokio::spawn(supervise(journal.clone(), writer, trimmer.run(env), shutdown));
+    let trimmer = Trimmer::new(journal.clone(), env, files, spares, label, unread, lock);
+    let stopped = tokio::spawn(supervise(journal.clone(), writer, trimmer.run(), shutdown));
     let service = Arc::new(JournalService::new(journal));
     Ok(Started { service, stopped })
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! candidate every stream ── choose segments ── copy what is still needed to BASE.new, sync ── rename to BASE, sync ── move the index
-//!      ── remove the segments
+//!      ── remove the segments, or keep their files as spares
 //! ```
 //! The active segment is never touched. A failure before the rename is harmless, and the next pass
 //! tries again. After a failure during or after the rename the node stops, because it is unknown
@@ -18,6 +18,7 @@ use std::time::Duration;
 use meridian_metrics::{Counter, names};
 use meridian_rpc::Env;
 use meridian_types::{LogBase, StreamId};
+use rand::RngCore;
 use tokio::sync::oneshot;
 
 use crate::config::Writer;
@@ -27,8 +28,8 @@ use crate::stream::MovedEntry;
 use crate::trim_policy::TrimCandidates;
 use crate::wal::format::{Body, DiskLabel, Header};
 use crate::wal::{
-    BASE_FILE, NewBase, discard_index, segment_header, segment_name, segment_number, segment_of_file,
-    verify_segment,
+    BASE_FILE, NewBase, SPARE_SUFFIX, Spares, discard_index, segment_header, segment_name, segment_number,
+    segment_of_file, verify_segment,
 };
 
 /// Entries that are copied at once. Bounds the memory that a copy takes.
@@ -41,7 +42,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Trims the log of one node.
 pub struct Trimmer {
     journal: Arc<Journal>,
+    env: Env,
     files: Arc<dyn Files>,
+    spares: Arc<Spares>,
     label: DiskLabel,
     /// The segments that this process has not read yet.
     unread: Mutex<Vec<u64>>,
@@ -81,14 +84,18 @@ impl Trimmer {
     /// A trimmer for the log of this node.
     pub fn new(
         journal: Arc<Journal>,
+        env: Env,
         files: Arc<dyn Files>,
+        spares: Arc<Spares>,
         label: DiskLabel,
         unread: Vec<u64>,
         lock: Arc<dyn Send + Sync>,
     ) -> Self {
         Self {
             journal,
+            env,
             files,
+            spares,
             label,
             unread: Mutex::new(unread),
             segments: names::JOURNAL_TRIMMED_SEGMENTS.counter(&[]),
@@ -98,7 +105,7 @@ impl Trimmer {
     }
 
     /// Trims periodically until the node stops.
-    pub async fn run(self, env: Env) {
+    pub async fn run(self) {
         let stopped = self.journal.stopped().clone();
         let min_age = Duration::from_millis(self.journal.config().trim_min_age_ms);
         let pause = (min_age / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
@@ -110,7 +117,7 @@ impl Trimmer {
                 () = tokio::time::sleep(pause) => {}
             }
             match trimmer.journal.config().writer {
-                Writer::Task => trimmer.pass_in(&env).await,
+                Writer::Task => trimmer.pass_in_task().await,
                 Writer::Thread => trimmer.pass_on_thread().await,
             }
         }
@@ -135,17 +142,17 @@ impl Trimmer {
     }
 
     /// Runs a pass in the calling task, where a simulation can interrupt it between the steps.
-    async fn pass_in(&self, env: &Env) {
+    async fn pass_in_task(&self) {
         let copied = match self.copy() {
             Ok(copied) => copied,
             Err(fault) => return self.handle_error(fault),
         };
         tokio::time::sleep(self.files.delay()).await;
-        env.reached("journal: base written").await;
+        self.env.reached("journal: base written").await;
         if let Err(fault) = self.publish(&copied) {
             return self.handle_error(fault);
         }
-        env.reached("journal: base published").await;
+        self.env.reached("journal: base published").await;
         self.remove(copied.last);
     }
 
@@ -164,7 +171,8 @@ impl Trimmer {
         match fault {
             TrimError::NothingToDo => {}
             TrimError::Full(what) => {
-                tracing::warn!(node = %self.label.node, what, "no room to trim the log")
+                tracing::warn!(node = %self.label.node, what, "no room to trim the log");
+                self.spares.discard();
             }
             TrimError::Fatal(what) => self.journal.fail(&what),
         }
@@ -191,6 +199,7 @@ impl Trimmer {
         let header = Header {
             label: self.label.clone(),
             number: u64::from(last),
+            tag: None,
             ..next
         };
         let mut file = NewBase::create(self.files.clone(), &header)?;
@@ -224,11 +233,14 @@ impl Trimmer {
         let mut segments = TrimCandidates::default();
         let mut all = 0;
         for name in self.files.list()? {
+            if name.ends_with(SPARE_SUFFIX) {
+                continue;
+            }
             let number = segment_number(&name).and_then(|number| u32::try_from(number).ok());
-            if number.is_none() && name != BASE_FILE {
-                // An index may be removed at any time.
-                let index = segment_of_file(&name).and_then(|_| self.files.open(&name).ok());
-                all += index.and_then(|file| file.len().ok()).unwrap_or_default();
+            if number.is_none_or(|number| number > active) && name != BASE_FILE {
+                // The writer may remove an index at any time, or a segment that it cannot create.
+                let file = segment_of_file(&name).and_then(|_| self.files.open(&name).ok());
+                all += file.and_then(|file| file.len().ok()).unwrap_or_default();
                 continue;
             }
             let len = self.files.open(&name)?.len()?;
@@ -308,7 +320,7 @@ impl Trimmer {
         Ok(())
     }
 
-    /// Deletes the segments up to `last`, and their indexes. If the node stops in between, its next
+    /// Removes the segments up to `last`, and their indexes. If the node stops in between, its next
     /// start deletes the rest.
     fn remove(&self, last: u32) {
         if self.check_serving().is_err() {
@@ -319,7 +331,7 @@ impl Trimmer {
                 if let Some(number) = segment_number(&name).filter(|number| *number <= u64::from(last)) {
                     discard_index(&*self.files, number);
                     let len = self.files.open(&name)?.len()?;
-                    self.files.remove(&name)?;
+                    self.retire(number, len)?;
                     self.segments.increment(1);
                     self.bytes.increment(len);
                 }
@@ -333,5 +345,18 @@ impl Trimmer {
             }
             Err(error) => self.handle_error(error.into()),
         }
+    }
+
+    /// Keeps the file of a trimmed segment as a spare, or deletes it.
+    fn retire(&self, number: u64, len: u64) -> io::Result<()> {
+        let config = self.journal.config();
+        if len == config.segment_bytes && self.spares.count() < config.spare_segments {
+            match self.spares.add(number, self.env.rng().next_u64()) {
+                // A new name can need room in the directory.
+                Err(error) if is_full(&error) => {}
+                added => return added,
+            }
+        }
+        self.files.remove(&segment_name(number))
     }
 }

@@ -7,17 +7,21 @@
 //! ```
 //! All calls are synchronous; the caller chooses the thread or task.
 //!
-//! Trimming happens separately: the base file replaces the deleted segments ([`NewBase`]).
+//! Trimming happens separately: the base file replaces the trimmed segments ([`NewBase`]), and
+//! their files can become new segments ([`Spares`]).
 //!
-//! Invariants: everything before `end` is durable, and everything after it in the segment is zero.
-//! A group lies in one segment.
+//! Invariants: everything before `end` is durable, and after it the segment has no record of its
+//! own: only zeros, or what an earlier use of its file has left. A group lies in one segment.
 
+mod active;
 mod base;
 pub mod format;
 mod mark;
 mod recovery;
 mod segment_index;
 mod segments;
+mod spares;
+mod tail;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +30,9 @@ use bytes::{Bytes, BytesMut};
 use meridian_types::mutation::{Rule, is_broken};
 
 use crate::error::WriteError;
-use crate::files::{File, Files, is_full};
-use format::{Body, DiskLabel, Encoded, HEADER_BYTES, Header};
+use crate::files::{Files, is_full};
+use active::{Active, write_zeros};
+use format::{Body, DiskLabel, Encoded, HEADER_BYTES, Header, Tag};
 use mark::WalPosition;
 use segment_index::IndexBuilder;
 
@@ -36,15 +41,11 @@ pub use mark::{MARK_FILE, Mark};
 pub use recovery::{EachRecord, Recovered, Scan, verify_segment};
 pub use segment_index::{discard_index, index_name, segment_of_file};
 pub use segments::{Location, ReadError, Segments, segment_name, segment_number};
+pub use spares::{SPARE_SUFFIX, Spares};
 
 /// Smaller payloads are copied into one buffer with their frames. Larger ones are written without a
 /// copy.
 const GATHER_BYTES: usize = 4_096;
-const ZEROS: usize = 64 << 10;
-/// How far ahead of the log zeros are written. The first write to allocated space makes the file
-/// system update its metadata, which slows down the next sync; this way many groups share that
-/// cost.
-const AHEAD_BYTES: u64 = 256 << 10;
 
 /// The log, open for appending.
 pub struct Wal {
@@ -52,33 +53,12 @@ pub struct Wal {
     label: DiskLabel,
     segment_bytes: u64,
     active: Active,
+    spares: Arc<Spares>,
     /// The index of the active segment.
     index: IndexBuilder,
     end: WalPosition,
     mark: Mark,
     is_failed: bool,
-}
-
-/// The segment that is being written.
-struct Active {
-    file: Arc<dyn File>,
-    name: String,
-    /// The allocated length of the file.
-    capacity: u64,
-    /// Up to where the file was written, including zeros.
-    written: u64,
-}
-
-impl Active {
-    /// Writes zeros after `end`, the new end of the log, unless there are some already.
-    fn write_ahead(&mut self, end: u64) -> std::io::Result<()> {
-        if end > self.written {
-            let ahead = (end + AHEAD_BYTES).min(self.capacity);
-            write_zeros(&*self.file, end, ahead)?;
-            self.written = ahead;
-        }
-        Ok(())
-    }
 }
 
 /// A group of records, encoded for the position where it will be written.
@@ -109,6 +89,11 @@ impl Wal {
         u32::try_from(self.end.segment).unwrap_or_default()
     }
 
+    /// The files that the next segments use.
+    pub fn spares(&self) -> Arc<Spares> {
+        self.spares.clone()
+    }
+
     /// See [`Files::delay`].
     pub fn delay(&self) -> Duration {
         self.files.delay()
@@ -117,22 +102,18 @@ impl Wal {
     fn try_append(&mut self, records: &[Body]) -> Result<Vec<Location>, WriteError> {
         let mut group = self.encode(records)?;
         if self.end.offset + group.bytes > self.active.capacity {
-            self.roll(group.bytes)?;
+            self.roll(&group)?;
             group = self.encode(records)?;
         }
         let start = self.end;
-        if let Err(error) = self.active.file.write_all_at(start.offset, &group.parts) {
+        if let Err(error) = self.active.write(start.offset, group.parts) {
             if !is_full(&error) {
                 return Err(failed("write", &self.active.name, error));
             }
+            // On a file system that copies on write, erasing needs room too.
+            self.spares.discard();
             self.erase(start.offset, group.bytes)?;
             return Err(WriteError::Full(format!("{}: {error}", self.active.name)));
-        }
-        match self.active.write_ahead(start.offset + group.bytes) {
-            Ok(()) => {}
-            // Only an optimisation: it may fail.
-            Err(error) if is_full(&error) => {}
-            Err(error) => return Err(failed("write", &self.active.name, error)),
         }
         if !is_broken(Rule::SyncBeforeAck)
             && let Err(error) = self.active.file.sync_data()
@@ -156,7 +137,11 @@ impl Wal {
     /// Encodes the records for the current end.
     fn encode(&self, records: &[Body]) -> Result<Group, WriteError> {
         let small = records.iter().map(Body::size).filter(|size| *size < GATHER_BYTES);
-        let mut gathered = BytesMut::with_capacity(small.map(|size| size + format::FRAME_BYTES).sum());
+        let mut gathered = BytesMut::with_capacity(
+            small
+                .map(|size| size + format::FRAME_BYTES + size_of::<Tag>())
+                .sum(),
+        );
         let mut group = Group {
             parts: Vec::new(),
             locations: Vec::with_capacity(records.len()),
@@ -167,7 +152,8 @@ impl Wal {
         let start = u32::try_from(self.end.offset).map_err(|_| too_large())?;
         for record in records {
             let Encoded { payload, crc, len } =
-                format::encode(record, group.last_crc, start, &mut gathered).ok_or_else(too_large)?;
+                format::encode(record, group.last_crc, start, self.active.tag, &mut gathered)
+                    .ok_or_else(too_large)?;
             if payload.len() < GATHER_BYTES {
                 gathered.extend_from_slice(&payload);
             } else {
@@ -187,20 +173,20 @@ impl Wal {
         Ok(group)
     }
 
-    /// Starts a new segment with room for a group of `bytes`. Everything before it is already
-    /// durable.
-    fn roll(&mut self, bytes: u64) -> Result<(), WriteError> {
+    /// Starts a new segment with room for the group. Everything before it is already durable.
+    fn roll(&mut self, group: &Group) -> Result<(), WriteError> {
         let header = Header {
             label: self.label.clone(),
             number: self.end.segment + 1,
             previous_end: self.end.offset,
             previous_crc: self.end.crc,
+            tag: None,
         };
-        let capacity = self.segment_bytes.max(HEADER_BYTES + bytes);
-        let active = match create_segment(&*self.files, &header, capacity) {
+        let active = match self.next_segment(&header, group) {
             Ok(active) => active,
             Err(error) if is_full(&error) => {
                 let name = segment_name(header.number);
+                self.spares.discard();
                 self.remove_unfinished(&name)?;
                 return Err(WriteError::Full(format!(
                     "{}: {error}",
@@ -223,6 +209,18 @@ impl Wal {
             Err(error) if !is_full(&error) => Err(failed("write", &index_name(completed.segment), error)),
             _ => Ok(()),
         }
+    }
+
+    /// Recycles a spare if the group fits into one, and creates a file otherwise.
+    fn next_segment(&self, header: &Header, group: &Group) -> std::io::Result<Active> {
+        let needed = HEADER_BYTES + group.bytes;
+        let tags = (group.locations.len() * size_of::<Tag>()) as u64;
+        if needed + tags <= self.segment_bytes
+            && let Some(active) = self.spares.recycle(header)?
+        {
+            return Ok(active);
+        }
+        Active::create(&*self.files, header, self.segment_bytes.max(needed))
     }
 
     /// Removes a segment that could not be created. Its header would name the current end as the
@@ -269,32 +267,6 @@ impl Wal {
             }
         }
     }
-}
-
-/// Creates a segment: allocates it, writes its header, and makes both it and its name durable.
-fn create_segment(files: &dyn Files, header: &Header, capacity: u64) -> std::io::Result<Active> {
-    let name = segment_name(header.number);
-    let file: Arc<dyn File> = files.create(&name)?.into();
-    file.preallocate(capacity)?;
-    file.write_all_at(0, &[header.encode()])?;
-    file.sync_data()?;
-    files.sync_dir()?;
-    Ok(Active {
-        file,
-        name: files.describe(&name),
-        capacity,
-        written: HEADER_BYTES,
-    })
-}
-
-fn write_zeros(file: &dyn File, mut from: u64, end: u64) -> std::io::Result<()> {
-    let zeros = Bytes::from_static(&[0; ZEROS]);
-    while from < end {
-        let count = usize::try_from(end - from).unwrap_or(ZEROS).min(ZEROS);
-        file.write_all_at(from, &[zeros.slice(..count)])?;
-        from += count as u64;
-    }
-    Ok(())
 }
 
 fn failed(action: &str, file: &str, error: std::io::Error) -> WriteError {

@@ -155,11 +155,15 @@ pub enum Rule {
     IndexChecksum,
     /// R7: the client library drops a value that it has read ahead when the key is written.
     ReadAhead,
+    /// In a recycled segment of the journal, only records with its tag count.
+    RecycledTag,
+    /// A recycled segment gets its name only after its header is durable.
+    RecycledHeader,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 66] = [
+    pub const ALL: [Self; 68] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -226,6 +230,8 @@ impl Rule {
         Self::Pins,
         Self::IndexChecksum,
         Self::ReadAhead,
+        Self::RecycledTag,
+        Self::RecycledHeader,
     ];
 
     /// Its name on the command line.
@@ -297,6 +303,8 @@ impl Rule {
             Self::Pins => "pins",
             Self::IndexChecksum => "index-checksum",
             Self::ReadAhead => "read-ahead",
+            Self::RecycledTag => "recycled-tag",
+            Self::RecycledHeader => "recycled-header",
         }
     }
 }

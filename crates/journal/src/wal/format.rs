@@ -1,8 +1,8 @@
 //! The binary format of a segment: its header and its records.
 //!
 //! ```text
-//! segment  = header (512 bytes) record* zeros
-//! record   = length u32 | crc u32 | previous crc u32 | group u32 | kind u8 | fields     (little endian)
+//! segment  = header (512 bytes) record* rest
+//! record   = length u32 | crc u32 | previous crc u32 | group u32 | kind u8 | [tag] | fields     (little endian)
 //! ```
 //! `length` counts the bytes after `crc`; 0 marks the end. `crc` (CRC-32C) covers the length and
 //! everything after the crc.
@@ -12,13 +12,19 @@
 //!
 //! `group` is the offset of the first record that was written and synced together with this one.
 //! Everything before that offset was durable when this record was written.
+//!
+//! In a new file the rest is zeros (format 1). In a recycled file (format 2) it includes valid
+//! records of earlier segments. So the header and each record have a [`Tag`], which the highest bit
+//! of the kind announces.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use meridian_rpc::internal::Entry;
 use meridian_types::{ClusterId, DiskId, Epoch, LogBase, NodeName, Position, StreamId, Timestamp};
 
 /// The version of the segment format. docs/storage.md lists which program reads which version.
-pub const SEGMENT_FORMAT: u32 = 1;
+pub const SEGMENT_FORMAT: u32 = 2;
+/// The version of a file without a tag.
+const UNTAGGED_FORMAT: u32 = 1;
 /// The length of a segment's header.
 pub const HEADER_BYTES: u64 = 512;
 const HEADER_LEN: usize = 512;
@@ -37,6 +43,13 @@ const KIND_PROMISE: u8 = 2;
 const KIND_REJOINED: u8 = 3;
 const KIND_BASE: u8 = 4;
 const KIND_END: u8 = 5;
+/// Set in the kind of a record that has a tag.
+const TAGGED: u8 = 0x80;
+
+/// Distinguishes the records of a recycled segment from all that its file held before. It is
+/// random, so that no value of a client can imitate a later record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tag(pub [u8; 8]);
 
 /// Names the disk that a file belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +74,8 @@ pub struct Header {
     pub previous_end: u64,
     /// The crc of the last record in the previous segment.
     pub previous_crc: u32,
+    /// The tag of its records, if the file is recycled.
+    pub tag: Option<Tag>,
 }
 
 /// Why a header cannot be used.
@@ -87,7 +102,7 @@ impl Header {
     fn encode_as(&self, magic: &Magic) -> Bytes {
         let mut out = BytesMut::with_capacity(HEADER_LEN);
         out.put_slice(magic);
-        out.put_u32_le(SEGMENT_FORMAT);
+        out.put_u32_le(self.tag.map_or(UNTAGGED_FORMAT, |_| SEGMENT_FORMAT));
         out.put_slice(self.label.cluster.0.as_bytes());
         out.put_slice(self.label.disk.0.as_bytes());
         out.put_u64_le(self.number);
@@ -97,6 +112,7 @@ impl Header {
         let name = name.get(..MAX_NAME_BYTES).unwrap_or(name);
         out.put_u8(u8::try_from(name.len()).unwrap_or_default());
         out.put_slice(name);
+        put_tag(&mut out, self.tag);
         out.resize(HEADER_LEN - 4, 0);
         let crc = crc32c::crc32c(&out);
         out.put_u32_le(crc);
@@ -121,7 +137,7 @@ impl Header {
         }
         // Check the version before the crc: another format may store the crc elsewhere.
         let version = reader.u32().ok_or(HeaderFault::Damaged)?;
-        if version != SEGMENT_FORMAT {
+        if !(UNTAGGED_FORMAT..=SEGMENT_FORMAT).contains(&version) {
             return Err(match Self::has_damaged_version(bytes, magic) {
                 true => damaged,
                 false => HeaderFault::Version(version),
@@ -143,18 +159,22 @@ impl Header {
                 number,
                 previous_end,
                 previous_crc,
+                tag: match version {
+                    UNTAGGED_FORMAT => None,
+                    _ => Some(reader.tag()?),
+                },
             })
         };
         decoded().ok_or(damaged)
     }
 
-    /// Whether only the version's own bytes are damaged: with our version, the crc is right. Then
+    /// Whether only the version's own bytes are damaged: with one of ours, the crc is right. Then
     /// no other program wrote the header, and the error must not suggest one.
     fn has_damaged_version(bytes: &[u8], magic: &Magic) -> bool {
         let rest = bytes.get(MAGIC.len() + 4..HEADER_LEN - 4).unwrap_or_default();
         let crc = bytes.get(HEADER_LEN - 4..).and_then(|rest| Reader(rest).u32());
-        let ours = [&magic[..], &SEGMENT_FORMAT.to_le_bytes(), rest].concat();
-        crc == Some(crc32c::crc32c(&ours))
+        let with = |version: u32| [&magic[..], &version.to_le_bytes(), rest].concat();
+        (UNTAGGED_FORMAT..=SEGMENT_FORMAT).any(|version| crc == Some(crc32c::crc32c(&with(version))))
     }
 }
 
@@ -256,12 +276,19 @@ pub struct Encoded {
 
 /// Appends a record's frame and fields to `out`. Returns `None` if the record is too large for its
 /// length field.
-pub fn encode(body: &Body, previous_crc: u32, group: u32, out: &mut BytesMut) -> Option<Encoded> {
+pub fn encode(
+    body: &Body,
+    previous_crc: u32,
+    group: u32,
+    tag: Option<Tag>,
+    out: &mut BytesMut,
+) -> Option<Encoded> {
     let start = out.len();
     out.put_u64_le(0);
     out.put_u32_le(previous_crc);
     out.put_u32_le(group);
-    out.put_u8(body.kind());
+    out.put_u8(body.kind() | tag.map_or(0, |_| TAGGED));
+    put_tag(out, tag);
     body.put_fields(out);
     let payload = body.payload();
     let length = out.len() - start - FRAME_BYTES + payload.len();
@@ -273,6 +300,12 @@ pub fn encode(body: &Body, previous_crc: u32, group: u32, out: &mut BytesMut) ->
     out.get_mut(start + 4..start + FRAME_BYTES)?
         .copy_from_slice(&crc.to_le_bytes());
     Some(Encoded { payload, crc, len })
+}
+
+fn put_tag(out: &mut BytesMut, tag: Option<Tag>) {
+    if let Some(Tag(bytes)) = tag {
+        out.put_slice(&bytes);
+    }
 }
 
 /// A decoded record.
@@ -314,12 +347,21 @@ pub fn decode(bytes: &Bytes) -> Decoded {
     decode_record(bytes, length as usize).unwrap_or(Decoded::Damaged)
 }
 
+/// Like [`decode`], in a segment with this tag. What lacks the tag is no record of that segment.
+pub(super) fn decode_in(tag: Option<Tag>, bytes: &Bytes) -> Decoded {
+    let found = || Reader(bytes.get(FRAME_BYTES + MIN_LENGTH..)?).tag();
+    match tag.is_none() || tag == found() {
+        true => decode(bytes),
+        false => Decoded::End,
+    }
+}
+
 /// Reads the group field of a possible record at the start of `bytes`, without checking its crc.
 pub(super) fn peek_group(bytes: &[u8]) -> Option<usize> {
     let mut reader = Reader(bytes.get(FRAME_BYTES + 4..)?);
     let group = reader.u32()?;
     matches!(
-        reader.u8()?,
+        reader.u8()? & !TAGGED,
         KIND_ENTRY | KIND_PROMISE | KIND_REJOINED | KIND_BASE
     )
     .then_some(group as usize)
@@ -336,7 +378,11 @@ fn decode_record(bytes: &Bytes, length: usize) -> Option<Decoded> {
     }
     let mut reader = Reader(content);
     let (previous_crc, group) = (reader.u32()?, reader.u32()?);
-    let body = match reader.u8()? {
+    let kind = reader.u8()?;
+    if kind & TAGGED != 0 {
+        reader.tag()?;
+    }
+    let body = match kind & !TAGGED {
         KIND_ENTRY => {
             let stream = StreamId(reader.u64()?);
             let (epoch, lsn, kind) = (reader.u64()?, reader.u64()?, reader.u32()?.cast_signed());
@@ -370,7 +416,7 @@ fn decode_record(bytes: &Bytes, length: usize) -> Option<Decoded> {
             Body::Base(stream, base)
         }
         KIND_END => Body::End(reader.u64()?),
-        other => return Some(Decoded::UnknownKind(other)),
+        _ => return Some(Decoded::UnknownKind(kind)),
     };
     let len = u32::try_from(end).ok()?;
     Some(Decoded::Record(Record {
@@ -390,6 +436,10 @@ impl<'a> Reader<'a> {
         let (front, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
         Some(front)
+    }
+
+    fn tag(&mut self) -> Option<Tag> {
+        Some(Tag(self.take(size_of::<Tag>())?.try_into().ok()?))
     }
 
     pub(super) fn u8(&mut self) -> Option<u8> {
@@ -413,6 +463,10 @@ mod tests {
 
     #[test]
     fn a_flipped_bit_in_the_version_counts_as_damage_not_as_another_format() {
+        [None, Some(Tag([6; 8]))].into_iter().for_each(check_versions);
+    }
+
+    fn check_versions(tag: Option<Tag>) {
         let header = Header {
             label: DiskLabel {
                 cluster: ClusterId(Uuid::from_u128(1)),
@@ -422,6 +476,7 @@ mod tests {
             number: 3,
             previous_end: 4,
             previous_crc: 5,
+            tag,
         };
         let good = header.encode();
         assert_eq!(Header::decode(&good), Ok(header));
@@ -431,9 +486,9 @@ mod tests {
             assert_eq!(Header::decode(&hit), Err(HeaderFault::Damaged), "bit {bit}");
         }
         let mut later = good.to_vec();
-        later[MAGIC.len()] = 2;
+        later[MAGIC.len()] = 3;
         let crc = crc32c::crc32c(&later[..HEADER_LEN - 4]).to_le_bytes();
         later[HEADER_LEN - 4..].copy_from_slice(&crc);
-        assert_eq!(Header::decode(&later), Err(HeaderFault::Version(2)));
+        assert_eq!(Header::decode(&later), Err(HeaderFault::Version(3)));
     }
 }

@@ -10,13 +10,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_types::mutation::{Rule, is_broken};
 
+use super::active::{Active, ZEROS, write_zeros};
 use super::base::{self, BASE_FILE, NEW_BASE_FILE};
 use super::format::{self, Body, Decoded, DiskLabel, HEADER_BYTES, Header, HeaderFault};
 use super::mark::{MARK_FILE, Mark, WalPosition};
 use super::segment_index::{IndexBuilder, SegmentIndex, discard_index, segment_of_file};
 use super::segments::segment_number;
-use super::{Active, Location, Wal, ZEROS, create_segment, segment_name, write_zeros};
+use super::tail::{later_group, without_zeros, written_end};
+use super::{Location, SPARE_SUFFIX, Spares, Wal, segment_name};
 use crate::error::{StartError, WriteError};
 use crate::files::{File, Files, is_full, read_exact_at};
 
@@ -41,7 +44,7 @@ pub type EachRecord<'a> = dyn FnMut(Body, Location) -> Result<(), String> + 'a;
 pub struct Recovered {
     /// The number of records in all segments.
     pub records: u64,
-    /// The length of the torn tail in bytes.
+    /// The length of the torn tail in bytes; in a recycled segment only up to its last tag.
     pub cut_bytes: u64,
     /// The segments that were not read, in order.
     pub unread: Vec<u64>,
@@ -102,6 +105,7 @@ impl Wal {
             _ => {}
         }
         let wal = Self {
+            spares: Arc::new(Spares::new(files.clone())),
             files,
             label,
             segment_bytes,
@@ -123,14 +127,17 @@ fn segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StartError> {
 }
 
 /// Finishes a trimming that a crash interrupted: deletes the segments that the base file replaces,
-/// their indexes, and an unfinished base file.
+/// their indexes, and an unfinished base file. Deletes all spares too.
 fn remove_trimmed(files: &dyn Files, begin_at: Option<WalPosition>) -> Result<(), StartError> {
     let last = begin_at.map_or(0, |place| place.segment);
     let names = files
         .list()
         .map_err(|error| StartError::io("list", &files.describe("."), error))?;
-    let is_old =
-        |name: &&String| *name == NEW_BASE_FILE || segment_of_file(name).is_some_and(|number| number <= last);
+    let is_old = |name: &&String| {
+        *name == NEW_BASE_FILE
+            || name.ends_with(SPARE_SUFFIX)
+            || segment_of_file(name).is_some_and(|number| number <= last)
+    };
     for name in names.iter().filter(is_old) {
         let removed = files.remove(name);
         removed.map_err(|error| StartError::io("remove", &files.describe(name), error))?;
@@ -226,8 +233,9 @@ fn begin(
         number: 1,
         previous_end: 0,
         previous_crc: 0,
+        tag: None,
     };
-    let active = create_segment(files, &header, segment_bytes)
+    let active = Active::create(files, &header, segment_bytes)
         .map_err(|error| StartError::io("create", &files.describe(&segment_name(1)), error))?;
     let end = WalPosition {
         segment: 1,
@@ -374,8 +382,8 @@ struct Scanned {
     place: WalPosition,
     /// The content of the segment.
     bytes: Bytes,
-    /// The length of the segment without the zeros at its end.
-    zeros: usize,
+    /// The length of the torn tail.
+    torn: u64,
 }
 
 /// Passes all records to `each`, up to the first position without a valid one. Fails if that comes
@@ -392,6 +400,7 @@ fn scan(
     };
     let bytes = read(&*segment.file).map_err(|error| StartError::io("read", &segment.name, error))?;
     let (mut offset, mut crc) = (HEADER_BYTES, segment.header.previous_crc);
+    let tag = segment.header.tag.filter(|_| !is_broken(Rule::RecycledTag));
     let lost = |offset: u64, what: &str| StartError::lost(&segment.name, offset, what);
     loop {
         if offset == required.offset && crc != required.crc {
@@ -403,7 +412,7 @@ fn scan(
         } else {
             Bytes::new()
         };
-        let record = match format::decode(&rest) {
+        let record = match format::decode_in(tag, &rest) {
             Decoded::Record(record) if record.previous_crc == crc => record,
             Decoded::UnknownKind(kind) => {
                 return Err(StartError::UnknownRecord {
@@ -428,8 +437,9 @@ fn scan(
         offset += u64::from(location.len);
         recovered.records += 1;
     }
-    let zeros = without_zeros(&bytes);
-    if let Some(proof) = later_group(&bytes, offset, zeros) {
+    let valid = usize::try_from(offset).unwrap_or(usize::MAX);
+    let written = written_end(&bytes, valid, tag);
+    if let Some(proof) = later_group(&bytes, valid, written, tag) {
         return Err(lost(
             offset,
             &format!(
@@ -442,40 +452,12 @@ fn scan(
         offset,
         crc,
     };
-    Ok(Scanned { place, bytes, zeros })
+    let torn = (written - valid) as u64;
+    Ok(Scanned { place, bytes, torn })
 }
 
-/// Finds a valid record between `from` and `end` whose group begins after `from`. It was written
-/// only after everything before its group was durable. So the bad record at `from` is not a torn
-/// tail, however old the mark is.
-fn later_group(bytes: &Bytes, from: u64, end: usize) -> Option<usize> {
-    let from = usize::try_from(from).ok()?;
-    (from + 1..end).find(|at| {
-        // A cheap check that rules out almost every position.
-        let group = bytes.get(*at..).and_then(format::peek_group);
-        group.is_some_and(|group| group > from && group <= *at)
-            && matches!(format::decode(&bytes.slice(*at..)), Decoded::Record(_))
-    })
-}
-
-/// The length without the zeros at the end. Compares whole blocks: most of a new segment is zeros,
-/// and checking each byte would delay the start by seconds on a busy machine.
-fn without_zeros(bytes: &[u8]) -> usize {
-    static ZERO: [u8; 4096] = [0; 4096];
-    let is_zero = |block: &&[u8]| ZERO.get(..block.len()) == Some(*block);
-    let zeros: usize = bytes
-        .rchunks(ZERO.len())
-        .take_while(is_zero)
-        .map(<[u8]>::len)
-        .sum();
-    let rest = bytes.get(..bytes.len() - zeros).unwrap_or_default();
-    rest.iter()
-        .rposition(|byte| *byte != 0)
-        .map_or(0, |last| last + 1)
-}
-
-/// Makes the valid records durable, overwrites the rest with zeros, and allocates the segment's
-/// space again.
+/// Makes the valid records durable, overwrites the torn tail with zeros, and allocates the
+/// segment's space again.
 ///
 /// Records above `durable`, the mark, are written again before they count. After a failed sync, the
 /// operating system may hold them only in its cache and consider them written.
@@ -492,12 +474,11 @@ fn finish(
             .unwrap_or(usize::MAX)
             .min(scanned.bytes.len())
     };
-    let torn = scanned.zeros.saturating_sub(place(end)) as u64;
-    recovered.cut_bytes += torn;
-    let finished = || -> std::io::Result<u64> {
+    recovered.cut_bytes += scanned.torn;
+    let finished = || {
         let from = durable.min(end);
         file.write_all_at(from, &[scanned.bytes.slice(place(from)..place(end))])?;
-        write_zeros(file, end, end + torn)?;
+        write_zeros(file, end, end + scanned.torn)?;
         file.sync_data()?;
         match file.preallocate(segment_bytes) {
             Ok(()) => {}
@@ -506,39 +487,13 @@ fn finish(
             Err(error) => return Err(error),
         }
         file.sync_data()?;
-        file.len()
+        Active::new(segment.file.clone(), segment.name.clone(), segment.header.tag)
     };
-    let capacity = finished().map_err(|error| StartError::io("finish the end of", &segment.name, error))?;
-    Ok(Active {
-        file: segment.file.clone(),
-        name: segment.name.clone(),
-        capacity,
-        written: 0,
-    })
+    finished().map_err(|error| StartError::io("finish the end of", &segment.name, error))
 }
 
 impl From<StartError> for WriteError {
     fn from(error: StartError) -> Self {
         Self::Failed(error.to_string())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::without_zeros;
-
-    #[test]
-    fn trailing_zeros_are_not_counted() {
-        for len in [0, 1, 4_095, 4_096, 4_097, 12_288, 20_000] {
-            assert_eq!(without_zeros(&vec![0; len]), 0, "{len} zeros");
-            for last in [0, 1, 4_095, 4_096, 8_191, 8_192, 19_999]
-                .into_iter()
-                .filter(|last| *last < len)
-            {
-                let mut bytes = vec![0; len];
-                bytes[last] = 7;
-                assert_eq!(without_zeros(&bytes), last + 1, "byte {last} of {len}");
-            }
-        }
     }
 }

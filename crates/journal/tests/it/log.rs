@@ -22,7 +22,7 @@ fn label() -> DiskLabel {
     }
 }
 
-fn open(files: &MemoryFiles) -> Result<(Wal, Vec<Body>), StartError> {
+pub fn open(files: &MemoryFiles) -> Result<(Wal, Vec<Body>), StartError> {
     let mut found = Vec::new();
     let segments = Segments::new(Arc::new(files.clone()));
     let mut each = |record: Body, location| {
@@ -65,7 +65,7 @@ fn unread(files: &MemoryFiles, scan: Scan) -> Result<Vec<u64>, StartError> {
     Ok(opened?.1.unread)
 }
 
-fn entry(lsn: u64, bytes: usize) -> Body {
+pub fn entry(lsn: u64, bytes: usize) -> Body {
     let payload: Vec<u8> = (0..bytes)
         .map(|index| u8::try_from((index as u64 * 31 + lsn) % 251).unwrap())
         .collect();
@@ -73,7 +73,7 @@ fn entry(lsn: u64, bytes: usize) -> Body {
 }
 
 /// Three groups of records of several kinds.
-fn groups() -> Vec<Vec<Body>> {
+pub fn groups() -> Vec<Vec<Body>> {
     vec![
         vec![
             Body::Promise(StreamId(1), Epoch(1), Some("a1".into())),
@@ -110,7 +110,7 @@ fn end_of_log(files: &MemoryFiles) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
 
-fn is_prefix(found: &[Body], of: &[Body]) -> bool {
+pub fn is_prefix(found: &[Body], of: &[Body]) -> bool {
     of.get(..found.len()) == Some(found)
 }
 
@@ -287,14 +287,16 @@ fn older_segments_are_recovered_from_their_indexes_if_these_are_intact() {
 fn another_format_version_or_disk_is_refused_with_its_name() {
     let (files, _, _) = written(true);
     let mut bytes = files.content(&segment_name(1)).unwrap();
-    bytes[8] = 2;
+    bytes[8] = 3;
     // Another format may have its crc elsewhere, so ours is wrong here.
     bytes[30] ^= 0xff;
     let newer = files.after_process_death();
     newer.set_content(&segment_name(1), bytes);
     let message = open(&newer).err().unwrap().to_string();
     assert!(
-        message.contains(&segment_name(1)) && message.contains("version 2") && message.contains('1'),
+        message.contains(&segment_name(1))
+            && message.contains("version 3")
+            && message.contains("understands 2"),
         "{message}"
     );
     let other = DiskLabel {

@@ -7,6 +7,7 @@ mod durability;
 mod feed;
 mod log;
 mod model;
+mod recycling;
 mod support;
 mod tcp;
 mod trimming;

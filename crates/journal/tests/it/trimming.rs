@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use meridian_journal::files::Files;
 use meridian_journal::files::{Fault, MemoryFiles};
-use meridian_journal::wal::{BASE_FILE, NEW_BASE_FILE, segment_name, segment_number, segment_of_file};
+use meridian_journal::wal::{
+    BASE_FILE, NEW_BASE_FILE, SPARE_SUFFIX, segment_header, segment_name, segment_number, segment_of_file,
+};
 use meridian_journal::{Config, StartError, disk};
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
@@ -68,7 +70,10 @@ fn log_to(last: u64) -> Vec<Entry> {
 
 /// A node that holds the whole log, committed.
 async fn filled(world: &World, files: &MemoryFiles) -> (Node, Link) {
-    let node = start(world, files).await;
+    (start(world, files).await, fill(world).await)
+}
+
+async fn fill(world: &World) -> Link {
     world.fence("j1", 1, "a1").await;
     let mut link = Link::open(world.client("j1"), "a1").await;
     let mut prev = (0, 0);
@@ -78,7 +83,7 @@ async fn filled(world: &World, files: &MemoryFiles) -> (Node, Link) {
         assert_eq!(link.append(appended).await, matched(1, last));
         prev = (1, last);
     }
-    (node, link)
+    link
 }
 
 async fn report(world: &World, storage: &str, epoch: u64, lsn: u64) {
@@ -686,6 +691,39 @@ async fn commits_stay_for_the_archive_until_the_log_reaches_its_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn as_many_trimmed_segments_as_configured_are_recycled() {
+    for spare_segments in [0, 2] {
+        let (world, files) = (World::default(), registered("j1", 1));
+        let config = Config {
+            spare_segments,
+            ..config()
+        };
+        let node = world
+            .try_start(config, "j1", Arc::new(files.clone()))
+            .await
+            .unwrap();
+        let mut link = fill(&world).await;
+        for storage in ["s1", "s2"] {
+            report(&world, storage, 1, 45).await;
+        }
+        trimmed(&world).await;
+        for part in log_to(100)[60..].chunks(5) {
+            let appended = append(1, (1, part[0].lsn - 1), part.to_vec(), part[4].lsn);
+            assert_eq!(link.append(appended).await, matched(1, part[4].lsn));
+        }
+        let tag = |number| segment_header(&files, number).unwrap().tag;
+        assert_eq!(
+            segments(&files).into_iter().filter_map(tag).count(),
+            spare_segments
+        );
+        node.stop().await;
+        let world = World::default();
+        let _node = start(&world, &files.after_power_loss(|| false)).await;
+        assert!(world.read_all("j1").await.ends_with(&log_to(100)[45..]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn indexes_go_with_their_segments() {
     let (world, files) = (World::default(), registered("j1", 1));
     let (_node, _link) = filled(&world, &files).await;
@@ -693,7 +731,8 @@ async fn indexes_go_with_their_segments() {
         report(&world, storage, 1, 60).await;
     }
     trimmed(&world).await;
-    let names = files.list().unwrap();
+    let mut names = files.list().unwrap();
+    names.retain(|name| !name.ends_with(SPARE_SUFFIX));
     let oldest = names.iter().filter_map(|name| segment_of_file(name)).min();
     assert!(
         oldest > Some(1) && oldest == segments(&files).first().copied(),

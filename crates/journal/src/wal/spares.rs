@@ -1,5 +1,5 @@
 //! Keeps the files of trimmed segments, and turns them into new segments. Overwriting a file needs
-//! neither zeros ahead of the log nor new blocks, while deleting one can hold up all syncs of a disk.
+//! neither zeros ahead of the log nor new blocks, while deleting one can hold up all syncs.
 //!
 //! ```text
 //! wal-7.log ── trimmed ──> wal-7.spare ── header with a new tag, sync ── rename, sync ──> wal-99.log

@@ -11,7 +11,7 @@ use meridian_types::{ClusterId, DiskId, NodeName};
 
 use crate::error::StartError;
 use crate::files::{Files, RealFiles, read_exact_at};
-use crate::wal::{BASE_FILE, MARK_FILE, Mark, NEW_BASE_FILE, segment_of_file};
+use crate::wal::{BASE_FILE, MARK_FILE, Mark, NEW_BASE_FILE, SPARE_SUFFIX, segment_of_file};
 
 const IDENTITY_FILE: &str = "IDENTITY";
 const NEW_IDENTITY_FILE: &str = "IDENTITY.new";
@@ -122,7 +122,7 @@ pub fn check_current(files: &dyn Files) -> Result<(), StartError> {
 /// Whether the file belongs to the log and is deleted when the disk is replaced.
 fn is_log(name: &str) -> bool {
     let names = [BASE_FILE, NEW_BASE_FILE, OUTDATED_FILE];
-    names.contains(&name) || segment_of_file(name).is_some()
+    names.contains(&name) || name.ends_with(SPARE_SUFFIX) || segment_of_file(name).is_some()
 }
 
 /// [`load`] for any kind of files.

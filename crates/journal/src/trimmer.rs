@@ -28,8 +28,8 @@ use crate::stream::MovedEntry;
 use crate::trim_policy::TrimCandidates;
 use crate::wal::format::{Body, DiskLabel, Header};
 use crate::wal::{
-    BASE_FILE, NewBase, SPARE_SUFFIX, Spares, discard_index, segment_header, segment_name, segment_number,
-    segment_of_file, verify_segment,
+    BASE_FILE, NewBase, Spares, discard_index, segment_header, segment_name, segment_number, segment_of_file,
+    verify_segment,
 };
 
 /// Entries that are copied at once. Bounds the memory that a copy takes.
@@ -233,9 +233,6 @@ impl Trimmer {
         let mut segments = TrimCandidates::default();
         let mut all = 0;
         for name in self.files.list()? {
-            if name.ends_with(SPARE_SUFFIX) {
-                continue;
-            }
             let number = segment_number(&name).and_then(|number| u32::try_from(number).ok());
             if number.is_none_or(|number| number > active) && name != BASE_FILE {
                 // The writer may remove an index at any time, or a segment that it cannot create.

@@ -18,10 +18,10 @@ use meridian_types::StreamId;
 use meridian_types::mutation::{Rule, is_broken};
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::Location;
 use super::format::{self, Body, Decoded, HEADER_BYTES, Reader};
 use super::mark::WalPosition;
 use super::segments::segment_number;
-use super::{Location, SPARE_SUFFIX};
 use crate::files::{Files, read_exact_at};
 
 /// The magic bytes and the version of the format.
@@ -37,9 +37,9 @@ pub fn index_name(segment: u64) -> String {
     format!("wal-{segment:016}.index")
 }
 
-/// The number of the segment, if this is its file, its index, or its file as a spare.
+/// The number of the segment, if this is its file or its index.
 pub fn segment_of_file(name: &str) -> Option<u64> {
-    match name.strip_suffix(".index").or(name.strip_suffix(SPARE_SUFFIX)) {
+    match name.strip_suffix(".index") {
         Some(stem) => segment_number(&format!("{stem}.log")),
         None => segment_number(name),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_journal::files::Files;
 use meridian_journal::files::{Fault, MemoryFiles};
 use meridian_journal::wal::{
-    BASE_FILE, NEW_BASE_FILE, SPARE_SUFFIX, segment_header, segment_name, segment_number, segment_of_file,
+    BASE_FILE, NEW_BASE_FILE, segment_header, segment_name, segment_number, segment_of_file,
 };
 use meridian_journal::{Config, StartError, disk};
 use meridian_rpc::internal::append_reply::Result as Reply;
@@ -731,8 +731,7 @@ async fn indexes_go_with_their_segments() {
         report(&world, storage, 1, 60).await;
     }
     trimmed(&world).await;
-    let mut names = files.list().unwrap();
-    names.retain(|name| !name.ends_with(SPARE_SUFFIX));
+    let names = files.list().unwrap();
     let oldest = names.iter().filter_map(|name| segment_of_file(name)).min();
     assert!(
         oldest > Some(1) && oldest == segments(&files).first().copied(),

@@ -254,6 +254,7 @@ pub enum Event {
     Checkpointed {
         stream: StreamId,
         at: Position,
+        horizon: Timestamp,
     },
     Followed {
         stream: StreamId,

@@ -173,6 +173,8 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::ReadAhead => "R7: a value that the client has read ahead hides its own write",
         Rule::RecycledTag => "journal: recovery takes the old records in a recycled segment for its own",
         Rule::RecycledHeader => "journal: a recycled segment gets its name before its header is durable",
+        Rule::ThinVisible => "storage: a thin checkpoint lacks the versions that are visible at its horizon",
+        Rule::ThinWait => "storage: a thin checkpoint counts while reads still need what it lacks",
     }
 }
 

@@ -345,7 +345,7 @@ impl Simulation {
     }
 }
 
-/// All versions at any storage node. A run is shorter than their retention.
+/// All versions at any storage node.
 fn values(nodes: &[Rc<crate::cluster::node::Node>]) -> i10_archive::Values {
     let mut values = BTreeMap::new();
     let storage = nodes.iter().filter(|node| node.role == Role::Storage);

@@ -3,7 +3,7 @@
 //!
 //! | module | does |
 //! |---|---|
-//! | `checkpoint` | writes all versions to a file, verifies it, and reports it to the journal |
+//! | `checkpoint` | writes the versions to a file, verifies it, and reports it to the journal |
 //! | `restore` | fills the store from a checkpoint, for example where the journal was trimmed |
 //! | `history` | checks that the journal contains what the store has applied |
 //! | `readiness` | decides when the node can answer reads as of its start |

@@ -159,11 +159,15 @@ pub enum Rule {
     RecycledTag,
     /// A recycled segment gets its name only after its header is durable.
     RecycledHeader,
+    /// A thin checkpoint has the version of each key that is visible at its horizon.
+    ThinVisible,
+    /// A thin checkpoint counts only when what it lacks has expired.
+    ThinWait,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 68] = [
+    pub const ALL: [Self; 70] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -232,6 +236,8 @@ impl Rule {
         Self::ReadAhead,
         Self::RecycledTag,
         Self::RecycledHeader,
+        Self::ThinVisible,
+        Self::ThinWait,
     ];
 
     /// Its name on the command line.
@@ -305,6 +311,8 @@ impl Rule {
             Self::ReadAhead => "read-ahead",
             Self::RecycledTag => "recycled-tag",
             Self::RecycledHeader => "recycled-header",
+            Self::ThinVisible => "thin-visible",
+            Self::ThinWait => "thin-wait",
         }
     }
 }

@@ -456,6 +456,7 @@ impl Node {
         let others = self.nearest(Role::Storage).into_iter();
         let others = others.filter(|name| name.0 != self.name());
         let (interval, chunk) = plan.checkpoints;
+        let default = meridian_storage::Config::default();
         meridian_storage::Config {
             cluster: Some(self.identity.cluster),
             keys: plan.shards.of(self.name()),
@@ -467,9 +468,14 @@ impl Node {
                 .collect(),
             newest_cache_bytes: plan.newest_cache_bytes,
             checkpoint_interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
+            retention_ms: u64::try_from(plan.retention().as_millis()).unwrap_or(u64::MAX),
+            // The checkers expect reads to find tombstones, which a sweep would remove.
+            sweep_interval_ms: plan
+                .short_retention
+                .map_or(default.sweep_interval_ms, |_| 3_600_000),
             checkpoint_chunk: chunk,
             checkpoint_writer: meridian_storage::Writer::Task,
-            ..meridian_storage::Config::default()
+            ..default
         }
     }
 

@@ -231,6 +231,7 @@ fn storage(name: &str, fields: &Fields) -> Result<Event, String> {
         "checkpointed" => Event::Checkpointed {
             stream: fields.stream()?,
             at: fields.position()?,
+            horizon: Timestamp(fields.number("horizon")?),
         },
         "followed" => Event::Followed {
             stream: fields.stream()?,

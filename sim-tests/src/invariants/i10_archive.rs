@@ -99,7 +99,7 @@ async fn compare(plan: &Plan, committed: &[&Decided], values: &Values, files: &M
             "restoring the archive"
         );
         for at in moments {
-            compare_keys(&archive, Timestamp(at), committed, values).await?;
+            compare_keys(plan, &archive, Timestamp(at), committed, values).await?;
         }
     }
     Ok(())
@@ -122,7 +122,13 @@ async fn compare_transactions(archive: &Archive, span: Span, committed: &[&Decid
     )
 }
 
-async fn compare_keys(archive: &Archive, at: Timestamp, committed: &[&Decided], values: &Values) -> Checked {
+async fn compare_keys(
+    plan: &Plan,
+    archive: &Archive,
+    at: Timestamp,
+    committed: &[&Decided],
+    values: &Values,
+) -> Checked {
     let mut newest: BTreeMap<&Key, Timestamp> = BTreeMap::new();
     for decided in committed.iter().take_while(|decided| decided.commit <= at) {
         for range in &decided.deleted {
@@ -130,18 +136,25 @@ async fn compare_keys(archive: &Archive, at: Timestamp, committed: &[&Decided], 
         }
         newest.extend(decided.written.iter().map(|key| (key, decided.commit)));
     }
-    let mut expected = Vec::new();
-    for (key, commit) in newest {
-        let value = values.get(&(key.clone(), commit));
-        let value = value.ok_or_else(|| format!("no storage node has {key} as of {commit}"))?;
-        expected.extend(value.is_some().then(|| (key.0.clone(), commit.0, value.clone())));
-    }
     let found = archive
         .view(Some(at))
         .await?
         .scan(KeyRange::all())
         .collect()
         .await?;
+    let mut expected = Vec::new();
+    for (key, commit) in newest {
+        let value = match values.get(&(key.clone(), commit)) {
+            Some(value) => value.clone(),
+            // All nodes were restored from thin checkpoints, so only the timestamp can be compared.
+            None if plan.short_retention.is_some() => {
+                let row = found.iter().find(|row| row.key == key.0);
+                row.and_then(|row| row.value.clone())
+            }
+            None => return Err(format!("no storage node has {key} as of {commit}").into()),
+        };
+        expected.extend(value.is_some().then(|| (key.0.clone(), commit.0, value)));
+    }
     let found = found.into_iter().map(|row| (row.key, row.commit, row.value));
     same(&format!("the keys at {at}"), found, expected.into_iter())
 }

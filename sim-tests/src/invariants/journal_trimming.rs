@@ -66,7 +66,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
     for (index, logged) in log.all() {
         let node = &*logged.node;
         match &logged.event {
-            Event::Checkpointed { stream, at } => {
+            Event::Checkpointed { stream, at, .. } => {
                 let highest = states.checkpointed.entry((node, *stream)).or_default();
                 if at.lsn >= highest.lsn {
                     *highest = *at;
@@ -144,7 +144,11 @@ mod tests {
 
     fn checkpointed(epoch: u64, lsn: u64) -> Event {
         let at = at(epoch, lsn);
-        Event::Checkpointed { stream: STREAM, at }
+        Event::Checkpointed {
+            stream: STREAM,
+            at,
+            horizon: meridian_types::Timestamp::ZERO,
+        }
     }
 
     fn trimmed(epoch: u64, lsn: u64) -> Event {

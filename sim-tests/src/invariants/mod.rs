@@ -6,6 +6,7 @@
 //! events that prove it.
 
 pub mod balancer;
+pub mod checkpoint_horizon;
 pub mod clients;
 pub mod coverage;
 pub mod i10_archive;
@@ -178,6 +179,7 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     }
     if !evidence.plan.clocks_beyond_bound {
         violations.extend(of_clocks.iter().flat_map(|check| check(&log)));
+        violations.extend(checkpoint_horizon::check(&log, evidence.plan.retention()));
     }
     // Report the first violation first: the others may follow from it.
     violations.sort_by_key(|violation| violation.seen_at);

@@ -2,7 +2,7 @@
 //! with commit <= s. A scan finds no version after s, and finds the newest version of every key
 //! that it covers.
 //!
-//! A run is shorter than the retention, so no version that a read needs has been dropped.
+//! No sweep of a run removes anything, so reads find tombstones too.
 
 use meridian_types::Timestamp;
 

@@ -43,6 +43,9 @@ impl Mutation {
             Self::Rule(Rule::RecycledTag | Rule::RecycledHeader) => {
                 ("trimming, and power losses within syncs", torn_recycling)
             }
+            Self::Rule(Rule::ThinVisible | Rule::ThinWait) => {
+                ("thin checkpoints, power losses", thin_checkpoints)
+            }
             Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", shared_keys),
             Self::Rule(Rule::Pins) => ("an eager balancer, an operator who moves and pins", pins),
             Self::Rule(Rule::WindowLow) => ("little memory for recent writes", little_memory),
@@ -257,6 +260,17 @@ fn torn_recycling(plan: &mut Plan) {
         power_cut: Some(Duration::from_secs(1)),
         ..Faults::default()
     };
+}
+
+/// Few keys are overwritten often, and power losses leave stores behind their checkpoints.
+fn thin_checkpoints(plan: &mut Plan) {
+    plan.checkpoints = (Duration::from_millis(400), 1_000);
+    plan.short_retention = Some(Duration::from_millis(100));
+    plan.clocks_beyond_bound = false;
+    plan.think = Duration::from_millis(5);
+    plan.keys = 3;
+    plan.faults = Faults::default();
+    power_losses(plan);
 }
 
 fn clocks_apart(plan: &mut Plan) {

@@ -71,6 +71,9 @@ pub struct Plan {
     pub archive: ArchivePlan,
     /// How often storage nodes write checkpoints, and how many versions at a time.
     pub checkpoints: (Duration, usize),
+    /// A retention with which checkpoints become thin; `None` to use the default, which is longer
+    /// than a run.
+    pub short_retention: Option<Duration>,
     /// Clocks may exceed their bound by far during the faults. Then recency (I1) is not promised,
     /// but everything else is.
     pub clocks_beyond_bound: bool,
@@ -155,6 +158,7 @@ impl Plan {
             engine: engine(&mut part("sled")),
             archive: ArchivePlan::new(&mut part("archive")),
             checkpoints: checkpoints(&mut part("checkpoints")),
+            short_retention: None,
             clocks_beyond_bound: part("clocks").random_bool(0.12),
             clock_bound: Duration::from_micros(*pick(rng, &[10, 500, 2_000, 10_000, 50_000])),
             latency: (Duration::ZERO, Duration::from_millis(slowest)),
@@ -225,6 +229,8 @@ impl Plan {
         }
         if plan.clocks_beyond_bound {
             plan.faults.clock_jump.get_or_insert(Duration::from_secs(2));
+        } else if part("retention").random_bool(0.5) {
+            plan.short_retention = Some(plan.checkpoints.0 / 4).filter(|time| *time < plan.chaos);
         }
         if let Some(bias) = mutation.and_then(Mutation::bias) {
             (bias.apply)(&mut plan);
@@ -267,6 +273,12 @@ impl Plan {
             host.move_to(*pick(rng, &Region::ACTIVE), rng);
         }
         self.faults.add_regions(rng);
+    }
+
+    /// How long storage nodes must answer reads of the past.
+    pub fn retention(&self) -> Duration {
+        self.short_retention
+            .unwrap_or(meridian_types::limits::DEFAULT_RETENTION)
     }
 
     /// The region of a node or of a client's host.

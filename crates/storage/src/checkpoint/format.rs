@@ -48,7 +48,7 @@ pub(crate) type CheckpointId = [u8; 16];
 pub(crate) struct Header {
     pub id: CheckpointId,
     pub cluster: ClusterId,
-    /// The checkpoint contains all versions of these keys.
+    /// The checkpoint has these keys.
     pub keys: KeyRange,
     /// When the writer began, by its clock.
     pub begun: Timestamp,

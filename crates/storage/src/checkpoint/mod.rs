@@ -1,4 +1,4 @@
-//! Checkpoints: files with all versions of the node, synced and verified by reading them back.
+//! Checkpoints: files with the versions of the node, synced and verified by reading them back.
 //!
 //! ```text
 //! store ── writer ──> next ── sync, read back ──┐
@@ -15,6 +15,7 @@ mod reader;
 mod report;
 mod schedule;
 mod serve;
+mod thinning;
 mod throttle;
 mod writer;
 
@@ -66,6 +67,8 @@ pub(crate) struct Checkpoint {
     /// Stays readable when another checkpoint replaces it.
     pub file: Arc<dyn File>,
     pub size: u64,
+    /// The number of different keys.
+    pub keys: u64,
 }
 
 /// The state of the node's checkpoint.
@@ -180,7 +183,7 @@ impl Checkpoints {
     }
 
     /// Takes `write_lock` to restore the store. If a checkpoint is being written, that one hurries
-    /// up.
+    /// up, or is discarded if it is thin.
     pub async fn lock_for_restore(&self) -> MutexGuard<'_, ()> {
         if let Ok(turn) = self.write_lock.try_lock() {
             return turn;
@@ -206,6 +209,7 @@ impl Checkpoints {
                     footer,
                     file,
                     size: reader.size(),
+                    keys: reader.keys(),
                 });
             }
             told(reader.at(), reader.size());
@@ -238,7 +242,7 @@ impl Checkpoints {
             let at = progress.position;
             tracing::trace!(
                 target: events::TARGET, event = "checkpointed", node = %self.node, stream = stream.0,
-                epoch = at.epoch.0, lsn = at.lsn.0
+                epoch = at.epoch.0, lsn = at.lsn.0, horizon = checkpoint.footer.horizon.0
             );
         }
         self.known

@@ -19,6 +19,7 @@ pub(crate) struct Reader {
     at: u64,
     sums: Checksums,
     versions: u64,
+    keys: u64,
     has_deletions: bool,
     /// The last version read.
     last: Option<(Key, Timestamp)>,
@@ -43,6 +44,7 @@ impl Reader {
             at: 0,
             sums: Checksums::default(),
             versions: 0,
+            keys: 0,
             has_deletions: false,
             last: None,
         };
@@ -65,6 +67,11 @@ impl Reader {
     /// The size of the file.
     pub fn size(&self) -> u64 {
         self.size
+    }
+
+    /// The number of different keys read so far.
+    pub fn keys(&self) -> u64 {
+        self.keys
     }
 
     /// The checksums of the frames read so far.
@@ -101,6 +108,7 @@ impl Reader {
             if next <= last {
                 return Err(self.corrupt("its versions are out of order"));
             }
+            self.keys += u64::from(last.is_none_or(|(key, _)| key != version.key));
             last = next;
             self.versions += 1;
         }

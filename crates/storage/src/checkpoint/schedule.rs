@@ -13,13 +13,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::Throttle;
-use super::writer::{self, WriteError};
+use super::thinning::Extent;
+use super::writer::{self, WriteError, Written};
 use crate::config::Writer;
 use crate::shared::{Figures, Shared};
 
 /// Work on checkpoints takes at most one part in this many of the time.
 const SHARE: u32 = 20;
-/// The pause after a failed attempt.
+/// The pause after an attempt that published nothing.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// Writes a node's checkpoints.
@@ -27,6 +28,8 @@ pub(crate) struct CheckpointScheduler {
     shared: Arc<Shared>,
     env: Env,
     rng: StdRng,
+    /// The number of applied versions when the last attempt began, if that attempt succeeded.
+    applied_before: Option<u64>,
 }
 
 /// Starts the scheduler on a thread or in a task, as configured.
@@ -47,7 +50,12 @@ pub(crate) fn spawn(workers: &mut JoinSet<()>, worker: CheckpointScheduler) {
 impl CheckpointScheduler {
     pub fn new(shared: Arc<Shared>, env: Env) -> Self {
         let rng = env.rng();
-        Self { shared, env, rng }
+        Self {
+            shared,
+            env,
+            rng,
+            applied_before: None,
+        }
     }
 
     /// Runs until shutdown, or until the store fails.
@@ -76,13 +84,18 @@ impl CheckpointScheduler {
                 continue;
             }
             let began = Instant::now();
-            let written = writer::write(&shared, &self.env, &mut self.rng, throttle).await;
+            let applied = shared.figures.versions_applied.load(Ordering::Relaxed);
+            let extent = self.extent(applied, interval);
+            let written = writer::write(&shared, &self.env, &mut self.rng, throttle, extent).await;
+            self.applied_before = matches!(written, Ok(Some(_))).then_some(applied);
             // Large stores write less often.
-            let work = written
-                .as_ref()
-                .map_or(began.elapsed(), |work| work.unwrap_or_default());
-            due = (began + interval.max(work * SHARE)).max(Instant::now() + interval / 2);
-            if shared.checkpoints.verified().is_none() {
+            due = match written {
+                Ok(Some(Written { took, work })) => {
+                    began + interval.max(work * SHARE).max(took + interval / 2)
+                }
+                _ => began + RETRY.min(interval),
+            };
+            if written.is_ok() && shared.checkpoints.verified().is_none() {
                 // Without a checkpoint, try again soon.
                 due = began + self.first_pause(interval);
             }
@@ -98,19 +111,31 @@ impl CheckpointScheduler {
                 WriteError::Store(error) => return shared.fail(error.to_string()),
                 // Write no more until the node restarts.
                 WriteError::Failed(_) => return std::future::pending().await,
-                WriteError::Full(_) | WriteError::NotVerified(_) => due = began + RETRY.min(interval),
+                WriteError::Full(_) | WriteError::NotVerified(_) => {}
             }
         }
     }
 
-    /// The rest of the interval since the last checkpoint, or a short pause if there is none. With
-    /// jitter, so that the nodes do not all write at the same time.
+    /// After a start or a failed attempt the checkpoint is full, so that it counts at once. A node
+    /// that restarts often would never publish a thin one.
+    fn extent(&self, applied: u64, interval: Duration) -> Extent {
+        let (Some(before), Some(last)) = (self.applied_before, self.shared.checkpoints.verified()) else {
+            return Extent::Full;
+        };
+        let retention = self.shared.config.retention();
+        Extent::choose(last.keys, applied - before, retention, interval)
+    }
+
+    /// The rest of the interval since the last checkpoint, and at least a short pause in which the
+    /// node catches up. With jitter, so that the nodes do not all write at the same time.
     fn first_pause(&mut self, interval: Duration) -> Duration {
         let since = |begun: Timestamp| self.env.clock.now().latest.since(begun);
         let pause = match self.shared.checkpoints.verified() {
             Some(last) => interval.saturating_sub(since(last.header.begun)),
-            None => interval / SHARE,
+            None => Duration::ZERO,
         };
-        pause.mul_f64(self.rng.random_range(0.5..=1.0))
+        pause
+            .max(interval / SHARE)
+            .mul_f64(self.rng.random_range(0.5..=1.0))
     }
 }

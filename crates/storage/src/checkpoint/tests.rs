@@ -1,6 +1,7 @@
 //! The format of checkpoints, and which files are refused.
 
 mod copying;
+mod thin;
 
 use std::sync::Arc;
 

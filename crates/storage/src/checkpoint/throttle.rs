@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Checkpoints;
 
@@ -58,6 +58,12 @@ impl Throttle {
 
     pub fn paused(&self) -> Duration {
         self.paused
+    }
+
+    /// Waits for this time. Returns `false` as soon as a task or a peer waits for the writer.
+    pub async fn idle(&self, time: Duration, checkpoints: &Checkpoints) -> bool {
+        matches!(self.urgency, Urgency::Background { .. })
+            && timeout(time, checkpoints.requested.notified()).await.is_err()
     }
 
     /// Pauses after `work`.

@@ -1,8 +1,9 @@
 //! Writes a checkpoint: copies the store in small steps while the applier continues.
 //!
 //! Invariants: the positions are read before the first version, so the checkpoint contains every
-//! write of the entries up to them. The deletions of key ranges are read between both. No sweep
-//! runs until the last version is read.
+//! write of the entries up to them that its horizon does not hide. The deletions of key ranges are
+//! read between both. No sweep runs until the last version is read. A thin checkpoint counts only
+//! when what it lacks has expired.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -12,13 +13,15 @@ use std::time::Duration;
 
 use meridian_files::{File, is_full};
 use meridian_rpc::Env;
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, Timestamp};
 use rand::RngCore;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::format::{self, Checksums, Footer, Versions};
-use super::{CheckpointId, Header, NEXT, PART_BYTES, Throttle};
+use super::thinning::{Extent, Thinning};
+use super::{Checkpoint, CheckpointId, Header, NEXT, PART_BYTES, Throttle};
 use crate::config::{Config, Writer};
 use crate::error::{CheckpointFault, StoreError};
 use crate::shared::{Figures, Shared};
@@ -61,53 +64,99 @@ impl From<CheckpointFault> for WriteError {
     }
 }
 
-/// Writes and publishes a checkpoint. Returns the time without the pauses, or `None` if there is
-/// nothing to write or the store is being restored.
+/// The times of a checkpoint that was published.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Written {
+    /// Until it was verified.
+    pub took: Duration,
+    /// The same without the pauses.
+    pub work: Duration,
+}
+
+/// Writes and publishes a checkpoint. Returns `None` if there is nothing to write, the store is
+/// being restored, or a thin checkpoint was given up.
 pub(crate) async fn write(
     shared: &Shared,
     env: &Env,
     rng: &mut StdRng,
-    throttle: Throttle,
-) -> Result<Option<Duration>, WriteError> {
+    mut throttle: Throttle,
+    extent: Extent,
+) -> Result<Option<Written>, WriteError> {
     let _turn = shared.checkpoints.write_lock.lock().await;
     if shared.store.is_incomplete()? || shared.is_behind_checkpoint()? || !has_news(shared)? {
         return Ok(None);
     }
-    write_now(shared, env, rng, throttle).await.map(Some)
+    let horizon = match extent {
+        Extent::Full => Timestamp::ZERO,
+        Extent::Thin => env.clock.now().earliest,
+    };
+    let began = Instant::now();
+    let checkpoint = prepare(shared, env, rng, &mut throttle, horizon).await?;
+    let took = began.elapsed();
+    if !wait_until_expired(shared, horizon, &throttle).await {
+        tracing::info!(
+            node = %shared.node,
+            "a thin checkpoint is discarded, because of a restore or a step of the clock: a full one follows"
+        );
+        discard(shared);
+        return Ok(None);
+    }
+    publish(shared, checkpoint, took)?;
+    let work = took.saturating_sub(throttle.paused());
+    Ok(Some(Written { took, work }))
 }
 
-/// Writes a checkpoint without these checks. The caller holds `write_lock`.
-pub(crate) async fn write_now(
+/// Writes a full checkpoint without these checks or pauses. The caller holds `write_lock`.
+pub(crate) async fn write_now(shared: &Shared, env: &Env, rng: &mut StdRng) -> Result<(), WriteError> {
+    let began = Instant::now();
+    let checkpoint = prepare(shared, env, rng, &mut Throttle::urgent(), Timestamp::ZERO).await?;
+    Ok(publish(shared, checkpoint, began.elapsed())?)
+}
+
+/// Writes and verifies the file `next`, for reads from `horizon` on.
+async fn prepare(
     shared: &Shared,
     env: &Env,
     rng: &mut StdRng,
-    mut throttle: Throttle,
-) -> Result<Duration, WriteError> {
-    let began = Instant::now();
-    let checkpoints = &shared.checkpoints;
-    let written = copy_and_sync(shared, env, rng, &mut throttle).await;
-    if written.is_err() {
-        // Free the space. If this fails, the next attempt or the next start deletes the file.
-        let _ = checkpoints.files.remove(NEXT);
-    }
-    written?;
+    throttle: &mut Throttle,
+    horizon: Timestamp,
+) -> Result<Checkpoint, WriteError> {
+    let written = copy_and_sync(shared, env, rng, throttle, horizon).await;
+    written.inspect_err(|_| discard(shared))?;
     env.reached("storage: checkpoint synced").await;
-    let file: Arc<dyn File> = checkpoints.files.open(NEXT)?.into();
-    let checkpoint = match checkpoints.verify(file, &mut throttle, |_, _| {}).await {
-        Ok(checkpoint) => checkpoint,
-        Err(fault) => {
-            let _ = checkpoints.files.remove(NEXT);
-            return Err(fault.into());
+    let file: Arc<dyn File> = shared.checkpoints.files.open(NEXT)?.into();
+    let verified = shared.checkpoints.verify(file, throttle, |_, _| {}).await;
+    Ok(verified.inspect_err(|_| discard(shared))?)
+}
+
+/// Waits until no read before `horizon` is within the retention. Returns `false` if a restore needs
+/// the lock meanwhile, or the clock was set back by more than the retention.
+async fn wait_until_expired(shared: &Shared, horizon: Timestamp, throttle: &Throttle) -> bool {
+    let (began, retention) = (Instant::now(), shared.config.retention());
+    loop {
+        let left = horizon.since(shared.clock.now().earliest.saturating_sub(retention));
+        if left.is_zero() || is_broken(Rule::ThinWait) {
+            return true;
         }
-    };
+        if began.elapsed() + left > retention * 2 || !throttle.idle(left, &shared.checkpoints).await {
+            return false;
+        }
+    }
+}
+
+/// Frees the space of `next`. If this fails, the next attempt or the next start deletes the file.
+fn discard(shared: &Shared) {
+    let _ = shared.checkpoints.files.remove(NEXT);
+}
+
+fn publish(shared: &Shared, checkpoint: Checkpoint, took: Duration) -> io::Result<()> {
     let (bytes, versions) = (checkpoint.size, checkpoint.footer.versions);
-    checkpoints.install(NEXT, checkpoint, &shared.figures)?;
-    let took = began.elapsed();
+    shared.checkpoints.install(NEXT, checkpoint, &shared.figures)?;
     let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
     shared.figures.checkpoint_ms.store(millis, Ordering::Relaxed);
     Figures::add(&shared.figures.checkpoints_written, 1);
     tracing::info!(node = %shared.node, bytes, versions, ?took, "checkpoint written");
-    Ok(took.saturating_sub(throttle.paused()))
+    Ok(())
 }
 
 /// Whether anything was applied since the last checkpoint.
@@ -123,6 +172,7 @@ async fn copy_and_sync(
     env: &Env,
     rng: &mut StdRng,
     throttle: &mut Throttle,
+    horizon: Timestamp,
 ) -> Result<(), WriteError> {
     let files = &shared.checkpoints.files;
     let mut out = FrameWriter {
@@ -154,10 +204,11 @@ async fn copy_and_sync(
         rest = rest.get(count..).unwrap_or_default();
     }
     let mut versions = 0;
+    let mut thinning = Thinning::new(horizon);
     let mut after: Option<(Key, Timestamp)> = None;
     loop {
         let began = Instant::now();
-        let (chunk, last, is_end) = chunk(shared, after.as_ref())?;
+        let (chunk, last, is_end) = chunk(shared, after.as_ref(), &mut thinning)?;
         versions += chunk.count;
         if chunk.count > 0 {
             out.frame(chunk.into_body())?;
@@ -172,7 +223,7 @@ async fn copy_and_sync(
     let footer = Footer {
         frames: out.sums.frames,
         versions,
-        horizon: shared.store.horizon()?,
+        horizon: horizon.max(shared.store.horizon()?),
         sums: out.sums.sums,
     };
     drop(sweeping);
@@ -185,15 +236,19 @@ async fn copy_and_sync(
 /// The next versions, the last one examined, and whether it was the last of the store.
 type Chunk = (Versions, Option<(Key, Timestamp)>, bool);
 
-fn chunk(shared: &Shared, after: Option<&(Key, Timestamp)>) -> Result<Chunk, StoreError> {
+fn chunk(
+    shared: &Shared,
+    after: Option<&(Key, Timestamp)>,
+    thinning: &mut Thinning,
+) -> Result<Chunk, StoreError> {
     let (most_versions, most_bytes) = step_limits(&shared.config);
     // The last version goes beyond the limit.
     let mut chunk = Versions::with_capacity(most_bytes + most_bytes / 8);
     let (mut last_key, mut last_timestamp) = (Vec::new(), None);
-    let keys = &shared.config.keys;
-    let is_end = shared.store.versions(after, most_versions, &mut |version| {
+    let (store, keys) = (&shared.store, &shared.config.keys);
+    let is_end = store.versions_for(thinning.horizon, after, most_versions, &mut |version| {
         // Skip keys that the node held under an earlier configuration.
-        if keys.contains(version.key) {
+        if keys.contains(version.key) && thinning.keeps(version) {
             chunk.push(version);
         }
         version.key.clone_into(&mut last_key);

@@ -22,9 +22,7 @@ use meridian_types::{Position, StreamId, Timestamp};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use crate::checkpoint::{
-    Checkpoint, Header, Next, Reader, Throttle, WriteError, has_news, lsn_of, write_now,
-};
+use crate::checkpoint::{Checkpoint, Header, Next, Reader, WriteError, has_news, lsn_of, write_now};
 use crate::config::Origin;
 use crate::error::{CheckpointFault, StoreError};
 use crate::history::{HistoryMatch, JournalHistory};
@@ -177,7 +175,7 @@ impl StoreRestorer {
         if !has_more {
             return Ok(());
         }
-        let written = write_now(shared, &self.env, &mut self.env.rng(), Throttle::urgent()).await;
+        let written = write_now(shared, &self.env, &mut self.env.rng()).await;
         written.map_err(|error| {
             let dir = checkpoints.files.describe(".");
             RestoreError::Keep { dir, error }

@@ -159,6 +159,16 @@ impl VersionStore for HidingStore {
         self.store.versions(after, max_steps, visit)
     }
 
+    fn versions_for(
+        &self,
+        horizon: Timestamp,
+        after: Option<&(Key, Timestamp)>,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<bool> {
+        self.store.versions_for(horizon, after, max_steps, visit)
+    }
+
     fn deletions(&self) -> Result<Vec<RangeDeletion>> {
         let live = self.live();
         Ok(live.map_or_else(Vec::new, |live| live.iter().cloned().collect()))

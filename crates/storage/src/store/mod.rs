@@ -217,6 +217,17 @@ pub trait VersionStore: Send + Sync + 'static {
         visit: &mut VisitVersion<'_>,
     ) -> Result<bool, StoreError>;
 
+    /// Like [`Self::versions`], but may also skip the versions that newer ones hide at `horizon`.
+    fn versions_for(
+        &self,
+        _horizon: Timestamp,
+        after: Option<&(Key, Timestamp)>,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<bool, StoreError> {
+        self.versions(after, max_steps, visit)
+    }
+
     /// The deletions of key ranges that were applied and not forgotten, in any order.
     fn deletions(&self) -> Result<Vec<RangeDeletion>, StoreError>;
 

@@ -161,10 +161,14 @@ fn a_read_returns_the_newest_version_at_its_timestamp() {
 
 /// All versions, in chunks of `max_steps`.
 fn all_versions(store: &dyn VersionStore, max_steps: usize) -> Vec<VersionWrite> {
+    versions_for(store, Timestamp::ZERO, max_steps)
+}
+
+fn versions_for(store: &dyn VersionStore, horizon: Timestamp, max_steps: usize) -> Vec<VersionWrite> {
     let mut all: Vec<VersionWrite> = Vec::new();
     loop {
         let after = all.last().map(|last| (last.key.clone(), last.timestamp));
-        let is_end = store.versions(after.as_ref(), max_steps, &mut |write| {
+        let is_end = store.versions_for(horizon, after.as_ref(), max_steps, &mut |write| {
             all.push(write.into());
             ControlFlow::Continue(())
         });

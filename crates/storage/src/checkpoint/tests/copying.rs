@@ -17,6 +17,7 @@ use meridian_types::{Key, Lsn, Position, RangeId, StreamId, Timestamp};
 use proptest::prelude::*;
 use tokio::time::{Instant, sleep};
 
+use crate::checkpoint::thinning::Extent;
 use crate::checkpoint::writer::{self, WriteError};
 use crate::checkpoint::{CHECKPOINT, Throttle};
 use crate::config::{Config, Writer};
@@ -55,13 +56,18 @@ impl Life {
         Self::at(Timestamp(START), config, store, files)
     }
 
-    /// Returns whether the checkpoint counts.
     async fn write(&self) -> Result<bool, WriteError> {
+        self.write_as(Extent::Full).await
+    }
+
+    /// Returns whether the checkpoint counts.
+    async fn write_as(&self, extent: Extent) -> Result<bool, WriteError> {
         let written = writer::write(
             &self.shared,
             &self.env,
             &mut self.env.rng(),
             Throttle::background(Duration::ZERO),
+            extent,
         )
         .await;
         written.map(|work| work.is_some())
@@ -165,7 +171,7 @@ async fn compare(
     history: &[Entry],
     lags: (usize, usize),
     begin: u64,
-    chunk: usize,
+    (chunk, extent): (usize, Extent),
     stores: [Arc<dyn VersionStore>; 2],
 ) {
     let files = MemoryFiles::new();
@@ -174,7 +180,7 @@ async fn compare(
     let sweeps = tokio::spawn(Retention::new(life.shared.clone()).run());
     let write = async {
         sleep(Duration::from_millis(begin)).await;
-        life.write().await.unwrap()
+        life.write_as(extent).await.unwrap()
     };
     let (_, written) = tokio::join!(apply_all(&life, history, lags.0), write);
     sleep(Duration::from_millis(20)).await;
@@ -216,16 +222,17 @@ fn in_simulated_time(test: impl Future<Output = ()>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(800))]
     #[test]
     fn a_checkpoint_and_the_log_after_it_restore_the_store(
         history in prop::collection::vec((any::<bool>(), 0..KEYS.len(), prop::bool::weighted(0.6)), 1..60),
         lags in (0..8_usize, 0..8_usize),
         begin in 0..60_u64,
         chunk in 1..4_usize,
+        extent in prop::sample::select(&[Extent::Full, Extent::Thin]),
     ) {
         let stores: [Arc<dyn VersionStore>; 2] = [Arc::new(MemoryStore::new()), Arc::new(MemoryStore::new())];
-        in_simulated_time(compare(&history, lags, begin, chunk, stores));
+        in_simulated_time(compare(&history, lags, begin, (chunk, extent), stores));
     }
 }
 
@@ -236,6 +243,7 @@ proptest! {
         history in prop::collection::vec((any::<bool>(), 0..KEYS.len(), any::<bool>()), 20..40),
         lags in (0..12_usize, 0..12_usize),
         begin in 5..30_u64,
+        extent in prop::sample::select(&[Extent::Full, Extent::Thin]),
     ) {
         let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
         let sled = |dir: &tempfile::TempDir| -> Arc<dyn VersionStore> {
@@ -245,7 +253,7 @@ proptest! {
             Arc::new(FjallStore::open(dir.path(), 1 << 20).unwrap())
         };
         for stores in [[sled(&dirs[0]), sled(&dirs[1])], [fjall(&dirs[2]), fjall(&dirs[3])]] {
-            in_simulated_time(compare(&history, lags, begin, 2, stores));
+            in_simulated_time(compare(&history, lags, begin, (2, extent), stores));
         }
     }
 }

@@ -228,6 +228,16 @@ impl VersionStore for CachedStore {
         self.engine.versions(after, max_steps, visit)
     }
 
+    fn versions_for(
+        &self,
+        horizon: Timestamp,
+        after: Option<&(Key, Timestamp)>,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<bool> {
+        self.engine.versions_for(horizon, after, max_steps, visit)
+    }
+
     fn deletions(&self) -> Result<Vec<RangeDeletion>> {
         self.engine.deletions()
     }

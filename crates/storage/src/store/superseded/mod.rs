@@ -172,9 +172,11 @@ impl Superseded {
         Records::of(runs.iter().filter(needed).cloned().collect(), period_start(at))
     }
 
-    /// The runs, without the periods that the horizon has left.
+    /// The runs that reads from `horizon` on need, without the periods that it has left.
     pub(super) fn all(&self, horizon: Timestamp) -> Records {
-        Records::of(self.runs().to_vec(), period_start(horizon))
+        let mut runs = self.runs().to_vec();
+        runs.retain(|run| run.summary.until > horizon);
+        Records::of(runs, period_start(horizon))
     }
 
     /// The size of all runs in bytes.

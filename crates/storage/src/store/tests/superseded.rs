@@ -9,6 +9,7 @@ use meridian_protocol::deletions::RangeDeletion;
 
 use super::deletions::{Model, check, key, keys, purge};
 use super::*;
+use crate::store::cached::CachedStore;
 use crate::store::superseded::{Mover, PERIOD, Superseded};
 use crate::store::tree::Tree;
 
@@ -100,6 +101,17 @@ fn the_engine_keeps_one_version_of_each_period_and_runs_go_with_the_horizon() {
     assert_eq!(run_files(dir.path()).len(), 1);
     assert_eq!(release(18), at(18));
     assert_eq!(run_files(dir.path()).len(), 0);
+}
+
+#[test]
+fn a_thin_checkpoint_reads_no_run_that_its_horizon_hides() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = written(dir.path());
+    store.merge();
+    let cached = CachedStore::new(Arc::new(store), 1 << 20, Arc::default());
+    let store = HidingStore::new(Arc::new(cached)).unwrap();
+    let count = |horizon| versions_for(&store, at(horizon), 2).len();
+    assert_eq!([0, 13, 14].map(count), [14, 5, 3]);
 }
 
 #[test]
@@ -444,7 +456,7 @@ impl World {
     }
 
     fn restore_without(&mut self, lost: &Key) {
-        let mut checkpoint = self.checkpoint();
+        let mut checkpoint = self.checkpoint(0);
         checkpoint.versions.retain(|write| write.key != *lost);
         self.model.versions.retain(|write| write.key != *lost);
         self.engine.begin_restore().unwrap();
@@ -458,8 +470,8 @@ impl World {
             .unwrap();
     }
 
-    fn checkpoint(&self) -> AppliedBatch {
-        let versions = all_versions(&*self.engine, 4);
+    fn checkpoint(&self, horizon: u64) -> AppliedBatch {
+        let versions = versions_for(&*self.engine, at(horizon), 4);
         let place = |write: &VersionWrite| encoding::version(&write.key.0, write.timestamp);
         assert!(versions.is_sorted_by(|a, b| place(a) < place(b)));
         AppliedBatch {
@@ -470,14 +482,17 @@ impl World {
     }
 
     fn check(&self) {
-        let restored = MemoryStore::new();
-        restored.apply(&self.checkpoint()).unwrap();
-        let stores: [Arc<dyn VersionStore>; 2] = [self.engine.clone(), Arc::new(restored)];
-        for store in stores {
+        let mut stores: Vec<(Arc<dyn VersionStore>, u64)> = vec![(self.engine.clone(), 0)];
+        for horizon in [0, self.now.saturating_sub(3), self.now] {
+            let restored = MemoryStore::new();
+            restored.apply(&self.checkpoint(horizon)).unwrap();
+            stores.push((Arc::new(restored), horizon));
+        }
+        for (store, horizon) in stores {
             check_from(
                 &HidingStore::new(store).unwrap(),
                 &self.model,
-                self.horizon..=self.now,
+                self.horizon.max(horizon)..=self.now,
             );
         }
     }

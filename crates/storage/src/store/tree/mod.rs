@@ -353,11 +353,21 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         max_steps: usize,
         visit: &mut VisitVersion<'_>,
     ) -> Result<bool> {
+        self.versions_for(Timestamp::ZERO, after, max_steps, visit)
+    }
+
+    fn versions_for(
+        &self,
+        horizon: Timestamp,
+        after: Option<&(Key, Timestamp)>,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<bool> {
         let start = match after {
             None => Bound::Included(encoding::FIRST_VERSION.to_vec()),
             Some((key, timestamp)) => Bound::Excluded(encoding::version(key.as_ref(), *timestamp)),
         };
-        let mut iter = self.versions_from(start)?;
+        let mut iter = self.versions_from(start, horizon)?;
         for _ in 0..max_steps.max(1) {
             let Some((encoded, value)) = self.ok(iter.next().transpose())? else {
                 return Ok(true);

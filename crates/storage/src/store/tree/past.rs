@@ -21,12 +21,17 @@ impl<T: Tree> TreeStore<T> {
         runs.unwrap_or_default().with(stored, bounds)
     }
 
-    /// All versions from `start` on that the horizon does not hide, and perhaps others.
-    pub(super) fn versions_from(&self, start: Bound<Vec<u8>>) -> Result<impl Iterator<Item = Item<T>>> {
+    /// All versions from `start` on that neither this horizon nor the stored one hides, and perhaps
+    /// others.
+    pub(super) fn versions_from(
+        &self,
+        start: Bound<Vec<u8>>,
+        horizon: Timestamp,
+    ) -> Result<impl Iterator<Item = Item<T>>> {
         let end = Bound::Excluded(encoding::AFTER_VERSIONS.to_vec());
         let stored = self.range(start.clone(), end.clone());
         let runs = match self.tree.superseded() {
-            Some(runs) => runs.all(self.horizon()?),
+            Some(runs) => runs.all(horizon.max(self.horizon()?)),
             None => Records::default(),
         };
         Ok(runs.with(stored, || (start, end)))

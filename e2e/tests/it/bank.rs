@@ -43,6 +43,7 @@ struct Transfer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn the_total_never_changes_while_services_are_killed() {
     let mut cluster = Cluster::start(Layout::default()).await;
     let client = cluster.client().await;

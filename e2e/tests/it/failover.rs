@@ -30,6 +30,7 @@ async fn wait_for_region(client: &Client, region: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn clients_go_to_the_other_region_and_back() {
     let layout = RegionLayout {
         ranges: 2,

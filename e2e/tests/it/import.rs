@@ -36,11 +36,13 @@ fn records(lines: &str) -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn an_import_survives_sigkill_of_all_nodes() {
     survives_sigkill(None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn an_import_into_sled_survives_sigkill_of_all_nodes() {
     survives_sigkill(Some("sled")).await;
 }

@@ -10,6 +10,7 @@ const RANGES: usize = 4;
 const LOAD: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn sessions_and_connections_are_renewed_without_an_error() {
     let cluster = Cluster::start_regions(RegionLayout {
         ranges: RANGES,

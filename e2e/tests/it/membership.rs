@@ -101,6 +101,7 @@ async fn nodes_are_added_and_removed_without_an_error() {
 /// `adopt` writes the range map down before the nodes have different configurations, so all nodes
 /// use the same map.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn an_adjudicator_is_replaced_without_an_error() {
     let mut cluster = Cluster::start_regions(RegionLayout {
         ranges: RANGES,

@@ -64,6 +64,7 @@ async fn wait_for_ranges(cluster: &Cluster, expected: &[(&str, &str)]) -> Vec<Va
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn range_changes_by_operators_fail_no_transaction() {
     let layout = RegionLayout {
         ranges: RANGES,

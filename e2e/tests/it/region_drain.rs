@@ -27,6 +27,7 @@ async fn sessions(client: &Client, region: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn the_loss_of_a_drained_region_fails_no_call() {
     let mut cluster = Cluster::start_regions(RegionLayout {
         ranges: RANGES,

@@ -32,6 +32,7 @@ async fn survives_loss_of_a(cluster: &mut impl RegionOutage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn a_region_is_lost_by_sigkill() {
     let cluster = Cluster::start_regions(RegionLayout {
         ranges: RANGES,
@@ -41,6 +42,7 @@ async fn a_region_is_lost_by_sigkill() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn a_region_is_lost_by_a_pause() {
     let cluster = Cluster::start_regions(RegionLayout {
         ranges: RANGES,
@@ -50,6 +52,7 @@ async fn a_region_is_lost_by_a_pause() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn a_region_is_cut_off_from_the_others() {
     let directory = tempfile::tempdir().unwrap();
     let delays = ["a-b=30ms", "a-w=10ms", "b-w=25ms"].map(|delay| delay.parse::<Delay>().unwrap());

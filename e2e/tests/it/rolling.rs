@@ -55,6 +55,7 @@ async fn no_call_fails(layout: RegionLayout) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn a_rolling_restart_with_one_node_per_role_fails_no_call() {
     no_call_fails(RegionLayout {
         ranges: RANGES,
@@ -64,6 +65,7 @@ async fn a_rolling_restart_with_one_node_per_role_fails_no_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn a_rolling_restart_with_two_nodes_per_role_fails_no_call() {
     no_call_fails(RegionLayout {
         ranges: RANGES,

@@ -29,6 +29,7 @@ fn other_shape() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn the_archive_survives_either_region_and_restores_into_another_shape() {
     let kept = tempfile::tempdir().unwrap();
     let url = kept.path().display().to_string();

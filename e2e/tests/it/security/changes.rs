@@ -34,6 +34,7 @@ async fn restart_all(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn turning_on_tls_fails_no_call() {
     let mut cluster = Cluster::start_regions(layout()).await;
     let load = Load::start(&[cluster.client_in("a"), cluster.client_in("b")], RANGES);
@@ -71,6 +72,7 @@ async fn turning_on_tls_fails_no_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn renewing_all_certificates_fails_no_call() {
     let cluster = Cluster::start_secure_regions(RegionLayout {
         // Connections are replaced all the time, so that the new certificates are used.

@@ -2,6 +2,7 @@
 
 pub(crate) mod adapt;
 mod database;
+pub(crate) mod dialect;
 mod extension;
 mod limits;
 mod missing;
@@ -47,6 +48,7 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
         if !is_end {
             return Err(near(text, &parser));
         }
+        tree.iter().try_for_each(dialect::check)?;
         statements.push(Arc::new(Statement {
             text: shared.clone(),
             tree,
@@ -96,15 +98,49 @@ fn plain_options(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     tokens
 }
 
+/// The tokenizer takes the lines after `COPY … FROM STDIN;` for its data, as in a script for psql.
+/// In a message to a server they are further statements.
+fn tokenize(text: &str) -> SqlResult<Vec<TokenWithSpan>> {
+    let tokenize = |text: &str| {
+        Tokenizer::new(&DIALECT, text)
+            .tokenize_with_location()
+            .map_err(|error| {
+                // The only text that has no tokens at all: something was opened and not closed.
+                let what = error.message.to_lowercase();
+                SqlError::new(state::SYNTAX_ERROR, format!("syntax error: {what}"))
+            })
+    };
+    let mut tokens = tokenize(text)?;
+    // Each round reads the rest of the text again, so their number is limited.
+    for _ in 0..MAX_DEPTH {
+        let is_rest = |found: &mut TokenWithSpan| {
+            matches!(
+                found.token,
+                Token::CopyData {
+                    terminated: false,
+                    ..
+                }
+            )
+        };
+        let Some(TokenWithSpan {
+            token: Token::CopyData { data, .. },
+            span,
+        }) = tokens.extract_if(.., is_rest).next()
+        else {
+            break;
+        };
+        for mut found in tokenize(&data)? {
+            found.span.start.line += span.start.line.saturating_sub(1);
+            found.span.end.line += span.start.line.saturating_sub(1);
+            tokens.push(found);
+        }
+    }
+    Ok(tokens)
+}
+
 fn parser(text: &str) -> SqlResult<Parser<'static>> {
     limits::check_text(text)?;
-    let tokens = Tokenizer::new(&DIALECT, text)
-        .tokenize_with_location()
-        .map_err(|error| {
-            // The only text that has no tokens at all: something was opened and not closed.
-            let what = error.message.to_lowercase();
-            SqlError::new(state::SYNTAX_ERROR, format!("syntax error: {what}"))
-        })?;
+    let tokens = tokenize(text)?;
     limits::check_chains(&tokens)?;
     let is_copy = text
         .trim_start()

@@ -3,6 +3,7 @@
 
 mod commits;
 mod databases;
+mod dialects;
 mod drivers;
 mod dsql;
 mod explain;

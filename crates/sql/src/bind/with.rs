@@ -7,6 +7,7 @@ use super::sets::unequal;
 use super::{Binder, Cte, ident};
 use crate::error::state;
 use crate::plan::{Plan, Query};
+use crate::syntax::dialect::is_self_referencing;
 use crate::types::cast::CastContext;
 use crate::{SqlError, SqlResult};
 
@@ -65,7 +66,9 @@ impl Binder<'_> {
                 op: SetOperator::Union,
                 set_quantifier,
                 right,
-            } if is_recursive && cte.query.with.is_none() => Some((left, set_quantifier, right)),
+            } if is_recursive && cte.query.with.is_none() && is_self_referencing(cte) => {
+                Some((left, set_quantifier, right))
+            }
             _ => None,
         };
         if let Some((left, quantifier, right)) = parts {

@@ -6,6 +6,7 @@ mod simple;
 
 use meridian_sql::SqlError;
 use meridian_sql::session::Statement;
+use sqlparser::ast::Statement as Tree;
 
 use crate::channel::Channel;
 use crate::interrupts::Interrupts;
@@ -111,6 +112,7 @@ impl Connection {
                 self.end_query(outcome).await?;
             }
             Request::FunctionCall => {
+                self.release();
                 let error = SqlError::unsupported("the function call protocol");
                 self.end_query(Err(Stop::Refused(error))).await?;
             }
@@ -177,6 +179,16 @@ impl Connection {
     /// Portals live no longer than their transaction.
     fn end_portals(&mut self) {
         if self.channel.is_idle() {
+            self.named.remove_portals(self.channel.session.as_mut());
+        }
+    }
+
+    /// Forgets the portals if this statement has ended their transaction, even if another began.
+    fn end_portals_with(&mut self, statement: &Statement) {
+        if matches!(
+            statement.tree,
+            Some(Tree::Commit { .. } | Tree::Rollback { savepoint: None, .. })
+        ) {
             self.named.remove_portals(self.channel.session.as_mut());
         }
     }

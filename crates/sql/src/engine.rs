@@ -7,6 +7,7 @@
 //! | `plans` | makes and keeps plans |
 //! | `at_once` | queries for single rows, without a transaction |
 //! | `transaction` | begins and repeats transactions |
+//! | `block`, `subtransactions` | transaction blocks and savepoints; the writes under savepoints |
 //! | `commit` | commits them, and decides when they run again |
 //! | `cached` | spares small transactions calls to the store |
 //! | `queues` | orders the commits that contend for a row |
@@ -29,6 +30,7 @@
 
 mod ahead;
 mod at_once;
+mod block;
 mod build;
 mod cached;
 mod client;
@@ -49,6 +51,7 @@ mod queues;
 mod set;
 mod settings;
 mod statement;
+mod subtransactions;
 mod transaction;
 mod turns;
 mod utility;

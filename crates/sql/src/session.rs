@@ -115,8 +115,13 @@ pub struct Notice {
 /// A session. Statements run one after another. If a future is dropped before it is ready, the
 /// server calls [`Session::abort`] next.
 pub trait Session: Send {
-    /// Splits a text into its statements. Fails if one of them is malformed.
+    /// Splits a text into its statements. If one of them is malformed, it fails, and so does
+    /// the transaction.
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>>;
+
+    /// The statements up to [`Session::sync`] came in one simple query. Outside of a transaction
+    /// block they form an implicit one.
+    fn begin_implicit_block(&mut self) {}
 
     /// Finds the types of parameters and columns. `parameters`: the types that the client gave; 0
     /// for those to find out.

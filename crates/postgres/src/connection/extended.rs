@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_sql::Oid;
 use meridian_sql::error::state;
-use meridian_sql::session::{Execution, Portal, Prepared, Statement, TransactionStatus};
+use meridian_sql::session::{Execution, Portal, Prepared, Statement};
 
 use super::Connection;
 use crate::channel::{Sent, is_commit};
@@ -127,7 +127,6 @@ impl Connection {
         let bound = self.named.portal(name)?;
         let prepared = bound.prepared.clone();
         let progress = std::mem::replace(&mut bound.progress, Progress::Used);
-        let status = self.channel.session.status();
         let (progress, tag) = match progress {
             Progress::New(_) if prepared.statement.is_empty() => {
                 (Progress::Ended(String::new()), Some(String::new()))
@@ -164,10 +163,7 @@ impl Connection {
         if let Ok(bound) = self.named.portal(name) {
             bound.progress = progress;
         }
-        if status != TransactionStatus::Idle {
-            // It may have been COMMIT or ROLLBACK.
-            self.end_portals();
-        }
+        self.end_portals_with(&prepared.statement);
         match tag {
             Some(tag) => {
                 self.end_statements(&tag);

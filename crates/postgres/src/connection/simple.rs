@@ -16,6 +16,9 @@ impl Connection {
         self.named.remove_statement("");
         self.named.remove_portal("", self.channel.session.as_mut());
         let statements = self.channel.session.parse(text)?;
+        if statements.len() > 1 {
+            self.channel.session.begin_implicit_block();
+        }
         let mut last = None;
         for statement in statements.iter().filter(|statement| !statement.is_empty()) {
             if let Some(tag) = last.take() {
@@ -45,6 +48,7 @@ impl Connection {
         } else {
             self.interrupts.guard(timeout_ms, running).await?
         };
+        self.end_portals_with(statement);
         self.end_statements(&tag);
         Ok(tag)
     }

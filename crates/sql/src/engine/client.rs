@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -16,6 +16,7 @@ use super::cursor::Cursor;
 use super::limits;
 use super::plans::Planned;
 use super::portal::OpenPortal;
+use super::set::Saved;
 use super::settings::Settings;
 use super::transaction::Open;
 use crate::catalog::Catalog;
@@ -34,7 +35,7 @@ pub struct EngineSession {
     pub(super) context: Arc<Context>,
     pub(super) settings: Settings,
     /// The settings before the transaction, for a rollback.
-    pub(super) settings_before: Option<(Settings, Arc<Context>)>,
+    pub(super) settings_before: Option<Saved>,
     /// Settings that SET LOCAL has changed, with their old values.
     pub(super) local: Vec<(String, Option<String>)>,
     pub(super) open: Option<Open>,
@@ -42,10 +43,18 @@ pub struct EngineSession {
     /// The isolation level that the client has named for the transaction.
     pub(super) isolation: Option<TransactionIsolationLevel>,
     pub(super) status: TransactionStatus,
+    /// The running simple query has several statements.
+    pub(super) is_implicit_block: bool,
+    /// The transaction has run a statement after which PostgreSQL's snapshot is fixed.
+    pub(super) has_snapshot: bool,
+    /// What SET CONSTRAINTS ALL has said: whether checks are deferred.
+    pub(super) constraints: Option<bool>,
     /// What the limits of DSQL depend on.
     pub(super) done: limits::Done,
     pub(super) portals: BTreeMap<u64, OpenPortal>,
     pub(super) next_portal: u64,
+    /// The portal whose rows are being read. An error or a cancellation ends it.
+    pub(super) reading: Option<Portal>,
     pub(super) cursors: HashMap<String, Cursor>,
     pub(super) prepared: HashMap<String, Arc<Prepared>>,
     /// A statement that the client has named in the protocol.
@@ -103,9 +112,13 @@ impl EngineSession {
             begin: Begin::default(),
             isolation: None,
             status: TransactionStatus::Idle,
+            is_implicit_block: false,
+            has_snapshot: false,
+            constraints: None,
             done: limits::Done::default(),
             portals: BTreeMap::new(),
             next_portal: 1,
+            reading: None,
             cursors: HashMap::new(),
             prepared: HashMap::new(),
             lent: None,
@@ -174,10 +187,10 @@ impl EngineSession {
         let context = Arc::make_mut(&mut self.context);
         context.transaction_time = now;
         context.statement_time = now;
-        if self.settings_before.is_none() {
-            self.settings_before = Some((self.settings.clone(), self.context.clone()));
-        }
+        self.keep_settings();
         let mut open = self.engine.open_for(self.begin, &self.locks, expected).await?;
+        open.subtransactions.set_read_only(self.begin.read_only);
+        *open.constraints.lock().unwrap_or_else(PoisonError::into_inner) = self.constraints;
         if self.has_limits() {
             open.limit();
         }
@@ -207,39 +220,59 @@ impl EngineSession {
 
     /// Ends the transaction after an error.
     pub(super) async fn fail(&mut self) {
-        self.copy = None;
-        if self.status == TransactionStatus::Idle {
-            self.undo().await;
-        } else {
-            self.status = TransactionStatus::Failed;
-            if let Some(open) = &mut self.open {
-                open.is_replayable = false;
-            }
+        if let Some(open) = self.interrupt() {
+            open.txn.rollback().await;
         }
+    }
+
+    /// Gives up the running statement. A block fails; any other transaction ends, and is returned
+    /// to be rolled back.
+    fn interrupt(&mut self) -> Option<Open> {
+        self.copy = None;
+        self.copies.clear();
+        self.is_alone = false;
+        self.context.take_requests();
+        if let Some(portal) = self.reading.take() {
+            self.portals.remove(&portal.0);
+        }
+        if self.status == TransactionStatus::Idle {
+            return self.abandon();
+        }
+        self.status = TransactionStatus::Failed;
+        if let Some(open) = &mut self.open {
+            open.is_replayable = false;
+        }
+        None
     }
 
     /// Rolls back.
     pub(super) async fn undo(&mut self) {
+        if let Some(open) = self.abandon() {
+            open.txn.rollback().await;
+        }
+    }
+
+    /// Restores the session as it was before the transaction, which is returned.
+    fn abandon(&mut self) -> Option<Open> {
         self.portals.clear();
         self.copies.clear();
         self.end_cursors(false);
-        if let Some(open) = self.open.take() {
-            self.engine.forget_sequences(&open);
-            open.txn.rollback().await;
-        }
-        if let Some((settings, context)) = self.settings_before.take() {
-            self.settings = settings;
-            self.context = context;
-            self.report_all();
+        if let Some(settings) = self.settings_before.take() {
+            self.restore(settings);
         }
         self.local.clear();
         self.become_idle();
+        self.open
+            .take()
+            .inspect(|open| self.engine.forget_sequences(open))
     }
 
     /// Forgets what belonged to the transaction that has ended.
     fn become_idle(&mut self) {
         self.begin = self.default_begin();
         self.isolation = None;
+        self.has_snapshot = false;
+        self.constraints = None;
         self.done = limits::Done::default();
         self.status = TransactionStatus::Idle;
     }
@@ -250,6 +283,11 @@ impl EngineSession {
         let has_unread = self.portals.values().any(|portal| portal.step.is_some());
         self.portals.clear();
         self.copies.clear();
+        if let Some(open) = &self.open {
+            // What the commit itself writes is not refused.
+            open.subtransactions.set_read_only(false);
+            self.begin.read_only = open.begin.read_only;
+        }
         let has_ending = self.open.as_ref().is_some_and(|open| !open.ending.is_empty());
         if has_ending && let Err(error) = Box::pin(self.drop_ending()).await {
             self.undo().await;
@@ -275,10 +313,10 @@ impl EngineSession {
             return result;
         }
         self.end_cursors(true);
-        self.settings_before = None;
-        for (name, value) in std::mem::take(&mut self.local).into_iter().rev() {
+        for (name, value) in std::mem::take(&mut self.local) {
             self.change_setting(&name, value.as_deref())?;
         }
+        self.settings_before = None;
         self.become_idle();
         Ok(())
     }
@@ -295,7 +333,11 @@ impl Drop for EngineSession {
 
 impl Session for EngineSession {
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
-        crate::syntax::parse(text)
+        crate::syntax::parse(text).inspect_err(|_| self.abort())
+    }
+
+    fn begin_implicit_block(&mut self) {
+        self.is_implicit_block = true;
     }
 
     fn prepare<'a>(
@@ -396,6 +438,7 @@ impl Session for EngineSession {
 
     fn sync(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
+            self.is_implicit_block = false;
             if self.status != TransactionStatus::Idle {
                 return Ok(());
             }
@@ -408,25 +451,8 @@ impl Session for EngineSession {
     }
 
     fn abort(&mut self) {
-        self.copy = None;
-        self.portals.clear();
-        self.copies.clear();
-        if self.status == TransactionStatus::Idle {
-            // Dropping the transaction rolls it back.
-            if let Some(open) = self.open.take() {
-                self.engine.forget_sequences(&open);
-            }
-            if let Some((settings, context)) = self.settings_before.take() {
-                self.settings = settings;
-                self.context = context;
-            }
-            self.done = limits::Done::default();
-        } else {
-            self.status = TransactionStatus::Failed;
-            if let Some(open) = &mut self.open {
-                open.is_replayable = false;
-            }
-        }
+        // Dropping the transaction rolls it back.
+        self.interrupt();
     }
 
     fn status(&self) -> TransactionStatus {

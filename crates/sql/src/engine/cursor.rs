@@ -20,6 +20,8 @@ use crate::{Datum, SqlError, SqlResult};
 pub(super) struct Cursor {
     pub(super) columns: Vec<ResultColumn>,
     source: Source,
+    /// The number of the portal that its query had.
+    number: u64,
     /// The row at which it stands, from 1; 0: before the first one.
     position: usize,
     /// Whether it outlives its transaction.
@@ -97,11 +99,7 @@ impl EngineSession {
     /// Closes the portals that were opened after a savepoint, and their cursors.
     pub(super) fn end_portals_since(&mut self, first: u64) {
         self.portals.retain(|number, _| *number < first);
-        let portals = &self.portals;
-        self.cursors.retain(|_, cursor| match &cursor.source {
-            Source::Portal(portal, _) => portals.contains_key(&portal.0),
-            Source::Rows(_) => true,
-        });
+        self.cursors.retain(|_, cursor| cursor.number < first);
     }
 
     pub(super) async fn declare(
@@ -154,6 +152,7 @@ impl EngineSession {
         let cursor = Cursor {
             columns,
             source,
+            number: portal.0,
             position: 0,
             is_held,
             is_committed: false,
@@ -178,6 +177,10 @@ impl EngineSession {
             }
             Source::Portal(portal, has_more) => {
                 let (portal, has_more, position) = (*portal, *has_more, cursor.position);
+                if has_more && !self.portals.contains_key(&portal.0) {
+                    let what = format!("portal \"{name}\" cannot be run");
+                    return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
+                }
                 let (skipped, wanted) = forward(direction, position)?;
                 let (rows, is_at_end) = self
                     .read_rows(portal, skipped.saturating_add(wanted), has_more)

@@ -67,6 +67,7 @@ impl EngineSession {
             }));
         }
         self.follow_roles()?;
+        self.has_snapshot = true;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
         let (parameters, columns) = {

@@ -18,7 +18,6 @@ use crate::error::state;
 use crate::execute::{Measures, Run};
 use crate::expr::Env;
 use crate::planner::optimize;
-use crate::session::TransactionStatus;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// The options of EXPLAIN that change its result. The others are accepted, because programs send
@@ -138,7 +137,7 @@ impl EngineSession {
         if !is_planned(statement) {
             return Err(SqlError::unsupported("EXPLAIN for this statement"));
         }
-        let is_alone = options.is_analyzed && self.status == TransactionStatus::Idle && self.open.is_none();
+        let is_alone = options.is_analyzed && !self.is_in_block() && self.open.is_none();
         self.begin.is_traced = is_alone;
         let clock = self.engine.clock.clone();
         let catalog = self.transaction().await?.catalog.clone();

@@ -59,7 +59,12 @@ impl EngineSession {
     /// memory is read later.
     pub(super) async fn read_ahead(&mut self) {
         let mut bytes = 0;
-        for open in self.portals.values_mut().filter(|open| open.kind == Kind::Select) {
+        for (number, open) in self
+            .portals
+            .iter_mut()
+            .filter(|(_, open)| open.kind == Kind::Select)
+        {
+            self.reading = Some(Portal(*number));
             while !open.has_ended && open.failure.is_none() && bytes < self.engine.options.memory {
                 match open.next().await {
                     Ok(Some(rows)) => {
@@ -72,6 +77,7 @@ impl EngineSession {
                 }
             }
         }
+        self.reading = None;
     }
 
     pub(super) async fn read(&mut self, portal: Portal, most: usize) -> SqlResult<Batch> {
@@ -81,6 +87,7 @@ impl EngineSession {
                 "the portal does not exist",
             ));
         };
+        self.reading = Some(portal);
         let mut has_ended = open.has_ended && open.failure.is_none();
         while !has_ended && (open.ready.is_empty() || most > 0 && open.ready.len() <= most) {
             match open.next().await? {
@@ -97,6 +104,7 @@ impl EngineSession {
                 }
             }
         }
+        self.reading = None;
         let rest = if most > 0 && open.ready.len() > most {
             open.ready.split_off(most)
         } else {

@@ -2,18 +2,44 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::{
-    self, DiscardObject, Ident, Reset, Set, TransactionAccessMode, TransactionIsolationLevel,
-    TransactionMode, Value,
-};
+use sqlparser::ast::{self, DiscardObject, Ident, Reset, Set, TransactionAccessMode, TransactionMode, Value};
 
 use super::client::EngineSession;
-use super::settings::boolean;
+use super::modes::isolation_level;
+use super::settings::{Settings, boolean};
 use crate::error::state;
-use crate::session::{Execution, TransactionStatus};
-use crate::{Datum, SqlError, SqlResult};
+use crate::session::Execution;
+use crate::{Context, Datum, SqlError, SqlResult};
+
+/// The settings of a session at some time, to which a rollback returns.
+#[derive(Clone)]
+pub(super) struct Saved {
+    settings: Settings,
+    context: Arc<Context>,
+}
 
 impl EngineSession {
+    pub(super) fn saved(&self) -> Saved {
+        Saved {
+            settings: self.settings.clone(),
+            context: self.context.clone(),
+        }
+    }
+
+    /// Remembers the settings with which the transaction began, before anything changes them.
+    pub(super) fn keep_settings(&mut self) {
+        if self.settings_before.is_none() {
+            self.settings_before = Some(self.saved());
+        }
+    }
+
+    pub(super) fn restore(&mut self, saved: Saved) {
+        if !Arc::ptr_eq(&saved.context.settings, &self.context.settings) {
+            self.report_all();
+        }
+        (self.settings, self.context) = (saved.settings, saved.context);
+    }
+
     pub(super) async fn show(&mut self, variable: &[Ident]) -> SqlResult<Execution> {
         let name = show_name(variable);
         let rows = match name.as_str() {
@@ -43,13 +69,14 @@ impl EngineSession {
         for name in self.settings.changed() {
             self.change_setting(&name, None)?;
         }
+        self.local.clear();
         Ok(())
     }
 
     /// Ends what the session has open, so that a pool can give it to another program.
     pub(super) async fn discard(&mut self, what: &DiscardObject) -> SqlResult<()> {
         if matches!(what, DiscardObject::ALL) {
-            if self.status != TransactionStatus::Idle {
+            if self.is_in_block() {
                 let what = "DISCARD ALL cannot run inside a transaction block";
                 return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
             }
@@ -88,6 +115,7 @@ impl EngineSession {
                     return Ok(());
                 }
                 if matches!(scope, Some(ast::ContextModifier::Local)) {
+                    self.wants_block("SET LOCAL");
                     return self.set_local(&name, value);
                 }
                 self.change_setting(&name, value)
@@ -97,6 +125,7 @@ impl EngineSession {
                 let is_default = ["default", "local"].contains(&value.to_lowercase().as_str());
                 let value = (!is_default).then_some(value.as_str());
                 if *local {
+                    self.wants_block("SET LOCAL");
                     self.set_local("TimeZone", value)
                 } else {
                     self.change_setting("TimeZone", value)
@@ -105,7 +134,14 @@ impl EngineSession {
             Set::SetNames { charset_name, .. } => {
                 self.change_setting("client_encoding", Some(&charset_name.value))
             }
-            Set::SetTransaction { modes, session, .. } => {
+            Set::SetTransaction {
+                snapshot: Some(_), ..
+            } => Err(SqlError::unsupported("SET TRANSACTION SNAPSHOT")),
+            Set::SetTransaction {
+                modes,
+                session,
+                snapshot: None,
+            } => {
                 if *session {
                     for mode in modes {
                         match mode {
@@ -125,6 +161,7 @@ impl EngineSession {
                     }
                     return Ok(());
                 }
+                self.wants_block("SET TRANSACTION");
                 self.transaction_modes(modes)
             }
             Set::SetRole { .. } | Set::SetSessionAuthorization(_) => {
@@ -134,21 +171,19 @@ impl EngineSession {
         }
     }
 
+    /// Changes a setting until the end of the transaction.
     fn set_local(&mut self, name: &str, value: Option<&str>) -> SqlResult<()> {
-        if self.status == TransactionStatus::Idle {
-            self.warn(
-                state::NO_ACTIVE_SQL_TRANSACTION,
-                "SET LOCAL can only be used in transaction blocks",
-            );
-            return Ok(());
-        }
-        let old = self
-            .settings
-            .has(name)
-            .then(|| self.settings.get(name))
-            .transpose()?;
+        let key = name.to_lowercase();
+        let old = match self.local.iter().find(|(known, _)| *known == key) {
+            Some((_, old)) => old.clone(),
+            None => self
+                .settings
+                .has(name)
+                .then(|| self.settings.get(name))
+                .transpose()?,
+        };
         self.change_setting(name, value)?;
-        self.local.push((name.to_owned(), old));
+        self.local.push((key, old));
         Ok(())
     }
 
@@ -159,12 +194,16 @@ impl EngineSession {
         {
             return self.transaction_modes(&[mode]);
         }
+        self.keep_settings();
+        if name.eq_ignore_ascii_case("default_transaction_isolation") {
+            // It is for later transactions.
+            self.isolation = Some(self.level());
+        }
         let context = Arc::make_mut(&mut self.context);
         let is_reported = self.settings.set(name, value, context)?;
         context.settings = Arc::new(self.settings.all());
-        if self.status == TransactionStatus::Idle && self.open.is_none() {
-            self.begin = self.default_begin();
-        }
+        // This value outlasts the transaction, whatever SET LOCAL has said before.
+        self.local.retain(|(known, _)| !known.eq_ignore_ascii_case(name));
         if is_reported {
             let shown = super::SETTINGS
                 .iter()
@@ -175,7 +214,7 @@ impl EngineSession {
         Ok(())
     }
 
-    pub(super) fn report_all(&mut self) {
+    fn report_all(&mut self) {
         let reported = super::SETTINGS
             .iter()
             .filter(|setting| setting.is_reported && !setting.is_fixed);
@@ -200,16 +239,7 @@ impl EngineSession {
 /// The mode of the running transaction that a setting stands for.
 fn transaction_mode(name: &str, value: &str) -> Option<TransactionMode> {
     match name.to_lowercase().as_str() {
-        "transaction_isolation" => {
-            let level = match value.to_lowercase().as_str() {
-                "serializable" => TransactionIsolationLevel::Serializable,
-                "repeatable read" => TransactionIsolationLevel::RepeatableRead,
-                "read committed" => TransactionIsolationLevel::ReadCommitted,
-                "read uncommitted" => TransactionIsolationLevel::ReadUncommitted,
-                _ => return None,
-            };
-            Some(TransactionMode::IsolationLevel(level))
-        }
+        "transaction_isolation" => isolation_level(value).map(TransactionMode::IsolationLevel),
         "transaction_read_only" => {
             let mode = match boolean(value)? {
                 true => TransactionAccessMode::ReadOnly,

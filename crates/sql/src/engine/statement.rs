@@ -7,6 +7,7 @@ use sqlparser::ast;
 
 use super::Engine;
 use super::client::EngineSession;
+use super::modes::takes_snapshot;
 use super::plans::plan;
 use super::portal::OpenPortal;
 use super::transaction::{Checksum, Open, Step, checksum_of, failed};
@@ -95,6 +96,7 @@ impl EngineSession {
         }
         self.begin_statement()?;
         self.check_limits(tree)?;
+        self.has_snapshot |= takes_snapshot(tree);
         if !is_planned(tree) {
             // Boxed, because every query would otherwise allocate and move their large futures.
             return match Box::pin(self.utility(tree, &statement.text, &params)).await? {
@@ -105,7 +107,7 @@ impl EngineSession {
         if is_alone && let Some(execution) = self.run_at_once(&prepared, tree, &params).await? {
             return Ok(execution);
         }
-        if self.begin.read_only && Kind::of(tree) != Kind::Select {
+        if self.begin.read_only && is_change(tree) {
             return Err(read_only(&statement));
         }
         if is_change(tree) {
@@ -143,6 +145,7 @@ impl EngineSession {
         match is_ahead {
             false => again.txn.rollback().await,
             true => {
+                again.constraints.clone_from(&open.constraints);
                 if let Some(old) = self.open.replace(again) {
                     old.txn.rollback().await;
                 }
@@ -234,6 +237,7 @@ impl EngineSession {
 
     /// Runs a statement that changes the catalogue.
     pub(super) async fn run_change(&mut self, prepared: &Arc<Prepared>) -> SqlResult<Execution> {
+        self.has_snapshot = true;
         if self.begin.read_only {
             return Err(read_only(&prepared.statement));
         }

@@ -13,9 +13,11 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use super::Engine;
 use super::ahead::Ahead;
+use super::block::Savepoint;
 use super::cached::{Cached, Expected};
 use super::loaded::Loaded;
 use super::statement::{Outcome, load_ahead};
+use super::subtransactions::Subtransactions;
 use crate::catalog::keys::AdvisoryLock;
 use crate::catalog::{self, Catalog, Object};
 use crate::error::state;
@@ -51,6 +53,8 @@ pub(super) struct Open {
     pub(super) ahead: Arc<Ahead>,
     /// The same, for the keys that it has used.
     pub(super) cached: Arc<Cached>,
+    /// The same, to release savepoints.
+    pub(super) subtransactions: Subtransactions,
     pub(super) begin: Begin,
     pub(super) catalog: Arc<Catalog>,
     /// The catalogue at the beginning.
@@ -75,14 +79,6 @@ pub(super) struct Open {
     sequences_before: OnceLock<SequenceState>,
 }
 
-/// What a savepoint remembers besides the writes, which the store keeps.
-pub(super) struct Savepoint {
-    pub(super) name: String,
-    pub(super) catalog: Arc<Catalog>,
-    /// Portals with this number or a later one end with a rollback.
-    pub(super) next_portal: u64,
-}
-
 impl Engine {
     /// Begins a transaction of the engine's own.
     pub(super) async fn open(&self, begin: Begin) -> SqlResult<Open> {
@@ -98,7 +94,8 @@ impl Engine {
         mut expected: Expected,
     ) -> SqlResult<Open> {
         let locked = locks.all();
-        let cached = Arc::new(Cached::new(self.store.begin(begin).await?, begin.read_only));
+        let subtransactions = Subtransactions::new(self.store.begin(begin).await?);
+        let cached = Arc::new(Cached::new(Box::new(subtransactions.clone()), begin.read_only));
         let version = catalog::keys::catalog_version();
         if !expected.reads.contains(&version) {
             expected.reads.insert(0, version);
@@ -112,6 +109,7 @@ impl Engine {
             txn,
             ahead,
             cached,
+            subtransactions,
             begin,
             before: catalog.clone(),
             catalog,
@@ -133,9 +131,17 @@ impl Engine {
     /// Forgets the values of sequences that a transaction has created in vain: others get their
     /// numbers.
     pub(super) fn forget_sequences(&self, open: &Open) {
-        for object in open.catalog.objects() {
+        self.forget_sequences_since(&open.before, &open.catalog);
+    }
+
+    /// The same for those that were created between two catalogues.
+    pub(super) fn forget_sequences_since(&self, before: &Arc<Catalog>, after: &Arc<Catalog>) {
+        if Arc::ptr_eq(before, after) {
+            return;
+        }
+        for object in after.objects() {
             if let Object::Sequence(sequence) = &**object
-                && open.before.object(sequence.oid).is_none()
+                && before.object(sequence.oid).is_none()
             {
                 self.sequences.forget(sequence.oid);
             }
@@ -179,11 +185,12 @@ impl Engine {
     ) -> SqlResult<()> {
         let checks: Vec<PendingCheck> = {
             let mut waiting = open.deferred.lock().unwrap_or_else(PoisonError::into_inner);
-            let (checks, rest) = std::mem::take(&mut *waiting)
-                .into_iter()
-                .partition(|check| keys.is_empty() || keys.contains(&check.key().1));
-            *waiting = rest;
-            checks
+            let is_due = |check: &PendingCheck| keys.is_empty() || keys.contains(&check.key().1);
+            match open.savepoints.is_empty() {
+                true => waiting.extract_if(.., |check| is_due(check)).collect(),
+                // A rollback may undo what satisfies them now, so the commit checks them again.
+                false => waiting.iter().filter(|check| is_due(check)).cloned().collect(),
+            }
         };
         if checks.is_empty() {
             return Ok(());

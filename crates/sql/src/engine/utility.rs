@@ -9,11 +9,11 @@ use super::explain::Options;
 use super::portal::OpenPortal;
 use super::set::show_name;
 use super::statement::Kind;
-use super::transaction::{Checksum, Savepoint};
+use super::transaction::Checksum;
 use crate::bind::{ident, object_name};
 use crate::error::state;
 use crate::execute::produce;
-use crate::session::{Execution, Notice, Prepared, ResultColumn, Session, Statement, TransactionStatus};
+use crate::session::{Execution, Notice, Prepared, ResultColumn, Session, Statement};
 use crate::syntax::Extension;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -72,103 +72,10 @@ impl EngineSession {
         params: &[Datum],
     ) -> SqlResult<Option<Execution>> {
         let done = |tag: &str| Ok(Some(Execution::Done(tag.to_owned())));
+        if let Some(tag) = self.control(tree).await? {
+            return done(tag);
+        }
         match tree {
-            Tree::StartTransaction { modes, .. } => {
-                if self.status == TransactionStatus::Open {
-                    self.warn(
-                        state::ACTIVE_SQL_TRANSACTION,
-                        "there is already a transaction in progress",
-                    );
-                }
-                if self.open.is_none() {
-                    self.begin = self.default_begin();
-                }
-                self.transaction_modes(modes)?;
-                if self.settings_before.is_none() {
-                    self.settings_before = Some((self.settings.clone(), self.context.clone()));
-                }
-                self.status = TransactionStatus::Open;
-                done("BEGIN")
-            }
-            Tree::Commit { chain, .. } => {
-                let modes = (self.begin, self.isolation);
-                let tag = match self.status {
-                    TransactionStatus::Failed => {
-                        self.undo().await;
-                        "ROLLBACK"
-                    }
-                    TransactionStatus::Idle => {
-                        self.warn(
-                            state::NO_ACTIVE_SQL_TRANSACTION,
-                            "there is no transaction in progress",
-                        );
-                        "COMMIT"
-                    }
-                    TransactionStatus::Open => {
-                        self.commit().await?;
-                        "COMMIT"
-                    }
-                };
-                self.chain(*chain, modes);
-                done(tag)
-            }
-            Tree::Rollback {
-                chain,
-                savepoint: None,
-            } => {
-                let modes = (self.begin, self.isolation);
-                if self.status == TransactionStatus::Idle {
-                    self.warn(
-                        state::NO_ACTIVE_SQL_TRANSACTION,
-                        "there is no transaction in progress",
-                    );
-                }
-                self.undo().await;
-                self.chain(*chain, modes);
-                done("ROLLBACK")
-            }
-            Tree::Savepoint { name } => {
-                self.needs_block("SAVEPOINT")?;
-                let name = ident(name);
-                let next_portal = self.next_portal;
-                let open = self.transaction().await?;
-                open.txn.savepoint(name.clone()).await?;
-                open.savepoints.push(Savepoint {
-                    name,
-                    catalog: open.catalog.clone(),
-                    next_portal,
-                });
-                done("SAVEPOINT")
-            }
-            Tree::ReleaseSavepoint { name } => {
-                self.needs_block("RELEASE SAVEPOINT")?;
-                let place = self.savepoint(&ident(name))?;
-                if let Some(open) = &mut self.open {
-                    open.savepoints.truncate(place);
-                }
-                done("RELEASE")
-            }
-            Tree::Rollback {
-                savepoint: Some(name),
-                ..
-            } => {
-                self.needs_block("ROLLBACK TO SAVEPOINT")?;
-                let name = ident(name);
-                let place = self.savepoint(&name)?;
-                let mut first = 0;
-                if let Some(open) = &mut self.open {
-                    open.txn.rollback_to(name).await?;
-                    open.savepoints.truncate(place + 1);
-                    if let Some(savepoint) = open.savepoints.last() {
-                        open.catalog = savepoint.catalog.clone();
-                        first = savepoint.next_portal;
-                    }
-                    open.is_replayable = false;
-                }
-                self.end_portals_since(first);
-                self.status = TransactionStatus::Open;
-                done("ROLLBACK")
-            }
             Tree::Set(set) => {
                 self.set(set)?;
                 done("SET")
@@ -245,7 +152,10 @@ impl EngineSession {
             }
             Tree::Close { cursor } => {
                 self.close_cursor(cursor)?;
-                done("CLOSE CURSOR")
+                match cursor {
+                    ast::CloseCursor::All => done("CLOSE CURSOR ALL"),
+                    ast::CloseCursor::Specific { .. } => done("CLOSE CURSOR"),
+                }
             }
             Tree::Explain {
                 statement,
@@ -336,12 +246,8 @@ impl EngineSession {
                 .await
                 .map(Some),
             Extension::SetConstraints { names, is_deferred } => {
-                if self.status == TransactionStatus::Idle {
-                    let what = "SET CONSTRAINTS can only be used in transaction blocks";
-                    self.warn(state::NO_ACTIVE_SQL_TRANSACTION, what);
-                } else {
-                    self.set_constraints(names, *is_deferred).await?;
-                }
+                self.wants_block("SET CONSTRAINTS");
+                self.set_constraints(names, *is_deferred).await?;
                 Ok(Some(Execution::Done("SET CONSTRAINTS".to_owned())))
             }
             Extension::CreateDatabase(name) => {
@@ -369,6 +275,9 @@ impl EngineSession {
     async fn set_constraints(&mut self, names: &[ast::ObjectName], is_deferred: bool) -> SqlResult<()> {
         let (context, sequences, engine) =
             (self.context.clone(), self.sequences.clone(), self.engine.clone());
+        if names.is_empty() {
+            self.constraints = Some(is_deferred);
+        }
         let open = self.transaction().await?;
         let mut keys = Vec::new();
         for name in names {
@@ -436,31 +345,6 @@ impl EngineSession {
             severity: "WARNING",
             error: SqlError::new(code, what),
         });
-    }
-
-    pub(super) fn needs_block(&self, what: &str) -> SqlResult<()> {
-        if self.status == TransactionStatus::Idle {
-            let what = format!("{what} can only be used in transaction blocks");
-            return Err(SqlError::new(state::NO_ACTIVE_SQL_TRANSACTION, what));
-        }
-        Ok(())
-    }
-
-    fn savepoint(&self, name: &str) -> SqlResult<usize> {
-        let savepoints = self
-            .open
-            .as_ref()
-            .map(|open| open.savepoints.as_slice())
-            .unwrap_or_default();
-        savepoints
-            .iter()
-            .rposition(|known| known.name == name)
-            .ok_or_else(|| {
-                SqlError::new(
-                    state::INVALID_SAVEPOINT_SPECIFICATION,
-                    format!("savepoint \"{name}\" does not exist"),
-                )
-            })
     }
 
     pub(super) fn prepared_named(&self, name: &str) -> SqlResult<Arc<Prepared>> {

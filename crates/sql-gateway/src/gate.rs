@@ -40,7 +40,7 @@ impl ClusterGate {
             }
         }
         let engine = self.engines.find(database, user).await?;
-        let session = engine.session_from(user, &address.to_string(), settings)?;
+        let session = engine.connect(user, &address.to_string(), settings).await?;
         Ok(Box::new(session))
     }
 }

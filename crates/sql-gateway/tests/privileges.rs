@@ -185,8 +185,8 @@ async fn owners_decide_what_others_may_do() {
     assert_eq!(run(&bob, "SELECT * FROM big").await, "2");
     assert_eq!(run(&bob, "SELECT * FROM t").await, denied);
 
-    // Inserting includes the values of the columns' sequences, but does not include reading.
-    run(&alice, "GRANT INSERT ON t TO bob").await;
+    // Inserting does not include reading.
+    run(&alice, "GRANT INSERT ON t TO bob; GRANT USAGE ON t_id_seq TO bob").await;
     assert_eq!(run(&bob, "INSERT INTO t (n) VALUES (3)").await, "");
     assert_eq!(
         run(&bob, "INSERT INTO t (n) VALUES (3) RETURNING id").await,

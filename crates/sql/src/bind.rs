@@ -59,6 +59,7 @@ use crate::expr::{Expr, Kind, Slot};
 use crate::plan::{AggregateCall, FunctionCall, Plan, QueryColumn, Subquery, WindowCall};
 use crate::{Context, Oid, SqlError, SqlResult, Type};
 
+pub(crate) use access::Checks;
 pub(crate) use from::{expression_scope, table_scope};
 pub(crate) use mentions::{Bound, Mentions, address_of, place_of};
 pub(crate) use names::{Found, object_name};
@@ -93,8 +94,9 @@ pub struct Binder<'a> {
     depth: usize,
     /// The relations that the statement uses.
     pub uses: Vec<Oid>,
-    /// The owner of the view whose query is bound, if it is one.
+    /// If the query of a view is bound, the user whose privileges it needs.
     view_owner: Option<String>,
+    checks: Checks,
     /// What the names mean, if that is remembered.
     mentions: Mutex<Option<Mentions>>,
     /// The literals without a type, with their places, for errors when they get one.
@@ -235,6 +237,7 @@ impl<'a> Binder<'a> {
             depth: 0,
             uses: Vec::new(),
             view_owner: None,
+            checks: Checks::All,
             mentions: Mutex::default(),
             literals: Vec::new(),
             windows: Vec::new(),

@@ -10,6 +10,7 @@ mod enums;
 mod jobs;
 pub mod keys;
 mod load;
+mod view_options;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub use jobs::{Job, JobState};
 pub use load::{Loaded, is_current, load, store, touch};
 
 use crate::error::state;
-use crate::privileges::{self, Acl, Granted, Privilege, Privileges};
+use crate::privileges::{self, Acl, DATABASE_OWNER, Granted, Privilege};
 use crate::{Context, Oid, SqlError, SqlResult};
 
 /// The schema in which new objects are created by default.
@@ -32,8 +33,6 @@ pub const PUBLIC: Oid = Oid(2200);
 pub const PG_CATALOG: Oid = Oid(11);
 /// The schema of the standard views.
 pub const INFORMATION_SCHEMA: Oid = Oid(13_000);
-/// The owner of the built-in schemas: no user, so only superusers may change them.
-const SYSTEM_OWNER: &str = "pg_database_owner";
 /// The first number for objects of users.
 pub const FIRST_OID: u32 = 16_384;
 
@@ -44,7 +43,9 @@ pub struct Catalog {
     pub version: u64,
     /// The jobs, for the relations that show them. Empty elsewhere.
     pub jobs: Vec<Job>,
-    /// The databases besides the first one, for the relation that shows them. Empty elsewhere.
+    /// The database to which it belongs. A change of its record raises the version, too.
+    pub database: Database,
+    /// All databases, for the relation that shows them. Empty elsewhere.
     pub databases: Vec<Database>,
     objects: BTreeMap<Oid, Arc<Object>>,
     /// Tables, indexes, views and sequences share their names; so do types, separately.
@@ -69,13 +70,13 @@ impl Catalog {
             catalog.insert(Object::Schema(Schema {
                 oid,
                 name: name.to_owned(),
-                owner: SYSTEM_OWNER.to_owned(),
-                acl: Acl(vec![Granted {
-                    to: privileges::PUBLIC.to_owned(),
-                    by: SYSTEM_OWNER.to_owned(),
-                    privileges: [Privilege::Usage].into_iter().collect(),
-                    grantable: Privileges::default(),
-                }]),
+                owner: DATABASE_OWNER.to_owned(),
+                acl: Acl(vec![Granted::new(
+                    privileges::PUBLIC,
+                    DATABASE_OWNER,
+                    [Privilege::Usage].into_iter().collect(),
+                )]),
+                database_owner: None,
                 default_grants: Vec::new(),
                 comment: Some(comment.to_owned()).filter(|comment| !comment.is_empty()),
             }));
@@ -83,13 +84,64 @@ impl Catalog {
         for object in objects {
             catalog.insert(object);
         }
+        // Stored sequences may have missed an OWNER TO of their table.
+        let behind = catalog.objects().filter_map(|object| {
+            let Object::Sequence(sequence) = &**object else {
+                return None;
+            };
+            let owner = &catalog.table(sequence.owned_by?.0)?.owner;
+            (*owner != sequence.owner).then(|| ((**object).clone(), owner.clone()))
+        });
+        for (mut sequence, owner) in behind.collect::<Vec<_>>() {
+            sequence.set_owner(owner);
+            catalog.insert(sequence);
+        }
         catalog
     }
 
+    /// What a process knows of a database before it has read the catalogue.
+    pub(crate) fn unread(database: Database) -> Self {
+        Self {
+            database,
+            ..Self::default()
+        }
+    }
+
+    /// Replaces the record of its database.
+    pub(crate) fn set_database(&mut self, database: Database) {
+        self.database = database;
+        for oid in self.schemas.values() {
+            if let Some(Object::Schema(schema)) = self.objects.get_mut(oid).map(Arc::make_mut) {
+                schema.database_owner = self.database.owner_of(*oid);
+            }
+        }
+    }
+
+    /// The sequences that belong to columns of a table.
+    pub(crate) fn sequences_of(&self, table: Oid) -> impl Iterator<Item = &Sequence> {
+        self.objects().filter_map(move |object| match &**object {
+            Object::Sequence(found) if found.owned_by.is_some_and(|(owner, _)| owner == table) => Some(found),
+            _ => None,
+        })
+    }
+
+    /// Whether a schema holds the temporary relations of a session.
+    pub(crate) fn is_temporary_schema(&self, schema: Oid) -> bool {
+        self.schema_name(schema).starts_with("pg_temp_")
+    }
+
+    /// Whether it holds those of another session.
+    pub(crate) fn is_of_other_session(&self, schema: Oid, context: &Context) -> bool {
+        self.is_temporary_schema(schema) && context.temporary_schema != Some(schema)
+    }
+
     /// Adds an object, or replaces the one with its number.
-    pub fn insert(&mut self, object: Object) {
+    pub fn insert(&mut self, mut object: Object) {
         self.remove(object.oid());
         let oid = object.oid();
+        if let Object::Schema(schema) = &mut object {
+            schema.database_owner = self.database.owner_of(oid);
+        }
         match &object {
             Object::Schema(schema) => {
                 self.schemas.insert(schema.name.clone(), oid);

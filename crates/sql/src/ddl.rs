@@ -3,26 +3,33 @@
 //! They run within the transaction of the session, so several of them, also together with changes
 //! of data, take effect together or not at all. Every transaction that writes a table checks at its
 //! commit that the table's descriptor is still the one that it used.
+//!
+//! Invariant: a statement finds its targets through `ownership`, which checks the user's rights
+//! before any row is read and before anything is changed.
 
 mod alter;
 mod change;
 mod constraints;
 mod create;
+mod database;
+mod default_privileges;
 mod drop;
 mod grant;
 mod index;
 mod ownership;
 mod reindex;
+mod relocate;
 mod table;
 mod texts;
 mod types;
 mod using_index;
 mod validate;
+mod view_options;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sqlparser::ast::{Expr, ObjectName, Statement, UnaryOperator, Value};
+use sqlparser::ast::{CommentObject, Expr, ObjectName, Statement, UnaryOperator, Value};
 
 use crate::bind::{Binder, object_name};
 use crate::catalog::{self, Catalog, Object, PUBLIC, Table, keys};
@@ -31,6 +38,8 @@ use crate::execute::Run;
 use crate::expr::Env;
 use crate::session::Notice;
 use crate::{Context, Oid, SqlError, SqlResult};
+
+pub(crate) use database::apply_options;
 
 /// Names are cut to this length.
 const MAX_NAME: usize = 63;
@@ -57,8 +66,6 @@ pub(crate) struct Ddl<'a> {
     completed_job: Option<Oid>,
     numbers: (u32, u32),
     changed: BTreeSet<Oid>,
-    /// Objects of others that the user may change in this way.
-    permitted: BTreeSet<Oid>,
 }
 
 /// The result of a statement.
@@ -99,7 +106,6 @@ impl<'a> Ddl<'a> {
             completed_job: None,
             numbers: (0, 0),
             changed: BTreeSet::new(),
-            permitted: BTreeSet::new(),
         };
         let tag = match (&statement.tree, &statement.extension) {
             (Some(tree), _) => ddl.statement(tree).await?,
@@ -146,18 +152,26 @@ impl<'a> Ddl<'a> {
             }
             Statement::AlterTable(alter) => self.alter_table(alter).await?,
             Statement::AlterIndex { name, operation } => self.alter_index(name, operation)?,
+            Statement::AlterView(alter) => self.alter_view(alter)?,
             Statement::AlterType(alter) => self.alter_type(alter)?,
             Statement::AlterSchema(alter) => self.alter_schema(alter)?,
             Statement::Drop { .. } => self.drop(statement).await?,
             Statement::Truncate(truncate) => self.truncate(truncate).await?,
+            Statement::Comment {
+                object_type: CommentObject::Database,
+                object_name: name,
+                ..
+            } => {
+                self.owned_database(&object_name(name).1).await?;
+                "COMMENT"
+            }
             Statement::Comment {
                 object_type,
                 object_name,
                 comment,
                 ..
             } => self.comment(object_type, object_name, comment.clone())?,
-            Statement::Grant(grant) => self.grant(grant)?,
-            Statement::Revoke(revoke) => self.revoke(revoke)?,
+            Statement::Grant(_) | Statement::Revoke(_) => self.grant_or_revoke(statement, false).await?,
             Statement::AlterDefaultPrivileges(alter) => self.alter_default_privileges(alter)?,
             _ => return Ok(None),
         }))
@@ -169,7 +183,6 @@ impl<'a> Ddl<'a> {
             return Ok(());
         }
         self.rename_in_texts();
-        self.check_changes()?;
         if self.numbers.1 == 0 {
             self.take_numbers().await?;
         }
@@ -252,23 +265,34 @@ impl<'a> Ddl<'a> {
         })
     }
 
-    /// The schema and the name of a new object.
+    /// The schema and the name of a new object. The user must be allowed to create it there.
     pub(crate) fn new_name(&self, name: &ObjectName) -> SqlResult<(Oid, String)> {
         let (schema, bare) = object_name(name);
         let schema = match schema {
             Some(schema) => self.catalog.schema_for(&schema, self.context)?,
-            None => {
-                let mut path = self.search_path.iter().copied();
-                path.find(|schema| Some(*schema) != self.context.temporary_schema)
-                    .unwrap_or(PUBLIC)
-            }
+            None => self.default_schema()?,
         };
-        if schema == catalog::PG_CATALOG || schema == catalog::INFORMATION_SCHEMA {
-            let what = format!("permission denied to create \"{bare}\"");
-            return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
-                .detail("System catalog modifications are currently disallowed."));
-        }
+        self.require_create(schema)?;
         Ok((schema, shortened(&bare)))
+    }
+
+    /// The first schema of the search path that the user may use.
+    fn default_schema(&self) -> SqlResult<Oid> {
+        let path = self.search_path.iter().copied();
+        let mut path = path
+            .filter(|schema| Some(*schema) != self.context.temporary_schema)
+            .peekable();
+        if path.peek().is_none() {
+            return Ok(PUBLIC);
+        }
+        path.find(|schema| self.binder().is_usable(*schema))
+            .ok_or_else(|| {
+                SqlError::new(
+                    state::INVALID_SCHEMA_NAME,
+                    "no schema has been selected to create in",
+                )
+                .hint("Name a schema, or ask for the privilege USAGE on one of the search path.")
+            })
     }
 
     /// Refuses a name that a relation of the schema has already. With IF NOT EXISTS, tells the
@@ -319,14 +343,13 @@ impl<'a> Ddl<'a> {
         }
     }
 
-    /// The table with this name. `None` if IF EXISTS allows that.
+    /// The table with this name, which the user must own. `None` if IF EXISTS allows that.
     pub(crate) fn table_named(
         &mut self,
         name: &ObjectName,
         if_exists: bool,
     ) -> SqlResult<Option<Arc<Table>>> {
-        let found = self.binder().table(name);
-        match found {
+        match self.owned_table(name) {
             Ok(table) => Ok(Some(table)),
             Err(error) if if_exists && error.code == state::UNDEFINED_TABLE => {
                 self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));

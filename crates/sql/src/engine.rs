@@ -21,6 +21,7 @@
 //! | `cursor` | cursors |
 //! | `set` | SET, SHOW, RESET and DISCARD |
 //! | `databases` | an engine for each database |
+//! | `admission` | who may connect to a database, and how many |
 //! | `settings` | settings |
 //! | `modes` | how transactions are isolated |
 //! | `copy` | COPY |
@@ -28,6 +29,7 @@
 //! | `turns` | lets long transactions commit before short ones |
 //! | `verify` | compares rows with the entries of indexes, for tests |
 
+mod admission;
 mod ahead;
 mod at_once;
 mod block;
@@ -120,6 +122,7 @@ pub struct Engine {
     /// The schemas of temporary tables whose sessions have ended.
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
+    admission: admission::Admission,
     /// The jobs that were running when they were last looked at.
     jobs: Mutex<BTreeMap<Oid, Job>>,
     /// The advisory locks of all sessions.
@@ -152,6 +155,7 @@ impl Engine {
             queues: Queues::default(),
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
+            admission: admission::Admission::default(),
             jobs: Mutex::default(),
             locks: Mutex::default(),
             left_locks: Arc::default(),
@@ -209,7 +213,7 @@ impl Engine {
             for locks in sessions {
                 locks.prolong(&*self.store, (self.clock)()).await?;
             }
-            Ok(())
+            self.publish_sessions().await
         })
     }
 

@@ -14,6 +14,7 @@
 //! | `write`, `foreign_keys` | INSERT, UPDATE, DELETE and their constraints |
 //! | `claims` | unique indexes while they are built |
 
+mod access;
 mod advisory;
 mod claims;
 mod duplicates;
@@ -42,6 +43,7 @@ use futures::channel::mpsc;
 use futures::stream::BoxStream;
 use futures::{SinkExt, StreamExt, TryStreamExt, stream};
 
+pub(crate) use access::{NEXT_IDENTITY, may_read};
 pub use advisory::SessionLocks;
 pub(crate) use advisory::{LeftLock, release_left};
 pub(crate) use duplicates::{not_unique, shown};
@@ -271,9 +273,12 @@ impl Run {
         let mut catalog = (*env.catalog).clone();
         if relation.shows_jobs() {
             catalog.jobs = Job::load_all(&*self.txn).await?;
+            catalog
+                .jobs
+                .retain(|job| job.is_visible(&env.catalog, &env.context));
         }
         if relation.shows_databases() {
-            catalog.databases = Database::load_all(&*self.txn).await?;
+            catalog.databases = Database::listed(&*self.txn, catalog.database.number).await?;
         }
         Ok(Arc::new(Env {
             catalog: Arc::new(catalog),

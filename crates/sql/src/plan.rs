@@ -212,6 +212,8 @@ pub enum SubqueryKind {
     Advisory(&'static str, Vec<Expr>),
     /// What became of the transaction with this token: its outcome and its time.
     Outcome(Vec<Expr>),
+    /// `has_database_privilege`, which reads the records of databases: its arguments.
+    DatabasePrivilege(Vec<Expr>),
     /// Whether it has rows.
     Exists,
     /// All values of its first column.
@@ -236,6 +238,7 @@ impl SubqueryKind {
             Self::Quantified { left, .. }
             | Self::Sequence(_, left)
             | Self::Advisory(_, left)
+            | Self::DatabasePrivilege(left)
             | Self::Sleep(left)
             | Self::Outcome(left) => left,
             _ => &mut [],
@@ -377,6 +380,18 @@ impl Plan {
     /// One row without columns.
     pub fn one_row() -> Self {
         Self::Values(vec![Vec::new()])
+    }
+
+    /// The same rows, for a view with `security_barrier`. That is a LIMIT without numbers, which
+    /// only leakproof conditions pass.
+    #[must_use]
+    pub fn behind_barrier(self) -> Self {
+        Self::Limit {
+            input: Box::new(self),
+            offset: None,
+            limit: None,
+            with_ties: None,
+        }
     }
 
     /// How many columns its rows have.

@@ -1,6 +1,7 @@
 //! Makes plans fast: filters move to where rows come from, joins find their keys, and tables are
 //! read through the index that fits best.
 
+mod leakproof;
 mod needed;
 
 use std::sync::Arc;
@@ -67,6 +68,15 @@ fn push(plan: Plan, mut conditions: Vec<Expr>) -> Plan {
                 input: Box::new(input),
                 keys,
             }
+        }
+        Plan::Limit {
+            input,
+            offset: None,
+            limit: None,
+            ..
+        } => {
+            let (below, above) = conditions.into_iter().partition(leakproof::is_leakproof);
+            filter(push(*input, below).behind_barrier(), above)
         }
         Plan::Limit {
             input,

@@ -1,6 +1,8 @@
-//! Privileges: what GRANT has given for tables, views, sequences and schemas.
+//! Privileges: what GRANT has given for tables, views, sequences, types, schemas and databases.
 //!
-//! Owners and superusers need none. Each object keeps its own list ([`Acl`]).
+//! Superusers need none. Each object keeps its own list ([`Acl`]), which [`Protected`] interprets.
+
+mod protected;
 
 use std::fmt;
 
@@ -11,6 +13,10 @@ use crate::error::state;
 use crate::roles::Roles;
 use crate::{Context, Oid, SqlError, SqlResult};
 
+pub(crate) use protected::{Class, Protected};
+
+/// The role whose only member is the owner of the current database. It owns the built-in schemas.
+pub const DATABASE_OWNER: &str = "pg_database_owner";
 /// The grantee that stands for everyone.
 pub const PUBLIC: &str = "";
 
@@ -33,13 +39,19 @@ pub enum Privilege {
     Trigger,
     /// Find the objects of a schema, or take values of a sequence.
     Usage,
-    /// Create objects in a schema.
+    /// Create objects in a schema, or schemas in a database.
     Create,
+    /// Create temporary relations in a database.
+    Temporary,
+    /// Connect to a database.
+    Connect,
+    /// Call a function. Everyone may call the built-in ones, and there are no others.
+    Execute,
 }
 
 impl Privilege {
     /// All privileges, with the letters that PostgreSQL uses for them, in its order.
-    const ALL: [(Self, char, &'static str); 9] = [
+    const ALL: [(Self, char, &'static str); 12] = [
         (Self::Insert, 'a', "INSERT"),
         (Self::Select, 'r', "SELECT"),
         (Self::Update, 'w', "UPDATE"),
@@ -47,12 +59,18 @@ impl Privilege {
         (Self::Truncate, 'D', "TRUNCATE"),
         (Self::References, 'x', "REFERENCES"),
         (Self::Trigger, 't', "TRIGGER"),
+        (Self::Execute, 'X', "EXECUTE"),
         (Self::Usage, 'U', "USAGE"),
         (Self::Create, 'C', "CREATE"),
+        (Self::Temporary, 'T', "TEMPORARY"),
+        (Self::Connect, 'c', "CONNECT"),
     ];
 
     /// The privilege with this name.
     pub fn named(name: &str) -> Option<Self> {
+        if name.eq_ignore_ascii_case("TEMP") {
+            return Some(Self::Temporary);
+        }
         let mut all = Self::ALL.iter();
         let found = all.find(|(_, _, known)| known.eq_ignore_ascii_case(name));
         found.map(|(privilege, ..)| *privilege)
@@ -73,23 +91,7 @@ pub struct Privileges(u16);
 impl Privileges {
     /// What can be granted for an object of this kind.
     pub fn of(object: &Object) -> Self {
-        use Privilege as P;
-        match object {
-            Object::Table(_) | Object::View(_) => [
-                P::Insert,
-                P::Select,
-                P::Update,
-                P::Delete,
-                P::Truncate,
-                P::References,
-                P::Trigger,
-            ]
-            .into_iter()
-            .collect(),
-            Object::Sequence(_) => [P::Select, P::Update, P::Usage].into_iter().collect(),
-            Object::Schema(_) => [P::Usage, P::Create].into_iter().collect(),
-            Object::Enum(_) => [P::Usage].into_iter().collect(),
-        }
+        Class::of(object).all()
     }
 
     /// Whether the set has this privilege.
@@ -177,6 +179,22 @@ pub struct Granted {
     /// What it may grant to others.
     #[serde(default, skip_serializing_if = "Privileges::is_empty")]
     pub grantable: Privileges,
+    /// What it has by default, as the owner or as everyone, and has lost by REVOKE.
+    #[serde(default, skip_serializing_if = "Privileges::is_empty")]
+    pub revoked: Privileges,
+}
+
+impl Granted {
+    /// Privileges without the grant option.
+    pub fn new(to: &str, by: &str, privileges: Privileges) -> Self {
+        Self {
+            to: to.to_owned(),
+            by: by.to_owned(),
+            privileges,
+            grantable: Privileges::default(),
+            revoked: Privileges::default(),
+        }
+    }
 }
 
 impl fmt::Display for Granted {
@@ -187,7 +205,7 @@ impl fmt::Display for Granted {
     }
 }
 
-/// The privileges that were granted for an object.
+/// The privileges for an object. Stored lists hold only what differs from the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acl(pub Vec<Granted>);
 
@@ -223,21 +241,8 @@ impl Acl {
                 }
             }
         }
-        self.0.retain(|known| !known.privileges.is_empty());
-    }
-
-    /// What a user may do, and what it may grant.
-    fn of(&self, roles: &Roles, user: &str) -> (Privileges, Privileges) {
-        let own = self
-            .0
-            .iter()
-            .filter(|granted| granted.to == PUBLIC || roles.has(user, &granted.to));
-        own.fold(Default::default(), |(held, grantable), granted| {
-            (
-                Privileges::with(held, granted.privileges),
-                Privileges::with(grantable, granted.grantable),
-            )
-        })
+        self.0
+            .retain(|known| !known.privileges.with(known.revoked).is_empty());
     }
 }
 
@@ -246,7 +251,7 @@ impl Acl {
 pub struct DefaultGrant {
     /// The user whose new objects get them.
     pub owner: String,
-    /// The kind of the objects: `table` or `sequence`.
+    /// The kind of the objects: `table`, `sequence`, `type` or `schema`.
     pub kind: String,
     /// What is granted.
     pub granted: Granted,
@@ -254,18 +259,12 @@ pub struct DefaultGrant {
 
 /// Whether a user owns an object, itself or as a member of a role.
 pub fn owns(roles: &Roles, user: &str, object: &Object) -> bool {
-    roles.is_superuser(user) || roles.has(user, object.owner())
+    Protected::object(object).is_owned_by(roles, user)
 }
 
 /// What a user may do with an object, and what it may grant to others.
 pub fn held(roles: &Roles, user: &str, object: &Object) -> (Privileges, Privileges) {
-    if owns(roles, user, object) {
-        let all = Privileges::of(object);
-        return (all, all);
-    }
-    object
-        .acl()
-        .map_or_else(Default::default, |acl| acl.of(roles, user))
+    Protected::object(object).held(roles, user)
 }
 
 /// Whether a user may do this with an object.
@@ -290,24 +289,27 @@ pub fn require(context: &Context, user: &str, object: &Object, privilege: Privil
 
 /// Refuses users who do not own an object.
 pub fn require_owner(context: &Context, object: &Object) -> SqlResult<()> {
-    if owns(&context.roles, &context.user, object) {
-        return Ok(());
-    }
-    let what = format!("must be owner of {} {}", object.kind(), object.name());
-    context.refused(&what);
-    Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what))
+    Protected::object(object).require_owner(context)
 }
 
 /// The error for a missing privilege.
 pub fn denied(context: &Context, object: &Object, privilege: Privilege) -> SqlError {
-    let what = format!("permission denied for {} {}", object.kind(), object.name());
-    context.refused(&format!(
-        "{} on {} {}",
-        privilege.name(),
-        object.kind(),
-        object.name()
-    ));
+    Protected::object(object).denied(context, privilege)
+}
+
+/// The error for a refusal with this message, which the audit log records.
+pub(crate) fn refusal(context: &Context, what: String) -> SqlError {
+    context.refused(&what);
     SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
+}
+
+/// Refuses to give something to a role of which the user is no member.
+pub(crate) fn require_member(context: &Context, role: &str) -> SqlResult<()> {
+    let (roles, user) = (&context.roles, &context.user);
+    match roles.is_superuser(user) || roles.has(user, role) {
+        true => Ok(()),
+        false => Err(refusal(context, format!("must be member of role \"{role}\""))),
+    }
 }
 
 #[cfg(test)]
@@ -317,10 +319,8 @@ mod tests {
 
     fn granted(to: &str, by: &str, privileges: &[Privilege], grantable: &[Privilege]) -> Granted {
         Granted {
-            to: to.to_owned(),
-            by: by.to_owned(),
-            privileges: privileges.iter().copied().collect(),
             grantable: grantable.iter().copied().collect(),
+            ..Granted::new(to, by, privileges.iter().copied().collect())
         }
     }
 
@@ -350,14 +350,15 @@ mod tests {
         let mut acl = Acl::default();
         acl.grant(granted("writers", "o", &[Insert, Select], &[Insert]));
         acl.grant(granted(PUBLIC, "o", &[Select], &[]));
-        let of = |acl: &Acl, user: &str| acl.of(&roles, user).0.iter().collect::<Vec<_>>();
+        let held = |acl: &Acl, user: &str| Protected::new(Class::Table, "o", acl).held(&roles, user);
+        let of = |acl: &Acl, user: &str| held(acl, user).0.iter().collect::<Vec<_>>();
         assert_eq!(of(&acl, "alice"), [Insert, Select]);
         assert_eq!(of(&acl, "bob"), [Select]);
         acl.revoke("writers", Some("x"), [Insert].into_iter().collect(), false);
         assert_eq!(of(&acl, "alice"), [Insert, Select], "granted by another user");
         acl.revoke("writers", None, [Insert].into_iter().collect(), true);
         assert_eq!(of(&acl, "alice"), [Insert, Select]);
-        assert!(acl.of(&roles, "alice").1.is_empty());
+        assert!(held(&acl, "alice").1.is_empty());
         acl.revoke("writers", None, [Insert, Delete].into_iter().collect(), false);
         acl.revoke(PUBLIC, None, [Select].into_iter().collect(), false);
         assert_eq!(of(&acl, "alice"), [Select]);

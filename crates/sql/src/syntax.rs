@@ -1,5 +1,6 @@
 //! From text to syntax trees, with PostgreSQL's errors.
 
+mod access;
 pub(crate) mod adapt;
 mod database;
 pub(crate) mod dialect;
@@ -18,6 +19,7 @@ use crate::error::state;
 use crate::session::Statement;
 use crate::{SqlError, SqlResult};
 
+pub use database::DatabaseOptions;
 pub use extension::{Direction, Extension, ReindexTarget, RelationChange, TableChange};
 pub use missing::Missing;
 
@@ -41,6 +43,7 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
             None => Some(
                 parser
                     .parse_statement()
+                    .map(|statement| access::check_option(&mut parser, statement))
                     .map_err(|error| malformed(error, text, &parser))?,
             ),
         };
@@ -140,8 +143,9 @@ fn tokenize(text: &str) -> SqlResult<Vec<TokenWithSpan>> {
 
 fn parser(text: &str) -> SqlResult<Parser<'static>> {
     limits::check_text(text)?;
-    let tokens = tokenize(text)?;
+    let mut tokens = tokenize(text)?;
     limits::check_chains(&tokens)?;
+    access::spell_out(&mut tokens);
     let is_copy = text
         .trim_start()
         .get(..4)

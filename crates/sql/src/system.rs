@@ -1,6 +1,7 @@
 //! The relations of `pg_catalog` and `information_schema`, which are views of the catalogue, and
 //! the functions that look into it.
 
+mod acl;
 mod columns;
 mod dependencies;
 pub(crate) mod describe;
@@ -13,6 +14,8 @@ mod roles;
 pub(crate) mod views;
 
 pub(crate) use expressions::bound_text;
+pub(crate) use relations::shown_indexes;
+pub(crate) use roles::has_database_privilege;
 
 use std::sync::LazyLock;
 
@@ -59,6 +62,17 @@ impl Relation {
     /// Whether it shows jobs, which the catalogue has only for it.
     pub(crate) fn shows_jobs(&self) -> bool {
         ["pg_stat_progress_create_index", "sys.jobs"].contains(&self.name)
+    }
+
+    /// Whether only superusers may read it.
+    pub(crate) fn is_restricted(&self) -> bool {
+        [
+            "pg_authid",
+            "pg_shadow",
+            "pg_user_mapping",
+            "pg_statistic_ext_data",
+        ]
+        .contains(&self.name)
     }
 
     /// Whether it shows databases, which the catalogue has only for it.

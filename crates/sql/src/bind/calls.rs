@@ -241,6 +241,9 @@ impl Binder<'_> {
         if SEQUENCE_FUNCTIONS.contains(&name) {
             return self.sequence_call(name, args, clause);
         }
+        if name == "has_database_privilege" && (2..=3).contains(&args.len()) {
+            return self.database_privilege_call(args, clause);
+        }
         if name == "pg_sleep" && args.len() == 1 {
             return self.sleep_call(args, clause);
         }

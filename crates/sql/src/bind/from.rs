@@ -134,6 +134,7 @@ impl Binder<'_> {
         };
         let mut source = match found {
             Found::System(relation) => {
+                self.require_readable(relation)?;
                 let column = |(place, (name, ty)): (usize, &(&str, Oid))| QueryColumn {
                     name: (*name).to_owned(),
                     ty: (*ty).into(),
@@ -165,6 +166,7 @@ impl Binder<'_> {
                 source
             }
             Found::Object(object) => {
+                self.require_own_session(&object)?;
                 self.uses.push(object.oid());
                 self.require(object.oid(), Privilege::Select)?;
                 let place = self.mention_object(name, object.oid());
@@ -189,6 +191,7 @@ impl Binder<'_> {
                             query,
                             search_path: Vec::new(),
                             uses: Vec::new(),
+                            options: Vec::new(),
                             acl: Acl::default(),
                             comment: None,
                         };
@@ -196,6 +199,9 @@ impl Binder<'_> {
                     }
                     _ => return Err(undefined_table(&table)),
                 };
+                if matches!(&*object, Object::View(view) if view.is_security_barrier()) {
+                    source.plan = source.plan.behind_barrier();
+                }
                 for column in &mut source.scope.columns {
                     column.place = place;
                 }
@@ -224,7 +230,11 @@ impl Binder<'_> {
         let path = std::mem::replace(&mut self.search_path, path);
         // Places in the text of the view mean nothing to the statement around it.
         let mentions = std::mem::take(&mut self.mentions);
-        let owner = self.view_owner.replace(view.owner.clone());
+        let user = match view.is_security_invoker() {
+            true => &self.context.user,
+            false => &view.owner,
+        };
+        let owner = self.view_owner.replace(user.clone());
         let bound = self.nested(|binder| binder.query(&statement));
         self.view_owner = owner;
         self.mentions = mentions;

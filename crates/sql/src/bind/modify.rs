@@ -14,7 +14,8 @@ use crate::catalog::{Column, Identity, Table};
 use crate::error::state;
 use crate::expr::Expr;
 use crate::plan::{
-    Join, JoinKind, Modify, OnConflict, Operation, Plan, Query, QueryColumn, SetOperation, TableScan,
+    Join, JoinKind, Modify, OnConflict, Operation, Plan, Query, QueryColumn, SetOperation, TableRules,
+    TableScan,
 };
 use crate::privileges::Privilege;
 use crate::types::cast::CastContext;
@@ -36,7 +37,7 @@ impl Binder<'_> {
             return Err(SqlError::unsupported("INSERT into a function or a query"));
         };
         let table = self.table(name)?;
-        self.require_change(&table, Privilege::Insert, insert.returning.is_some())?;
+        self.require(table.oid, Privilege::Insert)?;
         let shown = insert
             .table_alias
             .as_ref()
@@ -60,6 +61,11 @@ impl Binder<'_> {
             .collect();
         let is_listed = !targets.is_empty();
         let targets = if is_listed { targets } else { all };
+        let mut assigned = if insert.source.is_some() {
+            targets.clone()
+        } else {
+            Vec::new()
+        };
         let input = match &insert.source {
             None => self.completed(Plan::one_row(), &table, &[])?,
             Some(source) => match default_rows(source) {
@@ -81,6 +87,7 @@ impl Binder<'_> {
                             None => error,
                         });
                     }
+                    assigned.truncate(query.columns.len());
                     let mut given = Vec::new();
                     for (place, target) in targets.iter().take(query.columns.len()).enumerate() {
                         let Some(column) = table.columns.get(*target) else {
@@ -116,6 +123,7 @@ impl Binder<'_> {
         self.modified(
             table,
             Operation::Insert { input, conflict },
+            assigned,
             scope,
             insert.returning.as_deref(),
         )
@@ -215,7 +223,13 @@ impl Binder<'_> {
         let scope = table_scope(table, &table.name);
         let conflict = None;
         Ok(self
-            .modified(table.clone(), Operation::Insert { input, conflict }, scope, None)?
+            .modified(
+                table.clone(),
+                Operation::Insert { input, conflict },
+                given.to_vec(),
+                scope,
+                None,
+            )?
             .plan)
     }
 
@@ -241,6 +255,10 @@ impl Binder<'_> {
         table: &Arc<Table>,
         shown: &str,
     ) -> SqlResult<OnConflict> {
+        // It tells whether a row has these values.
+        if conflict.conflict_target.is_some() {
+            self.require(table.oid, Privilege::Select)?;
+        }
         let indexes = match &conflict.conflict_target {
             None => None,
             Some(ConflictTarget::OnConstraint(name)) => {
@@ -335,7 +353,7 @@ impl Binder<'_> {
                 SqlError::new(state::SYNTAX_ERROR, what).hint("For example, ON CONFLICT (column_name).")
             );
         }
-        self.require_change(table, Privilege::Update, true)?;
+        self.require(table.oid, Privilege::Update)?;
         let scope = table_scope(table, shown).join(table_scope(table, "excluded"));
         let mut clause = Clause::plain("ON CONFLICT");
         let mut set = self.assignments(&update.assignments, table, &scope, &mut clause)?;
@@ -361,8 +379,7 @@ impl Binder<'_> {
             return Err(SqlError::new(state::SYNTAX_ERROR, "a join belongs into FROM"));
         }
         let (table, shown) = self.target(&update.table.relation)?;
-        let reads = update.selection.is_some() || update.returning.is_some();
-        self.require_change(&table, Privilege::Update, reads)?;
+        self.require(table.oid, Privilege::Update)?;
         let others = match &update.from {
             Some(UpdateTableFromKind::AfterSet(from) | UpdateTableFromKind::BeforeSet(from)) => {
                 from.as_slice()
@@ -378,9 +395,12 @@ impl Binder<'_> {
         let mut clause = Clause::plain("UPDATE");
         let mut set = self.assignments(&update.assignments, &table, &scope, &mut clause)?;
         input = clause.apply(input, &mut width, set.iter_mut().map(|(_, value)| value));
+        self.require_reads(&table, &input, set.iter().map(|(_, value)| value))?;
+        let assigned = set.iter().map(|(place, _)| *place).collect();
         self.modified(
             table,
             Operation::Update { input, set },
+            assigned,
             scope,
             update.returning.as_deref(),
         )
@@ -392,8 +412,7 @@ impl Binder<'_> {
             return Err(SqlError::new(state::SYNTAX_ERROR, "DELETE names one table"));
         };
         let (table, shown) = self.target(&target.relation)?;
-        let reads = delete.selection.is_some() || delete.returning.is_some();
-        self.require_change(&table, Privilege::Delete, reads)?;
+        self.require(table.oid, Privilege::Delete)?;
         let others = delete.using.as_deref().unwrap_or_default();
         let (input, scope) = self.target_rows(&table, &shown, others)?;
         let mut width = scope.width();
@@ -401,9 +420,11 @@ impl Binder<'_> {
             Some(condition) => self.filtered(input, &mut width, condition, &scope)?,
             None => input,
         };
+        self.require_reads(&table, &input, [])?;
         self.modified(
             table,
             Operation::Delete { input },
+            Vec::new(),
             scope,
             delete.returning.as_deref(),
         )
@@ -462,14 +483,18 @@ impl Binder<'_> {
         &mut self,
         table: Arc<Table>,
         operation: Operation,
+        assigned: Vec<usize>,
         scope: Scope,
         returning: Option<&[SelectItem]>,
     ) -> SqlResult<Query> {
-        let rules = Arc::new(self.rules(&table)?);
+        let rules = Arc::new(TableRules {
+            assigned,
+            ..self.rules(&table)?
+        });
         let mut width = scope.width();
         let plan = Plan::Modify(Box::new(Modify {
             others: width - table.columns.len(),
-            table,
+            table: table.clone(),
             rules,
             operation,
             returns_rows: returning.is_some(),
@@ -485,6 +510,7 @@ impl Binder<'_> {
         let (columns, mut exprs): (Vec<QueryColumn>, Vec<Expr>) =
             items.into_iter().map(super::select::Item::parts).unzip();
         let plan = clause.apply(plan, &mut width, &mut exprs);
+        self.require_reads(&table, &plan, &exprs)?;
         let mut query = Query {
             plan: Plan::Project(Box::new(plan), exprs),
             columns,

@@ -10,7 +10,6 @@ use sqlparser::ast::{
 use super::{Binder, ident};
 use crate::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
 use crate::error::state;
-use crate::privileges::Privilege;
 use crate::system::{self, Relation};
 use crate::types::BUILT_IN;
 use crate::{Oid, SqlError, SqlResult, Type};
@@ -57,7 +56,7 @@ impl Binder<'_> {
         }
         if let Some(schema) = schema {
             let schema = self.catalog.schema_for(schema, self.context)?;
-            self.require(schema, Privilege::Usage)?;
+            self.require_schema(schema)?;
             if let Some(relation) = system(schema, name) {
                 return Ok(Some(Found::System(relation)));
             }
@@ -87,6 +86,7 @@ impl Binder<'_> {
         match self.find_relation(schema.as_deref(), &table)? {
             Some(Found::Object(object)) => match &*object {
                 Object::Table(found) => {
+                    self.require_own_session(&object)?;
                     self.uses.push(found.oid);
                     Ok(Arc::new(found.clone()))
                 }

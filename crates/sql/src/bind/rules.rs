@@ -6,8 +6,9 @@ use std::sync::Arc;
 use super::from::table_scope;
 use super::{Binder, Clause, Scope};
 use crate::catalog::{Catalog, Column, Index, PUBLIC, Table};
+use crate::execute::NEXT_IDENTITY;
 use crate::expr::Expr;
-use crate::plan::TableRules;
+use crate::plan::{SubqueryKind, TableRules};
 use crate::types::cast::CastContext;
 use crate::{Context, SqlError, SqlResult};
 
@@ -117,7 +118,14 @@ impl Binder<'_> {
             return Ok(Expr::null(column.ty));
         };
         let parsed = crate::syntax::expression(text)?;
+        let known = clause.subqueries.len();
         let value = self.expr(&parsed, &Scope::default(), clause)?;
+        if column.identity.is_some()
+            && let Some(SubqueryKind::Sequence(name @ "nextval", _)) =
+                clause.subqueries.get_mut(known).map(|call| &mut call.kind)
+        {
+            *name = NEXT_IDENTITY;
+        }
         self.coerce(value, column.ty, CastContext::Assignment)
     }
 }

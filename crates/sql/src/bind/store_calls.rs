@@ -63,6 +63,29 @@ impl Binder<'_> {
         })
     }
 
+    /// `has_database_privilege([user,] database, privileges)`
+    pub(super) fn database_privilege_call(
+        &mut self,
+        args: Vec<Expr>,
+        clause: &mut Clause,
+    ) -> SqlResult<Expr> {
+        let args = args.into_iter().map(|arg| {
+            let is_number = matches!(arg.ty.oid, Oid::OID | Oid::INT4 | Oid::INT8);
+            let ty = if is_number { Oid::OID } else { Oid::TEXT };
+            self.coerce(arg, ty.into(), CastContext::Assignment)
+        });
+        let args = args.collect::<SqlResult<_>>()?;
+        let kind = clause.add(Subquery {
+            plan: Plan::one_row(),
+            kind: SubqueryKind::DatabasePrivilege(args),
+            is_correlated: true,
+        });
+        Ok(Expr {
+            kind,
+            ty: Oid::BOOL.into(),
+        })
+    }
+
     /// `pg_sleep(seconds)`
     pub(super) fn sleep_call(&mut self, args: Vec<Expr>, clause: &mut Clause) -> SqlResult<Expr> {
         let args = args

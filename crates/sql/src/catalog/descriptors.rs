@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::privileges::{Acl, DefaultGrant};
+use crate::privileges::{Acl, DefaultGrant, Protected};
 use crate::{Oid, Type};
 
 /// An object of the catalogue.
@@ -38,6 +38,9 @@ pub struct Schema {
     /// schemas.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub default_grants: Vec<DefaultGrant>,
+    /// The owner of the database, who has the rights of `pg_database_owner`. The catalogue sets it.
+    #[serde(skip)]
+    pub database_owner: Option<String>,
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
@@ -267,6 +270,9 @@ pub struct View {
     /// The objects that the query uses.
     #[serde(default)]
     pub uses: Vec<Oid>,
+    /// Its options with their values as they were written, in lower case.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<(String, String)>,
     /// What was granted to others.
     #[serde(default, skip_serializing_if = "Acl::is_empty")]
     pub acl: Acl,
@@ -327,6 +333,9 @@ pub struct EnumType {
     pub owner: String,
     /// Its labels with their places, in order.
     pub labels: Vec<(i64, String)>,
+    /// What was granted to others, or revoked from everyone.
+    #[serde(default, skip_serializing_if = "Acl::is_empty")]
+    pub acl: Acl,
 }
 
 impl Object {
@@ -363,8 +372,12 @@ impl Object {
         }
     }
 
-    /// Gives it to another user.
+    /// Gives it to another user, together with what the old owner has and has granted.
     pub fn set_owner(&mut self, owner: String) {
+        let given = Protected::object(self).given_to(&owner);
+        if let Some(acl) = self.acl_mut() {
+            *acl = given;
+        }
         match self {
             Self::Schema(found) => found.owner = owner,
             Self::Table(found) => found.owner = owner,
@@ -374,14 +387,14 @@ impl Object {
         }
     }
 
-    /// What was granted to others. Types have no privileges: everyone may use them.
+    /// What was granted to others.
     pub fn acl(&self) -> Option<&Acl> {
         match self {
             Self::Schema(found) => Some(&found.acl),
             Self::Table(found) => Some(&found.acl),
             Self::View(found) => Some(&found.acl),
             Self::Sequence(found) => Some(&found.acl),
-            Self::Enum(_) => None,
+            Self::Enum(found) => Some(&found.acl),
         }
     }
 
@@ -392,7 +405,7 @@ impl Object {
             Self::Table(found) => Some(&mut found.acl),
             Self::View(found) => Some(&mut found.acl),
             Self::Sequence(found) => Some(&mut found.acl),
-            Self::Enum(_) => None,
+            Self::Enum(found) => Some(&mut found.acl),
         }
     }
 

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::keys;
+use super::{Catalog, keys};
 use crate::error::state;
+use crate::privileges::owns;
 use crate::store::{Transaction, read_range};
-use crate::{Oid, SqlError, SqlResult};
+use crate::{Context, Oid, SqlError, SqlResult};
 
 /// The building of an index. Stored as JSON: new fields need a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +81,15 @@ impl Job {
             began: now,
             changed: now,
         }
+    }
+
+    /// Whether a user may know of it. It tells the number of rows, and its error shows values.
+    pub(crate) fn is_visible(&self, catalog: &Catalog, context: &Context) -> bool {
+        let (roles, user) = (&context.roles, &context.user);
+        roles.is_superuser(user)
+            || catalog
+                .object(self.table)
+                .is_some_and(|table| owns(roles, user, table))
     }
 
     /// Ends it because of an error that will not go away.

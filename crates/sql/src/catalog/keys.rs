@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! PREFIX 'b'                              the next number for a database
+//! PREFIX 'b' 0 0                          the owner and the privileges of the first database
 //! PREFIX 'b' name                         a database that CREATE DATABASE has made
 //! PREFIX 'c'                              the version of the catalogue, and the format
 //! PREFIX 'c' oid                          the descriptor of an object
@@ -17,6 +18,7 @@
 //! PREFIX 'l' kind number 'h'              the session that holds an advisory lock
 //! PREFIX 'l' kind number 'u'              until when it holds it, unless that is prolonged
 //! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
+//! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
 //! ```
@@ -73,6 +75,11 @@ pub fn database(name: &str) -> Bytes {
     key.into()
 }
 
+/// The record of the first database. It lies before the range of the others.
+pub fn first_database() -> Bytes {
+    database("\0\0")
+}
+
 /// The name in the key of such a record.
 pub fn database_name(key: &[u8]) -> Option<&str> {
     let name = key.strip_prefix(PREFIX)?.strip_prefix(b"b")?;
@@ -98,13 +105,25 @@ fn is_shared(key: &[u8]) -> bool {
 
 /// Where the store has a key of a database.
 pub fn outer(number: u32, key: &Bytes) -> Bytes {
+    // The number 0 lets other databases name the keys of the first one.
+    if let Some(rest) = key
+        .strip_prefix(PREFIX)
+        .and_then(|rest| rest.strip_prefix(b"d\0\0\0\0"))
+    {
+        return [PREFIX, rest].concat().into();
+    }
     match key.strip_prefix(PREFIX) {
         Some(rest) if !is_shared(key) => [&within_database(number), rest].concat().into(),
         _ => key.clone(),
     }
 }
 
-/// The same for a range.
+/// How the engine of the database `from` names a key of the database `of`.
+pub fn across(from: u32, of: u32, key: &Bytes) -> Bytes {
+    if from == of { key.clone() } else { outer(of, key) }
+}
+
+/// The same as [`outer`] for a range.
 pub fn outer_range(number: u32, start: &Bytes, end: &Bytes) -> (Bytes, Bytes) {
     if is_shared(start) {
         return (start.clone(), end.clone());
@@ -179,6 +198,11 @@ pub fn advisory(lock: AdvisoryLock, part: u8) -> Bytes {
     key.put_i64(lock.number);
     key.put_u8(part);
     key.into()
+}
+
+/// The beginning of the keys under which processes count their sessions.
+pub fn sessions() -> Vec<u8> {
+    [PREFIX, b"l\x02"].concat()
 }
 
 /// Whether the key belongs to an advisory lock.

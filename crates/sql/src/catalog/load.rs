@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Catalog, FIRST_OID, Object, keys};
+use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, keys};
 use crate::error::state;
 use crate::store::{Scan, Transaction, read_range};
 use crate::{Oid, SqlError, SqlResult};
@@ -32,13 +32,22 @@ pub async fn load(txn: &dyn Transaction, known: &Loaded) -> SqlResult<Loaded> {
     if version == known.version && (version > 0 || known.objects().next().is_some()) {
         return Ok(known.clone());
     }
-    let all = read_range(txn, keys::descriptors()).await?;
+    let database = Database::named(txn, &known.database.name, false);
+    let (all, database) = futures::future::try_join(read_range(txn, keys::descriptors()), database).await?;
     let read = |value: &Bytes| serde_json::from_slice(value).map_err(|error| damaged(&error.to_string()));
     let objects: Vec<Object> = all
         .iter()
         .map(|(_, value)| read(value))
         .collect::<SqlResult<_>>()?;
-    Ok(Arc::new(Catalog::new(version, objects)))
+    let mut catalog = Catalog::new(version, objects);
+    // The sessions of a dropped database may still be open.
+    let database = database.filter(|found| found.number == known.database.number);
+    let mut database = database.unwrap_or_else(|| known.database.clone());
+    if let Some(schema) = catalog.object(PG_CATALOG) {
+        database.adopt_grants(schema);
+    }
+    catalog.set_database(database);
+    Ok(Arc::new(catalog))
 }
 
 /// Stores an object, or deletes its record if `object` is `None`. The caller calls [`touch`] once
@@ -61,9 +70,17 @@ pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> 
 /// Raises the version of the catalogue, and returns the new one and `count` numbers for new
 /// objects.
 pub async fn touch(txn: &dyn Transaction, count: u32) -> SqlResult<(u64, Oid)> {
-    let found = txn
-        .get(vec![keys::catalog_version(), keys::next_oid()], true)
-        .await?;
+    touch_at(txn, count, keys::catalog_version(), keys::next_oid()).await
+}
+
+/// The same for the catalogue with these two keys, which may be that of another database.
+pub(super) async fn touch_at(
+    txn: &dyn Transaction,
+    count: u32,
+    version_key: Bytes,
+    next_key: Bytes,
+) -> SqlResult<(u64, Oid)> {
+    let found = txn.get(vec![version_key.clone(), next_key.clone()], true).await?;
     // Both are written together, so they exist together.
     let mut found = found.into_iter().flatten();
     let version = found.next().map(|bytes| catalog_version(&bytes)).transpose()?;
@@ -81,9 +98,8 @@ pub async fn touch(txn: &dyn Transaction, count: u32) -> SqlResult<(u64, Oid)> {
     let first =
         first.ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "too many objects were created"))?;
     let record = [&version.to_be_bytes()[..], &FORMAT.to_be_bytes()].concat();
-    txn.put(keys::catalog_version(), record.into()).await?;
-    txn.put(keys::next_oid(), after.to_be_bytes().to_vec().into())
-        .await?;
+    txn.put(version_key, record.into()).await?;
+    txn.put(next_key, after.to_be_bytes().to_vec().into()).await?;
     Ok((version, Oid(first)))
 }
 

@@ -22,6 +22,9 @@ use crate::{Datum, SqlError, SqlResult};
 impl Ddl<'_> {
     pub(super) async fn alter_table(&mut self, alter: &ast::AlterTable) -> SqlResult<&'static str> {
         let tag = "ALTER TABLE";
+        if self.alter_view_as_table(alter)? {
+            return Ok(tag);
+        }
         let Some(table) = self.table_named(&alter.name, alter.if_exists)? else {
             return Ok(tag);
         };
@@ -89,6 +92,9 @@ impl Ddl<'_> {
             }
             Operation::RenameConstraint { old_name, new_name } => {
                 let (old, new) = (ident(old_name), shortened(&ident(new_name)));
+                if table.indexes.iter().any(|index| index.name == old) {
+                    self.exists(table.schema, &new, false)?;
+                }
                 let indexes = table.indexes.iter_mut().map(|index| &mut index.name);
                 let checks = table.checks.iter_mut().map(|check| &mut check.name);
                 let keys = table.foreign_keys.iter_mut().map(|key| &mut key.name);
@@ -101,9 +107,10 @@ impl Ddl<'_> {
                 let place = self.binder().place(&table, &ident(column_name))?;
                 return self.alter_column(table, place, op).await;
             }
-            Operation::OwnerTo { new_owner } => table.owner = new_owner.to_string(),
+            Operation::OwnerTo { new_owner } => return self.give_to(&Object::Table(table), new_owner),
             Operation::SetLogged | Operation::SetUnlogged | Operation::ReplicaIdentity { .. } => {}
-            Operation::SetOptionsParens { .. } | Operation::ResetOptions { .. } => {}
+            Operation::SetOptionsParens { options } => super::view_options::refuse_for_table(options)?,
+            Operation::ResetOptions { .. } => {}
             other => return Err(SqlError::unsupported(format!("ALTER TABLE … {other}"))),
         }
         self.put(Object::Table(table));
@@ -462,7 +469,7 @@ impl Ddl<'_> {
                 }
             }
             AlterColumnOperation::SetDataType { data_type, using, .. } => {
-                let ty = self.binder().data_type(data_type)?;
+                let ty = self.column_type(data_type)?;
                 let name = column.name.clone();
                 column.ty = ty;
                 let value = {

@@ -3,11 +3,11 @@
 use sqlparser::ast::{AlterTableOperation, GeneratedAs, Ident, ObjectName, SequenceOptions};
 
 use super::create::{bounds, check_sequence};
-use super::{Ddl, integer, shortened};
-use crate::bind::{Found, ident, object_name};
+use super::{Ddl, integer};
+use crate::bind::ident;
 use crate::catalog::{Identity, Job, JobState, Object, PartComment, Sequence, Table};
 use crate::error::state;
-use crate::syntax::{Extension, RelationChange, TableChange};
+use crate::syntax::{Extension, TableChange};
 use crate::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
@@ -20,7 +20,7 @@ impl Ddl<'_> {
                 options,
                 restart,
             } => {
-                if let Some(Object::Sequence(found)) = self.relation(name, *if_exists)? {
+                if let Some(Object::Sequence(found)) = self.owned_relation(name, *if_exists)? {
                     self.alter_sequence(found, options, *restart).await?;
                 }
                 "ALTER SEQUENCE"
@@ -32,11 +32,11 @@ impl Ddl<'_> {
                 change,
             } => {
                 let found = match *kind {
-                    "TYPE" => Some(Object::Enum(self.enum_named(name)?)),
-                    _ => self.relation(name, *if_exists)?,
+                    "TYPE" => Some(Object::Enum(self.owned_enum(name)?)),
+                    _ => self.owned_relation(name, *if_exists)?,
                 };
                 if let Some(found) = found {
-                    self.alter_relation(found, change)?;
+                    self.alter_relation(&found, change)?;
                 }
                 match *kind {
                     "SEQUENCE" => "ALTER SEQUENCE",
@@ -64,7 +64,7 @@ impl Ddl<'_> {
                 "ALTER TABLE"
             }
             Extension::CommentOnConstraint { name, table, comment } => {
-                let table = self.binder().table(table)?;
+                let table = self.owned_table(table)?;
                 let name = ident(name);
                 let indexes = table.indexes.iter().filter(|index| index.is_constraint);
                 let indexes = indexes.map(|index| (&index.name, index.oid));
@@ -81,8 +81,15 @@ impl Ddl<'_> {
                 name,
                 is_concurrent,
             } => self.reindex(*target, name, *is_concurrent).await?,
+            Extension::AlterDatabase(name, options) => self.alter_database(&ident(name), options).await?,
+            Extension::OnTypes(statement) => self.grant_or_revoke(statement, true).await?,
+            Extension::Cluster(table) => {
+                self.owned_table(table)?;
+                "CLUSTER"
+            }
             Extension::Nothing(tag) => tag,
-            Extension::CreateDatabase(_)
+            Extension::CreateDatabase(..)
+            | Extension::Checkpoint
             | Extension::DropDatabase { .. }
             | Extension::Fetch { .. }
             | Extension::Missing(_)
@@ -92,7 +99,7 @@ impl Ddl<'_> {
 
     /// Validates a constraint at once, and leaves the job for which programs for DSQL wait.
     async fn validate_as_job(&mut self, table: &ObjectName, name: &Ident) -> SqlResult<()> {
-        let table = self.binder().table(table)?;
+        let table = self.owned_table(table)?;
         let validate = AlterTableOperation::ValidateConstraint { name: name.clone() };
         self.alter((*table).clone(), &validate).await?;
         let number = self.oid().await?;
@@ -123,79 +130,12 @@ impl Ddl<'_> {
         self.put(Object::Table(table));
     }
 
-    fn relation(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Object>> {
-        let (schema, bare) = object_name(name);
-        if let Some(Found::Object(object)) = self.binder().find_relation(schema.as_deref(), &bare)? {
-            return Ok(Some((*object).clone()));
-        }
-        let what = format!("relation \"{bare}\" does not exist");
-        if !if_exists {
-            return Err(SqlError::new(state::UNDEFINED_TABLE, what));
-        }
-        self.notice(SqlError::new("00000", format!("{what}, skipping")));
-        Ok(None)
-    }
-
-    fn alter_relation(&mut self, object: Object, change: &RelationChange) -> SqlResult<()> {
-        match change {
-            RelationChange::Name(new) => {
-                let new = shortened(&ident(new));
-                self.exists(object.schema(), &new, false)?;
-                self.change(object.oid(), |object| object.set_name(new));
-            }
-            RelationChange::Owner(owner) => {
-                let owner = self.new_owner(owner)?;
-                self.change(object.oid(), |object| object.set_owner(owner));
-            }
-            RelationChange::Schema(schema) => {
-                let schema = self.catalog.schema(&ident(schema))?;
-                if schema == object.schema() {
-                    return Ok(());
-                }
-                self.exists(schema, object.name(), false)?;
-                let table = object.as_table().map(|table| table.oid);
-                // The sequences of its columns move with a table.
-                let owned = self.catalog.objects().filter_map(|other| match &**other {
-                    Object::Sequence(found)
-                        if table.is_some() && found.owned_by.map(|(owner, _)| owner) == table =>
-                    {
-                        Some(found.oid)
-                    }
-                    _ => None,
-                });
-                let moved: Vec<_> = owned.chain([object.oid()]).collect();
-                for oid in moved {
-                    self.change(oid, |object| match object {
-                        Object::Table(found) => found.schema = schema,
-                        Object::View(found) => found.schema = schema,
-                        Object::Sequence(found) => found.schema = schema,
-                        Object::Enum(found) => found.schema = schema,
-                        Object::Schema(_) => {}
-                    });
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// The user that OWNER TO names. Only a superuser can give something to any other user.
-    fn new_owner(&self, name: &Ident) -> SqlResult<String> {
-        let owner = self.role_named(&ident(name), name.quote_style.is_some())?;
-        let (roles, user) = (&self.context.roles, &self.context.user);
-        if roles.is_superuser(user) || roles.has(user, &owner) {
-            return Ok(owner);
-        }
-        let what = format!("must be member of role \"{owner}\"");
-        Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what))
-    }
-
     async fn alter_sequence(
         &mut self,
         old: Sequence,
         options: &[SequenceOptions],
         restart: Option<Option<i64>>,
     ) -> SqlResult<()> {
-        self.require_owner(old.oid)?;
         let mut new = old.clone();
         for option in options {
             match option {
@@ -219,7 +159,9 @@ impl Ddl<'_> {
                 SequenceOptions::StartWith(value, _) => new.start = integer(value)?,
                 SequenceOptions::Cache(value) => new.cache = integer(value)?,
                 SequenceOptions::Cycle(no) => new.cycles = !no,
-                SequenceOptions::OwnedBy(Some(name)) => new.owned_by = self.sequence_owner(name)?,
+                SequenceOptions::OwnedBy(Some(name)) => {
+                    new.owned_by = self.sequence_owner(name, old.schema, &old.owner)?;
+                }
                 SequenceOptions::OwnedBy(None) => new.owned_by = None,
             }
         }
@@ -291,7 +233,6 @@ impl Ddl<'_> {
             }
             TableChange::SetGenerated(..) => column.identity = Some(Identity::Always),
             TableChange::Restart(_, value) => {
-                self.require_owner(sequence.oid)?;
                 return self.restart(&sequence, *value).await;
             }
             TableChange::Known(_) | TableChange::Nothing => {}

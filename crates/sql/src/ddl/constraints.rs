@@ -7,7 +7,7 @@ use sqlparser::ast::{
 };
 
 use super::{Ddl, shortened};
-use crate::bind::{ident, table_scope};
+use crate::bind::{ident, object_name, table_scope};
 use crate::catalog::{Action, Check, ForeignKey, Index, IndexColumn, Object, Table};
 use crate::error::state;
 use crate::privileges::Privilege;
@@ -102,6 +102,7 @@ impl Ddl<'_> {
         columns: &[ast::IndexColumn],
         ending: &str,
     ) -> SqlResult<Index> {
+        self.require_create(table.schema)?;
         let (mut parts, mut names) = (Vec::new(), Vec::new());
         for column in columns {
             let ast::Expr::Identifier(name) = &column.column.expr else {
@@ -167,21 +168,29 @@ impl Ddl<'_> {
             .hint("You must specify an operator class for the index or define a default operator class for the data type."))
     }
 
+    /// The table that a foreign key of `table` names. The user needs the privilege REFERENCES.
+    fn referenced(&self, table: &Table, name: &ast::ObjectName) -> SqlResult<Arc<Table>> {
+        let (schema, bare) = object_name(name);
+        // The search path lacks a temporary schema that this statement has created.
+        let is_own_temporary = bare == table.name
+            && schema.is_none_or(|schema| schema == "pg_temp")
+            && self.catalog.is_temporary_schema(table.schema);
+        let parent = match is_own_temporary {
+            true => table.oid,
+            false => self.binder().table(name)?.oid,
+        };
+        self.require(parent, Privilege::References)?;
+        // A table that refers to itself may have columns that are new.
+        let other = self.catalog.table(parent).filter(|other| other.oid != table.oid);
+        Ok(Arc::new(other.unwrap_or(table).clone()))
+    }
+
     async fn foreign_key(
         &mut self,
         table: &Table,
         foreign: &ast::ForeignKeyConstraint,
     ) -> SqlResult<ForeignKey> {
-        let parent = if foreign.foreign_table.0.last().map(ToString::to_string).as_deref()
-            == Some(table.name.as_str())
-        {
-            // A table that refers to itself, perhaps with columns that are new.
-            Arc::new(table.clone())
-        } else {
-            let parent = self.binder().table(&foreign.foreign_table)?;
-            self.require(parent.oid, Privilege::References)?;
-            parent
-        };
+        let parent = self.referenced(table, &foreign.foreign_table)?;
         let ids = |table: &Table, names: &[ast::Ident]| {
             let id = |name: &ast::Ident| {
                 let name = ident(name);

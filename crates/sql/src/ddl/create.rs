@@ -3,10 +3,10 @@
 use sqlparser::ast::{self, ObjectName, SchemaName, SequenceOptions};
 
 use super::{Ddl, integer, shortened};
-use crate::bind::{Names, ident, object_name};
+use crate::bind::{Checks, Names, ident, object_name};
 use crate::catalog::{Column, Object, Schema, Sequence, View};
 use crate::error::state;
-use crate::privileges::Acl;
+use crate::privileges::{Acl, Privilege, require_member};
 use crate::system::views;
 use crate::{Oid, SqlError, SqlResult, Type};
 
@@ -16,34 +16,22 @@ impl Ddl<'_> {
         name: &SchemaName,
         if_not_exists: bool,
     ) -> SqlResult<&'static str> {
+        let role = |user: &ast::Ident| self.role_named(&ident(user), user.quote_style.is_some());
         let (name, owner) = match name {
-            SchemaName::Simple(name) => (object_name(name).1, None),
-            SchemaName::UnnamedAuthorization(user) => (ident(user), Some(ident(user))),
-            SchemaName::NamedAuthorization(name, user) => (object_name(name).1, Some(ident(user))),
+            SchemaName::Simple(name) => (object_name(name).1, self.context.user.clone()),
+            SchemaName::UnnamedAuthorization(user) => (role(user)?, role(user)?),
+            SchemaName::NamedAuthorization(name, user) => (object_name(name).1, role(user)?),
         };
+        self.require_on_database(Privilege::Create)?;
+        require_member(self.context, &owner)?;
         let name = shortened(&name);
-        if self.catalog.schema(&name).is_ok() {
-            let what = format!("schema \"{name}\" already exists");
-            if !if_not_exists {
-                return Err(SqlError::new(state::DUPLICATE_SCHEMA, what));
+        match self.check_schema_name(&name) {
+            Err(error) if if_not_exists && error.code == state::DUPLICATE_SCHEMA => {
+                self.notice(SqlError::new(error.code, format!("{}, skipping", error.message)));
+                return Ok("CREATE SCHEMA");
             }
-            self.notice(SqlError::new(
-                state::DUPLICATE_SCHEMA,
-                format!("{what}, skipping"),
-            ));
-            return Ok("CREATE SCHEMA");
+            checked => checked?,
         }
-        if name.starts_with("pg_") {
-            return Err(SqlError::new(
-                state::RESERVED_NAME,
-                format!("unacceptable schema name \"{name}\""),
-            )
-            .detail("The prefix \"pg_\" is reserved for system schemas."));
-        }
-        let owner = match owner {
-            Some(owner) => self.role_named(&owner, false)?,
-            None => self.context.user.clone(),
-        };
         let oid = self.oid().await?;
         self.put(Object::Schema(Schema {
             oid,
@@ -51,6 +39,7 @@ impl Ddl<'_> {
             owner,
             acl: Acl::default(),
             default_grants: Vec::new(),
+            database_owner: None,
             comment: None,
         }));
         Ok("CREATE SCHEMA")
@@ -94,7 +83,9 @@ impl Ddl<'_> {
                 SequenceOptions::StartWith(value, _) => start = Some(integer(value)?),
                 SequenceOptions::Cache(value) => cache = integer(value)?,
                 SequenceOptions::Cycle(no) => cycles = !no,
-                SequenceOptions::OwnedBy(Some(name)) => owned_by = self.sequence_owner(name)?,
+                SequenceOptions::OwnedBy(Some(name)) => {
+                    owned_by = self.sequence_owner(name, schema, &self.context.user)?;
+                }
                 SequenceOptions::OwnedBy(None) => {}
             }
         }
@@ -122,8 +113,13 @@ impl Ddl<'_> {
         })
     }
 
-    /// The table and the column that OWNED BY names.
-    pub(super) fn sequence_owner(&self, name: &ObjectName) -> SqlResult<Option<(Oid, u32)>> {
+    /// The table and the column that OWNED BY names, for a sequence with this schema and owner.
+    pub(super) fn sequence_owner(
+        &self,
+        name: &ObjectName,
+        schema: Oid,
+        owner: &str,
+    ) -> SqlResult<Option<(Oid, u32)>> {
         let mut parts = name.0.clone();
         let column = parts.pop().map(|column| column.to_string()).unwrap_or_default();
         if parts.is_empty() {
@@ -131,6 +127,13 @@ impl Ddl<'_> {
                 .hint("Specify OWNED BY table.column or OWNED BY NONE."));
         }
         let table = self.binder().table(&ObjectName(parts))?;
+        let wrong = |what| Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
+        if table.owner != owner && !self.context.roles.is_open() {
+            return wrong("sequence must have same owner as table it is linked to");
+        }
+        if table.schema != schema {
+            return wrong("sequence must be in same schema as table it is linked to");
+        }
         let place = self.binder().place(&table, column.trim_matches('"'))?;
         Ok(table.columns.get(place).map(|column| (table.oid, column.id)))
     }
@@ -140,7 +143,8 @@ impl Ddl<'_> {
             return Err(SqlError::unsupported("a materialized view").hint("Use CREATE TABLE AS."));
         }
         let (columns, uses, mentions) = {
-            let mut binder = self.binder();
+            // The privileges for what it reads are checked whenever it is used.
+            let mut binder = self.binder().checking(Checks::Names);
             binder.remember();
             let query = binder.query(&create.query)?;
             let mentions = binder.remembered();
@@ -159,6 +163,12 @@ impl Ddl<'_> {
             .catalog
             .relation_in(schema, &name)
             .and_then(|oid| self.catalog.object(oid).cloned());
+        if let Some(old) = old.as_ref().filter(|_| create.or_replace) {
+            self.require_owner(old.oid())?;
+        }
+        for column in &columns {
+            self.require_type(column.ty.oid)?;
+        }
         let old = match old.as_deref() {
             Some(Object::View(view)) if create.or_replace => Some(view.clone()),
             Some(_) if create.or_replace => {
@@ -216,18 +226,23 @@ impl Ddl<'_> {
         if is_temporary {
             self.temporary.push((oid, false));
         }
-        self.put(Object::View(View {
+        let mut view = View {
             oid,
             schema,
             name,
-            owner: self.context.user.clone(),
+            owner: old.as_ref().map_or(&self.context.user, |old| &old.owner).clone(),
             columns,
             query,
             search_path: self.search_path.to_vec(),
             uses,
+            options: Vec::new(),
             acl: old.as_ref().map(|old| old.acl.clone()).unwrap_or_default(),
             comment: old.and_then(|old| old.comment),
-        }));
+        };
+        if let ast::CreateTableOptions::With(options) = &create.options {
+            super::view_options::set_options(&mut view, options)?;
+        }
+        self.put(Object::View(view));
         Ok("CREATE VIEW")
     }
 }

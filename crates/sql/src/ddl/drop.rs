@@ -4,7 +4,7 @@ use sqlparser::ast::{self, CascadeOption, ObjectName, ObjectType, Statement, Tru
 
 use super::Ddl;
 use crate::bind::object_name;
-use crate::catalog::{Column, Object, PUBLIC, Table, keys};
+use crate::catalog::{Catalog, Column, Object, PUBLIC, Table, keys};
 use crate::error::state;
 use crate::privileges::Privilege;
 use crate::system::describe::named_relations;
@@ -22,8 +22,16 @@ impl Ddl<'_> {
         else {
             return Err(SqlError::internal("not a DROP"));
         };
+        let mut targets = Vec::new();
         for name in names {
-            self.drop_one(*object_type, name, *if_exists, *cascade).await?;
+            targets.extend(self.target(*object_type, name, *if_exists)?);
+        }
+        for oid in targets {
+            // An earlier one may have taken it along.
+            match self.catalog.object(oid).cloned() {
+                Some(object) => self.drop_object(&object, *cascade).await?,
+                None => self.drop_index(oid).await?,
+            }
         }
         Ok(match object_type {
             ObjectType::Table => "DROP TABLE",
@@ -36,22 +44,13 @@ impl Ddl<'_> {
         })
     }
 
-    async fn drop_one(
-        &mut self,
-        kind: ObjectType,
-        name: &ObjectName,
-        if_exists: bool,
-        cascade: bool,
-    ) -> SqlResult<()> {
-        let (schema, bare) = object_name(name);
+    /// What DROP names, if the user may drop it. `None` if IF EXISTS allows that.
+    fn target(&mut self, kind: ObjectType, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Oid>> {
+        let bare = object_name(name).1;
         let found = match kind {
             ObjectType::Schema => self.catalog.schema(&bare).ok(),
-            ObjectType::Type => self.in_path(schema.as_deref(), &bare, |catalog, schema, name| {
-                catalog.type_in(schema, name)
-            }),
-            _ => self.in_path(schema.as_deref(), &bare, |catalog, schema, name| {
-                catalog.relation_in(schema, name)
-            }),
+            ObjectType::Type => self.in_path(name, Catalog::type_in)?,
+            _ => self.in_path(name, Catalog::relation_in)?,
         };
         let (label, code) = match kind {
             ObjectType::Table => ("table", state::UNDEFINED_TABLE),
@@ -68,64 +67,24 @@ impl Ddl<'_> {
                 return Err(SqlError::new(code, what));
             }
             self.notice(SqlError::new("00000", format!("{what}, skipping")));
+            return Ok(None);
+        };
+        let found = self.catalog.object(oid).map_or("index", |object| object.kind());
+        if found != label {
+            let article = if kind == ObjectType::Index { "an" } else { "a" };
+            let what = format!("\"{bare}\" is not {article} {label}");
+            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+        }
+        self.require_drop(oid)?;
+        Ok(Some(oid))
+    }
+
+    async fn drop_index(&mut self, oid: Oid) -> SqlResult<()> {
+        let found = self.catalog.index(oid);
+        let Some((mut table, index)) = found.map(|(table, index)| (table.clone(), index.clone())) else {
             return Ok(());
         };
-        if kind == ObjectType::Index {
-            return self.drop_index(oid, &bare).await;
-        }
-        let Some(object) = self.catalog.object(oid).cloned() else {
-            return Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{bare}\" is not a {label}"),
-            ));
-        };
-        let is_meant = matches!(
-            (kind, &*object),
-            (ObjectType::Table, Object::Table(_))
-                | (ObjectType::View, Object::View(_))
-                | (ObjectType::Schema, Object::Schema(_))
-                | (ObjectType::Sequence, Object::Sequence(_))
-                | (ObjectType::Type, Object::Enum(_))
-        );
-        if !is_meant {
-            return Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{bare}\" is not a {label}"),
-            ));
-        }
-        self.require_owner(oid)?;
-        self.drop_object(&object, cascade).await
-    }
-
-    pub(super) fn in_path(
-        &self,
-        schema: Option<&str>,
-        name: &str,
-        find: impl Fn(&crate::catalog::Catalog, Oid, &str) -> Option<Oid>,
-    ) -> Option<Oid> {
-        match schema {
-            Some(schema) => {
-                let schema = self.catalog.schema_for(schema, self.context).ok()?;
-                find(&self.catalog, schema, name)
-            }
-            None => self
-                .search_path
-                .iter()
-                .find_map(|schema| find(&self.catalog, *schema, name)),
-        }
-    }
-
-    async fn drop_index(&mut self, oid: Oid, name: &str) -> SqlResult<()> {
-        let found = self
-            .catalog
-            .index(oid)
-            .map(|(table, index)| (table.clone(), index.clone()));
-        let Some((mut table, index)) = found else {
-            return Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{name}\" is not an index"),
-            ));
-        };
+        let name = &index.name;
         if index.is_constraint {
             let what = format!(
                 "cannot drop index {name} because constraint {name} on table {} requires it",
@@ -293,6 +252,12 @@ impl Ddl<'_> {
         }
         let mut place = 0;
         while let Some(table) = tables.get(place).cloned() {
+            self.require(table.oid, Privilege::Truncate)?;
+            if truncate.identity == Some(TruncateIdentityOption::Restart) {
+                for sequence in self.catalog.sequences_of(table.oid) {
+                    self.require_owner(sequence.oid)?;
+                }
+            }
             let referring: Vec<Table> = self
                 .catalog
                 .references_to(table.oid)
@@ -318,10 +283,6 @@ impl Ddl<'_> {
                 tables.push(other);
             }
             place += 1;
-        }
-        for table in &tables {
-            self.require(table.oid, Privilege::Truncate)?;
-            self.permitted.insert(table.oid);
         }
         for mut table in tables {
             self.discard(table.storage).await?;

@@ -23,7 +23,8 @@ impl Ddl<'_> {
             let what = "CREATE INDEX ASYNC cannot run inside a transaction block";
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
-        let table = self.binder().table(&create.table_name)?;
+        let table = self.owned_table(&create.table_name)?;
+        self.require_create(table.schema)?;
         match &create.using {
             None | Some(ast::IndexType::BTree) => {}
             Some(ast::IndexType::Hash) => {

@@ -10,7 +10,7 @@ use super::{Ddl, MAX_NAME};
 use crate::bind::object_name;
 use crate::catalog::{Object, Table};
 use crate::error::state;
-use crate::privileges::owns;
+use crate::privileges::Protected;
 use crate::syntax::ReindexTarget;
 use crate::{Oid, SqlError, SqlResult};
 
@@ -25,63 +25,48 @@ impl Ddl<'_> {
             _ if is_concurrent => "REINDEX CONCURRENTLY",
             ReindexTarget::Schema => "REINDEX SCHEMA",
             ReindexTarget::Database => "REINDEX DATABASE",
-            ReindexTarget::Index | ReindexTarget::Table => "",
+            ReindexTarget::Index | ReindexTarget::Table | ReindexTarget::System => "",
         };
         if !self.may_build && !refused.is_empty() {
             let what = format!("{refused} cannot run inside a transaction block");
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
-        let (schema, bare) = object_name(name);
-        let wrong = |what: String| Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
-        match target {
+        let bare = object_name(name).1;
+        let tables: Vec<Table> = match target {
             ReindexTarget::Index => {
-                let oid = self.relation_named(schema.as_deref(), &bare)?;
-                let Some((table, _)) = self.catalog.index(oid) else {
-                    return wrong(format!("\"{bare}\" is not an index"));
-                };
-                let table = table.clone();
+                let (table, oid) = self.owned_index(name)?;
                 self.build_anew(table, Some(oid)).await?;
+                return Ok("REINDEX");
             }
             ReindexTarget::Table => {
-                let oid = self.relation_named(schema.as_deref(), &bare)?;
-                let Some(table) = self.catalog.table(oid).cloned() else {
-                    return wrong(format!("\"{bare}\" is not a table or materialized view"));
+                let Some(table) = self.catalog.table(self.owned_number(name)?) else {
+                    let what = format!("\"{bare}\" is not a table or materialized view");
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
                 };
-                self.build_anew(table, None).await?;
+                vec![table.clone()]
             }
             ReindexTarget::Schema => {
-                let schema = self.catalog.schema(&bare)?;
-                self.require_owner(schema)?;
+                let schema = self.owned_schema(name)?;
                 let tables = self.catalog.tables().filter(|table| table.schema == schema);
-                for table in tables.cloned().collect::<Vec<_>>() {
-                    self.permitted.insert(table.oid);
-                    self.build_anew(table, None).await?;
-                }
+                tables.cloned().collect()
             }
-            ReindexTarget::Database => {
+            ReindexTarget::Database | ReindexTarget::System => {
                 if bare != self.context.database {
                     let what = "can only reindex the currently open database";
                     return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
                 }
-                let (roles, user) = (&self.context.roles, &self.context.user);
-                let own = self.catalog.objects().filter(|object| owns(roles, user, object));
-                let tables = own.filter_map(|object| object.as_table().cloned());
-                for table in tables.collect::<Vec<_>>() {
-                    self.build_anew(table, None).await?;
-                }
+                Protected::database(&self.catalog.database).require_owner(self.context)?;
+                let tables = self.catalog.tables().filter(|table| {
+                    target == ReindexTarget::Database
+                        && !self.catalog.is_of_other_session(table.schema, self.context)
+                });
+                tables.cloned().collect()
             }
+        };
+        for table in tables {
+            self.build_anew(table, None).await?;
         }
         Ok("REINDEX")
-    }
-
-    fn relation_named(&self, schema: Option<&str>, name: &str) -> SqlResult<Oid> {
-        let found = self.in_path(schema, name, |catalog, schema, name| {
-            catalog.relation_in(schema, name)
-        });
-        found.ok_or_else(|| {
-            let what = format!("relation \"{name}\" does not exist");
-            SqlError::new(state::UNDEFINED_TABLE, what)
-        })
     }
 
     /// Builds one index of a table anew, or all.

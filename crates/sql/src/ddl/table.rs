@@ -5,11 +5,11 @@ use std::sync::Arc;
 use sqlparser::ast::{self, ColumnOption, CreateTableLikeKind, DataType, GeneratedAs, TableConstraint};
 
 use super::{Ddl, shortened};
-use crate::bind::{Clause, ident, object_name};
+use crate::bind::{Checks, Clause, ident, object_name};
 use crate::catalog::{Column, Identity, Index, IndexColumn, Object, Schema, Table};
 use crate::error::state;
 use crate::execute::Writer;
-use crate::privileges::Acl;
+use crate::privileges::{Acl, Privilege};
 use crate::types::cast::CastContext;
 use crate::{Oid, SqlError, SqlResult, Type};
 
@@ -58,7 +58,9 @@ impl Ddl<'_> {
             &create.like
         {
             let other = self.binder().table(&like.name)?;
+            self.require(other.oid, Privilege::Select)?;
             for column in other.visible() {
+                self.require_type(column.ty.oid)?;
                 let mut copy = Column::new(table.next_column, column.name.clone(), column.ty);
                 copy.not_null = column.not_null;
                 table.columns.push(copy);
@@ -125,6 +127,7 @@ impl Ddl<'_> {
     ) -> SqlResult<(Oid, String, bool)> {
         let (schema, bare) = object_name(name);
         if is_temporary || schema.as_deref() == Some("pg_temp") {
+            self.require_on_database(Privilege::Temporary)?;
             return Ok((self.temporary_schema().await?, shortened(&bare), true));
         }
         let (schema, name) = self.new_name(name)?;
@@ -140,7 +143,8 @@ impl Ddl<'_> {
     /// The schema of the session's temporary tables, which the first one creates.
     async fn temporary_schema(&mut self) -> SqlResult<Oid> {
         let known = self.context.temporary_schema;
-        if let Some(known) = known.filter(|oid| self.catalog.object(*oid).is_some()) {
+        // After ROLLBACK TO, its number may have gone to an object of another user.
+        if let Some(known) = known.filter(|oid| self.catalog.is_temporary_schema(*oid) && self.owns(*oid)) {
             return Ok(known);
         }
         let oid = self.oid().await?;
@@ -150,6 +154,7 @@ impl Ddl<'_> {
             owner: self.context.user.clone(),
             acl: Acl::default(),
             default_grants: Vec::new(),
+            database_owner: None,
             comment: None,
         }));
         Ok(oid)
@@ -213,7 +218,7 @@ impl Ddl<'_> {
         };
         let ty: Type = match serial {
             Some(oid) => oid.into(),
-            None => self.binder().data_type(&definition.data_type)?,
+            None => self.column_type(&definition.data_type)?,
         };
         let mut column = Column::new(table.next_column, name, ty);
         table.next_column += 1;
@@ -280,6 +285,14 @@ impl Ddl<'_> {
         Ok((column, constraints))
     }
 
+    /// The type that a statement names for a column.
+    pub(super) fn column_type(&self, named: &DataType) -> SqlResult<Type> {
+        let ty = self.binder().data_type(named)?;
+        self.require_type_name(ty.oid)?;
+        self.require_type(ty.oid)?;
+        Ok(ty)
+    }
+
     /// A default must fit the type of its column.
     pub(super) fn check_default(&self, expr: &ast::Expr, column: &Column) -> SqlResult<()> {
         let mut binder = self.binder();
@@ -318,10 +331,12 @@ impl Ddl<'_> {
         column: &mut Column,
         options: &[ast::SequenceOptions],
     ) -> SqlResult<()> {
+        self.require_create(table.schema)?;
         let name = self.free_name(table, std::slice::from_ref(&column.name), "seq");
         let mut sequence = self
             .sequence(table.schema, name, column.ty.oid.into(), options)
             .await?;
+        sequence.owner.clone_from(&table.owner);
         sequence.owned_by = Some((table.oid, column.id));
         column.default = Some(format!("nextval('{}'::regclass)", sequence.oid.0));
         column.not_null = true;
@@ -335,13 +350,16 @@ impl Ddl<'_> {
         query: &ast::Query,
         create: &ast::CreateTable,
     ) -> SqlResult<&'static str> {
-        let bound = self.binder().query(query)?;
+        let has_data = !matches!(create.with_data, Some(ast::WithData { data: false, .. }));
+        let checks = if has_data { Checks::All } else { Checks::Names };
+        let bound = self.binder().checking(checks).query(query)?;
         let names = create
             .columns
             .iter()
             .map(|column| Some(ident(&column.name)))
             .chain(std::iter::repeat(None));
         for (column, name) in bound.columns.iter().zip(names) {
+            self.require_type(column.ty.oid)?;
             let id = table.next_column;
             table.next_column += 1;
             table.columns.push(Column::new(
@@ -352,7 +370,7 @@ impl Ddl<'_> {
         }
         self.add_hidden_key(&mut table).await?;
         self.put(Object::Table(table.clone()));
-        if matches!(create.with_data, Some(ast::WithData { data: false, .. })) {
+        if !has_data {
             return Ok("CREATE TABLE AS");
         }
         let plan = crate::planner::optimize(bound.plan);

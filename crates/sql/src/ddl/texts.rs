@@ -48,7 +48,7 @@ impl Ddl<'_> {
                         continue;
                     }
                     let query = views::renamed(&self.before, &self.catalog, self.context, old);
-                    // A view that does not work, for example without privileges, stays as it is.
+                    // A view that does not work stays as it is.
                     let Ok(query) = query else { continue };
                     let mut now = now.clone();
                     now.query = query;
@@ -62,7 +62,6 @@ impl Ddl<'_> {
                 _ => continue,
             };
             if changed != **now {
-                self.permitted.insert(changed.oid());
                 self.put(changed);
             }
         }

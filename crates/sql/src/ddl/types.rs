@@ -9,6 +9,7 @@ use super::{Ddl, shortened};
 use crate::bind::{ident, object_name};
 use crate::catalog::{EnumType, Object};
 use crate::error::state;
+use crate::privileges::Acl;
 use crate::{Oid, SqlError, SqlResult};
 
 /// The distance of the places of labels, so that others fit between them.
@@ -24,12 +25,7 @@ impl Ddl<'_> {
             return Err(SqlError::unsupported("a type that is no enum"));
         };
         let (schema, name) = self.new_name(name)?;
-        if self.catalog.type_in(schema, &name).is_some() {
-            return Err(SqlError::new(
-                state::DUPLICATE_OBJECT,
-                format!("type \"{name}\" already exists"),
-            ));
-        }
+        self.check_type_name(schema, &name)?;
         let mut all: Vec<(i64, String)> = Vec::new();
         for (place, label) in (0..).step_by(1 << 32).zip(labels) {
             if all.iter().any(|(_, known)| *known == label.value) {
@@ -46,6 +42,7 @@ impl Ddl<'_> {
             name,
             owner: self.context.user.clone(),
             labels: all,
+            acl: Acl::default(),
         }));
         Ok("CREATE TYPE")
     }
@@ -54,6 +51,7 @@ impl Ddl<'_> {
         let ty = self
             .binder()
             .data_type(&ast::DataType::Custom(name.clone(), Vec::new()))?;
+        self.require_type_name(ty.oid)?;
         self.catalog.enum_type(ty.oid).cloned().ok_or_else(|| {
             SqlError::new(
                 state::WRONG_OBJECT_TYPE,
@@ -62,10 +60,20 @@ impl Ddl<'_> {
         })
     }
 
+    /// The enum with this name, which the user must own.
+    pub(super) fn owned_enum(&self, name: &ObjectName) -> SqlResult<EnumType> {
+        let found = self.enum_named(name)?;
+        self.require_owner(found.oid)?;
+        Ok(found)
+    }
+
     pub(super) fn alter_type(&mut self, alter: &ast::AlterType) -> SqlResult<&'static str> {
-        let mut found = self.enum_named(&alter.name)?;
+        let mut found = self.owned_enum(&alter.name)?;
         match &alter.operation {
-            AlterTypeOperation::Rename(rename) => found.name = shortened(&ident(&rename.new_name)),
+            AlterTypeOperation::Rename(rename) => {
+                self.rename(&Object::Enum(found), shortened(&ident(&rename.new_name)))?;
+                return Ok("ALTER TYPE");
+            }
             AlterTypeOperation::AddValue(add) => {
                 let label = &add.value.value;
                 if found.labels.iter().any(|(_, known)| known == label) {
@@ -134,19 +142,23 @@ impl Ddl<'_> {
     }
 
     pub(super) fn alter_schema(&mut self, alter: &ast::AlterSchema) -> SqlResult<&'static str> {
-        let oid = self.catalog.schema(&object_name(&alter.name).1)?;
-        let Some(Object::Schema(schema)) = self.catalog.object(oid).map(|object| &**object) else {
-            return Err(SqlError::internal("a schema that is none"));
-        };
-        let mut schema = schema.clone();
+        let oid = self.owned_schema(&alter.name)?;
         for operation in &alter.operations {
+            let Some(schema) = self.catalog.object(oid).cloned() else {
+                break;
+            };
+            // Sessions know their temporary schemas by the name and the owner.
+            if self.catalog.is_temporary_schema(oid) {
+                return Err(SqlError::unsupported("ALTER SCHEMA for a temporary schema"));
+            }
             match operation {
-                AlterSchemaOperation::Rename { name } => schema.name = shortened(&object_name(name).1),
-                AlterSchemaOperation::OwnerTo { owner } => schema.owner = owner.to_string(),
+                AlterSchemaOperation::Rename { name } => {
+                    self.rename(&schema, shortened(&object_name(name).1))?
+                }
+                AlterSchemaOperation::OwnerTo { owner } => self.give_to(&schema, owner)?,
                 _ => return Err(SqlError::unsupported("this form of ALTER SCHEMA")),
             }
         }
-        self.put(Object::Schema(schema));
         Ok("ALTER SCHEMA")
     }
 
@@ -156,24 +168,10 @@ impl Ddl<'_> {
         operation: &AlterIndexOperation,
     ) -> SqlResult<&'static str> {
         let AlterIndexOperation::RenameIndex { index_name } = operation;
-        let (schema, bare) = object_name(name);
         let new = shortened(&object_name(index_name).1);
-        let schemas = match schema {
-            Some(schema) => vec![self.catalog.schema_for(&schema, self.context)?],
-            None => self.search_path.to_vec(),
-        };
-        let found = schemas
-            .iter()
-            .find_map(|schema| self.catalog.relation_in(*schema, &bare));
-        let found = found.and_then(|oid| self.catalog.index(oid));
-        let Some((table, index)) = found.map(|(table, index)| (table.clone(), index.oid)) else {
-            return Err(SqlError::new(
-                state::UNDEFINED_TABLE,
-                format!("relation \"{bare}\" does not exist"),
-            ));
-        };
+        let (mut table, index) = self.owned_index(name)?;
+        self.require_create(table.schema)?;
         self.exists(table.schema, &new, false)?;
-        let mut table = table;
         if let Some(index) = table.indexes.iter_mut().find(|found| found.oid == index) {
             index.name = new;
         }
@@ -192,7 +190,7 @@ impl Ddl<'_> {
             CommentObject::Column => {
                 let mut parts = name.0.clone();
                 let column = parts.pop().map(|part| part.to_string()).unwrap_or_default();
-                let table = self.binder().table(&ObjectName(parts))?;
+                let table = self.owned_table(&ObjectName(parts))?;
                 let place = self.binder().place(&table, column.trim_matches('"'))?;
                 let mut table = (*table).clone();
                 if let Some(column) = table.columns.get_mut(place) {
@@ -201,35 +199,23 @@ impl Ddl<'_> {
                 self.put(Object::Table(table));
             }
             CommentObject::Schema => {
-                let oid = self.catalog.schema(&object_name(name).1)?;
+                let oid = self.owned_schema(name)?;
                 self.change(oid, |object| object.set_comment(comment));
             }
             CommentObject::Table | CommentObject::View | CommentObject::Sequence => {
-                let (schema, bare) = object_name(name);
-                let found = match self.binder().find_relation(schema.as_deref(), &bare)? {
-                    Some(crate::bind::Found::Object(object)) => object.oid(),
-                    _ => {
-                        let what = format!("relation \"{bare}\" does not exist");
-                        return Err(SqlError::new(state::UNDEFINED_TABLE, what));
-                    }
-                };
-                self.change(found, |object| object.set_comment(comment));
+                if let Some(found) = self.owned_relation(name, false)? {
+                    self.change(found.oid(), |object| object.set_comment(comment));
+                }
             }
             CommentObject::Index => {
-                let (schema, bare) = object_name(name);
-                let schemas = match schema {
-                    Some(schema) => vec![self.catalog.schema_for(&schema, self.context)?],
-                    None => self.search_path.to_vec(),
-                };
-                let found = schemas
-                    .iter()
-                    .find_map(|schema| self.catalog.relation_in(*schema, &bare));
-                let found = found.and_then(|oid| Some((self.catalog.index(oid)?.0.clone(), oid)));
-                let (table, oid) = found.ok_or_else(|| {
-                    let what = format!("relation \"{bare}\" does not exist");
-                    SqlError::new(state::UNDEFINED_TABLE, what)
-                })?;
+                let (table, oid) = self.owned_index(name)?;
                 self.comment_on_part(table, oid, false, comment);
+            }
+            CommentObject::Type => {
+                // Dumps also comment on kinds of types that do not exist here.
+                if let Some(oid) = self.in_path(name, crate::catalog::Catalog::type_in)? {
+                    self.require_owner(oid)?;
+                }
             }
             // Comments on other objects have no effect on data, and dumps are full of them.
             _ => {}

@@ -135,9 +135,9 @@ impl Engine {
     }
 
     /// Whether there is a job for an index.
-    async fn has_job(&self, index: Oid) -> SqlResult<bool> {
+    async fn job(&self, index: Oid) -> SqlResult<Option<Job>> {
         let open = self.open(Begin::default()).await?;
-        Ok(Job::load(&*open.txn, index).await?.is_some())
+        Job::load(&*open.txn, index).await
     }
 
     /// How many rows a table has, if the store can count them.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::catalog::{Catalog, Table, keys};
 use crate::encoding::key::take;
 use crate::error::ErrorNames;
-use crate::execute::{add_labels, shown};
+use crate::execute::{add_labels, may_read, shown};
 use crate::expr::Env;
 use crate::{Context, SqlError};
 
@@ -62,8 +62,12 @@ fn is_schema(key: &[u8]) -> bool {
     }
 }
 
-/// The columns and values of a key, as in `Key (id)=(1)`. `None`: they mean nothing to users.
+/// The columns and values of a key, as in `Key (id)=(1)`. `None`: they mean nothing to users, or
+/// this one may not read them.
 fn row(table: &Table, key: &[u8], env: &Env) -> Option<String> {
+    if !may_read(table, env) {
+        return None;
+    }
     let index = table.indexes.iter().find(|index| {
         let prefix = keys::index(table.storage, index.id);
         key.starts_with(&prefix)

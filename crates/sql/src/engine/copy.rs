@@ -175,7 +175,9 @@ impl EngineSession {
         let context = self.context.clone();
         let catalog = self.transaction().await?.catalog.clone();
         let path = self.search_path(&catalog);
-        let table = Binder::new(&catalog, &context, &path, "", Vec::new()).table(name)?;
+        let mut binder = Binder::new(&catalog, &context, &path, "", Vec::new());
+        let table = binder.table(name)?;
+        binder.require(table.oid, Privilege::Insert)?;
         let open = self.transaction().await?;
         open.load_ahead(&table, is_large).await
     }

@@ -13,15 +13,16 @@ use futures::future::BoxFuture;
 
 use super::client::EngineSession;
 use super::{Engine, Options};
-use crate::catalog::databases::{exists, unknown};
-use crate::catalog::{Database, keys};
+use crate::catalog::databases::{FIRST, MAINTENANCE, unknown};
+use crate::catalog::{Catalog, Database, keys};
+use crate::ddl::apply_options;
 use crate::error::state;
+use crate::privileges::{Protected, refusal};
 use crate::session::TransactionStatus;
 use crate::store::{Begin, Hop, KeyValue, Outcome, Pages, Scan, Store, Transaction};
-use crate::{SqlError, SqlResult};
+use crate::syntax::DatabaseOptions;
+use crate::{Context, SqlError, SqlResult};
 
-/// Another name of the first database, because many programs connect to it to create theirs.
-const MAINTENANCE: &str = "postgres";
 /// How often a change is tried while others change databases, too.
 const ATTEMPTS: usize = 100;
 
@@ -112,7 +113,9 @@ impl Engines {
                 ..self.first.options.clone()
             };
             let (clock, directory) = (self.first.clock.clone(), self.first.directory.clone());
-            Engine::with_users(Arc::new(store), clock, options, directory)
+            let engine = Engine::with_users(Arc::new(store), clock, options, directory);
+            engine.learn(&Arc::new(Catalog::unread(database.clone())));
+            engine
         };
         others.entry(database.number).or_insert_with(open).clone()
     }
@@ -120,63 +123,69 @@ impl Engines {
 
 /// A change of the databases.
 enum Change<'a> {
-    Create { name: &'a str, owner: &'a str },
-    Drop { name: &'a str, if_exists: bool },
+    Create(&'a Database),
+    Drop {
+        name: &'a str,
+        if_exists: bool,
+        context: &'a Context,
+    },
 }
 
 impl Change<'_> {
     async fn apply(&self, txn: &dyn Transaction) -> SqlResult<()> {
-        match *self {
-            Self::Create { name, owner } => Database::create(txn, name, owner).await,
-            Self::Drop { name, if_exists } => match Database::find(txn, name, true).await? {
-                Some(database) => database.remove(txn).await,
-                None if if_exists => Ok(()),
-                None => Err(unknown(name)),
-            },
-        }
+        let (name, if_exists, context) = match *self {
+            Self::Create(database) => return database.clone().add(txn).await,
+            Self::Drop {
+                name,
+                if_exists,
+                context,
+            } => (name, if_exists, context),
+        };
+        let Some(database) = Database::named(txn, name, true).await? else {
+            return if if_exists { Ok(()) } else { Err(unknown(name)) };
+        };
+        Protected::database(&database).require_owner(context)?;
+        let what = match name {
+            _ if name == context.database => "cannot drop the currently open database",
+            FIRST | MAINTENANCE => "cannot drop the first database of a cluster",
+            _ => return database.remove(txn).await,
+        };
+        Err(SqlError::new(state::OBJECT_IN_USE, what))
     }
 }
 
 impl EngineSession {
     /// CREATE DATABASE.
-    pub(super) async fn create_database(&mut self, name: &str) -> SqlResult<()> {
+    pub(super) async fn create_database(&mut self, name: &str, options: &DatabaseOptions) -> SqlResult<()> {
         self.check_database_change("CREATE DATABASE")?;
-        if self.is_first(name) {
-            return Err(exists(name));
+        let (engine, context) = (self.engine.clone(), self.context.clone());
+        if !context.roles.is_superuser(&context.user) {
+            return Err(
+                refusal(&context, "permission denied to create database".to_owned())
+                    .hint("Administrators of the cluster may create databases."),
+            );
         }
-        let (engine, owner) = (self.engine.clone(), self.context.user.clone());
-        engine
-            .change_databases(Change::Create { name, owner: &owner })
-            .await
+        let mut database = Database::new(name, &context.user);
+        apply_options(&mut database, options, &context)?;
+        engine.change_databases(Change::Create(&database)).await
     }
 
     /// DROP DATABASE.
     pub(super) async fn drop_database(&mut self, name: &str, if_exists: bool) -> SqlResult<()> {
         self.check_database_change("DROP DATABASE")?;
-        if name == self.engine.options.database || self.is_first(name) {
-            let what = match name == self.engine.options.database {
-                true => "cannot drop the currently open database",
-                false => "cannot drop the first database of a cluster",
-            };
-            return Err(SqlError::new(state::OBJECT_IN_USE, what));
-        }
-        let engine = self.engine.clone();
-        engine.change_databases(Change::Drop { name, if_exists }).await
-    }
-
-    fn is_first(&self, name: &str) -> bool {
-        [MAINTENANCE, Options::default().database.as_str()].contains(&name)
+        let (engine, context) = (self.engine.clone(), self.context.clone());
+        let change = Change::Drop {
+            name,
+            if_exists,
+            context: &context,
+        };
+        engine.change_databases(change).await
     }
 
     fn check_database_change(&self, what: &str) -> SqlResult<()> {
         if self.status != TransactionStatus::Idle {
             let what = format!("{what} cannot run inside a transaction block");
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
-        }
-        if !self.context.roles.is_superuser(&self.context.user) {
-            let what = format!("permission denied for {what}");
-            return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
-                .hint("Administrators of the cluster may create and drop databases."));
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use super::plans::bind;
 use super::statement::{Kind, ends_transaction};
 use super::transaction::failed;
 use super::utility::text_column;
-use crate::bind::{Binder, ident};
+use crate::bind::{Binder, Checks, ident};
 use crate::plan::QueryColumn;
 use crate::session::{Prepared, ResultColumn, Statement, TransactionStatus};
 use crate::syntax::Extension;
@@ -71,7 +71,9 @@ impl EngineSession {
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
         let (parameters, columns) = {
-            let mut binder = Binder::new(&catalog, &self.context, &search_path, &statement.text, known);
+            // Each execution checks the privileges that it needs.
+            let binder = Binder::new(&catalog, &self.context, &search_path, &statement.text, known);
+            let mut binder = binder.checking(Checks::Names);
             let query = bind(&mut binder, tree)?;
             let parameters = binder
                 .params

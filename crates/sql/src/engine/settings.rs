@@ -223,6 +223,11 @@ impl Settings {
             return Err(SqlError::new("55P02", what));
         }
         let value = match (value, key.as_str()) {
+            (Some(value), "session_authorization") if value != context.user => {
+                return Err(
+                    SqlError::unsupported("changing the user of a session").hint("Log in as the other user.")
+                );
+            }
             (Some(value), "timezone") => {
                 let (zone, shown) = time_zone(value).ok_or_else(|| invalid("TimeZone", value))?;
                 context.time_zone = zone;

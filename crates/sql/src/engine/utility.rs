@@ -13,6 +13,7 @@ use super::transaction::Checksum;
 use crate::bind::{ident, object_name};
 use crate::error::state;
 use crate::execute::produce;
+use crate::privileges::refusal;
 use crate::session::{Execution, Notice, Prepared, ResultColumn, Session, Statement};
 use crate::syntax::Extension;
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -250,14 +251,21 @@ impl EngineSession {
                 self.set_constraints(names, *is_deferred).await?;
                 Ok(Some(Execution::Done("SET CONSTRAINTS".to_owned())))
             }
-            Extension::CreateDatabase(name) => {
-                self.create_database(&ident(name)).await?;
+            Extension::CreateDatabase(name, options) => {
+                self.create_database(&ident(name), options).await?;
                 Ok(Some(Execution::Done("CREATE DATABASE".to_owned())))
             }
             Extension::DropDatabase { name, if_exists } => {
                 self.drop_database(&ident(name), *if_exists).await?;
                 Ok(Some(Execution::Done("DROP DATABASE".to_owned())))
             }
+            Extension::Checkpoint if self.context.roles.is_superuser(&self.context.user) => {
+                Ok(Some(Execution::Done("CHECKPOINT".to_owned())))
+            }
+            Extension::Checkpoint => Err(refusal(
+                &self.context,
+                "must be superuser to do CHECKPOINT".to_owned(),
+            )),
             Extension::Nothing(tag) => Ok(Some(Execution::Done((*tag).to_owned()))),
             Extension::Missing(missing) => {
                 let (tag, error) = missing.run()?;

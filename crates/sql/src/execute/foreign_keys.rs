@@ -473,6 +473,9 @@ impl Run {
 }
 
 fn named(table: &Table, ids: &[u32], values: &Row, env: &Env) -> String {
+    if !super::may_read(table, env) {
+        return "Key".to_owned();
+    }
     let (mut names, mut shown_values) = (Vec::new(), Vec::new());
     for (id, value) in ids.iter().zip(values) {
         if let Some(column) = table.columns.iter().find(|column| column.id == *id) {

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Run;
+use super::access::check_privilege;
 use crate::catalog::{Object, Sequence, keys};
 use crate::error::state;
 use crate::expr::Env;
-use crate::privileges::{self, Privilege};
 use crate::store::{Begin, Store};
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -319,34 +319,5 @@ impl Run {
             state.current.insert(oid, value)
         });
         Ok(Datum::Int8(value))
-    }
-}
-
-/// Refuses users without a privilege for the sequence. Who may insert into a table may take values
-/// for its columns.
-fn check_privilege(function: &str, sequence: Option<&Object>, env: &Env) -> SqlResult<()> {
-    let context = &env.context;
-    let Some(object) = sequence.filter(|_| !context.roles.is_open()) else {
-        return Ok(());
-    };
-    let needed: &[Privilege] = match function {
-        "nextval" => &[Privilege::Usage, Privilege::Update],
-        "setval" => &[Privilege::Update],
-        _ => &[Privilege::Usage, Privilege::Select],
-    };
-    let fills_table = match object {
-        Object::Sequence(sequence) if function == "nextval" => sequence.owned_by.is_some_and(|(table, _)| {
-            privileges::context_may(context, &env.catalog, table, Privilege::Insert)
-        }),
-        _ => false,
-    };
-    let may = |privilege: &Privilege| privileges::may(&context.roles, &context.user, object, *privilege);
-    match fills_table || needed.iter().any(may) {
-        true => Ok(()),
-        false => Err(privileges::denied(
-            context,
-            object,
-            needed.first().copied().unwrap_or(Privilege::Usage),
-        )),
     }
 }

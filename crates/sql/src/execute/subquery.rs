@@ -69,6 +69,9 @@ impl Run {
         if let SubqueryKind::Advisory(name, args) = &subquery.kind {
             return self.advisory(name, &eval_all(args, row, env)?).await;
         }
+        if let SubqueryKind::DatabasePrivilege(args) = &subquery.kind {
+            return Box::pin(self.has_database_privilege(&eval_all(args, row, env)?, env)).await;
+        }
         if let SubqueryKind::Outcome(token) = &subquery.kind {
             return self.outcome(&eval_all(token, row, env)?).await;
         }

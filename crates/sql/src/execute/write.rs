@@ -8,8 +8,9 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_types::mutation::{Rule, is_broken};
 
+use super::access::{failing_row, may_read};
 use super::claims::Claims;
-use super::duplicates::{key_text, shown};
+use super::duplicates::key_text;
 use super::foreign_keys::PendingCheck;
 use super::rows::{Entry, decode, entries, row_key_of};
 use super::{Run, eval_all};
@@ -169,9 +170,7 @@ impl<'r> Writer<'r> {
                     column: Some(column.name.clone()),
                     ..self.names(None)
                 };
-                return Err(SqlError::new(state::NOT_NULL_VIOLATION, what)
-                    .detail(self.failing(row))
-                    .names(names));
+                return Err(self.failing(state::NOT_NULL_VIOLATION, what, row).names(names));
             }
         }
         for (name, condition) in &self.rules.checks {
@@ -181,8 +180,8 @@ impl<'r> Writer<'r> {
                     "new row for relation \"{}\" violates check constraint \"{name}\"",
                     self.table.name
                 );
-                return Err(SqlError::new(state::CHECK_VIOLATION, what)
-                    .detail(self.failing(row))
+                return Err(self
+                    .failing(state::CHECK_VIOLATION, what, row)
                     .names(self.names(Some(name))));
             }
         }
@@ -198,17 +197,10 @@ impl<'r> Writer<'r> {
         }
     }
 
-    fn failing(&self, row: &Row) -> String {
-        let columns = self
-            .table
-            .columns
-            .iter()
-            .zip(row)
-            .filter(|(column, _)| !column.is_hidden);
-        let shown: Vec<String> = columns
-            .map(|(column, value)| shown(value, column.ty, &self.env))
-            .collect();
-        format!("Failing row contains ({}).", shown.join(", "))
+    fn failing(&self, code: &'static str, what: String, row: &Row) -> SqlError {
+        let mut error = SqlError::new(code, what);
+        error.detail = failing_row(&self.table, row, &self.rules.assigned, &self.env);
+        error
     }
 
     /// Inserts rows, and returns those that were written.
@@ -454,10 +446,12 @@ impl<'r> Writer<'r> {
             "duplicate key value violates unique constraint \"{}\"",
             index.name
         );
+        let error = SqlError::new(state::UNIQUE_VIOLATION, what).names(self.names(Some(&index.name)));
+        if !may_read(&self.table, &self.env) {
+            return error;
+        }
         let key = key_text(&self.table, &self.rules, entry.index, row, &self.env);
-        SqlError::new(state::UNIQUE_VIOLATION, what)
-            .detail(format!("Key {key} already exists."))
-            .names(self.names(Some(&index.name)))
+        error.detail(format!("Key {key} already exists."))
     }
 }
 

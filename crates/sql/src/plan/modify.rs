@@ -55,6 +55,9 @@ pub struct TableRules {
     pub checks: Vec<(String, Expr)>,
     /// For each index its columns, and the condition of the rows that are in it.
     pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,
+    /// The places of the columns to which the statement gives values. Errors show only these to a
+    /// user who may not read the table.
+    pub assigned: Vec<usize>,
 }
 
 /// ON CONFLICT.

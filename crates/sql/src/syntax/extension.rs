@@ -7,7 +7,8 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
-use super::database;
+use super::access;
+use super::database::{self, DatabaseOptions};
 use super::missing::{self, Missing};
 
 pub(super) type Parsed<T> = Result<T, ParserError>;
@@ -88,7 +89,15 @@ pub enum Extension {
         is_concurrent: bool,
     },
     /// CREATE DATABASE.
-    CreateDatabase(Ident),
+    CreateDatabase(Ident, DatabaseOptions),
+    /// ALTER DATABASE.
+    AlterDatabase(Ident, DatabaseOptions),
+    /// GRANT or REVOKE for types. The statement names them as if they were tables.
+    OnTypes(Box<Tree>),
+    /// CLUSTER for one table. Rows are always in the order of their primary key.
+    Cluster(ObjectName),
+    /// CHECKPOINT. Every commit is durable.
+    Checkpoint,
     /// DROP DATABASE.
     DropDatabase {
         /// The database.
@@ -113,6 +122,8 @@ pub enum ReindexTarget {
     Schema,
     /// All.
     Database,
+    /// Those of the system's own relations, which have none.
+    System,
 }
 
 /// Which rows of a cursor are meant.
@@ -190,14 +201,16 @@ pub(super) fn parse(parser: &mut Parser<'_>) -> Parsed<Option<Extension>> {
                 None => return parser.maybe_parse(alter_table),
             }
         }
-        // The system's own relations have no indexes.
-        ("REINDEX", "SYSTEM") => nothing(parser, "REINDEX"),
+        ("GRANT" | "REVOKE", _) => return access::on_types(parser),
         ("REINDEX", _) => reindex(parser)?,
         ("CREATE", "DATABASE") => database::create(parser)?,
         ("DROP", "DATABASE") => database::drop(parser)?,
         ("ALTER", "DATABASE") => database::alter(parser)?,
-        ("CHECKPOINT", _) => nothing(parser, "CHECKPOINT"),
-        ("CLUSTER", _) => nothing(parser, "CLUSTER"),
+        ("CHECKPOINT", _) => {
+            skip(parser, 1);
+            Extension::Checkpoint
+        }
+        ("CLUSTER", _) => cluster(parser)?,
         ("VACUUM", _) => nothing(parser, "VACUUM"),
         ("ANALYZE", _) => nothing(parser, "ANALYZE"),
         ("COMMENT", "ON") if word(parser, 2) == "CONSTRAINT" && word(parser, 5) != "DOMAIN" => {
@@ -259,6 +272,24 @@ pub(super) fn nothing(parser: &mut Parser<'_>, tag: &'static str) -> Extension {
     Extension::Nothing(tag)
 }
 
+fn cluster(parser: &mut Parser<'_>) -> Parsed<Extension> {
+    skip(parser, 1);
+    accept(parser, &["VERBOSE"]);
+    if parser.consume_token(&Token::LParen) {
+        while !is_end(parser) && parser.next_token().token != Token::RParen {}
+    }
+    if is_end(parser) {
+        return Ok(Extension::Nothing("CLUSTER"));
+    }
+    let mut table = parser.parse_object_name(false)?;
+    if accept(parser, &["ON"]) {
+        table = parser.parse_object_name(false)?;
+    } else if accept(parser, &["USING"]) {
+        parser.parse_identifier()?;
+    }
+    Ok(Extension::Cluster(table))
+}
+
 fn reindex(parser: &mut Parser<'_>) -> Parsed<Extension> {
     skip(parser, 1);
     let mut is_concurrent = false;
@@ -286,6 +317,7 @@ fn reindex(parser: &mut Parser<'_>) -> Parsed<Extension> {
         "TABLE" => ReindexTarget::Table,
         "SCHEMA" => ReindexTarget::Schema,
         "DATABASE" => ReindexTarget::Database,
+        "SYSTEM" => ReindexTarget::System,
         _ => return parser.expected("INDEX, TABLE, SCHEMA or DATABASE", parser.peek_token()),
     };
     skip(parser, 1);
@@ -320,7 +352,7 @@ fn comment_on_constraint(parser: &mut Parser<'_>) -> Parsed<Extension> {
 }
 
 /// A whole number with its sign.
-fn number(parser: &mut Parser<'_>) -> Parsed<i64> {
+pub(super) fn number(parser: &mut Parser<'_>) -> Parsed<i64> {
     let sign = if parser.consume_token(&Token::Minus) {
         "-"
     } else {

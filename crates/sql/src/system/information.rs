@@ -1,8 +1,9 @@
-//! The rows of `information_schema`.
+//! The rows of `information_schema`. A user sees only what it owns or has privileges for.
 
 use super::{Record, describe, expressions};
 use crate::catalog::{Action, Column, Identity, Object, Table};
 use crate::expr::Env;
+use crate::privileges::{Privilege, held, owns};
 use crate::types::Category;
 use crate::{Datum, Oid, Type};
 
@@ -19,9 +20,38 @@ pub(super) fn records(name: &str) -> fn(&Env) -> Vec<Record> {
         "check_constraints" => check_constraints,
         "views" => views,
         "sequences" => sequences,
-        "table_privileges" | "role_table_grants" => super::roles::table_privileges,
+        "table_privileges" | "role_table_grants" => super::acl::table_privileges,
         _ => |_| Vec::new(),
     }
+}
+
+/// Which privileges let a user see an object that it does not own.
+type Needed = fn(Privilege) -> bool;
+
+const ANY: Needed = |_| true;
+const NONE: Needed = |_| false;
+const BEYOND_SELECT: Needed = |privilege| privilege != Privilege::Select;
+const FOR_COLUMNS: Needed = |privilege| {
+    use Privilege::{Insert, References, Select, Update};
+    [Select, Insert, Update, References].contains(&privilege)
+};
+
+fn is_shown(env: &Env, oid: Oid, needed: Needed) -> bool {
+    let (roles, user) = (&env.context.roles, &env.context.user);
+    env.catalog.object(oid).is_some_and(|object| {
+        (owns(roles, user, object) || held(roles, user, object).0.iter().any(needed))
+            && !env.catalog.is_of_other_session(object.schema(), &env.context)
+    })
+}
+
+fn shown_objects(env: &Env, needed: Needed) -> impl Iterator<Item = &std::sync::Arc<Object>> {
+    env.catalog
+        .objects()
+        .filter(move |object| is_shown(env, object.oid(), needed))
+}
+
+fn shown_tables(env: &Env, needed: Needed) -> impl Iterator<Item = &Table> {
+    shown_objects(env, needed).filter_map(|object| object.as_table())
 }
 
 fn text(value: impl Into<std::sync::Arc<str>>) -> Datum {
@@ -41,7 +71,7 @@ fn database(env: &Env) -> Datum {
 }
 
 fn schemata(env: &Env) -> Vec<Record> {
-    let schemas = env.catalog.objects().filter_map(|object| match &**object {
+    let schemas = shown_objects(env, ANY).filter_map(|object| match &**object {
         Object::Schema(schema) => Some(vec![
             ("catalog_name", database(env)),
             ("schema_name", text(schema.name.as_str())),
@@ -56,7 +86,7 @@ fn schemata(env: &Env) -> Vec<Record> {
 }
 
 fn tables(env: &Env) -> Vec<Record> {
-    let tables = env.catalog.objects().filter_map(|object| {
+    let tables = shown_objects(env, ANY).filter_map(|object| {
         let (kind, is_table) = match &**object {
             Object::Table(_) => ("BASE TABLE", true),
             Object::View(_) => ("VIEW", false),
@@ -173,7 +203,7 @@ fn column(env: &Env, schema: Oid, table: &str, column: &Column, place: usize, is
 
 fn columns(env: &Env) -> Vec<Record> {
     let mut all = Vec::new();
-    for object in env.catalog.objects() {
+    for object in shown_objects(env, FOR_COLUMNS) {
         match &**object {
             Object::Table(table) => {
                 let columns = table.visible().zip(1..);
@@ -227,7 +257,7 @@ fn named(env: &Env, table: &Table, constraint: &str) -> Record {
 
 fn table_constraints(env: &Env) -> Vec<Record> {
     let mut all = Vec::new();
-    for table in env.catalog.tables() {
+    for table in shown_tables(env, BEYOND_SELECT) {
         for (name, kind, _) in constraints(table) {
             let mut record = named(env, table, name);
             let key = table.foreign_keys.iter().find(|key| key.name == name);
@@ -243,7 +273,7 @@ fn table_constraints(env: &Env) -> Vec<Record> {
 
 fn key_column_usage(env: &Env) -> Vec<Record> {
     let mut all = Vec::new();
-    for table in env.catalog.tables() {
+    for table in shown_tables(env, FOR_COLUMNS) {
         for (name, kind, columns) in constraints(table) {
             for (id, place) in columns.iter().zip(1..) {
                 let Some(column) = table.column(*id) else { continue };
@@ -269,7 +299,9 @@ fn constraint_column_usage(env: &Env) -> Vec<Record> {
                 Some(key) => (env.catalog.table(key.to), key.to_columns.clone()),
                 None => (Some(table), columns),
             };
-            let Some(owner) = owner else { continue };
+            let Some(owner) = owner.filter(|owner| is_shown(env, owner.oid, NONE)) else {
+                continue;
+            };
             for column in columns.iter().filter_map(|id| owner.column(*id)) {
                 let mut record = named(env, table, name);
                 record.retain(|(field, _)| !field.starts_with("table_"));
@@ -286,7 +318,7 @@ fn constraint_column_usage(env: &Env) -> Vec<Record> {
 
 fn referential_constraints(env: &Env) -> Vec<Record> {
     let mut all = Vec::new();
-    for table in env.catalog.tables() {
+    for table in shown_tables(env, BEYOND_SELECT) {
         for key in &table.foreign_keys {
             let rule = |action: Action| {
                 text(match action {
@@ -322,7 +354,7 @@ fn referential_constraints(env: &Env) -> Vec<Record> {
 
 fn check_constraints(env: &Env) -> Vec<Record> {
     let mut all = Vec::new();
-    for table in env.catalog.tables() {
+    for table in shown_tables(env, NONE) {
         for check in &table.checks {
             let mut record = named(env, table, &check.name);
             let condition = expressions::shown(env, Some(table), &check.condition, None, false);
@@ -334,16 +366,22 @@ fn check_constraints(env: &Env) -> Vec<Record> {
 }
 
 fn views(env: &Env) -> Vec<Record> {
-    let views = env.catalog.objects().filter_map(|object| match &**object {
+    let views = shown_objects(env, ANY).filter_map(|object| match &**object {
         Object::View(view) => Some(vec![
             ("table_catalog", database(env)),
             ("table_schema", text(env.catalog.schema_name(view.schema))),
             ("table_name", text(view.name.as_str())),
             (
                 "view_definition",
-                text(format!("{};", super::views::definition(env, view, false))),
+                match is_shown(env, view.oid, NONE) {
+                    true => text(format!("{};", super::views::definition(env, view, false))),
+                    false => Datum::Null,
+                },
             ),
-            ("check_option", text("NONE")),
+            (
+                "check_option",
+                text(view.check_option().unwrap_or("none").to_uppercase()),
+            ),
             ("is_updatable", yes(false)),
             ("is_insertable_into", yes(false)),
         ]),
@@ -353,7 +391,7 @@ fn views(env: &Env) -> Vec<Record> {
 }
 
 fn sequences(env: &Env) -> Vec<Record> {
-    let sequences = env.catalog.objects().filter_map(|object| match &**object {
+    let sequences = shown_objects(env, ANY).filter_map(|object| match &**object {
         Object::Sequence(found) => Some(vec![
             ("sequence_catalog", database(env)),
             ("sequence_schema", text(env.catalog.schema_name(found.schema))),

@@ -1,11 +1,10 @@
 //! The rows of `pg_catalog`.
 
-use super::{ARRAY_IN, OWNER, RELATIONS, Record, describe, expressions, int2_array, roles, vector};
+use super::{ARRAY_IN, OWNER, RELATIONS, Record, acl, describe, expressions, int2_array, roles, vector};
 use crate::catalog::{
-    Action, Column, FIRST_OID, ForeignKey, INFORMATION_SCHEMA, Identity, Index, Job, JobState, Object,
-    PG_CATALOG, PUBLIC, Table,
+    Action, Column, Database, FIRST_OID, ForeignKey, INFORMATION_SCHEMA, Identity, Index, Job, JobState,
+    Object, PG_CATALOG, PUBLIC, Table,
 };
-use crate::engine::Options;
 use crate::expr::Env;
 use crate::types::{BUILT_IN, Category};
 use crate::{Datum, Oid, Type};
@@ -14,7 +13,7 @@ use crate::{Datum, Oid, Type};
 pub(super) const PG_CLASS: Oid = Oid(1259);
 const PG_NAMESPACE: Oid = Oid(2615);
 pub(super) const PG_CONSTRAINT: Oid = Oid(2606);
-/// The only database.
+/// The first database.
 const DATABASE: Oid = Oid(5);
 const HEAP: Oid = Oid(2);
 const BTREE: Oid = Oid(403);
@@ -35,6 +34,7 @@ pub(super) fn records(name: &str) -> fn(&Env) -> Vec<Record> {
         "pg_sequence" => sequences,
         "pg_description" => descriptions,
         "pg_database" => databases,
+        "pg_default_acl" => acl::defaults,
         "pg_user" | "pg_shadow" => roles::users,
         "pg_roles" | "pg_authid" => roles::roles,
         "pg_auth_members" => roles::members,
@@ -97,7 +97,7 @@ fn namespaces(env: &Env) -> Vec<Record> {
                 match schema.oid {
                     // Dumps would grant what every server has.
                     PG_CATALOG | INFORMATION_SCHEMA => Datum::Null,
-                    _ => roles::acl(env, object),
+                    _ => acl::of_object(env, object),
                 },
             ),
         ]),
@@ -107,7 +107,7 @@ fn namespaces(env: &Env) -> Vec<Record> {
 }
 
 /// Indexes that users know of.
-pub(super) fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
+pub(crate) fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
     let is_hidden = table.columns.iter().any(|column| column.is_hidden);
     table.indexes.iter().skip(usize::from(is_hidden))
 }
@@ -136,7 +136,7 @@ fn classes(env: &Env) -> Vec<Record> {
             record.push(("relowner", oid(roles::number(env, object.owner()))));
             // An index has none of its own.
             if number == object.oid() {
-                record.push(("relacl", roles::acl(env, object)));
+                record.push(("relacl", acl::of_object(env, object)));
             }
             record
         };
@@ -161,6 +161,14 @@ fn classes(env: &Env) -> Vec<Record> {
             Object::View(view) => {
                 let mut record = class(view.oid, &view.name, view.schema, "v", view.columns.len());
                 record.push(("relhasrules", Datum::Bool(true)));
+                if !view.options.is_empty() {
+                    let options = view
+                        .options
+                        .iter()
+                        .map(|(name, value)| text(format!("{name}={value}")));
+                    let options = crate::value::Array::new(Oid::TEXT, options.collect());
+                    record.push(("reloptions", Datum::Array(options.into())));
+                }
                 all.push(record);
             }
             Object::Sequence(sequence) => {
@@ -281,7 +289,6 @@ fn type_record(number: Oid, name: &str, schema: Oid, length: i16, kind: &str, ca
         ("oid", oid(number)),
         ("typname", text(name)),
         ("typnamespace", oid(schema)),
-        ("typowner", oid(OWNER)),
         ("typlen", Datum::Int2(length)),
         ("typbyval", Datum::Bool((1..=8).contains(&length))),
         ("typtype", text(kind)),
@@ -331,9 +338,13 @@ fn types(env: &Env) -> Vec<Record> {
             all.push(record);
         }
     }
+    all.iter_mut()
+        .for_each(|record| record.push(("typowner", oid(OWNER))));
     for object in env.catalog.objects() {
         if let Object::Enum(found) = &**object {
+            let owner = ("typowner", oid(roles::number(env, &found.owner)));
             let mut record = type_record(found.oid, &found.name, found.schema, 4, "e", "E");
+            record.extend([owner.clone(), ("typacl", acl::of_object(env, object))]);
             record.push(("typarray", oid(found.array)));
             all.push(record);
             let mut record = type_record(
@@ -344,7 +355,7 @@ fn types(env: &Env) -> Vec<Record> {
                 "b",
                 "A",
             );
-            record.push(("typelem", oid(found.oid)));
+            record.extend([owner, ("typelem", oid(found.oid))]);
             all.push(record);
         }
     }
@@ -586,27 +597,36 @@ fn descriptions(env: &Env) -> Vec<Record> {
     all
 }
 
+/// The number of a database in `pg_database`.
+pub(super) fn database_number(database: &Database) -> Oid {
+    match database.number {
+        0 => DATABASE,
+        number => Oid(FIRST_OID + number),
+    }
+}
+
 fn databases(env: &Env) -> Vec<Record> {
-    let record = |number: Oid, name: &str, owner: Oid| {
+    let record = |database: &Database| {
+        let owner = match database.owner.as_str() {
+            crate::privileges::DATABASE_OWNER => OWNER,
+            owner => roles::number(env, owner),
+        };
+        let limit = database.connection_limit.and_then(|limit| limit.try_into().ok());
         vec![
-            ("oid", oid(number)),
-            ("datname", text(name)),
+            ("oid", oid(database_number(database))),
+            ("datname", text(database.name.as_str())),
             ("datdba", oid(owner)),
             ("encoding", Datum::Int4(6)),
             ("datlocprovider", text("c")),
-            ("datallowconn", Datum::Bool(true)),
-            ("datconnlimit", Datum::Int4(-1)),
+            ("datallowconn", Datum::Bool(database.allows_connections)),
+            ("datconnlimit", Datum::Int4(limit.unwrap_or(-1))),
             ("dattablespace", oid(Oid(1663))),
             ("datcollate", text("C")),
             ("datctype", text("C.UTF-8")),
+            ("datacl", acl::of_database(env, database)),
         ]
     };
-    let first = record(DATABASE, &Options::default().database, OWNER);
-    let others = env.catalog.databases.iter().map(|database| {
-        let owner = roles::number(env, &database.owner);
-        record(Oid(FIRST_OID + database.number), &database.name, owner)
-    });
-    std::iter::once(first).chain(others).collect()
+    env.catalog.databases.iter().map(record).collect()
 }
 
 fn settings(env: &Env) -> Vec<Record> {

@@ -8,15 +8,13 @@ use super::functions::find_relation;
 use super::{DATABASE_OWNER, OWNER, Record, SystemFunction};
 use crate::bind::Binder;
 use crate::bind::registry::REGISTRY;
-use crate::catalog::{Object, PG_CATALOG};
+use crate::catalog::Database;
+use crate::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use crate::error::state;
 use crate::expr::Env;
-use crate::privileges::{Acl, Granted, PUBLIC, Privilege, Privileges, held};
+use crate::privileges::{DATABASE_OWNER as DATABASE_OWNER_NAME, Privilege, Protected};
 use crate::value::Array;
 use crate::{Datum, Oid, SqlError, SqlResult};
-
-/// The name of the role that owns the built-in schemas.
-const DATABASE_OWNER_NAME: &str = "pg_database_owner";
 
 /// The number of a user or role. The cluster knows them by their names, so it is computed from the
 /// name. Without users, there is one role for everyone.
@@ -109,39 +107,6 @@ pub(super) fn shown_owner<'a>(env: &'a Env, owner: &'a str) -> &'a str {
     }
 }
 
-/// The entries of an object, with the owner's, as PostgreSQL lists them.
-fn entries(env: &Env, object: &Object) -> Vec<Granted> {
-    let Some(acl) = object.acl().filter(|acl| !acl.is_empty()) else {
-        return Vec::new();
-    };
-    let all = Privileges::of(object);
-    let shown = shown_owner(env, object.owner());
-    let own = Granted {
-        to: shown.to_owned(),
-        by: shown.to_owned(),
-        privileges: all,
-        grantable: Privileges::default(),
-    };
-    let Acl(granted) = acl;
-    let granted = granted.iter().cloned().map(|mut entry| {
-        if entry.by == object.owner() {
-            shown.clone_into(&mut entry.by);
-        }
-        entry
-    });
-    [own].into_iter().chain(granted).collect()
-}
-
-/// The access control list of an object; NULL if nothing was granted.
-pub(super) fn acl(env: &Env, object: &Object) -> Datum {
-    let entries = entries(env, object);
-    if entries.is_empty() {
-        return Datum::Null;
-    }
-    let values = entries.iter().map(|entry| text(entry.to_string())).collect();
-    Datum::Array(std::sync::Arc::new(Array::new(Oid::ACLITEM, values)))
-}
-
 /// acldefault(): the privileges for a kind of object if nothing was granted. `pg_dump` writes only
 /// what differs from them.
 pub(super) fn default_acl(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
@@ -163,34 +128,6 @@ pub(super) fn default_acl(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let values = values.map(|(to, letters)| text(format!("{to}={letters}/{owner}")));
     let array = Array::new(Oid::ACLITEM, values.collect());
     Ok(Datum::Array(std::sync::Arc::new(array)))
-}
-
-/// information_schema.table_privileges
-pub(super) fn table_privileges(env: &Env) -> Vec<Record> {
-    let mut all = Vec::new();
-    for object in env.catalog.objects() {
-        if !matches!(&**object, Object::Table(_) | Object::View(_)) {
-            continue;
-        }
-        for entry in entries(env, object) {
-            let grantee = if entry.to == PUBLIC { "PUBLIC" } else { &entry.to };
-            for privilege in entry.privileges.iter() {
-                let is_grantable =
-                    entry.grantable.has(privilege) || entry.to == shown_owner(env, object.owner());
-                all.push(vec![
-                    ("grantor", text(entry.by.as_str())),
-                    ("grantee", text(grantee)),
-                    ("table_catalog", text(env.context.database.as_str())),
-                    ("table_schema", text(env.catalog.schema_name(object.schema()))),
-                    ("table_name", text(object.name())),
-                    ("privilege_type", text(privilege.name())),
-                    ("is_grantable", text(if is_grantable { "YES" } else { "NO" })),
-                    ("with_hierarchy", text("NO")),
-                ]);
-            }
-        }
-    }
-    all
 }
 
 const fn function(name: &'static str, args: &'static [Oid], call: Call) -> SystemFunction {
@@ -228,8 +165,6 @@ pub(super) static FUNCTIONS: &[SystemFunction] = &[
     function("has_sequence_privilege", USER_OBJECT, of_relation),
     function("has_schema_privilege", OBJECT, of_schema),
     function("has_schema_privilege", USER_OBJECT, of_schema),
-    function("has_database_privilege", OBJECT, of_database),
-    function("has_database_privilege", USER_OBJECT, of_database),
     function("has_function_privilege", OBJECT, of_function),
     function("has_function_privilege", USER_OBJECT, of_function),
     function("has_type_privilege", OBJECT, of_type),
@@ -258,7 +193,10 @@ fn role<'a>(env: &'a Env, named: &'a Datum) -> SqlResult<&'a str> {
         other => {
             let name = other.as_text().unwrap_or_default();
             let roles = &env.context.roles;
-            match roles.is_open() || name == "public" || roles.get(name).is_some() {
+            match roles.is_open()
+                || ["public", DATABASE_OWNER_NAME].contains(&name)
+                || roles.get(name).is_some()
+            {
                 true => Ok(name),
                 false => Err(unknown(name)),
             }
@@ -267,8 +205,8 @@ fn role<'a>(env: &'a Env, named: &'a Datum) -> SqlResult<&'a str> {
 }
 
 /// Whether the user has one of the privileges, which are separated by commas.
-fn has_one(env: &Env, user: &str, object: &Object, privileges: &str) -> SqlResult<Datum> {
-    let (own, grantable) = held(&env.context.roles, user, object);
+fn has_one(env: &Env, user: &str, object: Protected<'_>, privileges: &str) -> SqlResult<Datum> {
+    let (own, grantable) = object.held(&env.context.roles, user);
     let mut has = false;
     for text in privileges.split(',').map(str::trim) {
         let upper = text.to_uppercase();
@@ -300,12 +238,14 @@ fn of_relation(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         }
     };
     match env.catalog.object(oid) {
-        Some(object) => has_one(env, user, object, privileges),
-        // Everyone may read system relations.
-        None if super::RELATIONS.iter().any(|relation| relation.oid == oid.0) => {
-            Ok(Datum::Bool(privileges.to_uppercase().contains("SELECT")))
+        Some(object) => has_one(env, user, Protected::object(object), privileges),
+        None => {
+            let relation = super::RELATIONS.iter().find(|relation| relation.oid == oid.0);
+            Ok(relation.map_or(Datum::Null, |relation| {
+                let may_read = !relation.is_restricted() || env.context.roles.is_superuser(user);
+                Datum::Bool(may_read && privileges.to_uppercase().contains("SELECT"))
+            }))
         }
-        None => Ok(Datum::Null),
     }
 }
 
@@ -318,30 +258,44 @@ fn of_schema(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         other => env.catalog.schema(other.as_text().unwrap_or_default())?,
     };
     match env.catalog.object(oid) {
-        Some(object) => has_one(env, user, object, privileges),
+        Some(object) => has_one(env, user, Protected::object(object), privileges),
         None => Ok(Datum::Null),
     }
 }
 
-/// Everyone may connect and create temporary tables. Who may create schemas is kept with the schema
-/// pg_catalog.
-fn of_database(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let Some((user, _, privileges)) = parts(env, args)? else {
+/// The function of this name. Unlike the others, it needs the records of all databases.
+pub(crate) fn has_database_privilege(env: &Env, databases: &[Database], args: &[Datum]) -> SqlResult<Datum> {
+    if args.iter().any(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    let Some((user, object, privileges)) = parts(env, args)? else {
         return Ok(Datum::Null);
     };
-    let upper = privileges.to_uppercase();
-    let is_free = |text: &str| ["CONNECT", "TEMPORARY", "TEMP"].contains(&text.trim());
-    match env.catalog.object(PG_CATALOG) {
-        Some(object) if !upper.split(',').any(is_free) => has_one(env, user, object, privileges),
-        _ => Ok(Datum::Bool(true)),
-    }
+    let mut all = databases.iter();
+    let found = match object {
+        Datum::Oid(oid) => all.find(|database| super::relations::database_number(database) == *oid),
+        other => {
+            let name = other.as_text().unwrap_or_default();
+            let name = if name == MAINTENANCE { FIRST } else { name };
+            Some(
+                all.find(|database| database.name == name)
+                    .ok_or_else(|| unknown(name))?,
+            )
+        }
+    };
+    found.map_or(Ok(Datum::Null), |found| {
+        has_one(env, user, Protected::database(found), privileges)
+    })
 }
 
 fn has_role(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let Some((user, of, _)) = parts(env, args)? else {
         return Ok(Datum::Null);
     };
-    let of = role(env, of)?;
+    let of = match role(env, of)? {
+        DATABASE_OWNER_NAME => &env.catalog.database.owner,
+        of => of,
+    };
     let roles = &env.context.roles;
     Ok(Datum::Bool(roles.is_superuser(user) || roles.has(user, of)))
 }
@@ -355,7 +309,7 @@ fn of_function(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         Datum::Oid(_) => {}
         other => find_function(env, other.as_text().unwrap_or_default())?,
     }
-    for_everyone(env, user, privileges, "EXECUTE", None)
+    for_everyone(env, user, privileges, "EXECUTE")
 }
 
 fn of_type(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
@@ -369,26 +323,20 @@ fn of_type(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     if super::describe::type_name(&env.catalog, oid.into()) == "???" {
         return Ok(Datum::Null);
     }
-    let owner = env.catalog.object(oid).map(|object| object.owner());
-    for_everyone(env, user, privileges, "USAGE", owner)
+    let own = env.catalog.object(env.catalog.enum_array(oid).unwrap_or(oid));
+    let built_in = for_everyone(env, user, privileges, "USAGE")?;
+    own.map_or(Ok(built_in), |own| {
+        has_one(env, user, Protected::object(own), privileges)
+    })
 }
 
-/// Functions and types are for everyone. Only their owners could grant that.
-fn for_everyone(
-    env: &Env,
-    user: &str,
-    privileges: &str,
-    name: &str,
-    owner: Option<&str>,
-) -> SqlResult<Datum> {
-    let roles = &env.context.roles;
-    let is_owner =
-        || roles.is_open() || roles.is_superuser(user) || owner.is_some_and(|owner| roles.has(user, owner));
+/// Built-in functions and types are for everyone. Only superusers could grant that.
+fn for_everyone(env: &Env, user: &str, privileges: &str, name: &str) -> SqlResult<Datum> {
     let mut has = false;
     for text in privileges.split(',').map(str::trim) {
         let upper = text.to_uppercase();
         has |= match upper.strip_suffix(" WITH GRANT OPTION") {
-            Some(upper) if upper == name => is_owner(),
+            Some(upper) if upper == name => env.context.roles.is_superuser(user),
             None if upper == name => true,
             _ => {
                 let what = format!("unrecognized privilege type: \"{text}\"");

@@ -8,7 +8,7 @@ use sqlparser::ast::{Expr, Query, SelectItem, SetExpr, Visit, Visitor};
 
 use super::queries::Printer;
 use super::search_path;
-use crate::bind::{Binder, Mentions, Names, ident, output_name, written};
+use crate::bind::{Binder, Checks, Mentions, Names, ident, output_name, written};
 use crate::catalog::{Catalog, View};
 use crate::expr::Env;
 use crate::syntax::quoted;
@@ -58,9 +58,7 @@ pub(crate) fn renamed(
 pub(crate) fn works(catalog: &Catalog, context: &Arc<Context>, view: &View) -> bool {
     let types = || {
         let query = crate::syntax::query(&view.query)?;
-        let mut binder = Binder::new(catalog, context, &view.search_path, &view.query, Vec::new());
-        binder.act_as(&view.owner);
-        Ok(binder
+        Ok(inspector(catalog, context, view)
             .query(&query)?
             .columns
             .iter()
@@ -71,10 +69,14 @@ pub(crate) fn works(catalog: &Catalog, context: &Arc<Context>, view: &View) -> b
     types.is_ok_and(|types| types.iter().eq(view.columns.iter().map(|column| &column.ty.oid)))
 }
 
+/// A binder for a query that will not run, and so needs no privileges.
+fn inspector<'a>(catalog: &'a Catalog, context: &'a Arc<Context>, view: &'a View) -> Binder<'a> {
+    Binder::new(catalog, context, &view.search_path, &view.query, Vec::new()).checking(Checks::None)
+}
+
 /// What the names in the query of a view mean.
 fn bound(catalog: &Catalog, context: &Arc<Context>, view: &View, query: &Query) -> SqlResult<Mentions> {
-    let mut binder = Binder::new(catalog, context, &view.search_path, &view.query, Vec::new());
-    binder.act_as(&view.owner);
+    let mut binder = inspector(catalog, context, view);
     binder.remember();
     binder.query(query)?;
     Ok(binder.remembered())

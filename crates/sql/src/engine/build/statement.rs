@@ -9,6 +9,7 @@ use sqlparser::ast::{AlterTableOperation, FunctionArguments, Statement as Tree, 
 
 use super::super::client::EngineSession;
 use crate::error::state;
+use crate::privileges::refusal;
 use crate::session::{Execution, Prepared, Statement, TransactionStatus};
 use crate::syntax::Extension;
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -86,8 +87,13 @@ impl EngineSession {
         let shown = args.to_string();
         let shown = shown.trim_matches(['(', ')', '\'']);
         let index = shown.parse().map(Oid).map_err(|_| unknown(shown))?;
-        if !self.engine.has_job(index).await? {
-            return Err(unknown(shown));
+        let job = self.engine.job(index).await?.ok_or_else(|| unknown(shown))?;
+        let catalog = self.engine.known_catalog();
+        if !job.is_visible(&catalog, &self.context) {
+            return Err(refusal(
+                &self.context,
+                format!("must be owner of the table of job {index}"),
+            ));
         }
         self.engine.build(index, false).await
     }

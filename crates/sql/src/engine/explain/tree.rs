@@ -138,6 +138,12 @@ pub(super) fn node(plan: &Plan, shown: &Shown<'_>) -> Node {
         Plan::Window(input, _) => Node::new("WindowAgg", one(input)),
         Plan::Sort { input, .. } => Node::new("Sort", one(input)),
         Plan::Distinct(input, _) => Node::new("Unique", one(input)),
+        Plan::Limit {
+            input,
+            offset: None,
+            limit: None,
+            ..
+        } => Node::new("Subquery Scan", one(input)),
         Plan::Limit { input, .. } => Node::new("Limit", one(input)),
         Plan::Set {
             operation,

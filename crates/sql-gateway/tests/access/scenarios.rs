@@ -1,0 +1,186 @@
+//! Access in what no script can say: several nodes, jobs, conflicts, plans and stored records.
+
+use std::time::Duration;
+
+use meridian_sql::catalog::keys;
+
+use crate::cluster::Cluster;
+use crate::session::Session;
+
+async fn open(node: &str, user: &str) -> Session {
+    Session::open(node, user, "meridian").await.unwrap()
+}
+
+/// A node with the table `pay`, which `writer` may change and not read, and the owner's session.
+async fn with_table(cluster: &Cluster) -> (String, Session) {
+    let node = cluster.node().await;
+    let admin = open(&node, "admin").await;
+    assert_eq!(admin.run("grant create on schema public to owner").await, "ok");
+    let owner = open(&node, "owner").await;
+    let create = "create table pay (id int primary key, n int check (n > 0), v text);
+        insert into pay values (9000, 1, 'hidden'); grant insert, update on pay to writer";
+    assert_eq!(owner.run(create).await, "ok");
+    (node, owner)
+}
+
+#[tokio::test]
+async fn errors_show_a_writer_only_the_values_that_it_gave() {
+    let cluster = Cluster::new();
+    let (node, owner) = with_table(&cluster).await;
+    let writer = open(&node, "writer").await;
+    for (statement, detail) in [
+        ("update pay set n = -1", "Failing row contains (n) = (-1)."),
+        (
+            "insert into pay values (1, 0)",
+            "Failing row contains (id, n) = (1, 0).",
+        ),
+    ] {
+        assert_eq!(writer.detail(statement).await.unwrap(), detail);
+    }
+    assert_eq!(writer.detail("insert into pay default values").await, None);
+    // The token keeps the server from running the transaction again.
+    writer
+        .run("begin; update pay set n = 2; show meridian.commit_token")
+        .await;
+    assert_eq!(owner.run("update pay set n = 3").await, "ok");
+    assert_eq!(writer.run("commit").await, "40001");
+}
+
+#[tokio::test]
+async fn jobs_are_for_the_owner_of_their_table() {
+    let cluster = Cluster::new();
+    let (node, owner) = with_table(&cluster).await;
+    let job = owner.run("create index async on pay ((v::int))").await;
+    let wait = format!("call sys.wait_for_job('{}')", job.trim_matches(['[', ']']));
+    assert!(owner.run(&wait).await.ends_with('!'));
+    assert!(owner.run("select details from sys.jobs").await.contains("hidden"));
+    let writer = open(&node, "writer").await;
+    assert_eq!(writer.run("select details from sys.jobs").await, "[]");
+    for statement in [
+        &wait,
+        "create index async on pay (n)",
+        "alter table async pay validate constraint pay_n_check",
+    ] {
+        assert_eq!(writer.run(statement).await, "42501", "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn temporary_tables_are_for_their_session() {
+    let cluster = Cluster::new();
+    let node = cluster.node().await;
+    let first = open(&node, "owner").await;
+    let create = "create temp table t as select 'hidden' v; grant all on t to public;
+        select relnamespace::regnamespace from pg_class where relname = 't'";
+    let schema = first.run(create).await;
+    let schema = schema.trim_matches(['[', ']']);
+    assert_eq!(first.run(&format!("select v from {schema}.t")).await, "[hidden]");
+    for (user, read, created) in [
+        ("stranger", "42501", "42501"),
+        ("owner", "42501", "42P16"),
+        ("admin", "0A000", "42P16"),
+    ] {
+        let other = open(&node, user).await;
+        assert_eq!(other.run(&format!("select v from {schema}.t")).await, read);
+        assert_eq!(other.run(&format!("delete from {schema}.t")).await, read);
+        assert_eq!(
+            other.run(&format!("create table {schema}.u (a int)")).await,
+            created
+        );
+        let listed = "select count(*) from information_schema.tables where table_name = 't'";
+        assert_eq!(other.run(listed).await, "[0]");
+    }
+}
+
+#[tokio::test]
+async fn leakproof_conditions_pass_a_barrier_and_use_an_index() {
+    let cluster = Cluster::new();
+    let (_, owner) = with_table(&cluster).await;
+    let create = "create view v with (security_barrier) as select * from pay where n in (select 2)";
+    assert_eq!(owner.run(create).await, "ok");
+    for condition in ["id = 5 and v::int = 1", "id in (5, 6)", "id between 5 and 6"] {
+        let plan = owner
+            .run(&format!("EXPLAIN select * from v where {condition}"))
+            .await;
+        assert!(plan.contains("Index Scan using pay_pkey"), "{plan}");
+    }
+    // An error would tell that the row exists.
+    assert_eq!(
+        owner
+            .run("select * from v where id = 9000 and n = 1 / (id - id)")
+            .await,
+        "[]"
+    );
+}
+
+#[tokio::test]
+async fn owners_and_limits_of_databases_hold_on_all_nodes() {
+    let cluster = Cluster::new();
+    let (one, two) = (cluster.node().await, cluster.node().await);
+    let admin = open(&one, "admin").await;
+    assert_eq!(
+        admin
+            .run("create database shop owner owner connection limit 2")
+            .await,
+        "ok"
+    );
+    let first = Session::open(&one, "reader", "shop").await.unwrap();
+    let second = Session::open(&two, "owner", "shop").await.unwrap();
+    for node in [&one, &two] {
+        let refused = Session::open(node, "writer", "shop").await.err();
+        assert_eq!(refused.as_deref(), Some("53300"));
+    }
+    assert_eq!(second.run("create schema a").await, "ok");
+    assert_eq!(admin.run("alter database shop owner to reader").await, "ok");
+    assert_eq!(second.run("create schema b").await, "42501");
+    assert_eq!(first.run("create schema b").await, "ok");
+    // The other node learns of it within a second.
+    first.close().await;
+    let admitted = async {
+        while Session::open(&two, "writer", "shop").await.is_err() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), admitted)
+        .await
+        .unwrap();
+}
+
+/// Earlier versions have kept CREATE on a database with its schema `pg_catalog`, and have left
+/// sequences and grantors behind at OWNER TO.
+#[tokio::test]
+async fn privileges_that_earlier_versions_have_stored_hold() {
+    let cluster = Cluster::new();
+    let admin = open(&cluster.node().await, "admin").await;
+    let create = "create table t (id serial); grant select on t to reader; select 't'::regclass::oid";
+    let table = admin.run(create).await.trim_matches(['[', ']']).parse().unwrap();
+    let store = cluster.store.client();
+    let key = |oid| meridian_client::Key::from(keys::descriptor(meridian_sql::Oid(oid)));
+    let stored = store.get(key(table)).await.unwrap().unwrap();
+    let given = String::from_utf8(stored.to_vec()).unwrap();
+    let given = given.replace(r#""owner":"admin""#, r#""owner":"owner""#);
+    store.put(key(table), given).await.unwrap();
+    let schema = r#"{"kind":"schema","oid":11,"name":"pg_catalog","owner":"pg_database_owner","acl":[
+        {"to":"","by":"pg_database_owner","privileges":"U"},
+        {"to":"owner","by":"pg_database_owner","privileges":"C"}]}"#;
+    store.put(key(11), schema).await.unwrap();
+
+    let node = cluster.node().await;
+    let (admin, owner) = (open(&node, "admin").await, open(&node, "owner").await);
+    assert_eq!(
+        owner.run("insert into t default values; create schema a").await,
+        "ok"
+    );
+    assert_eq!(owner.run("revoke select on t from reader").await, "ok");
+    assert_eq!(open(&node, "reader").await.run("table t").await, "42501");
+    assert_eq!(
+        admin.run("grant create on database meridian to reader").await,
+        "ok"
+    );
+    assert_eq!(owner.run("create schema b").await, "ok");
+    assert_eq!(
+        admin.run("revoke create on database meridian from owner").await,
+        "ok"
+    );
+    assert_eq!(owner.run("create schema c").await, "42501");
+}

@@ -1,0 +1,162 @@
+//! Who may connect to a database: ALLOW_CONNECTIONS, the privilege CONNECT, and CONNECTION LIMIT.
+//!
+//! The limit is for the whole cluster. While a database has one, each process stores how many
+//! sessions it has there, with a lease, and admits one more in a transaction that reads all counts.
+//! The count of a process that has died ends with its lease.
+
+use bytes::{Buf, BufMut, Bytes};
+use futures::lock::Mutex;
+
+use super::{Engine, EngineSession};
+use crate::catalog::databases::unknown;
+use crate::catalog::{Database, keys};
+use crate::error::state;
+use crate::privileges::{Privilege, Protected};
+use crate::store::{Begin, Scan, Transaction};
+use crate::{SqlError, SqlResult};
+
+/// How long a count holds. It is renewed after a third of that.
+const LEASE_MICROS: i64 = 30_000_000;
+/// How often a session is tried while other processes admit theirs.
+const ATTEMPTS: usize = 100;
+
+/// What a process has stored about its sessions in one database.
+#[derive(Default)]
+pub(super) struct Admission(Mutex<Published>);
+
+#[derive(Default)]
+struct Published {
+    /// Its key, with a random number. `None` until it has stored one.
+    key: Option<Bytes>,
+    count: u64,
+    until: i64,
+}
+
+impl Published {
+    /// Stores a count, and commits.
+    async fn store(&mut self, txn: &dyn Transaction, count: u64, now: i64) -> SqlResult<()> {
+        let new_key = || {
+            [&keys::sessions()[..], &rand::random::<[u8; 16]>()]
+                .concat()
+                .into()
+        };
+        let key = self.key.get_or_insert_with(new_key).clone();
+        let until = now.saturating_add(LEASE_MICROS);
+        if count == 0 {
+            txn.delete(key).await?;
+        } else {
+            let mut value = Vec::with_capacity(16);
+            value.put_u64(count);
+            value.put_i64(until);
+            txn.put(key, value.into()).await?;
+        }
+        txn.commit().await?;
+        (self.count, self.until) = (count, until);
+        Ok(())
+    }
+}
+
+impl Engine {
+    /// Opens a session for a client, if its user may connect to this database now.
+    pub async fn connect(
+        self: &std::sync::Arc<Self>,
+        user: &str,
+        address: &str,
+        settings: &[(String, String)],
+    ) -> SqlResult<EngineSession> {
+        let database = self.read_record().await?;
+        if !database.allows_connections {
+            let what = format!(
+                "database \"{}\" is not currently accepting connections",
+                database.name
+            );
+            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                .hint("Its owner can change that with ALTER DATABASE … ALLOW_CONNECTIONS true."));
+        }
+        // One at a time, so that a session which is refused does not count against another one.
+        let published = match database.connection_limit {
+            Some(limit) => Some((limit, self.admission.0.lock().await)),
+            None => None,
+        };
+        let session = self.session_from(user, address, settings)?;
+        let context = &session.context;
+        let allowed = Protected::database(&database).require(context, Privilege::Connect);
+        allowed.map_err(|error| error.detail("User does not have CONNECT privilege."))?;
+        let Some((limit, mut published)) = published.filter(|_| !context.roles.is_superuser(user)) else {
+            return Ok(session);
+        };
+        let mut attempts = 1;
+        loop {
+            match self.count_in(&mut published, limit).await {
+                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {
+                    attempts += 1
+                }
+                result => return result.map(|()| session),
+            }
+        }
+    }
+
+    async fn read_record(&self) -> SqlResult<Database> {
+        let begin = Begin {
+            read_only: true,
+            ..Begin::default()
+        };
+        let txn = self.store.begin(begin).await?;
+        let name = self.known_catalog().database.name.clone();
+        let found = Database::named(&*txn, &name, false).await;
+        txn.rollback().await;
+        found?.ok_or_else(|| unknown(&name))
+    }
+
+    /// Stores the number of this process's sessions, unless all together exceed the limit.
+    async fn count_in(&self, published: &mut Published, limit: u32) -> SqlResult<()> {
+        let (own, now) = (self.open_sessions() as u64, (self.clock)());
+        let txn = self.store.begin(Begin::default()).await?;
+        let scan = Scan {
+            end: keys::prefix_end(&keys::sessions()),
+            start: keys::sessions().into(),
+            for_update: true,
+            ..Scan::default()
+        };
+        let (mut pages, mut all, mut ended) = (txn.scan(scan).await?, own, Vec::new());
+        loop {
+            let page = pages.next().await?;
+            if page.is_empty() {
+                break;
+            }
+            for (key, mut value) in page
+                .into_iter()
+                .filter(|(key, _)| published.key.as_ref() != Some(key))
+            {
+                match (value.try_get_u64(), value.try_get_i64()) {
+                    (Ok(count), Ok(until)) if until >= now => all = all.saturating_add(count),
+                    _ => ended.push(key),
+                }
+            }
+        }
+        drop(pages);
+        if all > limit.into() {
+            txn.rollback().await;
+            let what = format!("too many connections for database \"{}\"", self.database());
+            return Err(SqlError::new(state::TOO_MANY_CONNECTIONS, what)
+                .hint("Close one, or raise the limit with ALTER DATABASE … CONNECTION LIMIT."));
+        }
+        for key in ended {
+            txn.delete(key).await?;
+        }
+        published.store(&*txn, own, now).await
+    }
+
+    /// Stores the number of sessions if it has changed, or if its lease needs that.
+    pub(super) async fn publish_sessions(&self) -> SqlResult<()> {
+        let mut published = self.admission.0.lock().await;
+        let is_limited = self.known_catalog().database.connection_limit.is_some();
+        let (own, now) = (self.open_sessions() as u64, (self.clock)());
+        let is_due = own != published.count || (own > 0 && published.until - now < LEASE_MICROS / 3 * 2);
+        if !is_due || !(is_limited || published.count > 0) {
+            return Ok(());
+        }
+        let txn = self.store.begin(Begin::default()).await?;
+        published.store(&*txn, own, now).await
+    }
+}

@@ -217,6 +217,7 @@ impl ScanOptions {
             predicates: self.predicates.iter().map(Predicate::to_proto).collect(),
             for_update: self.for_update,
             prefix: Bytes::new(),
+            check_only: false,
         }
     }
 }

@@ -401,6 +401,19 @@ impl Txn {
         Scan::start(self.open.clone(), request).await?.into_count().await
     }
 
+    /// Lets the commit fail if another transaction has written any key of the range since the
+    /// snapshot, like a scan for update. It reads nothing, so it takes constant time.
+    pub async fn check_range(&self, range: KeyRange) -> Result<()> {
+        let (start, end) = range_to_wire(range);
+        let mut request = ScanOptions::default().keys_only().to_request(start, end);
+        (request.for_update, request.count_only, request.check_only) = (true, true, true);
+        Scan::start(self.open.clone(), request)
+            .await?
+            .into_count()
+            .await?;
+        Ok(())
+    }
+
     /// Sets a key. Returns when the write is queued; waits only while the queue is full.
     pub async fn put(&self, key: impl Into<Key>, value: impl Into<Bytes>) -> Result<()> {
         let (key, value) = (key.into(), value.into());

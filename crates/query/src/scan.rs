@@ -37,6 +37,8 @@ pub(crate) struct ScanSpec {
     pub(crate) count_only: bool,
     pub(crate) predicates: Vec<Predicate>,
     pub(crate) for_update: bool,
+    /// The commit checks the range, and storage is not asked.
+    pub(crate) check_only: bool,
 }
 
 impl ScanSpec {
@@ -46,6 +48,11 @@ impl ScanSpec {
         check_bound(&request.end)?;
         check_bound(&request.prefix)?;
         predicate::check(&request.predicates)?;
+        if request.check_only && !(request.for_update && request.count_only) {
+            return Err(KvError::invalid(
+                "a scan with check_only needs for_update and count_only",
+            ));
+        }
         Ok(Self {
             range: requested_range(request.start, request.end, request.prefix),
             limit: (request.limit > 0).then_some(request.limit),
@@ -54,6 +61,7 @@ impl ScanSpec {
             count_only: request.count_only,
             predicates: request.predicates,
             for_update: request.for_update,
+            check_only: request.check_only,
         })
     }
 }
@@ -134,6 +142,10 @@ impl Scan {
             .txn
             .start(processor, || range.clone(), deadline, &span)
             .await?;
+        if self.spec.check_only && !self.read_all {
+            self.txn.note_read(self.rest.clone())?;
+            self.read_all = true;
+        }
         while !self.read_all && (self.spec.count_only || self.ready.is_empty()) {
             let part = self.deleted.next_part(&self.rest, self.spec.reverse);
             let page = if part.is_deleted {

@@ -147,6 +147,32 @@ async fn a_read_for_update_is_checked_without_being_written() {
 }
 
 #[tokio::test]
+async fn a_range_is_checked_without_being_read() {
+    let cluster = Cluster::start().await;
+    cluster.world.put("k1", "1");
+    let check = ScanRequest {
+        prefix: "k".into(),
+        for_update: true,
+        count_only: true,
+        check_only: true,
+        ..ScanRequest::default()
+    };
+    for (written, refused) in [("k5", true), ("m", false)] {
+        let mut txn = cluster.begin().await;
+        assert_eq!(txn.scan(check.clone()).await.unwrap().1, 0);
+        txn.put("sum", "1").await.unwrap();
+        cluster.world.put(written, "2");
+        assert_eq!(txn.commit().await.is_err(), refused, "{written}");
+    }
+    let unchecked = ScanRequest {
+        for_update: false,
+        ..check
+    };
+    let refused = cluster.begin().await.scan(unchecked).await;
+    assert!(matches!(refused, Err(KvError::Invalid { .. })));
+}
+
+#[tokio::test]
 async fn a_transaction_without_writes_commits_without_messages() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.serializable().await;

@@ -185,6 +185,7 @@ async fn scans(txn: &Txn) -> Result<()> {
             | Predicate::GreaterOrEqual(operand) => operand,
         };
     }
+    let (): () = Txn::check_range(txn, KeyRange::all()).await?;
     let mut scan: Scan = Txn::scan(txn, KeyRange::all(), options.clone()).await?;
     if let Some(Row {
         key,

@@ -179,6 +179,14 @@ impl Transaction for ClientTransaction {
         .boxed()
     }
 
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            let range = KeyRange::new(Key(start), Key(end));
+            self.change().check_range(range).await.map_err(error)
+        }
+        .boxed()
+    }
+
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         async move {
             if scan.for_update {

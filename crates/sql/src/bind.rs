@@ -11,6 +11,7 @@
 //! | `query`, `with`, `sets`, `order` | queries and what combines them |
 //! | `select`, `grouping`, `windows` | SELECT, GROUP BY, window functions |
 //! | `from`, `joins`, `table_functions` | FROM |
+//! | `locks` | FOR UPDATE, LOCK TABLE |
 //! | `output` | the names of result columns |
 //! | `modify`, `assignments` | INSERT, UPDATE, DELETE |
 //! | `rules` | defaults and constraints of tables |
@@ -26,6 +27,7 @@ mod expr;
 mod from;
 mod grouping;
 mod joins;
+mod locks;
 mod mentions;
 mod modify;
 mod names;
@@ -101,6 +103,10 @@ pub struct Binder<'a> {
     mentions: Mutex<Option<Mentions>>,
     /// The literals without a type, with their places, for errors when they get one.
     literals: Vec<(Arc<str>, Span)>,
+    /// Which items the SELECT locks whose FROM is bound.
+    locking: locks::Locking,
+    /// The next query is an item of FROM whose rows are locked.
+    inherits_lock: bool,
     /// The windows that WINDOW names, of the innermost query.
     windows: Vec<(String, sqlparser::ast::WindowSpec)>,
 }
@@ -240,6 +246,8 @@ impl<'a> Binder<'a> {
             checks: Checks::All,
             mentions: Mutex::default(),
             literals: Vec::new(),
+            locking: locks::Locking::default(),
+            inherits_lock: false,
             windows: Vec::new(),
         }
     }

@@ -9,6 +9,7 @@
 //! | `transaction` | begins and repeats transactions |
 //! | `block`, `subtransactions` | transaction blocks and savepoints; the writes under savepoints |
 //! | `commit` | commits them, and decides when they run again |
+//! | `locks`, `lock_table` | makes holders of locks conflict; LOCK TABLE |
 //! | `cached` | spares small transactions calls to the store |
 //! | `queues` | orders the commits that contend for a row |
 //! | `conflict` | names the row of a conflict |
@@ -46,6 +47,8 @@ mod explain;
 mod garbage;
 mod limits;
 mod loaded;
+mod lock_table;
+mod locks;
 mod modes;
 mod plans;
 mod portal;

@@ -12,6 +12,7 @@
 //! | `subquery`, `sequence`, `advisory` | values that expressions need from elsewhere |
 //! | `memory`, `measure` | limits and counts what a statement does |
 //! | `write`, `foreign_keys` | INSERT, UPDATE, DELETE and their constraints |
+//! | `locks` | the row and table locks of a transaction |
 //! | `claims` | unique indexes while they are built |
 
 mod access;
@@ -21,6 +22,7 @@ mod duplicates;
 mod foreign_keys;
 mod group;
 mod join;
+mod locks;
 mod measure;
 mod memory;
 pub(crate) mod point;
@@ -48,6 +50,8 @@ pub use advisory::SessionLocks;
 pub(crate) use advisory::{LeftLock, release_left};
 pub(crate) use duplicates::{not_unique, shown};
 pub use foreign_keys::PendingCheck;
+pub use locks::Locks;
+pub(crate) use locks::TableMode;
 pub(crate) use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use memory::Memory;
@@ -90,6 +94,8 @@ pub struct Run {
     pub written_tables: Arc<Mutex<BTreeSet<u32>>>,
     /// The tables whose definitions must be the same at the commit.
     pub kept_tables: Arc<Mutex<BTreeSet<u32>>>,
+    /// The row and table locks of the transaction.
+    pub held: Arc<Locks>,
     /// The memory of the statement.
     pub memory: Memory,
     /// How many rows the last INSERT, UPDATE or DELETE has changed.
@@ -255,7 +261,7 @@ impl Run {
             Plan::Lock(input, locks) => produce(move |mut out| async move {
                 let mut input = self.rows(input, env.clone());
                 while let Some(batch) = input.try_next().await? {
-                    self.lock(&batch, locks).await?;
+                    self.lock_rows(&batch, locks).await?;
                     out.send(batch).await;
                 }
                 Ok(())

@@ -96,6 +96,20 @@ pub trait Transaction: Send + Sync {
     fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move { self.get(vec![key], true).await.map(drop) })
     }
+    /// The same for all keys of a range, also for those that do not exist yet.
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let scan = Scan {
+                start,
+                end,
+                for_update: true,
+                ..Scan::default()
+            };
+            let mut pages = self.scan(scan).await?;
+            while !pages.next().await?.is_empty() {}
+            Ok(())
+        })
+    }
     /// Begins a scan. It does not see later writes.
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
     /// Sets a key.

@@ -139,6 +139,13 @@ pub enum Rule {
     RowsFirst,
     /// SQL: a large load replaces the rows of a table only if it is still empty at the commit.
     EmptyTable,
+    /// SQL: the holder of a table lock checks at its commit that no other transaction has written
+    /// the table.
+    TableLock,
+    /// SQL: the holder of a row lock writes the row (broken: it only checks it).
+    RowLock,
+    /// SQL: a new foreign key conflicts with the open transactions that write the referenced table.
+    NewParent,
     /// I2: a write conflicts with a deletion, after its start, of a range that holds its key.
     DeletedRange,
     /// R21: transactions are read in commit order only as far as all ranges are closed.
@@ -167,7 +174,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 70] = [
+    pub const ALL: [Self; 73] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -226,6 +233,9 @@ impl Rule {
         Self::SameResults,
         Self::RowsFirst,
         Self::EmptyTable,
+        Self::TableLock,
+        Self::RowLock,
+        Self::NewParent,
         Self::DeletedRange,
         Self::CommitCut,
         Self::ArchiveHold,
@@ -301,6 +311,9 @@ impl Rule {
             Self::SameResults => "same-results",
             Self::RowsFirst => "rows-first",
             Self::EmptyTable => "empty-table",
+            Self::TableLock => "table-lock",
+            Self::RowLock => "row-lock",
+            Self::NewParent => "new-parent",
             Self::DeletedRange => "deleted-range",
             Self::CommitCut => "commit-cut",
             Self::ArchiveHold => "archive-hold",

@@ -4,6 +4,7 @@ use sqlparser::ast::{self, TableAlias, TableFactor, TableWithJoins};
 use sqlparser::tokenizer::Location;
 
 use super::joins::{check_names, is_lateral, join};
+use super::locks::{check_lockable, row_lock, source_of};
 use super::names::{Found, name_text, object_name, undefined_table};
 use super::{Binder, Clause, Scope, ScopeColumn, ident};
 use crate::catalog::{Object, Table, View};
@@ -81,15 +82,15 @@ impl Binder<'_> {
                 self.functions(calls, *with_ordinality, alias.as_ref(), clause)
             }
             TableFactor::Derived { subquery, alias, .. } => {
-                let query = self.query(subquery)?;
-                let scope = Scope::of(
-                    alias.as_ref().map(|alias| ident(&alias.name)).as_deref(),
-                    &query.columns,
-                );
-                Ok(Source {
-                    plan: query.plan,
-                    scope: renamed(scope, alias.as_ref())?,
-                })
+                let shown = alias.as_ref().map(|alias| ident(&alias.name));
+                let is_locked = self.locking.covers(shown.as_deref());
+                if is_locked {
+                    check_lockable(&subquery.body)?;
+                }
+                let query = self.query_in_from(subquery, is_locked)?;
+                let mut source = source_of(query, shown.as_deref(), is_locked && subquery.locks.is_empty());
+                source.scope = renamed(source.scope, alias.as_ref())?;
+                Ok(source)
             }
             TableFactor::NestedJoin {
                 table_with_joins,
@@ -116,6 +117,10 @@ impl Binder<'_> {
         if schema.is_none()
             && let Some(cte) = self.ctes.iter().rev().find(|cte| cte.name == table)
         {
+            if self.locking.names(&shown) {
+                let what = "FOR UPDATE cannot be applied to a WITH query";
+                return Err(self.at(SqlError::new(state::FEATURE_NOT_SUPPORTED, what), name));
+            }
             let plan = Plan::Cte(cte.id, cte.columns.len());
             let scope = Scope::of(Some(&shown), &cte.columns);
             return Ok(Source {
@@ -169,13 +174,25 @@ impl Binder<'_> {
                 self.require_own_session(&object)?;
                 self.uses.push(object.oid());
                 self.require(object.oid(), Privilege::Select)?;
+                let is_locked = self.locking.covers(Some(&shown));
+                if is_locked {
+                    self.require(object.oid(), Privilege::Update)?;
+                }
                 let place = self.mention_object(name, object.oid());
                 let mut source = match &*object {
-                    Object::Table(table) => Source {
-                        plan: Plan::Scan(TableScan::all(std::sync::Arc::new(table.clone()))),
-                        scope: table_scope(table, &shown),
-                    },
-                    Object::View(view) => self.view(view, &shown)?,
+                    Object::Table(table) => {
+                        let mut scope = table_scope(table, &shown);
+                        scope.locks.extend(is_locked.then(|| row_lock(table)));
+                        Source {
+                            plan: Plan::Scan(TableScan::all(std::sync::Arc::new(table.clone()))),
+                            scope,
+                        }
+                    }
+                    Object::View(view) => self.view(view, &shown, is_locked)?,
+                    Object::Sequence(_) if is_locked => {
+                        let what = format!("cannot lock rows in sequence \"{table}\"");
+                        return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                    }
                     Object::Sequence(sequence) => {
                         let oid = sequence.oid;
                         let query = format!(
@@ -195,7 +212,7 @@ impl Binder<'_> {
                             acl: Acl::default(),
                             comment: None,
                         };
-                        self.view(&view, &shown)?
+                        self.view(&view, &shown, false)?
                     }
                     _ => return Err(undefined_table(&table)),
                 };
@@ -219,7 +236,7 @@ impl Binder<'_> {
     }
 
     /// The query of a view. It sees nothing of the statement that uses it.
-    fn view(&mut self, view: &View, shown: &str) -> SqlResult<Source> {
+    fn view(&mut self, view: &View, shown: &str, is_locked: bool) -> SqlResult<Source> {
         let statement = crate::syntax::query(&view.query)?;
         let outer = std::mem::take(&mut self.outer);
         let ctes = std::mem::take(&mut self.ctes);
@@ -235,7 +252,7 @@ impl Binder<'_> {
             false => &view.owner,
         };
         let owner = self.view_owner.replace(user.clone());
-        let bound = self.nested(|binder| binder.query(&statement));
+        let bound = self.nested(|binder| binder.query_in_from(&statement, is_locked));
         self.view_owner = owner;
         self.mentions = mentions;
         self.outer = outer;
@@ -246,10 +263,11 @@ impl Binder<'_> {
             column.name.clone_from(&described.name);
             column.source = (view.oid, i16::try_from(described.id).unwrap_or_default());
         }
-        Ok(Source {
-            plan: query.plan,
-            scope: Scope::of(Some(shown), &query.columns),
-        })
+        Ok(source_of(
+            query,
+            Some(shown),
+            is_locked && statement.locks.is_empty(),
+        ))
     }
 }
 

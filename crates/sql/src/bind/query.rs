@@ -2,6 +2,7 @@
 
 use sqlparser::ast::{self, LimitClause, OrderByExpr, OrderByKind, SetExpr};
 
+use super::locks::{Locking, check_lockable};
 use super::order::{output_place, sort_key};
 use super::{Binder, Clause, Scope};
 use crate::error::state;
@@ -41,7 +42,7 @@ impl Binder<'_> {
     }
 
     /// A query with ORDER BY, LIMIT and FOR UPDATE.
-    pub(super) fn limited(&mut self, query: &ast::Query) -> SqlResult<Query> {
+    pub(super) fn limited(&mut self, query: &ast::Query, inherits_lock: bool) -> SqlResult<Query> {
         let order = match &query.order_by {
             None => &[][..],
             Some(order) => match &order.kind {
@@ -49,7 +50,15 @@ impl Binder<'_> {
                 OrderByKind::All(_) => return Err(SqlError::unsupported("ORDER BY ALL")),
             },
         };
-        let mut selected = self.set_expr(&query.body, order, &query.locks)?;
+        let locking = Locking::new(&query.locks, inherits_lock);
+        let mut selected = self.set_expr(&query.body, order, &locking)?;
+        if !query.locks.is_empty() {
+            check_lockable(&query.body)?;
+            if let SetExpr::Values(_) = &*query.body {
+                let what = "FOR UPDATE cannot be applied to VALUES";
+                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            }
+        }
         let (mut limit, mut offset, mut with_ties) = (None, None, None);
         let mut clause = Clause::plain("LIMIT");
         match &query.limit_clause {
@@ -138,11 +147,14 @@ impl Binder<'_> {
         &mut self,
         body: &SetExpr,
         order: &[OrderByExpr],
-        locks: &[ast::LockClause],
+        locking: &Locking,
     ) -> SqlResult<Selected> {
         let query = match body {
-            SetExpr::Select(select) => return self.select(select, order, locks),
-            SetExpr::Query(query) => self.open_query(query)?,
+            SetExpr::Select(select) => return self.select(select, order, locking),
+            SetExpr::Query(query) => {
+                self.inherits_lock = !locking.is_empty();
+                self.open_query(query)?
+            }
             SetExpr::Values(values) => self.values(values)?,
             SetExpr::SetOperation {
                 left,
@@ -159,10 +171,6 @@ impl Binder<'_> {
             }
             SetExpr::Merge(_) => return Err(SqlError::unsupported("MERGE")),
         };
-        if !locks.is_empty() {
-            let what = "FOR UPDATE is not allowed with UNION/INTERSECT/EXCEPT";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
-        }
         // Only the columns of the result can be sorted by.
         let mut keys = Vec::new();
         for key in order {

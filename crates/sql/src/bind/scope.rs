@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Location;
 
 use crate::error::state;
-use crate::plan::QueryColumn;
+use crate::plan::{QueryColumn, RowLock};
 use crate::{Oid, SqlError, SqlResult, Type};
 
 /// The columns of a row, with their names.
@@ -12,6 +12,8 @@ pub(crate) struct Scope {
     pub(crate) columns: Vec<ScopeColumn>,
     /// The order in which `*` shows them. USING puts its columns first.
     order: Vec<usize>,
+    /// The rows that FOR UPDATE locks, by the places of their keys.
+    pub(crate) locks: Vec<RowLock>,
 }
 
 /// A column in a scope. Its place is that in the row.
@@ -53,6 +55,7 @@ impl Scope {
         Self {
             order: (0..columns.len()).collect(),
             columns,
+            locks: Vec::new(),
         }
     }
 
@@ -61,6 +64,10 @@ impl Scope {
         let first = self.columns.len();
         self.order.extend(other.order.iter().map(|place| first + place));
         self.columns.extend(other.columns);
+        for mut lock in other.locks {
+            lock.key.iter_mut().for_each(|place| *place += first);
+            self.locks.push(lock);
+        }
         self
     }
 

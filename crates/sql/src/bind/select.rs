@@ -4,6 +4,7 @@ use sqlparser::ast::{self, Distinct, OrderByExpr, SelectItem, SelectItemQualifie
 
 use super::from::Source;
 use super::grouping::Upper;
+use super::locks::{Locking, key_types, not_lockable};
 use super::names::object_name;
 use super::order::{output_place, sort_key};
 use super::output::output_name;
@@ -42,7 +43,7 @@ impl Binder<'_> {
         &mut self,
         select: &ast::Select,
         order: &[OrderByExpr],
-        locks: &[ast::LockClause],
+        locking: &Locking,
     ) -> SqlResult<Selected> {
         if select.into.is_some() {
             return Err(SqlError::unsupported("SELECT INTO").hint("Use CREATE TABLE AS."));
@@ -53,7 +54,10 @@ impl Binder<'_> {
                 "this form of SELECT is not part of PostgreSQL",
             ));
         }
-        let source = self.from(&select.from)?;
+        let around = std::mem::replace(&mut self.locking, locking.clone());
+        let source = self.from(&select.from);
+        self.locking = around;
+        let source = source?;
         let windows = select
             .named_window
             .iter()
@@ -71,7 +75,7 @@ impl Binder<'_> {
             });
         let windows = windows.collect();
         let outside = std::mem::replace(&mut self.windows, windows);
-        let selected = self.select_from(select, source, order, locks);
+        let selected = self.select_from(select, source, order, locking);
         self.windows = outside;
         selected
     }
@@ -81,7 +85,7 @@ impl Binder<'_> {
         select: &ast::Select,
         source: Source,
         order: &[OrderByExpr],
-        locks: &[ast::LockClause],
+        locking: &Locking,
     ) -> SqlResult<Selected> {
         let scope = source.scope;
         let mut plan = source.plan;
@@ -143,7 +147,8 @@ impl Binder<'_> {
                 Some(bound?)
             }
         };
-        let row_locks = self.row_locks(locks, &scope, &mut items)?;
+        locking.check_names(&scope)?;
+        let row_locks = row_locks(&scope, &mut items);
         let mut upper = Upper {
             items,
             having,
@@ -157,11 +162,20 @@ impl Binder<'_> {
             ast::GroupByExpr::Expressions(exprs, _) => !exprs.is_empty(),
             ast::GroupByExpr::All(_) => return Err(SqlError::unsupported("GROUP BY ALL")),
         };
+        let merging = [
+            (
+                matches!(select.distinct, Some(Distinct::Distinct | Distinct::On(_))),
+                "DISTINCT clause",
+            ),
+            (is_grouped, "GROUP BY clause"),
+            (upper.having.is_some(), "HAVING clause"),
+            (!upper.aggregates.is_empty(), "aggregate functions"),
+            (!upper.windows.is_empty(), "window functions"),
+        ];
+        if let Some((_, with)) = merging.iter().find(|(has, _)| *has && !row_locks.is_empty()) {
+            return Err(not_lockable(with));
+        }
         if is_grouped || upper.having.is_some() || !upper.aggregates.is_empty() {
-            if !row_locks.is_empty() {
-                let what = "FOR UPDATE is not allowed with GROUP BY clause";
-                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
-            }
             let inner = std::mem::take(&mut clause.inner);
             plan = self.grouped(
                 plan,
@@ -335,62 +349,23 @@ impl Binder<'_> {
         });
         Ok(items.len() - 1)
     }
+}
 
-    /// The keys of rows that FOR UPDATE protects, as hidden items.
-    fn row_locks(
-        &mut self,
-        locks: &[ast::LockClause],
-        scope: &Scope,
-        items: &mut Vec<Item>,
-    ) -> SqlResult<Vec<RowLock>> {
-        let mut all = Vec::new();
-        for lock in locks {
-            let of = lock.of.as_ref().map(|name| object_name(name).1);
-            let mut tables: Vec<(String, Oid)> = Vec::new();
-            for column in &scope.columns {
-                let Some(table) = &column.table else { continue };
-                let is_meant = of.as_ref().is_none_or(|of| of == table);
-                let key = (table.clone(), column.source.0);
-                if is_meant && self.catalog.table(column.source.0).is_some() && !tables.contains(&key) {
-                    tables.push(key);
-                }
-            }
-            if let (Some(of), true) = (&of, tables.is_empty()) {
-                let what = format!("relation \"{of}\" in FOR UPDATE clause not found in FROM clause");
-                return Err(SqlError::new(state::UNDEFINED_TABLE, what));
-            }
-            for (shown, oid) in tables {
-                let Some(table) = self.catalog.table(oid) else {
-                    continue;
-                };
-                let ids = table
-                    .primary()
-                    .map(|index| index.columns.iter().map(|column| column.column));
-                let mut key = Vec::new();
-                for id in ids.into_iter().flatten() {
-                    let source = (oid, i16::try_from(id).unwrap_or_default());
-                    let place = scope.columns.iter().position(|column| {
-                        column.source == source && column.table.as_deref() == Some(shown.as_str())
-                    });
-                    if let Some((place, column)) =
-                        place.and_then(|place| Some((place, scope.columns.get(place)?)))
-                    {
-                        key.push(items.len());
-                        items.push(Item {
-                            expr: Expr::column(place, column.ty),
-                            name: String::new(),
-                            source: (Oid(0), 0),
-                        });
-                    }
-                }
-                all.push(RowLock {
-                    table: std::sync::Arc::new(table.clone()),
-                    key,
-                });
-            }
+/// The locks of a SELECT. The keys of their rows become hidden items.
+fn row_locks(scope: &Scope, items: &mut Vec<Item>) -> Vec<RowLock> {
+    let mut locks = scope.locks.clone();
+    for lock in &mut locks {
+        let types = key_types(lock);
+        for (place, ty) in lock.key.iter_mut().zip(types) {
+            items.push(Item {
+                expr: Expr::column(*place, ty),
+                name: String::new(),
+                source: (Oid(0), 0),
+            });
+            *place = items.len() - 1;
         }
-        Ok(all)
     }
+    locks
 }
 
 impl Upper {

@@ -2,6 +2,7 @@
 
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
+use super::locks::Locking;
 use super::query::finish;
 use super::{Binder, Clause, Scope};
 use crate::error::state;
@@ -24,8 +25,8 @@ impl Binder<'_> {
             SetOperator::Except | SetOperator::Minus => "EXCEPT",
         };
         let items = right;
-        let mut left = finish(self.nested(|binder| binder.set_expr(left, &[], &[]))?);
-        let mut right = finish(self.nested(|binder| binder.set_expr(right, &[], &[]))?);
+        let mut left = finish(self.nested(|binder| binder.set_expr(left, &[], &Locking::default()))?);
+        let mut right = finish(self.nested(|binder| binder.set_expr(right, &[], &Locking::default()))?);
         if left.columns.len() != right.columns.len() {
             return Err(self.at_column(unequal(name), items, 0));
         }

@@ -2,6 +2,7 @@
 
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
+use super::locks::Locking;
 use super::query::finish;
 use super::sets::unequal;
 use super::{Binder, Cte, ident};
@@ -16,6 +17,7 @@ impl Binder<'_> {
         if query.for_clause.is_some() || !query.pipe_operators.is_empty() {
             return Err(SqlError::unsupported("this form of a query"));
         }
+        let inherits_lock = std::mem::take(&mut self.inherits_lock);
         let mut with = Vec::new();
         if let Some(clause) = &query.with {
             for (count, cte) in clause.cte_tables.iter().enumerate() {
@@ -29,7 +31,7 @@ impl Binder<'_> {
                 with.push(self.cte(cte, clause.recursive)?);
             }
         }
-        let mut bound = self.limited(query)?;
+        let mut bound = self.limited(query, inherits_lock)?;
         for (id, query) in with.into_iter().rev() {
             bound.plan = Plan::With {
                 id,
@@ -72,7 +74,7 @@ impl Binder<'_> {
             _ => None,
         };
         if let Some((left, quantifier, right)) = parts {
-            let first = self.set_expr(left, &[], &[])?;
+            let first = self.set_expr(left, &[], &Locking::default())?;
             let mut first = finish(first);
             for place in 0..first.columns.len() {
                 self.convert(&mut first, place, None, CastContext::Implicit)?;
@@ -83,7 +85,7 @@ impl Binder<'_> {
                 id,
                 columns: first.columns.clone(),
             });
-            let step = self.set_expr(right, &[], &[])?;
+            let step = self.set_expr(right, &[], &Locking::default())?;
             let mut step = finish(step);
             if step.columns.len() != first.columns.len() {
                 return Err(unequal("UNION"));

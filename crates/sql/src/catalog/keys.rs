@@ -20,6 +20,7 @@
 //! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
 //! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
+//! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
 //! ```
 //! Numbers are four bytes, most significant first.
@@ -261,6 +262,25 @@ pub fn table_version(storage: u32) -> Bytes {
 /// The beginning of all entries of an index.
 pub fn index(storage: u32, index: u32) -> Vec<u8> {
     key(b't', &[storage, index])
+}
+
+/// The range of all entries of an index.
+pub fn entries(storage: u32, index: u32) -> (Bytes, Bytes) {
+    let start = self::index(storage, index);
+    let end = prefix_end(&start);
+    (start.into(), end)
+}
+
+/// A key that holders of a weak lock on the table delete. No index has the number 0.
+pub fn lock_marker(storage: u32, marker: u64) -> Bytes {
+    let mut key = index(storage, 0);
+    key.put_u64(marker);
+    key.into()
+}
+
+/// The range of all such keys.
+pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
+    entries(storage, 0)
 }
 
 /// The ranges of everything but the content of tables and of other databases.

@@ -165,7 +165,7 @@ impl Ddl<'_> {
 
     async fn is_large(&self, table: &Table) -> SqlResult<bool> {
         let scan = TableScan::all(Arc::new(table.clone()));
-        let mut rows = self.run.scan(&scan, self.env(), false);
+        let mut rows = self.run.scan_online(&scan, self.env());
         let mut count = 0;
         while let Some(batch) = rows.try_next().await? {
             count += batch.len();

@@ -13,7 +13,7 @@ use super::Ddl;
 use crate::bind::ident;
 use crate::catalog::{ForeignKey, Object, Table, keys};
 use crate::error::state;
-use crate::execute::PendingCheck;
+use crate::execute::{PendingCheck, Rows};
 use crate::expr::Row;
 use crate::plan::TableScan;
 use crate::store::Begin;
@@ -142,6 +142,13 @@ impl Ddl<'_> {
         Ok(())
     }
 
+    fn rows_to_check<'s>(&'s self, scan: &'s TableScan, for_update: bool) -> Rows<'s> {
+        match for_update {
+            true => self.run.scan(scan, self.env(), true),
+            false => self.run.scan_online(scan, self.env()),
+        }
+    }
+
     async fn check_condition(&self, table: &Table, place: usize, for_update: bool) -> SqlResult<()> {
         let rules = self.binder().rules(table)?;
         let Some((name, condition)) = rules.checks.get(place) else {
@@ -149,7 +156,7 @@ impl Ddl<'_> {
         };
         let env = self.env();
         let scan = TableScan::all(Arc::new(table.clone()));
-        let mut rows = self.run.scan(&scan, env.clone(), for_update);
+        let mut rows = self.rows_to_check(&scan, for_update);
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
                 if condition.eval(&row, &env)?.as_bool() == Some(false) {
@@ -180,7 +187,7 @@ impl Ddl<'_> {
         };
         let env = self.env();
         let scan = TableScan::all(Arc::new(table.clone()));
-        let mut rows = self.run.scan(&scan, env.clone(), for_update);
+        let mut rows = self.rows_to_check(&scan, for_update);
         let mut seen = HashSet::new();
         while let Some(batch) = rows.try_next().await? {
             let (mut wanted, mut from) = (Vec::new(), Vec::new());

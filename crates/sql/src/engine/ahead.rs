@@ -238,6 +238,16 @@ impl Transaction for Ahead {
         .boxed()
     }
 
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            match self.is_ahead(&start).await {
+                true => Ok(()),
+                false => self.main.check_range(start, end).await,
+            }
+        }
+        .boxed()
+    }
+
     fn scan(&self, mut scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         async move {
             if self.is_ahead(&scan.start).await {

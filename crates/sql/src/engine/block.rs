@@ -23,6 +23,8 @@ pub(super) struct Savepoint {
     catalog: Arc<Catalog>,
     /// Portals and cursors with this number or a later one end with a rollback.
     next_portal: u64,
+    /// The same for row and table locks.
+    next_lock: usize,
     settings: Saved,
     local: Vec<(String, Option<String>)>,
     pub(super) is_read_only: bool,
@@ -119,6 +121,7 @@ impl EngineSession {
             id,
             catalog: open.catalog.clone(),
             next_portal,
+            next_lock: open.held.mark(),
             settings,
             local,
             is_read_only,
@@ -151,6 +154,7 @@ impl EngineSession {
         self.engine
             .forget_sequences_since(&savepoint.catalog, &open.catalog);
         open.catalog = savepoint.catalog.clone();
+        open.held.release_since(savepoint.next_lock);
         open.ending.truncate(savepoint.ending);
         open.deferred
             .lock()

@@ -32,7 +32,7 @@ use futures::future::BoxFuture;
 use self::step::Step;
 use super::Engine;
 use super::turns::PATIENCE;
-use crate::catalog::{Job, JobState};
+use crate::catalog::{Job, JobState, keys};
 use crate::error::state;
 use crate::store::Begin;
 use crate::{Oid, SqlResult};
@@ -150,7 +150,7 @@ impl Engine {
         else {
             return Ok(0);
         };
-        let (start, end) = step::rows_of(table.storage, primary.id);
+        let (start, end) = keys::entries(table.storage, primary.id);
         Ok(open.txn.count(start, end).await?.unwrap_or(0))
     }
 
@@ -165,7 +165,7 @@ impl Engine {
                 |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;
             if jobs.iter().any(is_old) {
                 for job in jobs.iter().filter(|job| is_old(job)) {
-                    open.txn.delete(crate::catalog::keys::job(job.index)).await?;
+                    open.txn.delete(keys::job(job.index)).await?;
                 }
                 open.txn.commit().await?;
             } else {

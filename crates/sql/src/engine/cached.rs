@@ -46,6 +46,8 @@ struct State {
     /// Of all values so far, also replaced ones.
     bytes: usize,
     is_off: bool,
+    /// The number and the bytes of all writes, also of replaced and undone ones.
+    write_totals: (usize, usize),
     /// The keys that the commit must check, and those of them that the store knows.
     checks: BTreeSet<Bytes>,
     sent_checks: BTreeSet<Bytes>,
@@ -83,6 +85,8 @@ impl State {
     }
 
     fn note_write(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.write_totals.0 += 1;
+        self.write_totals.1 += key.len() + value.as_ref().map_or(0, Bytes::len);
         if let Some(entry) = self.entry(key, value.as_ref()) {
             entry.value = value;
             entry.is_written = true;
@@ -143,6 +147,11 @@ impl Cached {
         self.state().keys(|entry| entry.is_written)
     }
 
+    /// Upper bounds for the keys and the bytes that count against the limits of the store.
+    pub(super) fn write_totals(&self) -> (usize, usize) {
+        self.state().write_totals
+    }
+
     async fn send_checks(&self, keys: Vec<Bytes>) -> SqlResult<()> {
         if !keys.is_empty() {
             self.inner.get(keys.clone(), true).await?;
@@ -178,6 +187,10 @@ impl Transaction for Cached {
         }
         self.state().checks.insert(key);
         async { Ok(()) }.boxed()
+    }
+
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.check_range(start, end)
     }
 
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {

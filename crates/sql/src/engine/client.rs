@@ -18,7 +18,7 @@ use super::plans::Planned;
 use super::portal::OpenPortal;
 use super::set::Saved;
 use super::settings::Settings;
-use super::transaction::Open;
+use super::transaction::{Open, Step};
 use crate::catalog::Catalog;
 use crate::error::state;
 use crate::execute::{SequenceState, SessionLocks};
@@ -39,6 +39,8 @@ pub struct EngineSession {
     /// Settings that SET LOCAL has changed, with their old values.
     pub(super) local: Vec<(String, Option<String>)>,
     pub(super) open: Option<Open>,
+    /// LOCK TABLE statements of a transaction that begins again with other modes.
+    pub(super) pending_locks: Vec<Step>,
     pub(super) begin: Begin,
     /// The isolation level that the client has named for the transaction.
     pub(super) isolation: Option<TransactionIsolationLevel>,
@@ -109,6 +111,7 @@ impl EngineSession {
             settings_before: None,
             local: Vec::new(),
             open: None,
+            pending_locks: Vec::new(),
             begin: Begin::default(),
             isolation: None,
             status: TransactionStatus::Idle,
@@ -194,6 +197,10 @@ impl EngineSession {
         if self.has_limits() {
             open.limit();
         }
+        for step in std::mem::take(&mut self.pending_locks) {
+            open.lock_tables(&step)?;
+            open.steps.push(step);
+        }
         self.open = Some(open);
         Ok(())
     }
@@ -269,6 +276,7 @@ impl EngineSession {
 
     /// Forgets what belonged to the transaction that has ended.
     fn become_idle(&mut self) {
+        self.pending_locks.clear();
         self.begin = self.default_begin();
         self.isolation = None;
         self.has_snapshot = false;
@@ -302,6 +310,7 @@ impl EngineSession {
                     &self.context,
                     &self.sequences,
                     self.has_failed_commit,
+                    self.status == TransactionStatus::Open,
                 ))
                 .await;
                 self.has_failed_commit = committed.is_err();

@@ -12,6 +12,7 @@ use super::conflict::explained;
 use super::queues::Place;
 use super::transaction::Open;
 use super::turns::{self, Turn};
+use crate::catalog::keys;
 use crate::error::state;
 use crate::execute::SequenceState;
 use crate::{Context, SqlResult};
@@ -24,6 +25,8 @@ const LOAD_REPLAYS: usize = 4;
 const MAX_STEPS: usize = 1_000;
 /// After so many conflicts, the queue of one row has proved not to be enough.
 const QUEUED_REPLAYS: usize = 16;
+/// For how many locked rows a commit may queue.
+const QUEUED_LOCKS: usize = 64;
 
 /// How a transaction keeps others of this process out of its way.
 ///
@@ -77,12 +80,14 @@ impl Engine {
     ///
     /// `is_retry`: the last commit of the session has failed. This one then goes ahead of the
     /// queues, behind which a transaction that returns a contended value could never win.
+    /// `is_block`: the client has sent COMMIT.
     pub(super) async fn commit(
         self: &Arc<Self>,
         mut open: Open,
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
         is_retry: bool,
+        is_block: bool,
     ) -> SqlResult<()> {
         let mut contender = self.contender(&open);
         let has_written = contender.tables.iter().any(|table| *table != turns::SCHEMA);
@@ -114,6 +119,9 @@ impl Engine {
             if checked.is_ok() && has_written {
                 checked = open.locks.check(&*open.txn, &open.locked).await;
             }
+            if checked.is_ok() {
+                checked = open.enforce_locks(is_block).await;
+            }
             if let Err(error) = checked {
                 open.txn.rollback().await;
                 return Err(error);
@@ -130,7 +138,14 @@ impl Engine {
             // The winner may have a timestamp in the future. Until then every run would lose.
             open.begin.min_start = conflict.names.as_ref().and_then(|names| names.written_at);
             late_loads += usize::from(lost.is_none() && open.steps.iter().any(|step| step.is_load));
+            let discards = is_block && lost.as_ref().is_some_and(|key| open.would_discard(key));
             let again = loop {
+                if discards {
+                    break Err(conflict.hint(
+                        "Run the transaction again if that row may go, too. It was written after \
+                         this transaction began, which drops or empties the table.",
+                    ));
+                }
                 replays += 1;
                 if replays > REPLAYS || late_loads > LOAD_REPLAYS || !open.can_run_again() {
                     break Err(conflict);
@@ -155,13 +170,17 @@ impl Engine {
             };
             // Deletes rows that were committed ahead, unless the next run has taken them over.
             open.txn.rollback().await;
-            open = again.map_err(|conflict| explained(conflict, &open.catalog, context))?;
+            open = again.map_err(|conflict| explained(conflict, &open, context))?;
         }
     }
 
     fn contender(&self, open: &Open) -> Contender<'_> {
         let tables = open.written_tables.lock();
         let mut tables = tables.unwrap_or_else(PoisonError::into_inner).clone();
+        let mut locked_rows = open.held.unwritten_rows();
+        tables.extend(locked_rows.iter().filter_map(|key| keys::storage(key)));
+        tables.extend(open.held.tables().into_iter().map(|(storage, _)| storage));
+        locked_rows.truncate(QUEUED_LOCKS);
         let changes_schema = !Arc::ptr_eq(&open.catalog, &open.before);
         if changes_schema {
             tables.insert(turns::SCHEMA);
@@ -172,7 +191,7 @@ impl Engine {
             engine: self,
             tables,
             keys: if may_queue {
-                open.cached.written()
+                [open.cached.written(), locked_rows].concat()
             } else {
                 Vec::new()
             },

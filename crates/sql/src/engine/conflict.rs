@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use crate::catalog::{Catalog, Table, keys};
+use super::transaction::Open;
+use crate::catalog::{Table, keys};
 use crate::encoding::key::take;
 use crate::error::ErrorNames;
 use crate::execute::{add_labels, may_read, shown};
@@ -12,7 +13,7 @@ use crate::expr::Env;
 use crate::{Context, SqlError};
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
-pub(super) fn explained(mut error: SqlError, catalog: &Arc<Catalog>, context: &Arc<Context>) -> SqlError {
+pub(super) fn explained(mut error: SqlError, open: &Open, context: &Arc<Context>) -> SqlError {
     let key = error.names.as_deref().and_then(|names| names.key.clone());
     error.message.push_str(match &key {
         Some(key) if is_schema(key) => " (OC001)",
@@ -22,8 +23,12 @@ pub(super) fn explained(mut error: SqlError, catalog: &Arc<Catalog>, context: &A
         return error;
     };
     let storage = keys::storage(&key);
-    let table = storage.and_then(|storage| catalog.tables().find(|table| table.storage == storage));
-    let Some(table) = table else {
+    // The transaction itself may have dropped or emptied the table.
+    let table = [&open.catalog, &open.before].into_iter().find_map(|catalog| {
+        let table = catalog.tables().find(|table| Some(table.storage) == storage)?;
+        Some((catalog, table))
+    });
+    let Some((catalog, table)) = table else {
         error.names = None;
         return error.detail(match storage {
             Some(_) => "Another transaction has changed a table that was dropped or emptied meanwhile.",
@@ -38,12 +43,27 @@ pub(super) fn explained(mut error: SqlError, catalog: &Arc<Catalog>, context: &A
         outer: Vec::new(),
     };
     let name = &table.name;
-    let detail = if key == keys::table_version(table.storage) {
+    let (start, end) = keys::lock_markers(table.storage);
+    let is_version = key == keys::table_version(table.storage);
+    let has_locked = open
+        .held
+        .tables()
+        .iter()
+        .any(|(known, _)| *known == table.storage);
+    let detail = if (start..end).contains(&key) {
+        format!("Another transaction has locked table \"{name}\".")
+    } else if is_version && has_locked {
+        format!("Another transaction has locked table \"{name}\" or changed its definition.")
+    } else if is_version {
         format!("Another transaction has changed the definition of table \"{name}\".")
     } else {
+        let did = match open.held.has_row(&key) {
+            true => "locked or changed",
+            false => "changed",
+        };
         match row(table, &key, &env) {
-            Some(row) => format!("Another transaction has changed the row with {row} of table \"{name}\"."),
-            None => format!("Another transaction has changed a row of table \"{name}\"."),
+            Some(row) => format!("Another transaction has {did} the row with {row} of table \"{name}\"."),
+            None => format!("Another transaction has {did} a row of table \"{name}\"."),
         }
     };
     error.detail(detail).names(ErrorNames {

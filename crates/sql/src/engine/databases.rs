@@ -281,6 +281,11 @@ impl Transaction for TransactionWithin {
         async move { found.await.map_err(|error| self.inner_error(error)) }.boxed()
     }
 
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        let (start, end) = self.outer_range(&start, &end);
+        self.inner.check_range(start, end)
+    }
+
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         let (start, end) = self.outer_range(&scan.start, &scan.end);
         let pages = self.inner.scan(Scan { start, end, ..scan });

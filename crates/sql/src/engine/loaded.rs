@@ -75,7 +75,7 @@ impl Open {
 
     /// Whether other transactions can write the table under its present number.
     fn is_shared(&self, table: &Table) -> bool {
-        self.before.tables().any(|known| known.storage == table.storage)
+        self.shared_table(table.storage).is_some()
     }
 
     /// Whether a table has no rows. If it gets some before this transaction commits, the commit

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sqlparser::ast::{Statement as Tree, TransactionAccessMode, TransactionIsolationLevel, TransactionMode};
 
 use super::client::EngineSession;
+use super::lock_table::lock_of;
 use crate::error::state;
 use crate::store::Begin;
 use crate::{SqlError, SqlResult};
@@ -111,8 +112,9 @@ impl EngineSession {
         if let Some(open) = &self.open {
             if open.begin.serializable == begin.serializable && (begin.read_only || !open.begin.read_only) {
                 open.subtransactions.set_read_only(begin.read_only);
-            } else if open.steps.is_empty() {
+            } else if open.steps.iter().all(|step| lock_of(step).is_some()) {
                 // Nothing was read yet, so the transaction can begin again.
+                self.pending_locks.clone_from(&open.steps);
                 self.open = None;
             } else {
                 return too_late(LEVEL_AFTER_QUERY);

@@ -7,6 +7,7 @@ use sqlparser::ast;
 
 use super::Engine;
 use super::client::EngineSession;
+use super::lock_table;
 use super::modes::takes_snapshot;
 use super::plans::plan;
 use super::portal::OpenPortal;
@@ -97,6 +98,9 @@ impl EngineSession {
         self.begin_statement()?;
         self.check_limits(tree)?;
         self.has_snapshot |= takes_snapshot(tree);
+        if let ast::Statement::Lock(_) = tree {
+            return Box::pin(self.lock_table(&prepared)).await;
+        }
         if !is_planned(tree) {
             // Boxed, because every query would otherwise allocate and move their large futures.
             return match Box::pin(self.utility(tree, &statement.text, &params)).await? {
@@ -502,6 +506,10 @@ impl Engine {
                 None => Arc::new(plan(prepared, tree, &open.catalog, context, search_path)?),
             };
             return start_plan(&run, plan, open.catalog.clone(), params, context, tree).await;
+        }
+        if lock_table::lock_of(step).is_some() {
+            open.lock_tables(step)?;
+            return Ok(Outcome::Done(lock_table::TAG.to_owned()));
         }
         let statement = &prepared.statement;
         let done = change_catalog(open, &run, context, search_path, statement, false).await?;

@@ -316,6 +316,10 @@ impl Transaction for Subtransactions {
         self.0.inner.check_at_commit(key)
     }
 
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.0.inner.check_range(start, end)
+    }
+
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         self.0.inner.scan(scan)
     }

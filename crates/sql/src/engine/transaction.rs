@@ -21,7 +21,7 @@ use super::subtransactions::Subtransactions;
 use crate::catalog::keys::AdvisoryLock;
 use crate::catalog::{self, Catalog, Object};
 use crate::error::state;
-use crate::execute::{Memory, PendingCheck, Run, SequenceState, SessionLocks};
+use crate::execute::{Locks, Memory, PendingCheck, Run, SequenceState, SessionLocks};
 use crate::expr::Env;
 use crate::plan::Plan;
 use crate::session::Prepared;
@@ -63,6 +63,8 @@ pub(super) struct Open {
     pub(super) constraints: Arc<Mutex<Option<bool>>>,
     pub(super) written_tables: Arc<Mutex<BTreeSet<u32>>>,
     pub(super) kept_tables: Arc<Mutex<BTreeSet<u32>>>,
+    /// Its row and table locks.
+    pub(super) held: Arc<Locks>,
     pub(super) steps: Vec<Step>,
     /// What COPY has loaded between these steps.
     pub(super) loaded: Vec<Loaded>,
@@ -117,6 +119,7 @@ impl Engine {
             constraints: Arc::default(),
             written_tables: Arc::default(),
             kept_tables: Arc::default(),
+            held: Arc::default(),
             steps: Vec::new(),
             loaded: Vec::new(),
             is_replayable: true,
@@ -163,6 +166,7 @@ impl Engine {
             constraints: open.constraints.clone(),
             written_tables: open.written_tables.clone(),
             kept_tables: open.kept_tables.clone(),
+            held: open.held.clone(),
             memory: Memory::new(self.options.memory),
             affected: AtomicU64::new(0),
             next_row: AtomicU32::new(0),

@@ -180,11 +180,6 @@ impl EngineSession {
                 .copy_statement(source, *to, target, options, legacy_options, text)
                 .await
                 .map(Some),
-            // There are no locks to take and no statistics to collect.
-            Tree::Lock(_) => {
-                self.needs_block("LOCK TABLE")?;
-                done("LOCK TABLE")
-            }
             // Nothing is listened to.
             Tree::UNLISTEN { .. } => done("UNLISTEN"),
             Tree::Analyze(_) => done("ANALYZE"),

@@ -21,7 +21,6 @@ use crate::catalog::{Action, ForeignKey, Table, keys};
 use crate::error::state;
 use crate::expr::{Env, Expr, Row};
 use crate::plan::TableScan;
-use crate::store::Scan;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// A check that waits for the end of the statement or the transaction.
@@ -285,18 +284,7 @@ impl Run {
                         seen.insert((oid, HashKey(wanted)));
                         continue;
                     }
-                    // The referring row may have been changed or deleted since.
-                    let found = self.txn.get(vec![row_key(child, &row)], false).await?;
-                    let Some(bytes) = found.into_iter().next().flatten() else {
-                        continue;
-                    };
-                    if !is_same(
-                        &values(
-                            &decode(child, &bytes, &env.catalog)?,
-                            &places(child, &key.columns),
-                        ),
-                        &wanted,
-                    ) {
+                    if !self.still_refers(child, key, &row, &wanted, env).await? {
                         continue;
                     }
                     let what = format!(
@@ -331,6 +319,27 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Whether a row still has these values. The one that was written, with the primary key `row`,
+    /// may since have been changed, deleted or given another primary key.
+    async fn still_refers(
+        &self,
+        child: &Table,
+        key: &ForeignKey,
+        row: &Row,
+        wanted: &Row,
+        env: &Arc<Env>,
+    ) -> SqlResult<bool> {
+        let found = self.txn.get(vec![row_key(child, row)], false).await?;
+        if let Some(bytes) = found.into_iter().next().flatten() {
+            let now = decode(child, &bytes, &env.catalog)?;
+            if is_same(&values(&now, &places(child, &key.columns)), wanted) {
+                return Ok(true);
+            }
+        }
+        let others = self.referring(child, key, std::slice::from_ref(wanted), env);
+        Ok(!others.await?.is_empty())
     }
 
     /// Whether the row that a foreign key means exists.
@@ -376,16 +385,8 @@ impl Run {
             return Ok(());
         };
         self.keep_definition(parent).await?;
-        let start: Bytes = keys::index(parent.storage, index.id).into();
-        let scan = Scan {
-            end: keys::prefix_end(&start),
-            start,
-            for_update: true,
-            ..Scan::default()
-        };
-        let mut pages = self.txn.scan(scan).await?;
-        while !pages.next().await?.is_empty() {}
-        Ok(())
+        let (start, end) = keys::entries(parent.storage, index.id);
+        self.txn.check_range(start, end).await
     }
 }
 

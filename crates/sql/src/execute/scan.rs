@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future};
 
-use super::rows::{append, as_stored, decode_into, row_key, row_keys_of};
+use super::rows::{append, as_stored, decode_into, row_keys_of};
 use super::sort::count;
 use super::{Output, Rows, Run, produce};
 use crate::catalog::keys::{self, prefix_end};
 use crate::expr::{Env, Row};
-use crate::plan::{Plan, RowLock, TableScan};
+use crate::plan::{Plan, TableScan};
 use crate::store::Scan;
 use crate::{Datum, SqlError, SqlResult};
 
@@ -32,6 +32,12 @@ impl Run {
         self.map_scan(scan, env, for_update, |row, _| Ok(std::mem::take(row)))
     }
 
+    /// The same for a schema change that runs beside writers, and must not conflict with them
+    /// because it has read the table.
+    pub(crate) fn scan_online<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>) -> Rows<'a> {
+        self.decoded(scan, env, false, |row, _| Ok(std::mem::take(row)))
+    }
+
     /// The scan that a step may read row by row, without a batch of decoded rows between them.
     /// EXPLAIN ANALYZE needs these batches to count them.
     pub(super) fn fusible<'a>(&self, input: &'a Plan) -> Option<&'a TableScan> {
@@ -44,6 +50,17 @@ impl Run {
     /// What `map` makes of each row that fits. All rows are decoded into the same memory, unless
     /// `map` takes it.
     pub(super) fn map_scan<'a, R: Send + 'a>(
+        &'a self,
+        scan: &'a TableScan,
+        env: Arc<Env>,
+        for_update: bool,
+        map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
+    ) -> Rows<'a, R> {
+        self.held.note_read(scan.table.storage);
+        self.decoded(scan, env, for_update, map)
+    }
+
+    fn decoded<'a, R: Send + 'a>(
         &'a self,
         scan: &'a TableScan,
         env: Arc<Env>,
@@ -190,29 +207,6 @@ impl Run {
                 .collect::<SqlResult<_>>()?;
         }
         out.send(values).await;
-        Ok(())
-    }
-
-    /// FOR UPDATE: the commit fails if others change these rows.
-    pub(crate) async fn lock(&self, rows: &[Row], locks: &[RowLock]) -> SqlResult<()> {
-        let mut keys = Vec::new();
-        for lock in locks {
-            self.keep_definition(&lock.table).await?;
-            for row in rows {
-                let values: Vec<Datum> = lock
-                    .key
-                    .iter()
-                    .filter_map(|place| row.get(*place).cloned())
-                    .collect();
-                // The row of an outer join may be missing.
-                if !values.iter().any(Datum::is_null) {
-                    keys.push(row_key(&lock.table, &values));
-                }
-            }
-        }
-        if !keys.is_empty() {
-            self.txn.get(keys, true).await?;
-        }
         Ok(())
     }
 }

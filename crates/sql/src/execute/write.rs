@@ -209,6 +209,9 @@ impl<'r> Writer<'r> {
         mut rows: Vec<Row>,
         conflict: Option<&OnConflict>,
     ) -> SqlResult<Vec<Row>> {
+        if conflict.is_some() {
+            self.run.held.note_read(self.table.storage);
+        }
         let mut prepared = Vec::with_capacity(rows.len());
         let mut wanted = Vec::new();
         for row in &mut rows {
@@ -290,7 +293,9 @@ impl<'r> Writer<'r> {
         conflict: &OnConflict,
         known: &mut HashMap<Bytes, Option<Bytes>>,
     ) -> SqlResult<Option<Row>> {
-        let found = self.run.txn.get(vec![key], true).await?;
+        // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
+        self.run.held.lock_row(self.table.storage, key.clone());
+        let found = self.run.txn.get(vec![key], false).await?;
         let Some(bytes) = found.into_iter().next().flatten() else {
             return Err(SqlError::internal(format!(
                 "an index of {} names a row that is missing",
@@ -412,6 +417,7 @@ impl<'r> Writer<'r> {
             // Entries of other indexes are often unchanged. The row itself is always written, so
             // that two transactions that change it conflict.
             if entry.index == 0 || removed.get(&entry.key) != Some(&entry.value) {
+                self.run.held.note_written(&entry.key);
                 self.run.txn.put(entry.key, entry.value).await?;
             }
         }
@@ -429,6 +435,7 @@ impl<'r> Writer<'r> {
                 if self.is_claim(&entry) {
                     claims.leave(entry);
                 } else {
+                    self.run.held.note_written(&entry.key);
                     self.run.txn.delete(entry.key).await?;
                 }
             }

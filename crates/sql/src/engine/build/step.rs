@@ -25,13 +25,6 @@ pub(super) enum Step {
     Busy(Job),
 }
 
-/// The range of a table's rows.
-pub(super) fn rows_of(storage: u32, primary: u32) -> (Bytes, Bytes) {
-    let start = Bytes::from(keys::index(storage, primary));
-    let end = keys::prefix_end(&start);
-    (start, end)
-}
-
 impl Engine {
     /// Adds the entries of the next rows. `takes_over`: even if another builder has the job.
     /// `total`: how many rows there are, if they were counted.
@@ -209,7 +202,7 @@ async fn next_rows(
     most: u64,
 ) -> SqlResult<Vec<KeyValue>> {
     let primary = table.primary().map_or(0, |index| index.id);
-    let (mut start, end) = rows_of(table.storage, primary);
+    let (mut start, end) = keys::entries(table.storage, primary);
     if !position.is_empty() {
         start = [position, &[0]].concat().into();
     }

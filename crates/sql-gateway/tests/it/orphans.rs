@@ -1,0 +1,53 @@
+//! No order of statements leaves a row whose foreign key refers to nothing.
+
+use tokio_postgres::error::SqlState;
+
+use crate::server::{Server, code, rows};
+
+const PARENT: &str = "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1), (2)";
+
+#[tokio::test]
+async fn a_new_foreign_key_and_a_deletion_of_its_parent_do_not_both_commit() {
+    for create in [
+        "CREATE TABLE c (p int REFERENCES p); INSERT INTO c VALUES (1)",
+        "CREATE TABLE c (p int, FOREIGN KEY (p) REFERENCES p DEFERRABLE INITIALLY DEFERRED);
+         INSERT INTO c VALUES (1)",
+        "CREATE TABLE c (n int); ALTER TABLE c ADD p int REFERENCES p; INSERT INTO c VALUES (0, 1)",
+        "CREATE TABLE c (p int); ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p NOT VALID;
+         INSERT INTO c VALUES (1)",
+    ] {
+        for remove in ["DELETE FROM p WHERE id = 1", "UPDATE p SET id = 3 WHERE id = 1"] {
+            for (open, meanwhile) in [(remove, create), (create, remove)] {
+                let server = Server::open().await;
+                let (a, b) = (server.connect().await, server.connect().await);
+                rows(&a, PARENT).await;
+                rows(&b, &format!("BEGIN; {open}")).await;
+                rows(&a, meanwhile).await;
+                let failed = code(&b, "COMMIT").await;
+                let expected = [
+                    SqlState::T_R_SERIALIZATION_FAILURE,
+                    SqlState::FOREIGN_KEY_VIOLATION,
+                ];
+                assert!(expected.contains(&failed), "{meanwhile} during {open}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn single_sessions_leave_no_orphans() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, PARENT).await;
+    let child = "CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p DEFERRABLE INITIALLY DEFERRED);
+        INSERT INTO c VALUES (1, 1)";
+    rows(&client, child).await;
+    for text in ["BEGIN; INSERT INTO c VALUES (2, 99); UPDATE c SET id = 3 WHERE id = 2; COMMIT"] {
+        assert_eq!(
+            code(&client, text).await,
+            SqlState::FOREIGN_KEY_VIOLATION,
+            "{text}"
+        );
+        assert_eq!(rows(&client, "SELECT * FROM c").await, ["1|1"]);
+    }
+}

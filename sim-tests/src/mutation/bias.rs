@@ -109,6 +109,8 @@ impl Mutation {
             }
             Self::Rule(Rule::SameResults) => ("SQL clients that compute values themselves", computing),
             Self::Rule(Rule::RowsFirst | Rule::EmptyTable) => ("SQL clients that load tables", loading),
+            Self::Rule(Rule::TableLock | Rule::RowLock) => ("SQL clients with locks and migrations", locking),
+            Self::Rule(Rule::NewParent) => ("SQL clients, new foreign keys", referring),
             _ => return None,
         };
         Some(Bias { description, apply })
@@ -125,6 +127,14 @@ fn computing(plan: &mut Plan) {
 
 fn loading(plan: &mut Plan) {
     plan.sql = Some(SqlClients::restless(&[Work::Loads, Work::Piles]));
+}
+
+fn locking(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Rooms, Work::Payments]));
+}
+
+fn referring(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Families]));
 }
 
 fn trimming(plan: &mut Plan) {

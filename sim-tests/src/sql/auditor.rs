@@ -137,5 +137,7 @@ const fn rule(work: Work) -> &'static str {
         Work::Forms => "SQL: rows fit the schema",
         Work::Loads => "SQL: COPY is seen as a whole",
         Work::Piles => "SQL: a large load loses no row of others",
+        Work::Rooms => "SQL: holders of a lock exclude each other",
+        Work::Payments => "SQL: migrations lose no row of others",
     }
 }

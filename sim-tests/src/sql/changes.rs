@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use super::session::Session;
-use super::{Process, Work, forms};
+use super::{Process, Work, families, forms, payments};
 use crate::workload::Phase;
 
 /// How often the schema changes after the faults, when every client must get on.
@@ -50,6 +50,10 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE child ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
             "ALTER TABLE child DROP COLUMN IF EXISTS token",
             "TRUNCATE parent CASCADE",
+            "DROP TABLE IF EXISTS toy",
+            "DROP TABLE IF EXISTS toy",
+            families::NEW_TABLE,
+            families::NEW_TABLE,
         ],
         Work::Counters => &[
             "CREATE INDEX IF NOT EXISTS counter_n ON counter (n)",
@@ -62,6 +66,13 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "DROP INDEX IF EXISTS load_batch",
         ],
         Work::Piles => &["REINDEX TABLE pile"],
+        Work::Rooms => &[
+            "CREATE INDEX IF NOT EXISTS booking_room ON booking (room)",
+            "DROP INDEX IF EXISTS booking_room",
+            "ALTER TABLE room ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
+            "ALTER TABLE room DROP COLUMN IF EXISTS token",
+        ],
+        Work::Payments => payments::MIGRATIONS,
         Work::Forms => &[],
     }
 }

@@ -19,6 +19,11 @@ pub(super) const SETUP: &str = "
         CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent);
     CREATE TABLE pet (id bigint PRIMARY KEY, parent int NOT NULL REFERENCES parent ON DELETE CASCADE);";
 
+/// A foreign key that the open transactions of others do not know.
+pub(super) const NEW_TABLE: &str = "
+    CREATE TABLE IF NOT EXISTS toy (parent int PRIMARY KEY REFERENCES parent ON DELETE CASCADE);
+    INSERT INTO toy (SELECT id FROM parent) ON CONFLICT DO NOTHING";
+
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     let parent = rng.random_range(0..PARENTS);
     let id = rng.random::<u32>();
@@ -37,7 +42,9 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
-    for table in ["child", "pet"] {
+    let toys = "SELECT count(*) FROM pg_class WHERE relname = 'toy'";
+    let has_toys = integer(&session.run(toys).await?, 0) > 0;
+    for table in ["child", "pet"].into_iter().chain(has_toys.then_some("toy")) {
         let text = format!("SELECT count(*) FROM {table} WHERE parent NOT IN (SELECT id FROM parent)");
         let orphans = integer(&session.run(&text).await?, 0);
         if orphans > 0 {

@@ -14,6 +14,8 @@
 //! | `forms` | all rows fit the present schema, and none went into a table that was gone |
 //! | `loads` | the rows of one COPY are seen together or not at all |
 //! | `piles` | a large load into an empty table loses no row of others |
+//! | `rooms` | holders of a lock never book a room beyond its capacity |
+//! | `payments` | migrations lose no row of others |
 //!
 //! | module | what it does |
 //! |---|---|
@@ -31,7 +33,9 @@ mod forms;
 mod loads;
 mod names;
 mod notes;
+mod payments;
 mod piles;
+mod rooms;
 mod session;
 mod transfers;
 
@@ -81,11 +85,15 @@ pub enum Work {
     Loads,
     /// Single rows and COPY into a table that is often empty.
     Piles,
+    /// Bookings under row and table locks.
+    Rooms,
+    /// Rows in a table that migrations copy and replace.
+    Payments,
 }
 
 impl Work {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::Transfers,
         Self::Names,
         Self::Families,
@@ -93,6 +101,8 @@ impl Work {
         Self::Forms,
         Self::Loads,
         Self::Piles,
+        Self::Rooms,
+        Self::Payments,
     ];
 
     const fn name(self) -> &'static str {
@@ -104,6 +114,8 @@ impl Work {
             Self::Forms => "forms",
             Self::Loads => "loads",
             Self::Piles => "piles",
+            Self::Rooms => "rooms",
+            Self::Payments => "payments",
         }
     }
 
@@ -117,6 +129,8 @@ impl Work {
             Self::Forms => forms::SETUP,
             Self::Loads => loads::SETUP,
             Self::Piles => piles::SETUP,
+            Self::Rooms => rooms::SETUP,
+            Self::Payments => payments::SETUP,
         }
     }
 
@@ -126,7 +140,7 @@ impl Work {
             Self::Transfers => state::CHECK_VIOLATION,
             Self::Names => state::UNIQUE_VIOLATION,
             Self::Families => state::FOREIGN_KEY_VIOLATION,
-            Self::Counters | Self::Forms | Self::Loads | Self::Piles => "",
+            Self::Counters | Self::Forms | Self::Loads | Self::Piles | Self::Rooms | Self::Payments => "",
         }
     }
 
@@ -148,6 +162,8 @@ impl Work {
             Self::Forms => forms::step(session, rng, notes).await,
             Self::Loads => loads::step(session, rng, notes).await,
             Self::Piles => piles::step(session, rng).await,
+            Self::Rooms => rooms::step(session, rng).await,
+            Self::Payments => payments::step(session, rng).await,
         }
     }
 
@@ -161,6 +177,8 @@ impl Work {
             Self::Forms => forms::check(session).await,
             Self::Loads => loads::check(session, false).await,
             Self::Piles => piles::check(session).await,
+            Self::Rooms => rooms::check(session).await,
+            Self::Payments => payments::check(session).await,
         }
     }
 }

@@ -1,0 +1,53 @@
+//! Payments into a table that migrations copy, replace and empty. Each transaction also writes a
+//! receipt into a table that no migration touches.
+//!
+//! ```text
+//! in every snapshot: the sum of all payments, also the settled ones = the sum of all receipts
+//! ```
+
+use meridian_sql::SqlResult;
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::session::{Session, integer};
+
+pub(super) const SETUP: &str = "
+    CREATE TABLE payment (id bigint PRIMARY KEY, amount int);
+    CREATE TABLE settled (id bigint PRIMARY KEY, amount int);
+    CREATE TABLE receipt (id bigint PRIMARY KEY, amount int NOT NULL);";
+
+/// Each keeps all payments if no writer comes between its statements.
+pub(super) const MIGRATIONS: &[&str] = &[
+    "BEGIN; ALTER TABLE payment RENAME TO old_payment;
+     CREATE TABLE payment (id bigint PRIMARY KEY, amount int);
+     INSERT INTO payment SELECT id, amount FROM old_payment; DROP TABLE old_payment; COMMIT",
+    "ALTER TABLE payment ADD COLUMN cents int; UPDATE payment SET cents = amount;
+     ALTER TABLE payment DROP COLUMN amount; ALTER TABLE payment RENAME cents TO amount",
+    "BEGIN; LOCK TABLE payment; INSERT INTO settled SELECT id, amount FROM payment;
+     TRUNCATE payment; COMMIT",
+    "CREATE TABLE next_payment AS SELECT id, amount FROM payment;
+     ALTER TABLE next_payment ADD PRIMARY KEY (id); DROP TABLE payment;
+     ALTER TABLE next_payment RENAME TO payment",
+];
+
+pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+    let (id, amount) = (rng.random::<u64>() >> 1, rng.random_range(1..100));
+    let text = format!(
+        "BEGIN; INSERT INTO payment (id, amount) VALUES ({id}, {amount});
+         INSERT INTO receipt VALUES ({id}, {amount}); COMMIT"
+    );
+    session.run(&text).await.map(|_| ())
+}
+
+pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
+    let sum = |table: &str| format!("(SELECT coalesce(sum(amount), 0)::bigint FROM {table})");
+    let text = format!(
+        "SELECT {} + {}, {}",
+        sum("payment"),
+        sum("settled"),
+        sum("receipt")
+    );
+    let rows = session.run(&text).await?;
+    let (paid, received) = (integer(&rows, 0), integer(&rows, 1));
+    Ok((paid != received).then(|| format!("payments of {paid}, and receipts for {received}")))
+}

@@ -17,6 +17,7 @@ mod drop;
 mod grant;
 mod index;
 mod ownership;
+mod references;
 mod reindex;
 mod relocate;
 mod table;
@@ -66,6 +67,8 @@ pub(crate) struct Ddl<'a> {
     completed_job: Option<Oid>,
     numbers: (u32, u32),
     changed: BTreeSet<Oid>,
+    /// The columns that ALTER … TYPE has rewritten, by table and id.
+    retyped: Vec<(Oid, u32)>,
 }
 
 /// The result of a statement.
@@ -106,6 +109,7 @@ impl<'a> Ddl<'a> {
             completed_job: None,
             numbers: (0, 0),
             changed: BTreeSet::new(),
+            retyped: Vec::new(),
         };
         let tag = match (&statement.tree, &statement.extension) {
             (Some(tree), _) => ddl.statement(tree).await?,
@@ -115,6 +119,7 @@ impl<'a> Ddl<'a> {
         let Some(tag) = tag else {
             return Ok(None);
         };
+        ddl.check_retyped_keys().await?;
         ddl.store().await?;
         Ok(Some(Done {
             tag: tag.to_owned(),

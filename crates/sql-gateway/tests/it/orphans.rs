@@ -42,12 +42,35 @@ async fn single_sessions_leave_no_orphans() {
     let child = "CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p DEFERRABLE INITIALLY DEFERRED);
         INSERT INTO c VALUES (1, 1)";
     rows(&client, child).await;
-    for text in ["BEGIN; INSERT INTO c VALUES (2, 99); UPDATE c SET id = 3 WHERE id = 2; COMMIT"] {
+    rows(&client, "CREATE SCHEMA other").await;
+    for text in [
+        "ALTER TABLE c ALTER p TYPE bigint USING p + 100",
+        "ALTER TABLE p ALTER id TYPE bigint USING id + 100",
+        "CREATE TABLE other.p (id int PRIMARY KEY REFERENCES public.p); INSERT INTO other.p VALUES (99)",
+        "BEGIN; INSERT INTO c VALUES (2, 99); SAVEPOINT s; DELETE FROM c WHERE id = 2;
+         SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO s; COMMIT",
+        "BEGIN; INSERT INTO c VALUES (2, 99); UPDATE c SET id = 3 WHERE id = 2; COMMIT",
+    ] {
         assert_eq!(
             code(&client, text).await,
             SqlState::FOREIGN_KEY_VIOLATION,
             "{text}"
         );
         assert_eq!(rows(&client, "SELECT * FROM c").await, ["1|1"]);
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_key_keeps_what_it_refers_to() {
+    for drop in ["DROP INDEX p_code", "ALTER TABLE p DROP code"] {
+        let server = Server::open().await;
+        let client = server.connect().await;
+        let tables = "CREATE TABLE p (id int PRIMARY KEY, code int); CREATE UNIQUE INDEX p_code ON p (code);
+            CREATE TABLE c (code int REFERENCES p (code))";
+        rows(&client, tables).await;
+        let retype = "ALTER TABLE p ALTER code TYPE text";
+        assert_eq!(code(&client, retype).await, SqlState::DATATYPE_MISMATCH);
+        assert_eq!(code(&client, drop).await, SqlState::DEPENDENT_OBJECTS_STILL_EXIST);
+        rows(&client, &format!("{drop} CASCADE; INSERT INTO c VALUES (1)")).await;
     }
 }

@@ -257,6 +257,7 @@ impl Ddl<'_> {
         }
         table.indexes.retain(|index| !uses(index));
         table.foreign_keys.retain(|key| !key.columns.contains(&id));
+        self.drop_dependent_keys(table, &format!("column {name} of table {}", table.name), cascade)?;
         let scope = table_scope(table, &table.name);
         let mut kept = Vec::new();
         for check in std::mem::take(&mut table.checks) {
@@ -333,7 +334,7 @@ impl Ddl<'_> {
         if let Some(place) = place {
             place.set_unchecked(&mut table, not_valid);
         }
-        self.put_with_parents(&table);
+        self.put(Object::Table(table.clone()));
         match place {
             // Writers do not know the constraint yet, so none may come in between.
             Some(place) if !not_valid => self.check_rows(&table, place, true).await,
@@ -472,6 +473,7 @@ impl Ddl<'_> {
                 let ty = self.column_type(data_type)?;
                 let name = column.name.clone();
                 column.ty = ty;
+                self.retyped.push((old.oid, column.id));
                 let value = {
                     let mut binder = self.binder();
                     let scope = table_scope(&old, &old.name);

@@ -8,10 +8,10 @@ use sqlparser::ast::{
 
 use super::{Ddl, shortened};
 use crate::bind::{ident, object_name, table_scope};
-use crate::catalog::{Action, Check, ForeignKey, Index, IndexColumn, Object, Table};
+use crate::catalog::{Action, Check, ForeignKey, Index, IndexColumn, Table};
 use crate::error::state;
 use crate::privileges::Privilege;
-use crate::{Oid, SqlError, SqlResult};
+use crate::{SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// Adds a constraint to the descriptor of a table. Existing rows are not checked here.
@@ -225,22 +225,6 @@ impl Ddl<'_> {
             );
             return Err(SqlError::new(state::INVALID_FOREIGN_KEY, what));
         }
-        let type_of = |table: &Table, id: u32| {
-            table
-                .columns
-                .iter()
-                .find(|column| column.id == id)
-                .map_or(Oid::UNKNOWN, |column| column.ty.oid)
-        };
-        for (from, to) in columns.iter().zip(&to_columns) {
-            let (from, to) = (type_of(table, *from), type_of(&parent, *to));
-            if self.binder().find_operator("=", &[to, from]).is_err() {
-                let what = "foreign key constraint cannot be implemented";
-                let (from, to) = (self.binder().type_name(from), self.binder().type_name(to));
-                return Err(SqlError::new(state::DATATYPE_MISMATCH, what)
-                    .detail(format!("Key columns are of incompatible types: {from} and {to}.")));
-            }
-        }
         let name = match &foreign.name {
             Some(name) => self.constraint_name(table, name)?,
             None => {
@@ -258,7 +242,7 @@ impl Ddl<'_> {
         let characteristics = foreign.characteristics.as_ref();
         let is_deferred =
             characteristics.is_some_and(|found| found.initially == Some(DeferrableInitial::Deferred));
-        Ok(ForeignKey {
+        let key = ForeignKey {
             oid: self.oid().await?,
             name,
             columns,
@@ -269,19 +253,9 @@ impl Ddl<'_> {
             is_deferrable: is_deferred || characteristics.is_some_and(|found| found.deferrable == Some(true)),
             is_deferred,
             is_unchecked: false,
-        })
-    }
-
-    /// Stores a table that has a new foreign key, and lets writers of the other table notice it.
-    pub(super) fn put_with_parents(&mut self, table: &Table) {
-        let parents: Vec<Object> = table
-            .foreign_keys
-            .iter()
-            .filter(|key| key.to != table.oid)
-            .filter_map(|key| self.catalog.object(key.to).map(|object| (**object).clone()))
-            .collect();
-        parents.into_iter().for_each(|parent| self.put(parent));
-        self.put(Object::Table(table.clone()));
+        };
+        self.check_comparable(table, &parent, &key)?;
+        Ok(key)
     }
 }
 

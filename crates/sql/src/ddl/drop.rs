@@ -30,7 +30,7 @@ impl Ddl<'_> {
             // An earlier one may have taken it along.
             match self.catalog.object(oid).cloned() {
                 Some(object) => self.drop_object(&object, *cascade).await?,
-                None => self.drop_index(oid).await?,
+                None => self.drop_index(oid, *cascade).await?,
             }
         }
         Ok(match object_type {
@@ -79,7 +79,7 @@ impl Ddl<'_> {
         Ok(Some(oid))
     }
 
-    async fn drop_index(&mut self, oid: Oid) -> SqlResult<()> {
+    async fn drop_index(&mut self, oid: Oid, cascade: bool) -> SqlResult<()> {
         let found = self.catalog.index(oid);
         let Some((mut table, index)) = found.map(|(table, index)| (table.clone(), index.clone())) else {
             return Ok(());
@@ -94,6 +94,7 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what).hint(hint));
         }
         table.indexes.retain(|index| index.oid != oid);
+        self.drop_dependent_keys(&mut table, &format!("index {name}"), cascade)?;
         self.delete_index(&table, index.id).await?;
         self.put(Object::Table(table));
         Ok(())

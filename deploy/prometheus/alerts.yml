@@ -229,6 +229,15 @@ groups:
           summary: 'the disk of {{ $labels.node }} will be full within a day'
           cause: 'This follows from its growth in the last six hours.'
           remedy: 'Enlarge it, or find out what grows: meridian_journal_log_bytes and meridian_storage_store_bytes.'
+  - name: meridian-sql
+    rules:
+      - alert: MeridianSqlTaskFails
+        expr: 'meridian_sql_task_failing_seconds > 600'
+        labels: {severity: warning}
+        annotations:
+          summary: 'the task {{ $labels.task }} of {{ $labels.node }} has failed for {{ $value | humanizeDuration }}'
+          cause: 'The cluster cannot commit, or a record of SQL is damaged.'
+          remedy: 'Run `kv-cli doctor`. The log of the node names the database and the error. The task is retried by itself.'
   - name: meridian-storage
     rules:
       - alert: MeridianStorageBehind

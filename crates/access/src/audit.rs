@@ -41,6 +41,8 @@ pub(crate) struct Event<'a> {
     pub(crate) event: &'static str,
     pub(crate) user: &'a str,
     pub(crate) address: &'a str,
+    /// The database of an SQL session.
+    pub(crate) database: Option<&'a str>,
     /// Names, keys or permissions. Never a password or a value.
     pub(crate) what: &'a str,
 }
@@ -93,7 +95,7 @@ impl Audit {
         let Some(inner) = &self.0 else { return };
         let nanos = i128::from(inner.clock.now().latest.0);
         let time = OffsetDateTime::from_unix_timestamp_nanos(nanos).ok();
-        let line = json!({
+        let mut line = json!({
             "time": time.and_then(|time| time.format(&Rfc3339).ok()),
             "node": inner.node.0,
             "event": event.event,
@@ -101,6 +103,9 @@ impl Audit {
             "address": event.address,
             "what": event.what,
         });
+        if let (Some(fields), Some(database)) = (line.as_object_mut(), event.database) {
+            fields.insert("database".to_owned(), database.into());
+        }
         if inner.lines.try_send(format!("{line}\n")).is_err() {
             inner.lost.fetch_add(1, Ordering::Relaxed);
         }

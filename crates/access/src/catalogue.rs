@@ -1,16 +1,16 @@
 //! Users, roles, and what each may do. Plain data and pure decisions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
-use meridian_rpc::internal::{AccessRecord, StoredUser};
+use meridian_rpc::internal::{AccessRecord, Removal, StoredUser};
 use meridian_rpc::v1::change_access_request::Change;
 use meridian_rpc::v1::permission::Action;
 use meridian_rpc::v1::{Grant, Permission, Role, User, grant};
-use meridian_types::{Key, KeyRange};
+use meridian_types::{Key, KeyRange, Timestamp};
 use prost::Message;
 
 use crate::password;
@@ -35,6 +35,12 @@ pub const RECORD_KEY: &[u8] = &{
 pub(crate) const MAX_NAME_BYTES: usize = 128;
 /// The whole catalogue is one value.
 const MAX_RECORD_BYTES: usize = 1 << 20;
+/// How many removals are remembered. SQL applies each within seconds.
+const MAX_REMOVALS: usize = 2_000;
+/// SQL's own role, which owns the built-in schemas.
+const DATABASE_OWNER: &str = "pg_database_owner";
+/// SQL appends this to the name of a removed owner.
+const REMOVED_SUFFIX: &str = " (removed)";
 
 /// All users and roles.
 #[derive(Clone, Default)]
@@ -277,6 +283,18 @@ impl Catalogue {
         &self.record.roles
     }
 
+    /// The names of removed users and roles, with the time of their last removal, oldest first.
+    pub fn removals(&self) -> impl Iterator<Item = (&str, Timestamp)> {
+        let all = self.record.removals.iter();
+        all.map(|removal| (removal.name.as_str(), Timestamp(removal.time)))
+    }
+
+    /// The names of all users and roles.
+    fn names(&self) -> BTreeSet<&str> {
+        let roles = self.record.roles.iter().map(|role| &role.name);
+        self.accounts.keys().chain(roles).map(String::as_str).collect()
+    }
+
     pub(crate) fn token_key(&self) -> &[u8] {
         &self.record.token_key
     }
@@ -288,6 +306,12 @@ impl Catalogue {
     /// The catalogue after a change, and its stored form. Without a change, only the key of the
     /// tokens is replaced.
     pub fn changed(&self, change: Option<Change>, key: NewKey) -> KvResult<(Self, Bytes)> {
+        self.changed_at(change, key, Timestamp(0))
+    }
+
+    /// Like [`Self::changed`], with the time. It orders removals also across a restore that brings
+    /// tables without their users.
+    pub fn changed_at(&self, change: Option<Change>, key: NewKey, now: Timestamp) -> KvResult<(Self, Bytes)> {
         let mut record = self.record.clone();
         record.version += 1;
         let is_due = key.is_private && !record.token_key_is_private;
@@ -302,10 +326,46 @@ impl Catalogue {
         if let Some(change) = change {
             apply(&mut record, change)?;
         }
-        let bytes = record.encode_to_vec();
+        let mut changed = Self::new(record);
+        // Older programs let a user and a role have one name. The last of both takes it along.
+        let removed: Vec<String> = {
+            let (before, after) = (self.names(), changed.names());
+            before.difference(&after).map(|name| (*name).to_owned()).collect()
+        };
+        for name in removed {
+            add_removal(&mut changed.record, name, now);
+        }
+        let bytes = changed.record.encode_to_vec();
         check_limit("bytes of all users and roles", bytes.len(), MAX_RECORD_BYTES)?;
-        Ok((Self::new(record), bytes.into()))
+        Ok((changed, bytes.into()))
     }
+}
+
+fn add_removal(record: &mut AccessRecord, name: String, now: Timestamp) {
+    let last = record.removals.last().map_or(0, |last| last.time);
+    let time = now.0.max(last.saturating_add(1));
+    record.removals.retain(|removal| removal.name != name);
+    record.removals.push(Removal { name, time });
+    // A removal must be possible also when the record is full.
+    while record.removals.len() > MAX_REMOVALS
+        || record.removals.len() > 1 && record.encoded_len() > MAX_RECORD_BYTES
+    {
+        record.removals.remove(0);
+    }
+}
+
+/// Users and roles share one space of names, because SQL grants to a name.
+fn check_free(record: &AccessRecord, name: &str) -> KvResult<()> {
+    let holder = if position(record, name).is_ok() {
+        "user"
+    } else if record.roles.iter().any(|role| role.name == name) {
+        "role"
+    } else {
+        return Ok(());
+    };
+    Err(KvError::invalid(format!(
+        "{holder} {name} exists already, and users and roles share their names: choose another one"
+    )))
 }
 
 fn apply(record: &mut AccessRecord, change: Change) -> KvResult<()> {
@@ -313,9 +373,7 @@ fn apply(record: &mut AccessRecord, change: Change) -> KvResult<()> {
     match change {
         Change::AddUser(new) => {
             check_name("user", &new.name)?;
-            if position(record, &new.name).is_ok() {
-                return Err(KvError::invalid(format!("user {} exists already", new.name)));
-            }
+            check_free(record, &new.name)?;
             let mut stored = StoredUser {
                 user: Some(User {
                     name: new.name,
@@ -340,9 +398,7 @@ fn apply(record: &mut AccessRecord, change: Change) -> KvResult<()> {
         }
         Change::AddRole(name) => {
             check_name("role", &name)?;
-            if record.roles.iter().any(|role| role.name == name) {
-                return Err(KvError::invalid(format!("role {name} exists already")));
-            }
+            check_free(record, &name)?;
             record.roles.push(Role {
                 name,
                 ..Role::default()
@@ -471,6 +527,13 @@ fn check_name(what: &str, name: &str) -> KvResult<()> {
     if name.is_empty() || name.trim() != name || name.chars().any(char::is_control) {
         return Err(KvError::invalid(format!(
             "{name:?} is not a valid name for a {what}: it must not be empty, begin or end with a space, or contain control characters"
+        )));
+    }
+    // The built-in administrator returns whenever there is no other one.
+    let is_administrator = what == "role" && name == ADMINISTRATOR;
+    if is_administrator || name == DATABASE_OWNER || name.ends_with(REMOVED_SUFFIX) {
+        return Err(KvError::invalid(format!(
+            "the name {name:?} is reserved: choose another one for the {what}"
         )));
     }
     Ok(())

@@ -42,8 +42,8 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::LoginResponse;
 use meridian_tls::Peer;
-use meridian_types::NodeName;
-use tokio::sync::Semaphore;
+use meridian_types::{NodeName, Timestamp};
+use tokio::sync::{Semaphore, watch};
 
 pub use audit::Audit;
 pub use catalogue::{ADMINISTRATOR, Catalogue};
@@ -53,6 +53,7 @@ pub use rights::Rights;
 pub use service::AccessService;
 
 use catalogue::Account;
+use follow::Reads;
 use throttle::Throttle;
 use token::Token;
 
@@ -74,6 +75,9 @@ struct Inner {
     clock: SharedClock,
     /// `None` until the catalogue was read for the first time.
     catalogue: RwLock<Option<Arc<Catalogue>>>,
+    /// Wakes those who wait for another catalogue.
+    changes: watch::Sender<()>,
+    reads: Reads,
     throttle: Throttle,
     password_checks: Arc<Semaphore>,
     waiting_logins: Semaphore,
@@ -89,6 +93,8 @@ impl Access {
             is_required,
             clock,
             catalogue: RwLock::default(),
+            changes: watch::Sender::default(),
+            reads: Reads::default(),
             throttle: Throttle::default(),
             password_checks: Arc::new(Semaphore::new(PASSWORD_CHECKS)),
             waiting_logins: Semaphore::new(MAX_WAITING_LOGINS),
@@ -119,7 +125,22 @@ impl Access {
                 "users and roles"
             );
             *current = Some(Arc::new(catalogue));
+            self.0.changes.send_replace(());
         }
+    }
+
+    /// Is notified of each later catalogue.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.0.changes.subscribe()
+    }
+
+    /// Waits until [`Self::catalogue`] has every change that was acknowledged before this call.
+    pub async fn refresh(&self) -> KvResult<()> {
+        self.0.reads.next().await
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.0.clock.now().latest
     }
 
     /// The current users and roles.
@@ -161,6 +182,18 @@ impl Access {
             event,
             user,
             address,
+            database: None,
+            what,
+        });
+    }
+
+    /// Like [`Self::record`], for a statement of a session in this database.
+    pub fn record_in(&self, database: &str, event: &'static str, user: &str, address: &str, what: &str) {
+        self.0.audit.record(&audit::Event {
+            event,
+            user,
+            address,
+            database: Some(database),
             what,
         });
     }

@@ -243,6 +243,7 @@ impl Login {
             event,
             user: self.name(),
             address: &self.address,
+            database: None,
             what,
         });
     }

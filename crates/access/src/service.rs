@@ -75,8 +75,11 @@ impl AccessRpcs for AccessService {
         }
         let address = remote.and_then(|remote| remote.address);
         if !self.access.has_private_key()? {
-            self.access
-                .learn(self.store.change(None, true, |_| Ok(())).await?);
+            self.access.learn(
+                self.store
+                    .change(None, true, self.access.now(), |_| Ok(()))
+                    .await?,
+            );
         }
         let LoginRequest { user, password } = request.into_inner();
         let login = self
@@ -112,7 +115,10 @@ impl AccessRpcs for AccessService {
         let change = change.ok_or_else(|| KvError::invalid("the request names no change"))?;
         let is_private = self.access.is_required();
         let check = |catalogue: &Catalogue| rights.may_change(catalogue, &change);
-        let changed = self.store.change(Some(&change), is_private, check).await?;
+        let changed = self
+            .store
+            .change(Some(&change), is_private, self.access.now(), check)
+            .await?;
         rights.audit("admin", &described(&change));
         self.access.learn(changed);
         Ok(Response::new(ChangeAccessResponse {}))

@@ -9,7 +9,7 @@ use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::precondition::Test;
 use meridian_rpc::v1::{ExecuteRequest, ExecuteResponse, GetResponse, Mutation, Precondition};
 use meridian_rpc::{KvError, Network};
-use meridian_types::NodeName;
+use meridian_types::{NodeName, Timestamp};
 use rand::RngCore;
 use tokio::time::timeout;
 
@@ -69,6 +69,7 @@ impl Store {
         &self,
         change: Option<&Change>,
         is_private: bool,
+        now: Timestamp,
         check: impl Fn(&Catalogue) -> KvResult<()>,
     ) -> KvResult<Catalogue> {
         let mut new_key = [0; TOKEN_KEY_BYTES];
@@ -83,7 +84,7 @@ impl Store {
                 bytes: Bytes::copy_from_slice(&new_key),
                 is_private,
             };
-            let (changed, record) = catalogue.changed(change.cloned(), key)?;
+            let (changed, record) = catalogue.changed_at(change.cloned(), key, now)?;
             let write = ExecuteRequest {
                 preconditions: vec![is_at(timestamp)],
                 mutations: vec![Mutation {

@@ -21,6 +21,7 @@ pub(crate) mod archive;
 mod clocks;
 mod journal;
 mod probe;
+mod sql;
 mod tls;
 
 pub use probe::probe;
@@ -93,6 +94,7 @@ pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     disks(&mut found, nodes);
     tls::examine(&mut found, nodes);
     storage(&mut found, nodes);
+    sql::examine(&mut found, nodes);
     archive::examine(&mut found, nodes);
     found.0.sort_by_key(|finding| Reverse(finding.severity));
     found.0

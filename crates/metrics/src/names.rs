@@ -28,6 +28,7 @@ const STORAGE: &[&str] = &["storage"];
 const ARCHIVE: &[&str] = &["archive"];
 const QUERY: &[&str] = &["query"];
 const ROUTER: &[&str] = &["router"];
+const SQL: &[&str] = &["sql"];
 
 /// For metrics that exist from the start of the process.
 const ALWAYS: &str = "";
@@ -180,6 +181,11 @@ families! {
         "Operations of sessions that were answered with an error.";
     QUERY_BUSY: PASS "meridian_query_session_pass_seconds" [] QUERY ALWAYS,
         "Passes in which a session's task reads and starts operations. The sum is the time that the task was busy.";
+
+    SQL_FAILING: GAUGE "meridian_sql_task_failing_seconds" ["task"] SQL ALWAYS,
+        "How long every run of a background task has failed; 0 after a run without an error. The tasks free \
+         dropped and temporary tables (garbage), continue index builds (indexes), renew advisory locks (locks), \
+         and take the privileges of removed users away (removals).";
 
     ADJUDICATOR_ANSWERS: COUNTER "meridian_adjudicator_answers_total" ["answer"] ADJUDICATOR ALWAYS,
         "Answered commit requests by answer: committed, voted (this range's vote on a commit of another range), \

@@ -46,10 +46,18 @@ impl Connection {
     /// Serves the client until one of both ends the connection. Its transaction ends then, too.
     pub(crate) async fn run(mut self) {
         self.ready();
-        let end = loop {
-            if let Err(end) = self.step().await {
-                break end;
+        let revoked = self.channel.session.revoked();
+        let steps = async {
+            loop {
+                if let Err(end) = self.step().await {
+                    break end;
+                }
             }
+        };
+        let end = tokio::select! {
+            biased;
+            end = steps => end,
+            error = revoked => Stop::Fatal(error),
         };
         let Channel {
             mut io, mut session, ..

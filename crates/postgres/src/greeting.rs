@@ -154,11 +154,13 @@ pub(crate) async fn log_in(
         );
         return Err(Stop::Fatal(error.hint("Connect with sslmode=require.")));
     }
+    let mut verifier = None;
     if matches!(&client.peer, Peer::User(name) if **name == *wish.user) {
         gate.certificate_accepted(&wish.user, address);
     } else if gate.needs_login() {
         gate.check_login(&wish.user, address).map_err(Stop::Fatal)?;
-        let is_right = check_password(io, client.certificate.as_deref(), &wish.user, server).await?;
+        verifier = check_password(io, client.certificate.as_deref(), &wish.user, server).await?;
+        let is_right = verifier.is_some();
         gate.login_ended(&wish.user, address, is_right);
         if !is_right {
             return Err(Stop::Fatal(SqlError::new(
@@ -168,10 +170,13 @@ pub(crate) async fn log_in(
         }
     }
     io.responses.logged_in();
-    let session = gate
-        .open(&wish.user, address, &wish.database, &wish.settings)
-        .await;
-    let mut session = session.map_err(Stop::Fatal)?;
+    let session = match &verifier {
+        Some(verifier) => {
+            gate.open_with_password(&wish.user, verifier, address, &wish.database, &wish.settings)
+        }
+        None => gate.open(&wish.user, address, &wish.database, &wish.settings),
+    };
+    let mut session = session.await.map_err(Stop::Fatal)?;
     let own = session.take_settings();
     let is_own = |name: &str| own.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
     for (name, value) in SETTINGS.iter().filter(|(name, _)| !is_own(name)) {
@@ -187,12 +192,13 @@ pub(crate) async fn log_in(
     Ok(session)
 }
 
+/// Returns the verifier if the password is right.
 async fn check_password(
     io: &mut Io,
     certificate: Option<&[u8]>,
     user: &str,
     server: &Server,
-) -> Result<bool, Stop> {
+) -> Result<Option<String>, Stop> {
     io.responses.login_methods(scram::methods(certificate.is_some()));
     io.flush().await?;
     let message = io.login_message().await?;
@@ -207,7 +213,7 @@ async fn check_password(
     if let Some(answer) = answer {
         io.responses.login_ends(answer);
     }
-    Ok(is_right)
+    Ok(verifier.filter(|_| is_right))
 }
 
 fn wish(minor_version: u16, parameters: Vec<(String, String)>) -> SqlResult<Wish> {

@@ -83,4 +83,18 @@ pub trait Gate: Send + Sync {
         database: &str,
         settings: &[(String, String)],
     ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>>;
+
+    /// Like [`Self::open`], for a client whose password was checked against this verifier. The
+    /// password may have been changed since the check began.
+    fn open_with_password(
+        &self,
+        user: &str,
+        verifier: &str,
+        address: IpAddr,
+        database: &str,
+        settings: &[(String, String)],
+    ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>> {
+        let _ = verifier;
+        self.open(user, address, database, settings)
+    }
 }

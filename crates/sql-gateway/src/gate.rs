@@ -7,10 +7,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_access::Access;
 use meridian_postgres::Gate;
+use meridian_sql::SqlResult;
 use meridian_sql::engine::Engines;
-use meridian_sql::error::state;
 use meridian_sql::session::Session;
-use meridian_sql::{SqlError, SqlResult};
+
+use crate::login::{UserLogin, not_ready};
 
 /// Lets the users of the cluster in who log in; in a cluster without users, everyone.
 pub(crate) struct ClusterGate {
@@ -28,25 +29,27 @@ impl ClusterGate {
     async fn session(
         &self,
         user: &str,
+        verifier: Option<String>,
         address: IpAddr,
         database: &str,
         settings: &[(String, String)],
     ) -> SqlResult<Box<dyn Session>> {
+        let mut login = None;
         if let Some(access) = self.users() {
-            let catalogue = access.catalogue().map_err(not_ready)?;
-            if catalogue.account(user).is_none() {
-                let what = format!("role \"{user}\" does not exist");
-                return Err(SqlError::new(state::INVALID_AUTHORIZATION_SPECIFICATION, what));
-            }
+            let refused = |error: &meridian_sql::SqlError| {
+                access.record("login refused", user, &address.to_string(), &error.message);
+            };
+            login = Some(UserLogin::new(access, user, verifier).inspect_err(refused)?);
+            // The record of the database may still name an earlier user with this name.
+            self.engines.admit(user).await?;
         }
         let engine = self.engines.find(database, user).await?;
-        let session = engine.connect(user, &address.to_string(), settings).await?;
+        let mut session = engine.connect(user, &address.to_string(), settings).await?;
+        if let Some(login) = login {
+            session.set_login(Arc::new(login))?;
+        }
         Ok(Box::new(session))
     }
-}
-
-fn not_ready(error: impl std::fmt::Display) -> SqlError {
-    SqlError::new(state::CANNOT_CONNECT_NOW, error.to_string())
 }
 
 impl Gate for ClusterGate {
@@ -90,6 +93,19 @@ impl Gate for ClusterGate {
         settings: &[(String, String)],
     ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>> {
         let (user, database, settings) = (user.to_owned(), database.to_owned(), settings.to_vec());
-        async move { self.session(&user, address, &database, &settings).await }.boxed()
+        async move { self.session(&user, None, address, &database, &settings).await }.boxed()
+    }
+
+    fn open_with_password(
+        &self,
+        user: &str,
+        verifier: &str,
+        address: IpAddr,
+        database: &str,
+        settings: &[(String, String)],
+    ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>> {
+        let (user, database, settings) = (user.to_owned(), database.to_owned(), settings.to_vec());
+        let verifier = Some(verifier.to_owned());
+        async move { self.session(&user, verifier, address, &database, &settings).await }.boxed()
     }
 }

@@ -4,6 +4,8 @@
 //! | module | purpose |
 //! |---|---|
 //! | `gate` | lets clients in |
+//! | `login` | ends the sessions of removed users and of old passwords |
+//! | `tasks` | background work, and since when it fails |
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store` | the cluster as the engine's store |
 //! | `shared_reads` | reads the keys of several sessions in one request |
@@ -11,9 +13,11 @@
 #![forbid(unsafe_code)]
 
 mod gate;
+mod login;
 mod service;
 mod shared_reads;
 mod store;
+mod tasks;
 mod token;
 mod users;
 
@@ -33,16 +37,10 @@ use tokio_util::sync::CancellationToken;
 use gate::ClusterGate;
 pub use service::{Config, start};
 pub use store::ClientStore;
+use tasks::Tasks;
 pub use token::{parse_token, token_text};
 use users::Users;
 
-/// How often advisory locks are prolonged and released.
-const LOCK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the rows of dropped tables are looked for.
-const GARBAGE_INTERVAL: Duration = Duration::from_secs(60);
-/// How often indexes are looked for whose builders have died. A builder that does not advance for
-/// so long counts as dead.
-const BUILD_INTERVAL: Duration = Duration::from_secs(10);
 /// The seconds from 1970 to 2000, where PostgreSQL's timestamps begin.
 const EPOCH: i64 = 946_684_800;
 
@@ -62,14 +60,14 @@ pub fn serve(
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
         let engines = engines(client, access.as_ref(), Arc::new(now));
-        run(socket, engines, access, tls, shutdown).await
+        let tasks = Tasks::new(engines.clone());
+        run(socket, engines, tasks, access, tls, shutdown).await
     })
 }
 
 /// The engines of the databases of a cluster.
 fn engines(client: Client, access: Option<&Access>, clock: Clock) -> Arc<Engines> {
-    let users = access.filter(|access| access.is_required());
-    let users = users.map(|access| SharedDirectory(Arc::new(Users::new(access.clone()))));
+    let users = access.map(|access| SharedDirectory(Arc::new(Users::new(access.clone()))));
     Arc::new(Engines::new(Engine::with_users(
         Arc::new(ClientStore::new(client)),
         clock,
@@ -81,52 +79,15 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock) -> Arc<Engines
 async fn run(
     socket: TcpListener,
     engines: Arc<Engines>,
+    tasks: Arc<Tasks>,
     access: Option<Access>,
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
-    let gate = Arc::new(ClusterGate {
-        engines: engines.clone(),
-        access,
-    });
-    let keep_locks = async {
-        loop {
-            tokio::time::sleep(LOCK_INTERVAL).await;
-            for engine in engines.opened() {
-                if let Err(error) = engine.keep_locks().await {
-                    tracing::warn!(%error, "advisory locks could not be prolonged now");
-                }
-            }
-        }
-    };
-    let clean = async {
-        loop {
-            tokio::time::sleep(GARBAGE_INTERVAL).await;
-            for engine in engines.all().await {
-                if let Err(error) = engine.collect_garbage().await {
-                    tracing::debug!(%error, "the rows of dropped tables could not be deleted now");
-                }
-            }
-        }
-    };
-    let build = async {
-        loop {
-            tokio::time::sleep(BUILD_INTERVAL).await;
-            for engine in engines.all().await {
-                if let Err(error) = engine.continue_building().await {
-                    tracing::debug!(%error, "indexes could not be looked for that are being built");
-                }
-            }
-        }
-    };
+    let gate = Arc::new(ClusterGate { engines, access });
     let stop = shutdown.clone();
     let work = async move {
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = clean => {}
-            () = build => {}
-            () = keep_locks => {}
-        }
+        stop.run_until_cancelled(tasks.run()).await;
     };
     let serving = meridian_postgres::serve(socket, gate, tls, shutdown);
     match select(Box::pin(serving), Box::pin(work)).await {

@@ -16,6 +16,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
+use crate::tasks::Tasks;
+
 /// The name of the role.
 const ROLE: &str = "sql";
 /// How many streams to a query processor all sessions share.
@@ -34,6 +36,7 @@ pub struct Config {
 
 struct SqlService {
     engines: Arc<Engines>,
+    tasks: Arc<Tasks>,
     shutdown: CancellationToken,
 }
 
@@ -47,10 +50,12 @@ impl Service for SqlService {
 
     fn status(&self) -> ServiceStatus {
         let state = if self.is_ready() { "ready" } else { "shutting down" };
+        let mut figures = self.tasks.figures();
+        figures.push(("sessions_open".to_owned(), self.engines.open_sessions() as u64));
         ServiceStatus {
             role: ROLE.to_owned(),
             state: state.to_owned(),
-            figures: [("sessions_open".to_owned(), self.engines.open_sessions() as u64)].into(),
+            figures: figures.into_iter().collect(),
             ..ServiceStatus::default()
         }
     }
@@ -93,11 +98,13 @@ async fn launch(
     let clock = env.clock.clone();
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
     let engines = super::engines(client, access.as_ref(), Arc::new(clock));
+    let tasks = Tasks::new(engines.clone());
     let service = SqlService {
         engines: engines.clone(),
+        tasks: tasks.clone(),
         shutdown: shutdown.clone(),
     };
-    let served = super::run(socket, engines, access, tls, shutdown);
+    let served = super::run(socket, engines, tasks, access, tls, shutdown);
     Ok(Started {
         service: Arc::new(service),
         stopped: tokio::spawn(async move {

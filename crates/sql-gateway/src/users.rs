@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::future::BoxFuture;
 use meridian_access::{Access, Catalogue};
+use meridian_sql::SqlResult;
 use meridian_sql::roles::{Directory, Role, Roles};
+
+use crate::login::not_ready;
 
 /// The users and roles of the cluster, for the SQL engine.
 pub(crate) struct Users {
@@ -34,7 +38,7 @@ fn roles(catalogue: &Catalogue) -> Roles {
         can_login: true,
         member_of: members.get(name).copied().cloned().unwrap_or_default(),
     });
-    // A user with the name of a role hides it.
+    // Older programs let a user have the name of a role. The user then hides it.
     let others = catalogue.roles().iter().map(|role| Role {
         name: role.name.clone(),
         ..Role::default()
@@ -50,11 +54,22 @@ impl Directory for Users {
         match &*known {
             Some((version, roles)) if *version == catalogue.version() => roles.clone(),
             _ => {
-                let roles = Arc::new(roles(&catalogue));
+                let removals = catalogue.removals().map(|(name, time)| (name.to_owned(), time.0));
+                // While a cluster moves to TLS, it has an audit log, but nobody logs in.
+                let roles = self.access.is_required().then(|| roles(&catalogue));
+                let roles = Arc::new(roles.unwrap_or_default().with_removals(removals));
                 *known = Some((catalogue.version(), roles.clone()));
                 roles
             }
         }
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async { self.access.refresh().await.map_err(not_ready) })
+    }
+
+    fn changed_in(&self, database: &str, user: &str, address: &str, what: &str) {
+        self.access.record_in(database, "admin", user, address, what);
     }
 
     fn refused(&self, user: &str, address: &str, what: &str) {

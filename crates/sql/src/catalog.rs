@@ -10,6 +10,7 @@ mod enums;
 mod jobs;
 pub mod keys;
 mod load;
+pub(crate) mod owned;
 mod view_options;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ pub use descriptors::{
     Sequence, Table, View,
 };
 pub use jobs::{Job, JobState};
+pub(crate) use load::touch_at;
 pub use load::{Loaded, is_current, load, store, touch};
 
 use crate::error::state;

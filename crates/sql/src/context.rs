@@ -51,9 +51,10 @@ impl Context {
         self.directory.0.refused(&self.user, &self.client_address, what);
     }
 
-    /// Records a change of privileges.
+    /// Records a committed change of the schema or of privileges.
     pub fn changed(&self, what: &str) {
-        self.directory.0.changed(&self.user, &self.client_address, what);
+        let directory = &self.directory.0;
+        directory.changed_in(&self.database, &self.user, &self.client_address, what);
     }
 
     /// The settings that functions want to change.

@@ -16,6 +16,7 @@ mod default_privileges;
 mod drop;
 mod grant;
 mod index;
+mod owned;
 mod ownership;
 mod references;
 mod reindex;
@@ -69,12 +70,15 @@ pub(crate) struct Ddl<'a> {
     changed: BTreeSet<Oid>,
     /// The columns that ALTER … TYPE has rewritten, by table and id.
     retyped: Vec<(Oid, u32)>,
+    has_changed_database: bool,
 }
 
 /// The result of a statement.
 pub(crate) struct Done {
     /// The tag for the client.
     pub(crate) tag: String,
+    /// Whether it has changed the schema or privileges.
+    pub(crate) has_changed: bool,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) notices: Vec<Notice>,
     /// Temporary relations that were created, and whether they end with the transaction.
@@ -110,6 +114,7 @@ impl<'a> Ddl<'a> {
             numbers: (0, 0),
             changed: BTreeSet::new(),
             retyped: Vec::new(),
+            has_changed_database: false,
         };
         let tag = match (&statement.tree, &statement.extension) {
             (Some(tree), _) => ddl.statement(tree).await?,
@@ -120,8 +125,10 @@ impl<'a> Ddl<'a> {
             return Ok(None);
         };
         ddl.check_retyped_keys().await?;
+        let has_changed = ddl.has_changed_database || !ddl.changed.is_empty();
         ddl.store().await?;
         Ok(Some(Done {
+            has_changed,
             tag: tag.to_owned(),
             catalog: Arc::new(ddl.catalog),
             notices: ddl.notices,

@@ -23,6 +23,9 @@
 //! | `set` | SET, SHOW, RESET and DISCARD |
 //! | `databases` | an engine for each database |
 //! | `admission` | who may connect to a database, and how many |
+//! | `users` | follows the users and roles of the cluster |
+//! | `removals` | takes privileges away from those that were removed |
+//! | `audit` | records committed changes of the schema and of privileges |
 //! | `settings` | settings |
 //! | `modes` | how transactions are isolated |
 //! | `copy` | COPY |
@@ -33,6 +36,7 @@
 mod admission;
 mod ahead;
 mod at_once;
+mod audit;
 mod block;
 mod build;
 mod cached;
@@ -53,12 +57,14 @@ mod modes;
 mod plans;
 mod portal;
 mod queues;
+mod removals;
 mod set;
 mod settings;
 mod statement;
 mod subtransactions;
 mod transaction;
 mod turns;
+mod users;
 mod utility;
 mod verify;
 
@@ -78,6 +84,7 @@ use crate::roles::SharedDirectory;
 use crate::store::Store;
 use crate::{Oid, SqlResult};
 use queues::Queues;
+use removals::Removals;
 use turns::Turns;
 
 /// Returns the time: microseconds since 2000-01-01 UTC.
@@ -118,6 +125,7 @@ pub struct Engine {
     clock: Clock,
     options: Options,
     directory: SharedDirectory,
+    removals: Arc<Removals>,
     catalog: Mutex<Arc<Catalog>>,
     sequences: Arc<Sequences>,
     turns: Turns,
@@ -147,7 +155,18 @@ impl Engine {
         options: Options,
         directory: SharedDirectory,
     ) -> Arc<Self> {
+        Self::sharing(Removals::new(store.clone()), store, clock, options, directory)
+    }
+
+    fn sharing(
+        removals: Arc<Removals>,
+        store: Arc<dyn Store>,
+        clock: Clock,
+        options: Options,
+        directory: SharedDirectory,
+    ) -> Arc<Self> {
         Arc::new(Self {
+            removals,
             store,
             clock,
             options,
@@ -207,16 +226,16 @@ impl Engine {
     /// every few seconds.
     pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            release_left(&*self.store, &self.left_locks).await?;
+            let mut result = release_left(&*self.store, &self.left_locks).await;
             let sessions: Vec<Arc<SessionLocks>> = {
                 let mut all = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
                 all.retain(|locks| locks.strong_count() > 0);
                 all.iter().filter_map(Weak::upgrade).collect()
             };
             for locks in sessions {
-                locks.prolong(&*self.store, (self.clock)()).await?;
+                result = result.and(locks.prolong(&*self.store, (self.clock)()).await);
             }
-            self.publish_sessions().await
+            result.and(self.publish_sessions().await)
         })
     }
 

@@ -1,7 +1,12 @@
 //! The users and roles of the cluster, as SQL sees them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use crate::{SqlError, SqlResult};
 
 /// A user or a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,14 +24,53 @@ pub struct Role {
 /// All users and roles at one moment. The default belongs to a cluster without users, where every
 /// session may do everything.
 #[derive(Clone, Debug, Default)]
-pub struct Roles(Option<BTreeMap<String, Role>>);
+pub struct Roles(Option<BTreeMap<String, Role>>, Removed);
+
+/// The names of removed users and roles, by the time of their last removal.
+type Removed = BTreeMap<u64, String>;
 
 impl Roles {
     /// The roles of a cluster whose users log in.
     pub fn new(roles: impl IntoIterator<Item = Role>) -> Self {
-        Self(Some(
-            roles.into_iter().map(|role| (role.name.clone(), role)).collect(),
-        ))
+        let roles = roles.into_iter().map(|role| (role.name.clone(), role));
+        Self(Some(roles.collect()), Removed::new())
+    }
+
+    /// Adds the names of removed users and roles, with the time of their last removal. No two have
+    /// the same time. A name may be in use again.
+    #[must_use]
+    pub fn with_removals(mut self, removals: impl IntoIterator<Item = (String, u64)>) -> Self {
+        self.1
+            .extend(removals.into_iter().map(|(name, time)| (time, name)));
+        self
+    }
+
+    /// The time of the last removal; 0 if there was none.
+    pub(crate) fn last_removal(&self) -> u64 {
+        self.1.last_key_value().map_or(0, |(time, _)| *time)
+    }
+
+    /// The names that were removed after this time.
+    pub(crate) fn removed_after(&self, time: u64) -> BTreeSet<&str> {
+        let later = self.1.range((Bound::Excluded(time), Bound::Unbounded));
+        later.map(|(_, name)| name.as_str()).collect()
+    }
+
+    /// The roles for a catalogue to which the removals up to this time were applied. It may name
+    /// earlier holders of the other removed names, so their present holders are left out.
+    pub(crate) fn as_of(self: Arc<Self>, applied: u64) -> Arc<Self> {
+        if self.last_removal() <= applied {
+            return self;
+        }
+        let (mut known, ambiguous) = ((*self).clone(), self.removed_after(applied));
+        known.1.retain(|time, _| *time <= applied);
+        if let Some(roles) = &mut known.0 {
+            roles.retain(|name, role| {
+                role.member_of.retain(|of| !ambiguous.contains(of.as_str()));
+                !ambiguous.contains(name.as_str())
+            });
+        }
+        Arc::new(known)
     }
 
     /// Whether the cluster has no users, so that privileges mean nothing.
@@ -64,8 +108,28 @@ pub trait Directory: Send + Sync {
     /// A user was refused something, for lack of a privilege.
     fn refused(&self, user: &str, address: &str, what: &str);
 
-    /// A user has changed privileges.
+    /// A user has changed the schema or privileges.
     fn changed(&self, user: &str, address: &str, what: &str);
+
+    /// Like [`Self::changed`], with the database of the session.
+    fn changed_in(&self, database: &str, user: &str, address: &str, what: &str) {
+        let _ = database;
+        self.changed(user, address, what);
+    }
+
+    /// Waits until [`Self::roles`] has every change that was acknowledged before this call.
+    fn refresh(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+/// The login with which a session was opened.
+pub trait Login: Send + Sync {
+    /// Fails if it no longer holds. That changes only together with [`Directory::roles`].
+    fn check(&self) -> SqlResult<()>;
+
+    /// Resolves when the connection is to be closed for that reason.
+    fn revoked(self: Arc<Self>) -> BoxFuture<'static, SqlError>;
 }
 
 /// The directory of a cluster without users.

@@ -14,6 +14,8 @@ use crate::{Context, Datum, Oid, SqlResult, Type};
 pub struct Statement {
     /// The text, from which error positions count.
     pub text: Arc<str>,
+    /// The bytes of the text that are this statement, if it is no part of another one.
+    pub source: Option<std::ops::Range<usize>>,
     /// Its syntax tree. `None` for an empty statement and for an extension.
     pub tree: Option<ast::Statement>,
     /// The statement, if the crate sqlparser does not know it.
@@ -25,6 +27,7 @@ impl Statement {
     pub fn new(text: impl Into<Arc<str>>, tree: Option<ast::Statement>) -> Self {
         Self {
             text: text.into(),
+            source: None,
             tree,
             extension: None,
         }
@@ -173,6 +176,12 @@ pub trait Session: Send {
 
     /// The running statement was given up: the client cancelled it or a timeout passed.
     fn abort(&mut self);
+
+    /// Resolves when the login no longer holds, for example because the user was removed. The
+    /// server then closes the connection with this error.
+    fn revoked(&self) -> BoxFuture<'static, crate::SqlError> {
+        Box::pin(std::future::pending())
+    }
 
     /// The state of the transaction.
     fn status(&self) -> TransactionStatus;

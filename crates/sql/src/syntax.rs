@@ -7,6 +7,8 @@ pub(crate) mod dialect;
 mod extension;
 mod limits;
 mod missing;
+mod owned;
+mod redact;
 
 use std::sync::Arc;
 
@@ -22,6 +24,8 @@ use crate::{SqlError, SqlResult};
 pub use database::DatabaseOptions;
 pub use extension::{Direction, Extension, ReindexTarget, RelationChange, TableChange};
 pub use missing::Missing;
+pub use owned::OwnedChange;
+pub(crate) use redact::redacted;
 
 /// The parser calls itself for nested parts, so their depth is limited.
 const MAX_DEPTH: usize = 120;
@@ -32,6 +36,7 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
     let mut parser = parser(text)?;
     let shared: Arc<str> = text.into();
     let mut statements = Vec::new();
+    let mut sources = redact::Sources::new(text);
     loop {
         while parser.consume_token(&Token::SemiColon) {}
         if parser.peek_token_ref().token == Token::EOF {
@@ -52,7 +57,10 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
             return Err(near(text, &parser));
         }
         tree.iter().try_for_each(dialect::check)?;
+        let is_last = parser.peek_nth_token_ref(1).token == Token::EOF;
+        let end = (!is_last).then(|| parser.peek_token_ref().span.start);
         statements.push(Arc::new(Statement {
+            source: Some(sources.until(end)),
             text: shared.clone(),
             tree,
             extension,

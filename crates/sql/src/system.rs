@@ -77,7 +77,8 @@ impl Relation {
 
     /// Whether it shows databases, which the catalogue has only for it.
     pub(crate) fn shows_databases(&self) -> bool {
-        self.name == "pg_database"
+        // The roles include owners that are neither users nor roles of the cluster.
+        ["pg_database", "pg_roles", "pg_authid"].contains(&self.name)
     }
 
     /// Its rows.

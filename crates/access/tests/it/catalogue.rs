@@ -171,3 +171,40 @@ fn impossible_changes_say_why() {
         assert!(error.contains(why), "expected {why:?}: {error}");
     }
 }
+
+#[test]
+fn users_and_roles_share_their_names() {
+    let mut users = Catalogue::decode(None).unwrap();
+    let role = |name: &str| Change::AddRole(name.to_owned());
+    change(&mut users, add("app")).unwrap();
+    change(&mut users, role("analysts")).unwrap();
+    for (impossible, why) in [
+        (add("analysts"), "role analysts exists already"),
+        (role("app"), "user app exists already"),
+        (role(ADMINISTRATOR), "is reserved"),
+        (add("pg_database_owner"), "is reserved"),
+        (add("dan (removed)"), "is reserved"),
+        (role("dan (removed)"), "is reserved"),
+    ] {
+        let error = change(&mut users, impossible).unwrap_err();
+        assert!(error.contains(why), "expected {why:?}: {error}");
+    }
+}
+
+#[test]
+fn a_name_that_a_user_and_a_role_share_is_removed_with_the_last_of_them() {
+    // Format 1 as older programs wrote it: the user `app`, the role `app`, version 2.
+    let record = b"\x0a\x07\x0a\x05\x0a\x03app\x12\x05\x0a\x03app\x20\x02";
+    let mut users = Catalogue::decode(Some(Bytes::from_static(record))).unwrap();
+    assert!(users.account("app").is_some() && users.roles().len() == 1);
+    change(&mut users, add("dan")).unwrap();
+    change(&mut users, Change::RemoveRole("app".to_owned())).unwrap();
+    assert_eq!(users.removals().count(), 0);
+    for name in ["dan", "app"] {
+        change(&mut users, Change::RemoveUser(name.to_owned())).unwrap();
+    }
+    change(&mut users, add("dan")).unwrap();
+    change(&mut users, Change::RemoveUser("dan".to_owned())).unwrap();
+    let removals: Vec<_> = users.removals().map(|(name, time)| (name, time.0)).collect();
+    assert_eq!(removals, [("app", 2), ("dan", 3)]);
+}

@@ -140,6 +140,15 @@ fn every_finding_has_its_cause() {
         one(|nodes| nodes[0].services[2].applied[0].applied_lsn = 9_999),
         [(Warning, "storage-behind")]
     );
+    for (seconds, expected) in [(60, vec![]), (660, vec![(Warning, "sql-task-fails")])] {
+        let sql = ServiceStatus {
+            role: "sql".to_owned(),
+            state: "ready".to_owned(),
+            figures: [("garbage_failing_s".to_owned(), seconds)].into(),
+            ..ServiceStatus::default()
+        };
+        assert_eq!(found(|nodes| nodes[0].services.push(sql.clone())), expected);
+    }
     assert_eq!(
         one(|nodes| nodes[2].services[0].streams[0].last_lsn = 18_000),
         [(Warning, "replica-behind")]
@@ -214,6 +223,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("clocks.rs"),
         include_str!("journal.rs"),
         include_str!("probe.rs"),
+        include_str!("sql.rs"),
         include_str!("tls.rs"),
     ];
     let is_word =

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! PREFIX 'b'                              the next number for a database
+//! PREFIX 'b' 0                            the time of the last removal of a user or role that was applied
 //! PREFIX 'b' 0 0                          the owner and the privileges of the first database
 //! PREFIX 'b' name                         a database that CREATE DATABASE has made
 //! PREFIX 'c'                              the version of the catalogue, and the format
@@ -67,6 +68,12 @@ pub fn unused() -> impl Iterator<Item = (Bytes, Bytes)> {
 /// The next number for a database.
 pub fn next_database() -> Bytes {
     key(b'b', &[]).into()
+}
+
+/// The time of the last removal of a user or role that was applied to all databases.
+pub fn applied_removal() -> Bytes {
+    // One byte, so it comes before the records of databases.
+    [PREFIX, b"b\0"].concat().into()
 }
 
 /// The record of a database.

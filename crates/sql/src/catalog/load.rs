@@ -74,7 +74,7 @@ pub async fn touch(txn: &dyn Transaction, count: u32) -> SqlResult<(u64, Oid)> {
 }
 
 /// The same for the catalogue with these two keys, which may be that of another database.
-pub(super) async fn touch_at(
+pub(crate) async fn touch_at(
     txn: &dyn Transaction,
     count: u32,
     version_key: Bytes,

@@ -87,6 +87,7 @@ impl Ddl<'_> {
                 self.owned_table(table)?;
                 "CLUSTER"
             }
+            Extension::Owned { roles, change } => self.change_owned(roles, change).await?,
             Extension::Nothing(tag) => tag,
             Extension::CreateDatabase(..)
             | Extension::Checkpoint

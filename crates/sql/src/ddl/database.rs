@@ -26,6 +26,7 @@ impl Ddl<'_> {
     }
 
     pub(super) async fn put_database(&mut self, database: Database) -> SqlResult<()> {
+        self.has_changed_database = true;
         let current = self.catalog.database.number;
         let version = database.store(&*self.run.txn, current).await?;
         if database.number == current {

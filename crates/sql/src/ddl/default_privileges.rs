@@ -95,7 +95,6 @@ impl Ddl<'_> {
             }
             self.put(Object::Schema(schema));
         }
-        self.context.changed(self.text);
         Ok(tag)
     }
 

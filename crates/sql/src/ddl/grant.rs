@@ -7,6 +7,7 @@ use sqlparser::ast::{
 use super::Ddl;
 use crate::bind::{Found, ident, object_name};
 use crate::catalog::Object;
+use crate::catalog::owned::REMOVED_SUFFIX;
 use crate::error::state;
 use crate::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected};
 use crate::session::Notice;
@@ -138,7 +139,6 @@ impl Ddl<'_> {
                 }
             }
         }
-        self.context.changed(self.text);
         Ok(if change.is_grant { "GRANT" } else { "REVOKE" })
     }
 
@@ -280,7 +280,8 @@ pub(super) fn role_named(context: &Context, name: &str, is_quoted: bool) -> SqlR
     if is_own && !is_quoted {
         return Ok(context.user.clone());
     }
-    if context.roles.is_open() || context.roles.get(name).is_some() {
+    // Dumps name the owners that removals have left.
+    if context.roles.is_open() || context.roles.get(name).is_some() || name.ends_with(REMOVED_SUFFIX) {
         return Ok(name.to_owned());
     }
     if name == DATABASE_OWNER {

@@ -21,6 +21,8 @@ pub(super) struct Savepoint {
     /// Its name below the session, which no other savepoint has.
     id: String,
     catalog: Arc<Catalog>,
+    /// How many changes the transaction had for the audit log.
+    changes: usize,
     /// Portals and cursors with this number or a later one end with a rollback.
     next_portal: u64,
     /// The same for row and table locks.
@@ -120,6 +122,7 @@ impl EngineSession {
             name,
             id,
             catalog: open.catalog.clone(),
+            changes: open.changes.len(),
             next_portal,
             next_lock: open.held.mark(),
             settings,
@@ -155,6 +158,7 @@ impl EngineSession {
             .forget_sequences_since(&savepoint.catalog, &open.catalog);
         open.catalog = savepoint.catalog.clone();
         open.held.release_since(savepoint.next_lock);
+        open.changes.truncate(savepoint.changes);
         open.ending.truncate(savepoint.ending);
         open.deferred
             .lock()

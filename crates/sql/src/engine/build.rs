@@ -163,14 +163,21 @@ impl Engine {
             let now = (self.clock)();
             let is_old =
                 |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;
-            if jobs.iter().any(is_old) {
+            let forgotten = async {
+                if !jobs.iter().any(is_old) {
+                    open.txn.rollback().await;
+                    return Ok(());
+                }
                 for job in jobs.iter().filter(|job| is_old(job)) {
                     open.txn.delete(keys::job(job.index)).await?;
                 }
-                open.txn.commit().await?;
-            } else {
-                open.txn.rollback().await;
-            }
+                open.txn.commit().await
+            };
+            let mut result = match forgotten.await {
+                // Another process has done it.
+                Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(()),
+                result => result,
+            };
             let running = jobs.into_iter().filter(|job| job.state == JobState::Running);
             let running: BTreeMap<Oid, Job> = running.map(|job| (job.index, job)).collect();
             let before = {
@@ -179,12 +186,23 @@ impl Engine {
             };
             for (index, job) in running {
                 if job.builder == 0 || before.get(&index) == Some(&job) {
-                    // An error about the rows is kept in the job.
-                    let _ = self.build(index, true).await;
+                    result = result.and(self.take_over(index).await);
                 }
             }
-            Ok(())
+            result
         })
+    }
+
+    /// Continues a job. An error about the rows ends it and is kept in it, so that is no failure.
+    async fn take_over(&self, index: Oid) -> SqlResult<()> {
+        let Err(error) = self.build(index, true).await else {
+            return Ok(());
+        };
+        let open = self.open(Begin::default()).await?;
+        match Job::load(&*open.txn, index).await? {
+            Some(job) if job.state == JobState::Running => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 

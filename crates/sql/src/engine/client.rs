@@ -20,8 +20,8 @@ use super::set::Saved;
 use super::settings::Settings;
 use super::transaction::{Open, Step};
 use crate::catalog::Catalog;
-use crate::error::state;
 use crate::execute::{SequenceState, SessionLocks};
+use crate::roles::Login;
 use crate::session::{
     Batch, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
 };
@@ -33,6 +33,7 @@ use crate::{Context, Datum, Oid, SqlError, SqlResult};
 pub struct EngineSession {
     pub(super) engine: Arc<Engine>,
     pub(super) context: Arc<Context>,
+    pub(super) login: Option<Arc<dyn Login>>,
     pub(super) settings: Settings,
     /// The settings before the transaction, for a rollback.
     pub(super) settings_before: Option<Saved>,
@@ -86,7 +87,7 @@ impl EngineSession {
         let mut context = Context {
             user: user.to_owned(),
             client_address: address.to_owned(),
-            roles: engine.directory.0.roles(),
+            roles: engine.directory.0.roles().as_of(engine.removals.applied()),
             directory: engine.directory.clone(),
             database: engine.options.database.clone(),
             transaction_time: now,
@@ -107,6 +108,7 @@ impl EngineSession {
             locks: engine.session_locks(),
             engine,
             context: Arc::new(context),
+            login: None,
             settings,
             settings_before: None,
             local: Vec::new(),
@@ -153,25 +155,10 @@ impl EngineSession {
     }
 
     /// Begins a statement.
-    pub(super) fn begin_statement(&mut self) -> SqlResult<()> {
+    pub(super) async fn begin_statement(&mut self) -> SqlResult<()> {
         Arc::make_mut(&mut self.context).statement_time = (self.engine.clock)();
         self.publish_modes();
-        self.follow_roles()
-    }
-
-    /// Takes the users and roles as they are now. Refuses a user who does not exist any more.
-    pub(super) fn follow_roles(&mut self) -> SqlResult<()> {
-        let context = Arc::make_mut(&mut self.context);
-        let roles = self.engine.directory.0.roles();
-        if Arc::ptr_eq(&roles, &context.roles) {
-            return Ok(());
-        }
-        if !roles.is_open() && roles.get(&context.user).is_none() {
-            let what = format!("role \"{}\" does not exist any more", context.user);
-            return Err(SqlError::new(state::INVALID_AUTHORIZATION_SPECIFICATION, what));
-        }
-        context.roles = roles;
-        Ok(())
+        self.follow_roles().await
     }
 
     /// The transaction, which begins now if there is none.
@@ -295,6 +282,13 @@ impl EngineSession {
             // What the commit itself writes is not refused.
             open.subtransactions.set_read_only(false);
             self.begin.read_only = open.begin.read_only;
+        }
+        // Sync commits without beginning a statement.
+        if self.open.is_some()
+            && let Err(error) = self.follow_roles().await
+        {
+            self.undo().await;
+            return Err(error);
         }
         let has_ending = self.open.as_ref().is_some_and(|open| !open.ending.is_empty());
         if has_ending && let Err(error) = Box::pin(self.drop_ending()).await {
@@ -462,6 +456,11 @@ impl Session for EngineSession {
     fn abort(&mut self) {
         // Dropping the transaction rolls it back.
         self.interrupt();
+    }
+
+    fn revoked(&self) -> BoxFuture<'static, SqlError> {
+        let login = self.login.clone();
+        login.map_or_else(|| std::future::pending().boxed(), Login::revoked)
     }
 
     fn status(&self) -> TransactionStatus {

@@ -122,11 +122,14 @@ impl Engine {
             if checked.is_ok() {
                 checked = open.enforce_locks(is_block).await;
             }
+            if checked.is_ok() && !open.changes.is_empty() {
+                checked = Box::pin(open.check_removals(context)).await;
+            }
             if let Err(error) = checked {
                 open.txn.rollback().await;
                 return Err(error);
             }
-            let conflict = match open.txn.commit().await {
+            let conflict = match super::audit::recorded(context, &open.changes, open.txn.commit()).await {
                 Ok(()) => {
                     self.learn(&open.catalog);
                     return Ok(());

@@ -11,16 +11,18 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use super::audit::recorded;
 use super::client::EngineSession;
+use super::removals::Removals;
 use super::{Engine, Options};
 use crate::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use crate::catalog::{Catalog, Database, keys};
 use crate::ddl::apply_options;
 use crate::error::state;
 use crate::privileges::{Protected, refusal};
-use crate::session::TransactionStatus;
+use crate::session::{Statement, TransactionStatus};
 use crate::store::{Begin, Hop, KeyValue, Outcome, Pages, Scan, Store, Transaction};
-use crate::syntax::DatabaseOptions;
+use crate::syntax::{DatabaseOptions, redacted};
 use crate::{Context, SqlError, SqlResult};
 
 /// How often a change is tried while others change databases, too.
@@ -28,7 +30,7 @@ const ATTEMPTS: usize = 100;
 
 /// The engines of the databases that this process uses.
 pub struct Engines {
-    first: Arc<Engine>,
+    pub(super) first: Arc<Engine>,
     others: Mutex<BTreeMap<u32, Arc<Engine>>>,
 }
 
@@ -84,7 +86,8 @@ impl Engines {
         self.read_all().await.unwrap_or_else(|_| self.opened())
     }
 
-    async fn read_all(&self) -> SqlResult<Vec<Arc<Engine>>> {
+    /// Like [`Self::all`], but fails if they cannot be read now.
+    pub async fn read_all(&self) -> SqlResult<Vec<Arc<Engine>>> {
         let begin = Begin {
             read_only: true,
             ..Begin::default()
@@ -113,7 +116,13 @@ impl Engines {
                 ..self.first.options.clone()
             };
             let (clock, directory) = (self.first.clock.clone(), self.first.directory.clone());
-            let engine = Engine::with_users(Arc::new(store), clock, options, directory);
+            let engine = Engine::sharing(
+                self.first.removals.clone(),
+                Arc::new(store),
+                clock,
+                options,
+                directory,
+            );
             engine.learn(&Arc::new(Catalog::unread(database.clone())));
             engine
         };
@@ -132,9 +141,10 @@ enum Change<'a> {
 }
 
 impl Change<'_> {
-    async fn apply(&self, txn: &dyn Transaction) -> SqlResult<()> {
+    /// Returns whether there was something to change.
+    async fn apply(&self, txn: &dyn Transaction) -> SqlResult<bool> {
         let (name, if_exists, context) = match *self {
-            Self::Create(database) => return database.clone().add(txn).await,
+            Self::Create(database) => return database.clone().add(txn).await.map(|()| true),
             Self::Drop {
                 name,
                 if_exists,
@@ -142,13 +152,13 @@ impl Change<'_> {
             } => (name, if_exists, context),
         };
         let Some(database) = Database::named(txn, name, true).await? else {
-            return if if_exists { Ok(()) } else { Err(unknown(name)) };
+            return if if_exists { Ok(false) } else { Err(unknown(name)) };
         };
         Protected::database(&database).require_owner(context)?;
         let what = match name {
             _ if name == context.database => "cannot drop the currently open database",
             FIRST | MAINTENANCE => "cannot drop the first database of a cluster",
-            _ => return database.remove(txn).await,
+            _ => return database.remove(txn).await.map(|()| true),
         };
         Err(SqlError::new(state::OBJECT_IN_USE, what))
     }
@@ -156,8 +166,14 @@ impl Change<'_> {
 
 impl EngineSession {
     /// CREATE DATABASE.
-    pub(super) async fn create_database(&mut self, name: &str, options: &DatabaseOptions) -> SqlResult<()> {
+    pub(super) async fn create_database(
+        &mut self,
+        name: &str,
+        options: &DatabaseOptions,
+        statement: &Statement,
+    ) -> SqlResult<()> {
         self.check_database_change("CREATE DATABASE")?;
+        self.refresh_roles().await?;
         let (engine, context) = (self.engine.clone(), self.context.clone());
         if !context.roles.is_superuser(&context.user) {
             return Err(
@@ -167,19 +183,27 @@ impl EngineSession {
         }
         let mut database = Database::new(name, &context.user);
         apply_options(&mut database, options, &context)?;
-        engine.change_databases(Change::Create(&database)).await
+        engine
+            .change_databases(Change::Create(&database), &context, statement)
+            .await
     }
 
     /// DROP DATABASE.
-    pub(super) async fn drop_database(&mut self, name: &str, if_exists: bool) -> SqlResult<()> {
+    pub(super) async fn drop_database(
+        &mut self,
+        name: &str,
+        if_exists: bool,
+        statement: &Statement,
+    ) -> SqlResult<()> {
         self.check_database_change("DROP DATABASE")?;
+        self.refresh_roles().await?;
         let (engine, context) = (self.engine.clone(), self.context.clone());
         let change = Change::Drop {
             name,
             if_exists,
             context: &context,
         };
-        engine.change_databases(change).await
+        engine.change_databases(change, &context, statement).await
     }
 
     fn check_database_change(&self, what: &str) -> SqlResult<()> {
@@ -192,16 +216,23 @@ impl EngineSession {
 }
 
 impl Engine {
-    async fn change_databases(&self, change: Change<'_>) -> SqlResult<()> {
+    async fn change_databases(
+        &self,
+        change: Change<'_>,
+        context: &Context,
+        statement: &Statement,
+    ) -> SqlResult<()> {
         let mut attempts = 0;
         loop {
             attempts += 1;
             let txn = self.store.begin(Begin::default()).await?;
-            if let Err(error) = change.apply(&*txn).await {
+            let applied = change.apply(&*txn).await;
+            if !matches!(applied, Ok(true)) {
                 txn.rollback().await;
-                return Err(error);
+                return applied.map(drop);
             }
-            match txn.commit().await {
+            Removals::check(&*txn, context, 0, |_| false).await?;
+            match recorded(context, &[redacted(statement)], txn.commit()).await {
                 Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {}
                 result => return result,
             }

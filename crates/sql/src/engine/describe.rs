@@ -66,7 +66,7 @@ impl EngineSession {
                 columns,
             }));
         }
-        self.follow_roles()?;
+        self.follow_roles().await?;
         self.has_snapshot = true;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);

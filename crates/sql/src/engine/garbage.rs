@@ -1,4 +1,5 @@
-//! Deletes the rows of dropped and truncated tables, and the entries of dropped indexes.
+//! Deletes the rows of dropped and truncated tables, the entries of dropped indexes, and the
+//! temporary tables of sessions that have ended.
 
 use std::sync::{Arc, PoisonError};
 
@@ -6,136 +7,134 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::Engine;
-use crate::SqlResult;
 use crate::catalog::keys;
 use crate::error::state;
-use crate::store::{Begin, Scan, Transaction};
+use crate::store::{Begin, KeyValue, Scan, Transaction};
+use crate::{Oid, SqlResult};
 
-/// How many entries one transaction deletes.
+/// How many entries one transaction deletes, and how many marks are read at once.
 const CHUNK: u64 = 1_000;
 
 impl Engine {
     /// Deletes what dropped and truncated tables have left. Transactions that began before still
-    /// read it.
+    /// read it. What fails stays for the next call, and holds up nothing else; the first error is
+    /// returned at the end.
     pub fn collect_garbage(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            self.drop_temporary().await?;
-            loop {
-                let more = match self.collect_some().await {
-                    Ok(false) => self.collect_entries().await,
-                    more => more,
-                };
-                match more {
-                    Ok(true) => {}
-                    Ok(false) => return Ok(()),
-                    // Another process is at it.
-                    Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(()),
-                    Err(error) => return Err(error),
-                }
+            let mut result = Ok(());
+            let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
+            for schema in ended {
+                let dropped = self.drop_temporary(schema).await;
+                result = result.and(dropped.inspect_err(|_| self.end_temporary(schema)));
             }
+            for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
+                result = result.and(self.collect_marked(marks).await);
+            }
+            result
         })
     }
 
-    /// Deletes some entries of a dropped index. Returns whether there are more.
-    async fn collect_entries(&self) -> SqlResult<bool> {
+    async fn drop_temporary(self: &Arc<Self>, schema: Oid) -> SqlResult<()> {
+        let mut session = self.own_session()?;
+        let text = format!("DROP SCHEMA IF EXISTS pg_temp_{schema} CASCADE");
+        let result = match session.run_text(&text).await {
+            Ok(()) => session.commit().await,
+            Err(error) => Err(error),
+        };
+        session.undo().await;
+        result
+    }
+
+    /// Deletes what the marks in a range stand for.
+    async fn collect_marked(&self, (mut start, end): (Bytes, Bytes)) -> SqlResult<()> {
+        let mut result = Ok(());
+        loop {
+            let marks = self.marks(start, end.clone()).await?;
+            let Some((last, _)) = marks.last() else {
+                return result;
+            };
+            start = [last.as_ref(), &[0]].concat().into();
+            for (mark, _) in marks.iter().filter(|(_, value)| self.is_due(value)) {
+                result = result.and(self.collect(mark).await);
+            }
+        }
+    }
+
+    /// The first marks of a range.
+    async fn marks(&self, start: Bytes, end: Bytes) -> SqlResult<Vec<KeyValue>> {
         let txn = self.store.begin(Begin::default()).await?;
-        let (start, end) = keys::all_dropped_indexes();
         let marks = Scan {
             start,
             end,
-            limit: 1,
+            limit: CHUNK,
             ..Scan::default()
         };
-        let page = txn.scan(marks).await?.next().await?;
-        let Some((mark, _)) = page.into_iter().next() else {
-            txn.rollback().await;
-            return Ok(false);
-        };
-        let is_empty = match keys::entries_of_dropped(&mark) {
-            Some(start) => {
-                let end = keys::prefix_end(&start);
-                delete_some(&*txn, start.into(), end).await?
+        let page = txn.scan(marks).await?.next().await;
+        txn.rollback().await;
+        page
+    }
+
+    /// Whether the time of a mark has come, if it has one.
+    fn is_due(&self, value: &[u8]) -> bool {
+        match value.try_into() {
+            Ok(time) => i64::from_be_bytes(time) < (self.clock)(),
+            Err(_) => true,
+        }
+    }
+
+    async fn collect(&self, mark: &Bytes) -> SqlResult<()> {
+        loop {
+            match self.collect_some(mark).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                // Another process is at it.
+                Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(()),
+                Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// Deletes some entries, and after the last ones the mark. Returns whether that was all.
+    async fn collect_some(&self, mark: &Bytes) -> SqlResult<bool> {
+        let txn = self.store.begin(Begin::default()).await?;
+        let value = txn.get(vec![mark.clone()], false).await?.pop().flatten();
+        let Some(value) = value.filter(|value| self.is_due(value)) else {
+            txn.rollback().await;
+            return Ok(true);
+        };
+        let range = match keys::garbage_storage(mark) {
+            Some(storage) if !value.is_empty() && take_kept(&*txn, storage).await? => None,
+            Some(storage) => Some(keys::table(storage)),
+            None => keys::entries_of_dropped(mark).map(|start| {
+                let end = keys::prefix_end(&start);
+                (start.into(), end)
+            }),
+        };
+        let is_empty = match range {
+            Some((start, end)) => delete_some(&*txn, start, end).await?,
             None => true,
         };
         if is_empty {
-            txn.delete(mark).await?;
+            txn.delete(mark.clone()).await?;
         }
         txn.commit().await?;
-        Ok(true)
+        Ok(is_empty)
     }
+}
 
-    /// Drops the temporary tables of sessions that have ended.
-    async fn drop_temporary(self: &Arc<Self>) -> SqlResult<()> {
-        let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
-        for schema in ended {
-            let mut session = self.session("meridian", &[])?;
-            let exists = session.transaction().await?.catalog.object(schema).is_some();
-            let text = format!("DROP SCHEMA pg_temp_{schema} CASCADE");
-            let result = match exists {
-                true => match session.run_text(&text).await {
-                    Ok(()) => session.commit().await,
-                    Err(error) => Err(error),
-                },
-                false => Ok(()),
-            };
-            session.undo().await;
-            if let Err(error) = result {
-                self.end_temporary(schema);
-                return Err(error);
-            }
-        }
-        Ok(())
+/// Whether the transaction is committed that has written these rows ahead. Deletes the key that
+/// says so.
+async fn take_kept(txn: &dyn Transaction, storage: u32) -> SqlResult<bool> {
+    let kept = keys::kept(storage);
+    let is_kept = txn
+        .get(vec![kept.clone()], true)
+        .await?
+        .iter()
+        .any(Option::is_some);
+    if is_kept {
+        txn.delete(kept).await?;
     }
-
-    /// Deletes some entries. Returns whether there are more.
-    async fn collect_some(&self) -> SqlResult<bool> {
-        let txn = self.store.begin(Begin::default()).await?;
-        let (start, end) = keys::all_garbage();
-        let marks = Scan {
-            start,
-            end,
-            ..Scan::default()
-        };
-        let now = (self.clock)();
-        let is_due = |value: &[u8]| match value.try_into() {
-            Ok(time) => i64::from_be_bytes(time) < now,
-            Err(_) => true,
-        };
-        let mut marks = txn.scan(marks).await?;
-        let (mark, value) = loop {
-            let page = marks.next().await?;
-            if page.is_empty() {
-                txn.rollback().await;
-                return Ok(false);
-            }
-            if let Some(found) = page.into_iter().find(|(_, value)| is_due(value)) {
-                break found;
-            }
-        };
-        let storage = keys::garbage_storage(&mark).unwrap_or(0);
-        if !value.is_empty() {
-            let kept = keys::kept(storage);
-            if txn
-                .get(vec![kept.clone()], true)
-                .await?
-                .iter()
-                .any(Option::is_some)
-            {
-                // The transaction that has written them is committed.
-                txn.delete(kept).await?;
-                txn.delete(mark).await?;
-                txn.commit().await?;
-                return Ok(true);
-            }
-        }
-        let (start, end) = keys::table(storage);
-        if delete_some(&*txn, start, end).await? {
-            txn.delete(mark).await?;
-        }
-        txn.commit().await?;
-        Ok(true)
-    }
+    Ok(is_kept)
 }
 
 /// Deletes all keys of a range if the store can, otherwise some. Returns whether none are left.

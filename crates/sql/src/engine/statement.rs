@@ -95,7 +95,7 @@ impl EngineSession {
         if self.status == TransactionStatus::Failed && !ends_transaction(tree) {
             return Err(failed());
         }
-        self.begin_statement()?;
+        self.begin_statement().await?;
         self.check_limits(tree)?;
         self.has_snapshot |= takes_snapshot(tree);
         if let ast::Statement::Lock(_) = tree {
@@ -232,8 +232,8 @@ impl EngineSession {
         if self.status == TransactionStatus::Failed {
             return Err(failed());
         }
-        self.begin_statement()?;
-        match self.utility_extension(extension).await? {
+        self.begin_statement().await?;
+        match self.utility_extension(extension, &prepared.statement).await? {
             Some(execution) => Ok(execution),
             None => self.run_change(prepared).await,
         }
@@ -245,6 +245,7 @@ impl EngineSession {
         if self.begin.read_only {
             return Err(read_only(&prepared.statement));
         }
+        self.refresh_roles().await?;
         self.read_ahead().await;
         let may_build = self.may_build(&prepared.statement);
         let catalog = self.transaction().await?.catalog.clone();
@@ -288,7 +289,9 @@ impl EngineSession {
                 parameters: Vec::new(),
                 columns: None,
             });
+            let recorded = self.open.as_ref().map_or(0, |open| open.changes.len());
             self.run_change(&prepared).await?;
+            self.transaction().await?.changes.truncate(recorded);
         }
         Ok(())
     }
@@ -460,6 +463,9 @@ async fn change_catalog(
     let Some(mut done) = done else {
         return Err(SqlError::unsupported(first_words(statement, 2)));
     };
+    if done.has_changed {
+        open.changes.push(crate::syntax::redacted(statement));
+    }
     open.catalog = done.catalog.clone();
     if done.tag == "SELECT" {
         let affected = run.affected.load(std::sync::atomic::Ordering::Relaxed);

@@ -71,6 +71,8 @@ pub(super) struct Open {
     /// Whether the steps are everything that has happened.
     pub(super) is_replayable: bool,
     pub(super) savepoints: Vec<Savepoint>,
+    /// Its changes of the schema and of privileges, for the audit log.
+    pub(super) changes: Vec<String>,
     /// Temporary tables that are dropped at its end.
     pub(super) ending: Vec<Oid>,
     /// The advisory locks of the session.
@@ -124,6 +126,7 @@ impl Engine {
             loaded: Vec::new(),
             is_replayable: true,
             savepoints: Vec::new(),
+            changes: Vec::new(),
             ending: Vec::new(),
             locks: locks.clone(),
             locked,

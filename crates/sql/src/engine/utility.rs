@@ -230,7 +230,11 @@ impl EngineSession {
     }
 
     /// Runs a statement that sqlparser does not know, if it is about the session.
-    pub(super) async fn utility_extension(&mut self, extension: &Extension) -> SqlResult<Option<Execution>> {
+    pub(super) async fn utility_extension(
+        &mut self,
+        extension: &Extension,
+        statement: &Statement,
+    ) -> SqlResult<Option<Execution>> {
         self.check_limits_of(extension)?;
         match extension {
             Extension::Fetch {
@@ -247,11 +251,11 @@ impl EngineSession {
                 Ok(Some(Execution::Done("SET CONSTRAINTS".to_owned())))
             }
             Extension::CreateDatabase(name, options) => {
-                self.create_database(&ident(name), options).await?;
+                self.create_database(&ident(name), options, statement).await?;
                 Ok(Some(Execution::Done("CREATE DATABASE".to_owned())))
             }
             Extension::DropDatabase { name, if_exists } => {
-                self.drop_database(&ident(name), *if_exists).await?;
+                self.drop_database(&ident(name), *if_exists, statement).await?;
                 Ok(Some(Execution::Done("DROP DATABASE".to_owned())))
             }
             Extension::Checkpoint if self.context.roles.is_superuser(&self.context.user) => {

@@ -105,6 +105,13 @@ pub enum Extension {
         /// Whether it may be missing.
         if_exists: bool,
     },
+    /// DROP OWNED and REASSIGN OWNED.
+    Owned {
+        /// The owners.
+        roles: Vec<Ident>,
+        /// What becomes of their objects.
+        change: super::OwnedChange,
+    },
     /// A statement about a kind of object that does not exist here.
     Missing(Missing),
     /// A statement about storage or about objects that do not exist here: it has nothing to do.
@@ -206,6 +213,7 @@ pub(super) fn parse(parser: &mut Parser<'_>) -> Parsed<Option<Extension>> {
         ("CREATE", "DATABASE") => database::create(parser)?,
         ("DROP", "DATABASE") => database::drop(parser)?,
         ("ALTER", "DATABASE") => database::alter(parser)?,
+        ("DROP" | "REASSIGN", "OWNED") => super::owned::parse(parser)?,
         ("CHECKPOINT", _) => {
             skip(parser, 1);
             Extension::Checkpoint

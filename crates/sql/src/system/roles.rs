@@ -35,9 +35,9 @@ pub(super) fn name(env: &Env, number_: Oid) -> Option<&str> {
         DATABASE_OWNER => Some(DATABASE_OWNER_NAME),
         OWNER => Some(&env.context.user),
         _ => {
-            let mut all = env.context.roles.all();
-            all.find(|role| number(env, &role.name) == number_)
-                .map(|role| role.name.as_str())
+            let roles = env.context.roles.all().map(|role| role.name.as_str());
+            let mut all = roles.chain(env.catalog.owners());
+            all.find(|name| number(env, name) == number_)
         }
     }
 }
@@ -80,6 +80,11 @@ pub(super) fn roles(env: &Env) -> Vec<Record> {
     let mut all = users(env);
     let others = env.context.roles.all().filter(|role| !role.can_login);
     all.extend(others.map(|role| record(env, &role.name, role.is_superuser, false)));
+    // pg_dump refuses an owner that is not listed.
+    let roles = &env.context.roles;
+    let is_left = |name: &&str| !roles.is_open() && roles.get(name).is_none() && *name != DATABASE_OWNER_NAME;
+    let left: std::collections::BTreeSet<&str> = env.catalog.owners().filter(is_left).collect();
+    all.extend(left.into_iter().map(|name| record(env, name, false, false)));
     all.push(record(env, DATABASE_OWNER_NAME, false, false));
     all
 }

@@ -1,0 +1,153 @@
+//! The background tasks of an SQL node. They run as no user. An error in one database stops neither
+//! the other databases nor the other tasks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_sql::engine::Engines;
+use tokio::time::{Instant, sleep};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    /// Deletes temporary tables of ended sessions, and the rows of dropped tables.
+    Garbage,
+    /// Continues indexes whose builders have died.
+    Indexes,
+    /// Prolongs and releases advisory locks.
+    Locks,
+    /// Takes the privileges of removed users and roles away, if no session has done so.
+    Removals,
+}
+
+impl Task {
+    const ALL: [Self; 4] = [Self::Garbage, Self::Indexes, Self::Locks, Self::Removals];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Garbage => "garbage",
+            Self::Indexes => "indexes",
+            Self::Locks => "locks",
+            Self::Removals => "removals",
+        }
+    }
+
+    fn interval(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Garbage => 60,
+            // A builder that does not advance for so long counts as dead.
+            Self::Indexes => 10,
+            Self::Locks => 1,
+            Self::Removals => 5,
+        })
+    }
+}
+
+/// The tasks, and since when they fail.
+pub(crate) struct Tasks {
+    engines: Arc<Engines>,
+    failing_since: Mutex<BTreeMap<Task, Instant>>,
+}
+
+impl Tasks {
+    pub(crate) fn new(engines: Arc<Engines>) -> Arc<Self> {
+        Arc::new(Self {
+            engines,
+            failing_since: Mutex::default(),
+        })
+    }
+
+    /// Runs them for ever.
+    pub(crate) async fn run(&self) {
+        join_all(Task::ALL.map(|task| self.repeat(task))).await;
+    }
+
+    /// For the status of the node: for how many seconds every run of each task has failed.
+    pub(crate) fn figures(&self) -> Vec<(String, u64)> {
+        let failing = self.failing_since();
+        let figure = |task: Task| {
+            let seconds = failing.get(&task).map_or(0, |since| since.elapsed().as_secs());
+            (format!("{}_failing_s", task.name()), seconds)
+        };
+        Task::ALL.map(figure).into()
+    }
+
+    fn failing_since(&self) -> MutexGuard<'_, BTreeMap<Task, Instant>> {
+        self.failing_since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn repeat(&self, task: Task) {
+        loop {
+            sleep(task.interval()).await;
+            if self.run_once(task).await {
+                self.failing_since().remove(&task);
+            } else {
+                self.failing_since().entry(task).or_insert_with(Instant::now);
+            }
+        }
+    }
+
+    /// Returns whether there was no error.
+    async fn run_once(&self, task: Task) -> bool {
+        let (mut is_complete, name) = (true, task.name());
+        let engines = match task {
+            Task::Locks => Ok(self.engines.opened()),
+            Task::Garbage | Task::Indexes => self.engines.read_all().await,
+            // One transaction covers all databases.
+            Task::Removals => self.engines.apply_removals().await.map(|()| Vec::new()),
+        };
+        let engines = engines.unwrap_or_else(|error| {
+            tracing::warn!(task = name, %error, "a background task failed, and will run again");
+            is_complete = false;
+            self.engines.opened()
+        });
+        for engine in engines {
+            let result = match task {
+                Task::Garbage => engine.collect_garbage().await,
+                Task::Indexes => engine.continue_building().await,
+                Task::Locks => engine.keep_locks().await,
+                Task::Removals => Ok(()),
+            };
+            if let Err(error) = result {
+                let database = engine.database();
+                tracing::warn!(task = name, database, %error, "a background task failed, and will run again");
+                is_complete = false;
+            }
+        }
+        is_complete
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use meridian_client::Key;
+    use meridian_client::fake::FakeCluster;
+    use meridian_sql::catalog::keys;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lasting_failure_is_reported_and_stops_no_other_work() {
+        let client = FakeCluster::new().client();
+        let (damaged, row) = (Key(keys::database("damaged")), Key(keys::index(7, 1).into()));
+        client.put(damaged.clone(), "no record").await.unwrap();
+        client.put(row.clone(), "of a dropped table").await.unwrap();
+        client.put(Key(keys::garbage(7)), "").await.unwrap();
+        let tasks = Tasks::new(crate::engines(client.clone(), None, Arc::new(|| 0)));
+        let running = tasks.clone();
+        tokio::spawn(async move { running.run().await });
+        let figure = |name: &str| BTreeMap::from_iter(tasks.figures())[name];
+
+        sleep(Duration::from_secs(700)).await;
+        assert!(figure("garbage_failing_s") > 600, "{:?}", tasks.figures());
+        assert_eq!(figure("locks_failing_s"), 0);
+        assert!(client.get(row).await.unwrap().is_none());
+
+        client.delete(damaged).await.unwrap();
+        sleep(Duration::from_secs(70)).await;
+        assert!(tasks.figures().iter().all(|(_, seconds)| *seconds == 0));
+    }
+}

@@ -1,0 +1,123 @@
+//! What an object or a database has to do with a role: for DROP OWNED, REASSIGN OWNED, and the
+//! removal of users and roles.
+
+use std::collections::BTreeSet;
+
+use super::{Catalog, Database, Object};
+use crate::privileges::{Acl, DefaultGrant, Protected};
+
+/// What a removed user or role has left belongs to its name with this suffix, which the cluster
+/// reserves. One owner for all would not do, because a view reads with the privileges of its owner.
+pub(crate) const REMOVED_SUFFIX: &str = " (removed)";
+
+/// Something with an owner and privileges.
+pub(crate) trait Owned: Clone + PartialEq {
+    fn protected(&self) -> Protected<'_>;
+
+    /// Its stored privileges, and the default privileges that it keeps.
+    fn lists(&self) -> (Option<&Acl>, &[DefaultGrant]);
+
+    fn lists_mut(&mut self) -> (Option<&mut Acl>, Option<&mut Vec<DefaultGrant>>);
+
+    /// Gives it to another role, with the privileges that its owner held and granted.
+    fn reassign(&mut self, to: String);
+
+    /// Every role that it names, some of them several times.
+    fn roles(&self) -> impl Iterator<Item = &str> {
+        let (acl, defaults) = self.lists();
+        let entries = acl.into_iter().flat_map(|acl| &acl.0);
+        let entries = entries.chain(defaults.iter().map(|default| &default.granted));
+        let named = entries.flat_map(|entry| [entry.to.as_str(), entry.by.as_str()]);
+        named.chain([self.protected().owner])
+    }
+
+    /// Whether it names this role.
+    fn names(&self, role: &str) -> bool {
+        self.roles().any(|named| named == role)
+    }
+
+    /// Revokes what was granted to a role by the grantors that `is_grantor` accepts, and what it
+    /// has passed on. Its default privileges end, too.
+    fn revoke_all(&mut self, role: &str, is_grantor: impl Fn(&str) -> bool) {
+        let protected = self.protected();
+        let mut listed = protected.listed();
+        if protected.owner != role {
+            listed
+                .0
+                .retain(|entry| entry.to != role || !is_grantor(&entry.by));
+            listed.revoke_dependent(protected.owner);
+        }
+        let stored = protected.class.stored(protected.owner, listed);
+        let (acl, defaults) = self.lists_mut();
+        if let Some(acl) = acl {
+            *acl = stored;
+        }
+        if let Some(defaults) = defaults {
+            defaults.retain(|default| default.owner != role && default.granted.to != role);
+        }
+    }
+
+    /// Takes it and all privileges away from removed roles. Returns whether it has changed.
+    fn forget(&mut self, removed: &BTreeSet<&str>) -> bool {
+        let named = self.roles().filter_map(|role| removed.get(role).copied());
+        let named: BTreeSet<&str> = named.collect();
+        for role in &named {
+            if self.protected().owner == *role {
+                self.reassign(format!("{role}{REMOVED_SUFFIX}"));
+            }
+            self.revoke_all(role, |_| true);
+        }
+        !named.is_empty()
+    }
+}
+
+impl Owned for Object {
+    fn protected(&self) -> Protected<'_> {
+        Protected::object(self)
+    }
+
+    fn lists(&self) -> (Option<&Acl>, &[DefaultGrant]) {
+        match self {
+            Self::Schema(schema) => (Some(&schema.acl), &schema.default_grants),
+            other => (other.acl(), &[]),
+        }
+    }
+
+    fn lists_mut(&mut self) -> (Option<&mut Acl>, Option<&mut Vec<DefaultGrant>>) {
+        match self {
+            Self::Schema(schema) => (Some(&mut schema.acl), Some(&mut schema.default_grants)),
+            other => (other.acl_mut(), None),
+        }
+    }
+
+    fn reassign(&mut self, to: String) {
+        self.set_owner(to);
+    }
+}
+
+impl Owned for Database {
+    fn protected(&self) -> Protected<'_> {
+        Protected::database(self)
+    }
+
+    fn lists(&self) -> (Option<&Acl>, &[DefaultGrant]) {
+        (Some(&self.acl), &[])
+    }
+
+    fn lists_mut(&mut self) -> (Option<&mut Acl>, Option<&mut Vec<DefaultGrant>>) {
+        (Some(&mut self.acl), None)
+    }
+
+    fn reassign(&mut self, to: String) {
+        self.set_owner(to);
+    }
+}
+
+impl Catalog {
+    /// The owners of its objects and databases. Not all are users or roles: an owner may have been
+    /// removed, or have connected before the cluster had users.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = &str> {
+        let databases = self.databases.iter().map(|database| database.owner.as_str());
+        self.objects().map(|object| object.owner()).chain(databases)
+    }
+}

@@ -1,0 +1,212 @@
+//! Takes privileges and objects away from removed users and roles.
+//!
+//! Descriptors name their owners and grantees, and a name can be used again. So the cluster
+//! remembers when each name was removed, and SQL stores up to which time it has applied that:
+//!
+//! ```text
+//! user remove dan    users: dan was removed at 7
+//! user add dan       SQL treats the new dan as unknown, because it has applied up to 3
+//! any SQL process    revokes all from dan, gives its objects to "dan (removed)", and stores 7
+//! ```
+//!
+//! Invariant: where a name stands in a snapshot, it means whoever held it after the removals that
+//! the snapshot has applied. Sessions keep it by [`Roles::as_of`], and commits by
+//! [`Removals::check`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use bytes::Bytes;
+use futures::lock::Mutex;
+
+use crate::catalog::databases::FIRST;
+use crate::catalog::owned::Owned;
+use crate::catalog::{self, Database, Object, keys};
+use crate::error::state;
+use crate::roles::Roles;
+use crate::store::{Begin, Store, Transaction, read_range};
+use crate::{Context, SqlError, SqlResult};
+
+/// How many descriptors one transaction changes.
+const BATCH: usize = 2_000;
+/// How many conflicts with changes of the schema an attempt bears.
+const CONFLICTS: usize = 20;
+/// After a failure, sessions leave the next attempts to the background for so long.
+const PAUSE_MICROS: i64 = 30_000_000;
+
+/// Shared by the engines of all databases.
+pub(super) struct Removals {
+    /// That of the first database, which has the keys of the others, too.
+    store: Arc<dyn Store>,
+    /// Never more than the stored time.
+    applied: AtomicU64,
+    /// When sessions try again.
+    paused_until: AtomicI64,
+    running: Mutex<()>,
+}
+
+impl Removals {
+    pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            applied: AtomicU64::new(0),
+            paused_until: AtomicI64::new(i64::MIN),
+            running: Mutex::new(()),
+        })
+    }
+
+    /// Snapshots that begin from now on have applied the removals up to this time.
+    pub(super) fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    /// The roles for a snapshot that begins afterwards. If their removals cannot be applied now,
+    /// only the new holders of these names have to wait.
+    pub(super) async fn catch_up(&self, roles: Arc<Roles>, now: i64) -> Arc<Roles> {
+        if roles.last_removal() > self.applied() {
+            let _running = self.running.lock().await;
+            if now >= self.paused_until.load(Ordering::Relaxed) && self.apply(&roles).await.is_err() {
+                self.paused_until.store(now + PAUSE_MICROS, Ordering::Relaxed);
+            }
+        }
+        roles.as_of(self.applied())
+    }
+
+    /// Applies the removals, unless the cluster has never stored anything of SQL.
+    pub(super) async fn apply_if_used(&self, roles: &Roles) -> SqlResult<()> {
+        if roles.last_removal() <= self.applied() {
+            return Ok(());
+        }
+        let txn = self.store.begin(Begin::default()).await?;
+        let found = txn
+            .get(vec![keys::catalog_version(), keys::next_database()], false)
+            .await?;
+        txn.rollback().await;
+        match found.iter().any(Option::is_some) {
+            true => self.apply(roles).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn apply(&self, roles: &Roles) -> SqlResult<()> {
+        let mut conflicts = 0;
+        while roles.last_removal() > self.applied() {
+            match self.apply_some(roles).await {
+                Err(error) if error.code == state::SERIALIZATION_FAILURE && conflicts < CONFLICTS => {
+                    conflicts += 1;
+                }
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    /// One transaction. The last one stores the time.
+    async fn apply_some(&self, roles: &Roles) -> SqlResult<()> {
+        let txn = self.store.begin(Begin::default()).await?;
+        let applied = stored_time(&*txn).await?;
+        self.applied.fetch_max(applied, Ordering::AcqRel);
+        let names = roles.removed_after(applied);
+        if names.is_empty() {
+            txn.rollback().await;
+            return Ok(());
+        }
+        let mut room = BATCH;
+        txn.check_at_commit(keys::next_database()).await?;
+        let first = Database::named(&*txn, FIRST, false).await?;
+        for database in first.into_iter().chain(Database::load_all(&*txn).await?) {
+            forget_in(&*txn, database, &names, &mut room).await?;
+        }
+        if room == 0 {
+            return txn.commit().await;
+        }
+        let time = roles.last_removal();
+        txn.put(keys::applied_removal(), time.to_be_bytes().to_vec().into())
+            .await?;
+        txn.commit().await?;
+        self.applied.fetch_max(time, Ordering::AcqRel);
+        Ok(())
+    }
+
+    /// Comes before the commit of a transaction that has stored names of users or roles: it commits
+    /// before their removal is applied, or not at all. `database`: the number of its database.
+    /// `is_stored`: whether it has stored a descriptor with this name.
+    pub(super) async fn check(
+        txn: &dyn Transaction,
+        context: &Context,
+        database: u32,
+        is_stored: impl Fn(&str) -> bool + Send,
+    ) -> SqlResult<()> {
+        let known = context.roles.last_removal();
+        if context.roles.is_open() || stored_time(txn).await? <= known {
+            return Ok(());
+        }
+        // The snapshot is ahead of the roles with which the statements ran, as when they run again.
+        context.directory.0.refresh().await?;
+        let roles = context.directory.0.roles();
+        let databases = Database::listed(txn, database).await?;
+        let is_used = |name: &&str| {
+            *name == context.user || is_stored(name) || databases.iter().any(|database| database.names(name))
+        };
+        match roles.removed_after(known).into_iter().find(is_used) {
+            None => Ok(()),
+            Some(name) => {
+                let what = format!("role \"{name}\" was concurrently dropped");
+                Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again."))
+            }
+        }
+    }
+}
+
+/// The time of the last removal that the snapshot has applied. The commit fails if it changes.
+async fn stored_time(txn: &dyn Transaction) -> SqlResult<u64> {
+    match txn
+        .get(vec![keys::applied_removal()], true)
+        .await?
+        .pop()
+        .flatten()
+    {
+        None => Ok(0),
+        Some(bytes) => bytes.as_ref().try_into().map(u64::from_be_bytes).map_err(damaged),
+    }
+}
+
+/// Removes names from the record and the descriptors of a database. `room`: how many descriptors
+/// may still be written.
+async fn forget_in(
+    txn: &dyn Transaction,
+    mut database: Database,
+    names: &BTreeSet<&str>,
+    room: &mut usize,
+) -> SqlResult<()> {
+    let (number, before) = (database.number, *room);
+    let outer = |key: Bytes| keys::across(0, number, &key);
+    // Every change of the schema or of the record writes it, and may have stored one of the names.
+    txn.check_at_commit(outer(keys::catalog_version())).await?;
+    let (start, end) = keys::descriptors();
+    let range = match number {
+        0 => (start, end),
+        _ => keys::outer_range(number, &start, &end),
+    };
+    for (key, value) in read_range(txn, range).await? {
+        let mut object: Object = serde_json::from_slice(&value).map_err(damaged)?;
+        if *room > 0 && object.forget(names) {
+            *room -= 1;
+            txn.put(key, serde_json::to_vec(&object).map_err(damaged)?.into())
+                .await?;
+        }
+    }
+    if database.forget(names) {
+        database.store(txn, 0).await?;
+    } else if *room < before {
+        catalog::touch_at(txn, 0, outer(keys::catalog_version()), outer(keys::next_oid())).await?;
+    }
+    Ok(())
+}
+
+fn damaged(error: impl std::fmt::Display) -> SqlError {
+    SqlError::internal(format!(
+        "the privileges of removed users cannot be taken away: {error}"
+    ))
+}

@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod secured;
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -90,6 +92,61 @@ impl AsyncDB for Session {
     async fn shutdown(&mut self) {}
 }
 
+/// An ordinary user with a session at each of two nodes. Statements go to them in turn, unless they
+/// need what only the first session or its node has.
+struct TwoNodes {
+    sessions: [Session; 2],
+    statements: usize,
+    is_in_transaction: bool,
+    /// Whether the first session has settings or temporary objects.
+    has_state: bool,
+}
+
+impl TwoNodes {
+    async fn new(cluster: &secured::Secured) -> Result<Self, Failure> {
+        let (first, second) = (cluster.config(0, "me"), cluster.config(1, "me"));
+        Ok(Self {
+            sessions: [Session::new(&first).await?, Session::new(&second).await?],
+            statements: 0,
+            is_in_transaction: false,
+            has_state: false,
+        })
+    }
+
+    fn node_for(&mut self, sql: &str) -> usize {
+        let sql = sql.to_lowercase();
+        let words: Vec<&str> = sql.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+        let has = |any: &[&str]| words.iter().any(|word| any.contains(word));
+        let first = words.first().copied().unwrap_or_default();
+        self.is_in_transaction |= has(&["begin"]) || first == "start";
+        self.has_state |=
+            has(&["temp", "temporary", "set_config"]) || first == "set" && !self.is_in_transaction;
+        // Each node takes its own values of a sequence.
+        let takes_values = has(&["insert", "default", "nextval", "currval", "lastval", "setval"]);
+        let is_free = [
+            "select", "with", "values", "update", "delete", "create", "alter", "drop", "truncate",
+        ]
+        .contains(&first);
+        let stays = self.is_in_transaction || self.has_state || takes_values || !is_free;
+        self.is_in_transaction &= !has(&["commit", "rollback"]) || has(&["to", "chain"]);
+        self.statements += usize::from(!stays);
+        if stays { 0 } else { self.statements % 2 }
+    }
+}
+
+#[async_trait::async_trait]
+impl AsyncDB for TwoNodes {
+    type Error = Failure;
+    type ColumnType = DefaultColumnType;
+
+    async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Failure> {
+        let node = self.node_for(sql);
+        self.sessions[node].run(sql).await
+    }
+
+    async fn shutdown(&mut self) {}
+}
+
 fn scripts() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/queries");
     let entries = std::fs::read_dir(folder).unwrap();
@@ -159,5 +216,26 @@ async fn results_are_those_of_postgresql() {
     for check in checks {
         failures.extend(check.await.unwrap().err());
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+async fn check_secured(script: PathBuf) -> Vec<String> {
+    let cluster = secured::Secured::open(&["me"]).await;
+    let mut runner = Runner::new(|| TwoNodes::new(&cluster));
+    let mut failures = Vec::new();
+    for record in sqllogictest::parse_file::<DefaultColumnType>(&script).unwrap() {
+        if let Err(error) = runner.run_async(record).await {
+            failures.push(error.display(false).to_string());
+        }
+    }
+    failures
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn results_are_the_same_for_an_ordinary_user_at_two_nodes() {
+    let checks = scripts()
+        .into_iter()
+        .map(|script| tokio::spawn(check_secured(script)));
+    let failures = futures::future::try_join_all(checks).await.unwrap().concat();
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

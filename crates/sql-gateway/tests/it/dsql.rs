@@ -2,7 +2,7 @@
 
 use tokio_postgres::error::SqlState;
 
-use crate::server::{Server, code, error, rows};
+use super::server::{Server, code, error, rows};
 
 const LIMITS: &str = "SET meridian.limits = 'dsql'";
 

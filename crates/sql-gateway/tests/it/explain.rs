@@ -2,7 +2,7 @@
 
 use tokio_postgres::error::SqlState;
 
-use crate::server::{Server, code, rows};
+use super::server::{Server, code, rows};
 
 #[tokio::test]
 async fn explain_analyze_shows_rows_and_times() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use crate::server::{Server, rows};
+use super::server::{Server, rows};
 
 #[tokio::test]
 async fn sessions_wait_for_each_other() {

@@ -16,3 +16,4 @@ mod row_locks;
 mod server;
 mod sessions;
 mod shortcuts;
+mod two_nodes;

@@ -3,7 +3,7 @@
 use futures::{SinkExt, StreamExt, pin_mut};
 use tokio_postgres::error::SqlState;
 
-use crate::server::{Server, code, rows};
+use super::server::{Server, code, rows};
 
 #[tokio::test]
 async fn schema_changes_belong_to_their_transaction() {

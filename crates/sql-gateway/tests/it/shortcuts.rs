@@ -4,7 +4,7 @@ use futures::future::join_all;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::server::{Server, code, rows};
+use super::server::{Server, code, rows};
 
 const INCREMENT: &str = "UPDATE t SET n = n + 1 WHERE id = $1";
 

@@ -11,6 +11,7 @@ use crate::args::RangeArgs;
 use crate::failure::Failure;
 use crate::login::new_password;
 use crate::output::Printer;
+use crate::shell::remark;
 use crate::text::escape;
 
 /// `user`.
@@ -29,7 +30,7 @@ pub enum UserAction {
         /// The user's name.
         name: String,
     },
-    /// Remove a user. All nodes refuse the user within two seconds.
+    /// Remove a user, with all privileges in SQL. All nodes refuse the user within two seconds.
     Remove {
         /// The user's name.
         name: String,
@@ -50,7 +51,7 @@ pub enum RoleAction {
         /// Its name.
         name: String,
     },
-    /// Remove a role, and take it from all users.
+    /// Remove a role, with all privileges in SQL, and take it from all users.
     Remove {
         /// Its name.
         name: String,
@@ -79,7 +80,7 @@ pub struct GrantArgs {
 /// The permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum What {
-    /// Read these keys.
+    /// Read these keys. All keys include the tables of SQL.
     Read,
     /// Write and delete these keys.
     Write,
@@ -153,7 +154,7 @@ pub async fn user(client: &Client, action: &UserAction, printer: &mut Printer) -
             return Ok(printer.columns(None, &["user", "login", "roles", "permissions"], &users(&access))?);
         }
     };
-    Ok(client.change_access(change).await?)
+    apply(client, change).await
 }
 
 /// Runs `role`.
@@ -172,7 +173,42 @@ pub async fn role(client: &Client, action: &RoleAction, printer: &mut Printer) -
             return Ok(printer.columns(None, &["role", "permissions"], &rows.collect::<Vec<_>>())?);
         }
     };
-    Ok(client.change_access(change).await?)
+    apply(client, change).await
+}
+
+async fn apply(client: &Client, change: AccessChange) -> Result<(), Failure> {
+    let warning = match &change {
+        AccessChange::Grant(grant) if opens_tables(client, grant).await? => Some(
+            "WARNING: this grant also reads the tables of SQL (keys that begin with \\xffS), whatever their \
+             privileges say. To avoid that, revoke it and grant read on prefixes.",
+        ),
+        _ => None,
+    };
+    client.change_access(change).await?;
+    warning.into_iter().for_each(remark);
+    Ok(())
+}
+
+/// Whether the grant lets somebody read keys of SQL, itself or through a role.
+async fn opens_tables(client: &Client, grant: &Grant) -> Result<bool, Failure> {
+    Ok(match &grant.what {
+        Some(grant::What::Permission(permission)) => reads_tables(permission),
+        Some(grant::What::MemberOf(name)) => {
+            let roles = client.access().await?.roles;
+            let role = roles.iter().find(|role| role.name == *name);
+            role.is_some_and(|role| role.permissions.iter().any(reads_tables))
+        }
+        None => false,
+    })
+}
+
+fn reads_tables(permission: &Permission) -> bool {
+    let keys = KeyRange {
+        start: permission.start.clone().into(),
+        end: (!permission.end.is_empty()).then(|| permission.end.clone().into()),
+    };
+    let tables = KeyRange::prefix(meridian_sql::catalog::keys::PREFIX.into());
+    matches!(permission.action(), Action::Read | Action::Archive) && keys.overlaps(&tables)
 }
 
 fn users(access: &ListAccessResponse) -> Vec<Vec<String>> {

@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use meridian::embedded::{Cluster, Delay, Options};
+use meridian::restore::Target;
+use meridian_access::catalogue::RECORD_KEY;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Dev, Global};
@@ -33,6 +35,9 @@ pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
     ));
     show_regions(&cluster);
     show_postgres(&cluster);
+    if !args.secure {
+        warn_if_open(&cluster, &args.data).await;
+    }
     let result = tokio::select! {
         biased;
         failure = cluster.failed() => Err(Failure::new(Code::Failed, format!("a service stopped: {failure}"))),
@@ -164,6 +169,22 @@ fn show_regions(cluster: &Cluster) {
         None => remark(
             "WARNING: no TLS and no users: everyone who reaches this address can read and change everything (use --secure)",
         ),
+    }
+}
+
+/// A restore, a fork and a directory that was used with `--secure` may hold data that only some
+/// users were to see.
+async fn warn_if_open(cluster: &Cluster, dir: &Path) {
+    const OPEN: &str = "runs without TLS and users: it is open, and everyone who reaches it can read and change everything (use --secure)";
+    let was_secure = dir.join("certs").is_dir();
+    let is_copy = matches!(Target::Embedded(dir.to_owned()).begun_at(), Ok(Some(_)));
+    if !was_secure && !is_copy {
+        return;
+    }
+    let users = async { cluster.client()?.get(RECORD_KEY).await };
+    match was_secure || !matches!(users.await, Ok(None)) {
+        true => remark(&format!("WARNING: this data had users, but the cluster {OPEN}")),
+        false => remark(&format!("this copy {OPEN}")),
     }
 }
 

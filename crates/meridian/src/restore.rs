@@ -17,7 +17,7 @@ use meridian_storage::InitialCheckpoint;
 use meridian_storage::store::VersionWrite;
 use meridian_types::{Key, KeyRange, Timestamp};
 
-use crate::config::{File, Loaded, NodeSection, RestoredSection, Role};
+use crate::config::{File, Loaded, NodeSection, RestoredSection, Role, TlsMode};
 use crate::embedded::{self, Cluster, Options};
 use crate::error::Error;
 use crate::init::{self, IdFile, InitOptions, SecurityChoice};
@@ -59,6 +59,17 @@ impl Target {
             Self::Configured { config, .. } => Loaded::read(config)?.file.cluster.restored,
         };
         Ok(restored.map(|restored| Timestamp(restored.at)))
+    }
+
+    /// Whether its files make every client log in. An embedded cluster decides that at each start.
+    pub fn requires_login(&self) -> Result<bool, Error> {
+        Ok(match self {
+            Self::Embedded(_) => false,
+            Self::Configured { config, .. } => {
+                let tls = Loaded::read(config)?.file.cluster.tls;
+                tls.is_some_and(|tls| tls.mode == TlsMode::Required)
+            }
+        })
     }
 }
 

@@ -30,6 +30,11 @@ impl Security {
     /// Reads the certificates of the node and opens its audit log. `None` without `[cluster.tls]`.
     pub fn open(file: &File, node: &NodeSection, clock: &SharedClock) -> Result<Option<Self>, Error> {
         let Some(section) = &file.cluster.tls else {
+            if file.cluster.restored.is_some() {
+                tracing::warn!(
+                    "this restored cluster has no TLS and no users, whatever the archived one had: everyone who reaches it can read and change everything; `meridian init --secure` turns them on"
+                );
+            }
             return Ok(None);
         };
         let tls = node_tls(file, section, &node.name)?;

@@ -123,6 +123,9 @@ pub struct Restore {
     /// With --config: do not turn on TLS, although other machines can reach the cluster.
     #[arg(long, conflicts_with_all = ["data", "into"])]
     pub insecure: bool,
+    /// With --config: turn on TLS and users, although only this machine can reach the cluster.
+    #[arg(long, conflicts_with_all = ["data", "into", "insecure"])]
+    pub secure: bool,
     /// Into the running cluster, with this unused prefix in place of --prefix.
     #[arg(long, value_name = "PREFIX", requires = "prefix")]
     pub into: Option<OsString>,

@@ -3,6 +3,7 @@
 use meridian::archive::{Row, View, time};
 use meridian::init::SecurityChoice;
 use meridian::restore::{Step, Target};
+use meridian_access::catalogue::RECORD_KEY;
 use meridian_client::KeyRange;
 
 use super::args::{Fork, Restore};
@@ -21,7 +22,7 @@ pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(),
         .map(crate::dev::check_directory)
         .transpose()?;
     let archive = cluster.open(&args.source).await?;
-    let (target, next) = match (&args.data, &args.config) {
+    let (target, mut next) = match (&args.data, &args.config) {
         (Some(dir), _) => (
             Target::Embedded(dir.clone()),
             format!("kv-cli dev --data {}", dir.display()),
@@ -29,6 +30,8 @@ pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(),
         (_, Some(config)) => {
             let security = if args.insecure {
                 SecurityChoice::Insecure
+            } else if args.secure {
+                SecurityChoice::Secure
             } else {
                 SecurityChoice::Auto
             };
@@ -64,8 +67,43 @@ pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(),
         .await
         .map_err(failed)?;
     progress.finish();
+    let users = KeyRange::point(RECORD_KEY.into());
+    let had_users = !view.scan(users.clone()).collect().await?.is_empty();
+    if had_users && !keys.iter().any(|keys| keys.includes(&users)) {
+        remark(
+            "users and roles come only with a complete restore: add them again with kv-cli user and kv-cli role",
+        );
+    }
+    match &target {
+        Target::Embedded(_) if had_users => {
+            remark(&open_warning(true, "Start it with --secure"));
+            next += " --secure";
+        }
+        Target::Embedded(_) => remark(&open_warning(false, "--secure turns them on")),
+        Target::Configured { config, .. } if !target.requires_login().map_err(failed)? => {
+            let advice = format!(
+                "To turn them on, run meridian init --secure --config {}, and set mode = \"required\" in [cluster.tls]",
+                config.display()
+            );
+            remark(&open_warning(had_users, &advice));
+        }
+        Target::Configured { .. } => {}
+    }
     remark(&format!("start it with: {next}"));
     Ok(())
+}
+
+/// Says that a copy lets everyone in. A secured cluster whose only user is the first administrator
+/// has stored no users, so the copy of any cluster gets a line.
+fn open_warning(had_users: bool, advice: &str) -> String {
+    let origin = if had_users {
+        "WARNING: the archived cluster had users, but "
+    } else {
+        ""
+    };
+    format!(
+        "{origin}without TLS and users the copy is open: everyone who reaches it can read and change everything. {advice}"
+    )
 }
 
 /// Shows how far a restore has come through the keys.

@@ -10,6 +10,7 @@ mod printer;
 mod reader;
 mod scripts;
 #[cfg(target_os = "linux")]
+mod secured;
 mod terminal;
 mod transfers;
 mod typing;

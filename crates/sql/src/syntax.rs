@@ -9,6 +9,7 @@ mod limits;
 mod missing;
 mod owned;
 mod redact;
+mod text;
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub use extension::{Direction, Extension, ReindexTarget, RelationChange, TableCh
 pub use missing::Missing;
 pub use owned::OwnedChange;
 pub(crate) use redact::redacted;
+pub(crate) use text::text_of;
 
 /// The parser calls itself for nested parts, so their depth is limited.
 const MAX_DEPTH: usize = 120;

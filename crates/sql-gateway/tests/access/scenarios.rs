@@ -1,8 +1,11 @@
 //! Access in what no script can say: several nodes, jobs, conflicts, plans and stored records.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_sql::catalog::keys;
+use meridian_sql::engine::{Engine, EngineSession, Options};
+use meridian_sql_gateway::ClientStore;
 
 use crate::cluster::Cluster;
 use crate::session::Session;
@@ -90,6 +93,29 @@ async fn temporary_tables_are_for_their_session() {
         let listed = "select count(*) from information_schema.tables where table_name = 't'";
         assert_eq!(other.run(listed).await, "[0]");
     }
+}
+
+#[tokio::test]
+async fn a_session_that_ends_within_a_transaction_drops_no_temporary_table_of_another() {
+    use meridian_sql::session::Session;
+    async fn run(session: &mut EngineSession, text: &str) {
+        for statement in session.parse(text).unwrap() {
+            let prepared = session.prepare(&statement, &[]).await.unwrap();
+            session.execute(prepared, Vec::new()).await.unwrap();
+        }
+        session.sync().await.unwrap();
+    }
+    let cluster = Cluster::new();
+    let store = Arc::new(ClientStore::new(cluster.store.client()));
+    let engine = Engine::new(store, Arc::new(|| 0), Options::default());
+    let mut gone = engine.session("stranger", &[]).unwrap();
+    run(&mut gone, "begin; create temp table t (a int)").await;
+    drop(gone);
+    // Its schema gets the same number.
+    let mut next = engine.session("owner", &[]).unwrap();
+    run(&mut next, "create temp table t (a int)").await;
+    engine.collect_garbage().await.unwrap();
+    run(&mut next, "insert into t values (1)").await;
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use super::mentions::{Column, Literal, place_of};
 use super::{Mentions, ident, output_name};
 use crate::Oid;
 use crate::catalog::{Catalog, Object};
-use crate::syntax::quoted;
+use crate::syntax::{quoted, text_of};
 
 /// Gives names to what SQL mentions.
 pub(crate) struct Names<'a> {
@@ -343,7 +343,7 @@ impl VisitorMut for Names<'_> {
             Expr::Value(value) => {
                 if let Some(Literal::Relation(oid)) = self.mentions.literals.get(&value.span.start) {
                     let name = self.object_name(*oid, "").filter(|_| self.names_literals);
-                    let text = name.map_or_else(|| oid.0.to_string(), |name| name.to_string());
+                    let text = name.map_or_else(|| oid.0.to_string(), |name| text_of(&name));
                     *expr = regclass(Expr::Value(Value::SingleQuotedString(text).into()));
                 }
                 return ControlFlow::Continue(());

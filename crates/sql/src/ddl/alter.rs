@@ -210,13 +210,13 @@ impl Ddl<'_> {
             return Ok(());
         };
         let id = table.columns.get(place).map_or(0, |column| column.id);
-        let view = self.catalog.objects().find_map(|object| match &**object {
+        let views = self.catalog.objects().filter_map(|object| match &**object {
             Object::View(view) if view.uses.contains(&table.oid) && self.reads_column(view, table, id) => {
                 Some(object.clone())
             }
             _ => None,
         });
-        if let Some(view) = view {
+        for view in views.collect::<Vec<_>>() {
             if !cascade {
                 let what = format!(
                     "cannot drop column {name} of table {} because other objects depend on it",

@@ -9,6 +9,7 @@ use crate::bind::{Checks, Clause, ident, object_name};
 use crate::catalog::{Column, Identity, Index, IndexColumn, Object, Schema, Table};
 use crate::error::state;
 use crate::execute::Writer;
+use crate::plan::{Subquery, SubqueryKind};
 use crate::privileges::{Acl, Privilege};
 use crate::types::cast::CastContext;
 use crate::{Oid, SqlError, SqlResult, Type};
@@ -143,8 +144,7 @@ impl Ddl<'_> {
     /// The schema of the session's temporary tables, which the first one creates.
     async fn temporary_schema(&mut self) -> SqlResult<Oid> {
         let known = self.context.temporary_schema;
-        // After ROLLBACK TO, its number may have gone to an object of another user.
-        if let Some(known) = known.filter(|oid| self.catalog.is_temporary_schema(*oid) && self.owns(*oid)) {
+        if let Some(known) = known.filter(|oid| self.catalog.is_temporary_schema(*oid)) {
             return Ok(known);
         }
         let oid = self.oid().await?;
@@ -263,7 +263,7 @@ impl Ddl<'_> {
                     generation_expr,
                     ..
                 } => match generation_expr {
-                    Some(expr) => column.generated = Some(expr.to_string()),
+                    Some(expr) => column.generated = Some(crate::syntax::text_of(expr)),
                     None => {
                         self.add_sequence(
                             table,
@@ -306,6 +306,18 @@ impl Ddl<'_> {
                 ),
                 _ => error,
             })?;
+        // It would run with the privileges of whoever inserts a row.
+        let is_query = |subquery: &Subquery| {
+            use SubqueryKind::{Array, Exists, Quantified, Row, Scalar};
+            matches!(
+                subquery.kind,
+                Scalar | Row | Exists | Array(_) | Quantified { .. }
+            )
+        };
+        if clause.subqueries().iter().any(is_query) {
+            let what = "cannot use subquery in DEFAULT expression";
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        }
         let from = bound.ty.oid;
         binder
             .coerce(bound, column.ty, CastContext::Assignment)

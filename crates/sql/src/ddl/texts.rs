@@ -152,5 +152,5 @@ fn renamed(
     }
     let mut expr = expr.clone();
     Names::new(now, binder.remembered(), &|_| true).apply_to_expression(&mut expr);
-    Ok(expr.to_string())
+    Ok(crate::syntax::text_of(&expr))
 }

@@ -328,7 +328,7 @@ impl EngineSession {
 impl Drop for EngineSession {
     fn drop(&mut self) {
         self.engine.sessions.fetch_sub(1, Ordering::Relaxed);
-        if let Some(schema) = self.context.temporary_schema {
+        if let Some(schema) = self.committed_temporary_schema() {
             self.engine.end_temporary(schema);
         }
     }

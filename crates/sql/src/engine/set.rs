@@ -9,7 +9,7 @@ use super::modes::isolation_level;
 use super::settings::{Settings, boolean};
 use crate::error::state;
 use crate::session::Execution;
-use crate::{Context, Datum, SqlError, SqlResult};
+use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The settings of a session at some time, to which a rollback returns.
 #[derive(Clone)]
@@ -31,6 +31,13 @@ impl EngineSession {
         if self.settings_before.is_none() {
             self.settings_before = Some(self.saved());
         }
+    }
+
+    /// The schema of the session's temporary relations, unless the open transaction has created
+    /// it. After a rollback, that number goes to the next object of any user.
+    pub(super) fn committed_temporary_schema(&self) -> Option<Oid> {
+        let before = self.settings_before.as_ref().map(|saved| &saved.context);
+        before.unwrap_or(&self.context).temporary_schema
     }
 
     pub(super) fn restore(&mut self, saved: Saved) {

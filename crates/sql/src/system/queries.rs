@@ -20,7 +20,7 @@ use super::expressions::{Class, Part, Writer};
 use crate::Oid;
 use crate::bind::{Bound, Mentions, address_of, ident, object_name, output_name, place_of};
 use crate::expr::{Env, Kind, Slot};
-use crate::syntax::quoted;
+use crate::syntax::{quoted, text_of};
 
 /// How far each level of subqueries is moved to the right.
 const STEP: usize = 8;
@@ -299,7 +299,7 @@ impl Printer<'_> {
                             false => quoted(object.name()),
                         }
                     }
-                    None => name.to_string(),
+                    None => text_of(name),
                 };
                 (text, alias)
             }
@@ -357,7 +357,7 @@ impl Printer<'_> {
             },
             // Those of set operations have no tables.
             (Tree::Value(_) | Tree::Identifier(_), None) if self.bound(key).is_none() => {
-                return Some(key.to_string());
+                return Some(text_of(key));
             }
             (Tree::Identifier(name), Some(items)) if self.bound(key).is_none() => {
                 let name = Some(ident(name));

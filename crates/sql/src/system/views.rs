@@ -11,7 +11,7 @@ use super::search_path;
 use crate::bind::{Binder, Checks, Mentions, Names, ident, output_name, written};
 use crate::catalog::{Catalog, View};
 use crate::expr::Env;
-use crate::syntax::quoted;
+use crate::syntax::{quoted, text_of};
 use crate::{Context, Oid, SqlResult};
 
 /// The query of a view as PostgreSQL shows it. Objects that the session would not find by their
@@ -87,11 +87,15 @@ pub(crate) fn named(mut query: Query, view: &str, names: &[&str]) -> String {
     let mut words = HashSet::new();
     let _ = query.visit(&mut BareWords(&mut words));
     if name_results(&mut query.body, names, &words) {
-        return query.to_string();
+        return text_of(&query);
     }
     let columns: Vec<String> = names.iter().map(|name| quoted(name)).collect();
     let columns = columns.join(", ");
-    format!("SELECT * FROM ({query}) AS {}({columns})", quoted(view))
+    format!(
+        "SELECT * FROM ({}) AS {}({columns})",
+        text_of(&query),
+        quoted(view)
+    )
 }
 
 /// The names that may mean results of a query, for example in its ORDER BY.

@@ -14,6 +14,9 @@ use crate::functions::{set_element, set_slice};
 use crate::types::cast::CastContext;
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
+/// The call that gives a part of an array a new value. No statement can name it.
+const SET_PART: &str = "array_set";
+
 impl Binder<'_> {
     /// SET: the places of columns with their new values.
     pub(super) fn assignments(
@@ -195,7 +198,7 @@ impl Binder<'_> {
         args.append(&mut bounds);
         Ok(Expr {
             kind: Kind::Call {
-                name: "array_set",
+                name: SET_PART,
                 call: CallPointer(call),
                 is_strict: false,
                 args,
@@ -203,6 +206,27 @@ impl Binder<'_> {
             ty: column.ty,
         })
     }
+}
+
+/// The old array and the other arguments, if a new value comes from `SET a[1] = …`.
+pub(super) fn part_assignment(value: &Expr) -> Option<(&Expr, &[Expr])> {
+    match &value.kind {
+        Kind::Call {
+            name: SET_PART, args, ..
+        } => args.split_first(),
+        _ => None,
+    }
+}
+
+/// The expressions in a new value that the statement has written.
+pub(super) fn given(value: &Expr) -> Vec<&Expr> {
+    let mut all = Vec::new();
+    let mut rest = value;
+    while let Some((old, args)) = part_assignment(rest) {
+        all.extend(args);
+        rest = old;
+    }
+    if all.is_empty() { vec![value] } else { all }
 }
 
 /// The column and the subscripts of `a[1]`, which the parser gets as a name.

@@ -7,6 +7,7 @@ use sqlparser::ast::{
     Statement, TableFactor, TableObject, TableWithJoins, UpdateTableFromKind,
 };
 
+use super::assignments::{given, part_assignment};
 use super::from::{Source, table_scope};
 use super::names::object_name;
 use super::{Binder, Clause, Scope, ident};
@@ -395,8 +396,10 @@ impl Binder<'_> {
         let mut clause = Clause::plain("UPDATE");
         let mut set = self.assignments(&update.assignments, &table, &scope, &mut clause)?;
         input = clause.apply(input, &mut width, set.iter_mut().map(|(_, value)| value));
-        self.require_reads(&table, &input, set.iter().map(|(_, value)| value))?;
-        let assigned = set.iter().map(|(place, _)| *place).collect();
+        self.require_reads(&table, &input, set.iter().flat_map(|(_, value)| given(value)))?;
+        // An array keeps its other elements, which are not the user's own values.
+        let whole = set.iter().filter(|(_, value)| part_assignment(value).is_none());
+        let assigned = whole.map(|(place, _)| *place).collect();
         self.modified(
             table,
             Operation::Update { input, set },

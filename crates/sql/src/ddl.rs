@@ -28,7 +28,7 @@ mod using_index;
 mod validate;
 mod view_options;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sqlparser::ast::{CommentObject, Expr, ObjectName, Statement, UnaryOperator, Value};
@@ -68,8 +68,8 @@ pub(crate) struct Ddl<'a> {
     completed_job: Option<Oid>,
     numbers: (u32, u32),
     changed: BTreeSet<Oid>,
-    /// The columns that ALTER … TYPE has rewritten, by table and id.
-    retyped: Vec<(Oid, u32)>,
+    /// The columns that ALTER … TYPE has rewritten, by table and id, and whether a value has changed.
+    retyped: BTreeMap<(Oid, u32), bool>,
     has_changed_database: bool,
 }
 
@@ -113,7 +113,7 @@ impl<'a> Ddl<'a> {
             completed_job: None,
             numbers: (0, 0),
             changed: BTreeSet::new(),
-            retyped: Vec::new(),
+            retyped: BTreeMap::new(),
             has_changed_database: false,
         };
         let tag = match (&statement.tree, &statement.extension) {

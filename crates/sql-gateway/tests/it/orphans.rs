@@ -74,3 +74,24 @@ async fn a_foreign_key_keeps_what_it_refers_to() {
         rows(&client, &format!("{drop} CASCADE; INSERT INTO c VALUES (1)")).await;
     }
 }
+
+#[tokio::test]
+async fn one_transaction_validates_keys_to_any_number_of_rows() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE c AS SELECT generate_series(1, 3500) AS id").await;
+    let mut keys = String::new();
+    for parent in ["x", "y", "z"] {
+        rows(
+            &client,
+            &format!("CREATE TABLE {parent} AS TABLE c; ALTER TABLE {parent} ADD PRIMARY KEY (id)"),
+        )
+        .await;
+        keys += &format!("ALTER TABLE c ADD FOREIGN KEY (id) REFERENCES {parent};");
+    }
+    rows(&client, &keys).await;
+    assert_eq!(
+        code(&client, "DELETE FROM z WHERE id = 7").await,
+        SqlState::FOREIGN_KEY_VIOLATION
+    );
+}

@@ -17,6 +17,7 @@ use crate::expr::{Expr, Kind};
 use crate::plan::TableScan;
 use crate::system::views;
 use crate::types::cast::CastContext;
+use crate::types::order;
 use crate::{Datum, SqlError, SqlResult};
 
 impl Ddl<'_> {
@@ -473,7 +474,6 @@ impl Ddl<'_> {
                 let ty = self.column_type(data_type)?;
                 let name = column.name.clone();
                 column.ty = ty;
-                self.retyped.push((old.oid, column.id));
                 let value = {
                     let mut binder = self.binder();
                     let scope = table_scope(&old, &old.name);
@@ -555,6 +555,7 @@ impl Ddl<'_> {
         let writer = Writer::new(self.run, env.clone(), shared, rules.clone()).await?;
         let scan = TableScan::all(Arc::new(old.clone()));
         let mut seen = std::collections::HashSet::new();
+        let mut has_new_values = false;
         let mut rows = self.run.scan(&scan, env.clone(), true);
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
@@ -569,6 +570,7 @@ impl Ddl<'_> {
                     Change::Value(place, value) => {
                         let value = value.eval(&row, &env)?;
                         if let Some(slot) = changed.get_mut(*place) {
+                            has_new_values |= order::compare(slot, &value).is_ne();
                             *slot = value;
                         }
                     }
@@ -596,6 +598,11 @@ impl Ddl<'_> {
             }
         }
         drop(rows);
+        if let Change::Value(place, _) = change
+            && let Some(column) = new.columns.get(place)
+        {
+            *self.retyped.entry((new.oid, column.id)).or_default() |= has_new_values;
+        }
         self.discard(old.storage).await?;
         // Nobody knows the new place yet, but the key must exist for those who will check it.
         self.run

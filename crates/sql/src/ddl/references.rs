@@ -29,15 +29,16 @@ impl Ddl<'_> {
         if self.retyped.is_empty() {
             return Ok(());
         }
-        let is_retyped = |table: Oid, ids: &[u32]| ids.iter().any(|id| self.retyped.contains(&(table, *id)));
         for child in self.catalog.tables() {
             for (place, key) in child.foreign_keys.iter().enumerate() {
-                let is_affected = is_retyped(child.oid, &key.columns) || is_retyped(key.to, &key.to_columns);
-                let Some(parent) = self.catalog.table(key.to).filter(|_| is_affected) else {
+                let referring = key.columns.iter().map(|id| (child.oid, *id));
+                let columns = referring.chain(key.to_columns.iter().map(|id| (key.to, *id)));
+                let has_new_values = columns.filter_map(|column| self.retyped.get(&column)).max();
+                let Some((has_new_values, parent)) = has_new_values.zip(self.catalog.table(key.to)) else {
                     continue;
                 };
                 self.check_comparable(child, parent, key)?;
-                if !key.is_unchecked {
+                if *has_new_values && !key.is_unchecked {
                     self.check_rows(child, Place::ForeignKey(place), true).await?;
                 }
             }

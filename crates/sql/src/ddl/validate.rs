@@ -19,10 +19,6 @@ use crate::plan::TableScan;
 use crate::store::Begin;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
-/// How many referenced rows are locked one by one. A transaction can have a limited number of
-/// locks.
-const MOST_LOCKS: usize = 5_000;
-
 /// The place of a constraint that rows can break, in its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
@@ -189,6 +185,7 @@ impl Ddl<'_> {
         let scan = TableScan::all(Arc::new(table.clone()));
         let mut rows = self.rows_to_check(&scan, for_update);
         let mut seen = HashSet::new();
+        let mut locks = for_update;
         while let Some(batch) = rows.try_next().await? {
             let (mut wanted, mut from) = (Vec::new(), Vec::new());
             for row in &batch {
@@ -198,7 +195,7 @@ impl Ddl<'_> {
                     from.push(take(row, &primary));
                 }
             }
-            let locks = for_update && seen.len() <= MOST_LOCKS;
+            locks = locks && self.run.held.admit_parents(wanted.len());
             let orphan = self.run.first_orphan(parent, key, &wanted, locks).await?;
             if let Some((values, row)) = orphan.and_then(|place| wanted.get(place).zip(from.get(place))) {
                 let check = PendingCheck::Parent {
@@ -211,7 +208,7 @@ impl Ddl<'_> {
                 self.run.check(vec![check], &env).await?;
             }
         }
-        if for_update && seen.len() > MOST_LOCKS {
+        if for_update && !locks {
             self.run.lock_parents(parent, key).await?;
         }
         Ok(())

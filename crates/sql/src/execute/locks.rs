@@ -19,6 +19,8 @@ use crate::{Datum, SqlResult};
 /// row, each with two bounds, beside the keys that it checks for other reasons.
 const MAX_ROWS: usize = MAX_TXN_READS / 10 * 9;
 const MAX_KEY_BYTES: usize = MAX_TXN_READ_BYTES / 3;
+/// The same for the referenced rows of foreign keys that are validated.
+const MAX_PARENTS: usize = MAX_TXN_READS / 2;
 
 /// The modes of LOCK TABLE, as far as they differ at a commit. ACCESS SHARE needs no lock: a
 /// snapshot keeps what it reads.
@@ -45,6 +47,8 @@ struct State {
     /// Locks are numbered in the order in which they are first taken.
     next: usize,
     read: BTreeSet<u32>,
+    /// How many referenced rows the validation of foreign keys has had checked one by one.
+    parents: usize,
 }
 
 struct LockedRow {
@@ -86,6 +90,14 @@ impl Locks {
         state.next += 1;
         state.key_bytes += key.len();
         state.rows.insert(key, row);
+    }
+
+    /// Whether the commit can check so many more referenced rows one by one.
+    pub(crate) fn admit_parents(&self, count: usize) -> bool {
+        let mut state = self.state();
+        let fits = state.parents + count <= MAX_PARENTS;
+        state.parents += if fits { count } else { 0 };
+        fits
     }
 
     /// The transaction has written the row with this key.

@@ -10,6 +10,7 @@
 //! | `block`, `subtransactions` | transaction blocks and savepoints; the writes under savepoints |
 //! | `commit` | commits them, and decides when they run again |
 //! | `locks`, `lock_table` | makes holders of locks conflict; LOCK TABLE |
+//! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `cached` | spares small transactions calls to the store |
 //! | `queues` | orders the commits that contend for a row |
 //! | `conflict` | names the row of a conflict |
@@ -47,6 +48,7 @@ mod copy;
 mod cursor;
 mod databases;
 mod describe;
+mod discards;
 mod explain;
 mod garbage;
 mod limits;

@@ -35,12 +35,13 @@ mod subquery;
 mod window;
 mod write;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::future::Future;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
+use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::stream::BoxStream;
 use futures::{SinkExt, StreamExt, TryStreamExt, stream};
@@ -102,6 +103,8 @@ pub struct Run {
     pub affected: AtomicU64,
     /// The number of the next row without a primary key.
     pub next_row: AtomicU32,
+    /// The keys of the rows that it has written, in tables that several of its parts write.
+    pub written_rows: Mutex<HashSet<Bytes>>,
     /// The rows of WITH queries.
     pub ctes: Mutex<HashMap<usize, Arc<Vec<Row>>>>,
     /// The advisory locks of the session.

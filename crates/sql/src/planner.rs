@@ -118,6 +118,11 @@ fn push(plan: Plan, mut conditions: Vec<Expr>) -> Plan {
         } => {
             let mut tables = Vec::new();
             written(&mut query, &mut tables);
+            for table in &tables {
+                if mark_shared(&mut body, table.oid) {
+                    mark_shared(&mut query, table.oid);
+                }
+            }
             let old = read_before(&mut body, &tables);
             if !old.is_empty() {
                 let body = Plan::With { id, query, body };
@@ -148,7 +153,12 @@ fn push(plan: Plan, mut conditions: Vec<Expr>) -> Plan {
             filter(Plan::Aggregate(grouping), conditions)
         }
         Plan::Window(input, calls) => filter(Plan::Window(Box::new(optimize(*input)), calls), conditions),
-        Plan::Lock(input, locks) => filter(Plan::Lock(Box::new(optimize(*input)), locks), conditions),
+        // As in PostgreSQL, rows that the enclosing query leaves out are not locked, unless they
+        // count against a LIMIT.
+        Plan::Lock(input, locks) if matches!(*input, Plan::Limit { .. }) => {
+            filter(Plan::Lock(Box::new(optimize(*input)), locks), conditions)
+        }
+        Plan::Lock(input, locks) => Plan::Lock(Box::new(push(*input, conditions)), locks),
         Plan::Modify(mut modify) => {
             let (Operation::Insert { input, .. }
             | Operation::Update { input, .. }
@@ -221,6 +231,20 @@ fn written(plan: &mut Plan, tables: &mut Vec<Arc<Table>>) {
     inputs(plan)
         .into_iter()
         .for_each(|(input, _)| written(input, tables));
+}
+
+/// Tells the steps that write this table that another one does, too. Returns whether there are any.
+fn mark_shared(plan: &mut Plan, table: Oid) -> bool {
+    let mut found = false;
+    if let Plan::Modify(modify) = plan
+        && modify.table.oid == table
+    {
+        (modify.shares_table, found) = (true, true);
+    }
+    for (input, _) in inputs(plan) {
+        found |= mark_shared(input, table);
+    }
+    found
 }
 
 /// The number of the WITH query that holds the rows of a table from before the statement.
@@ -676,12 +700,15 @@ fn scan_in_order(scan: &mut TableScan, keys: &[SortKey]) -> bool {
             .map(|column| column.column)
             .collect();
         // Columns with one value do not matter for the order, and a unique index decides with its
-        // last column.
+        // last column, unless it has several rows with NULLs.
+        let is_nullable = |id: u32| scan.table.column(id).is_none_or(|column| !column.not_null);
+        let mut free = index.columns.iter().skip(fixed.len());
+        let repeats_nulls = !index.nulls_not_distinct && free.any(|part| is_nullable(part.column));
         let mut wanted = wanted.iter().filter(|id| !fixed.contains(id));
         loop {
             match (wanted.next(), columns.next()) {
                 (None, _) => return true,
-                (Some(_), None) => return index.is_unique,
+                (Some(_), None) => return index.is_unique && !repeats_nulls,
                 (Some(id), Some(column)) if *id != column => return false,
                 _ => {}
             }

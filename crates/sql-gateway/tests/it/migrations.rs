@@ -102,6 +102,36 @@ async fn a_block_does_not_discard_rows_that_were_written_meanwhile() {
     }
 }
 
+#[tokio::test]
+async fn no_replay_discards_rows_that_were_written_meanwhile() {
+    let load = "INSERT INTO kept SELECT generate_series(1, 11000)";
+    let (_server, a, b) = two_sessions().await;
+    // Another conflict hides that of the row.
+    for (meanwhile, next, count) in [
+        (load, "COMMIT", "11000"),
+        (
+            "INSERT INTO kept VALUES (1); CREATE TABLE other (n int)",
+            "COMMIT",
+            "1",
+        ),
+        ("INSERT INTO kept VALUES (1)", load, "1"),
+    ] {
+        rows(&a, "TRUNCATE kept").await;
+        rows(&a, "BEGIN; TRUNCATE kept").await;
+        rows(&b, meanwhile).await;
+        assert_eq!(code(&a, next).await, SqlState::T_R_SERIALIZATION_FAILURE);
+        rows(&a, "ROLLBACK").await;
+        assert_eq!(rows(&b, "SELECT count(*) FROM kept").await, [count]);
+    }
+    // Rows from before the statement may go, also in a replay.
+    rows(&a, "BEGIN; SELECT 1").await;
+    rows(&b, "INSERT INTO kept VALUES (2)").await;
+    rows(&a, "TRUNCATE kept").await;
+    rows(&b, "DROP TABLE other").await;
+    rows(&a, "COMMIT").await;
+    assert_eq!(rows(&b, "SELECT count(*) FROM kept").await, ["0"]);
+}
+
 /// With its token asked for, a transaction is not run again, so every conflict shows.
 #[tokio::test]
 async fn writers_do_not_disturb_what_does_not_exclude_them() {

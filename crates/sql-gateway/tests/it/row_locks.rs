@@ -52,6 +52,9 @@ async fn every_way_to_lock_a_row_excludes_the_others() {
         "SELECT * FROM generate_series(1, 1) g, LATERAL (SELECT name FROM parent WHERE id = g) s FOR UPDATE",
         "WITH w AS (SELECT id FROM parent WHERE id = 1 FOR UPDATE) SELECT * FROM w",
         "(SELECT id FROM parent WHERE id = 1) FOR UPDATE",
+        "SELECT * FROM (SELECT * FROM parent FOR UPDATE) s WHERE id = 1",
+        "DECLARE c CURSOR FOR SELECT id FROM parent WHERE id = 1 FOR UPDATE;
+         SAVEPOINT s; DELETE FROM keyless; ROLLBACK TO s; FETCH ALL c",
         "DECLARE c CURSOR FOR SELECT id FROM parent WHERE id = 1 FOR UPDATE; FETCH ALL c",
         "INSERT INTO parent VALUES (1) ON CONFLICT (id) DO UPDATE SET name = 'c' WHERE false",
         "UPDATE parent SET name = name WHERE id = 1",

@@ -501,6 +501,7 @@ impl Binder<'_> {
             rules,
             operation,
             returns_rows: returning.is_some(),
+            shares_table: false,
         }));
         let Some(returning) = returning else {
             return Ok(Query {

@@ -157,7 +157,12 @@ impl EngineSession {
         self.engine
             .forget_sequences_since(&savepoint.catalog, &open.catalog);
         open.catalog = savepoint.catalog.clone();
-        open.held.release_since(savepoint.next_lock);
+        // An older portal may still return rows that it has read ahead and locked since.
+        let has_older = self.portals.range(..savepoint.next_portal).next().is_some();
+        open.held.release_since(match has_older {
+            true => open.held.mark(),
+            false => savepoint.next_lock,
+        });
         open.changes.truncate(savepoint.changes);
         open.ending.truncate(savepoint.ending);
         open.deferred

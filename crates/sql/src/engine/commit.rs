@@ -141,14 +141,7 @@ impl Engine {
             // The winner may have a timestamp in the future. Until then every run would lose.
             open.begin.min_start = conflict.names.as_ref().and_then(|names| names.written_at);
             late_loads += usize::from(lost.is_none() && open.steps.iter().any(|step| step.is_load));
-            let discards = is_block && lost.as_ref().is_some_and(|key| open.would_discard(key));
             let again = loop {
-                if discards {
-                    break Err(conflict.hint(
-                        "Run the transaction again if that row may go, too. It was written after \
-                         this transaction began, which drops or empties the table.",
-                    ));
-                }
                 replays += 1;
                 if replays > REPLAYS || late_loads > LOAD_REPLAYS || !open.can_run_again() {
                     break Err(conflict);

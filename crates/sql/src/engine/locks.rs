@@ -65,11 +65,10 @@ impl Open {
             for parent in parents.iter().filter(|_| !is_broken(Rule::NewParent)) {
                 self.write_version(parent.storage).await?;
             }
-            for table in changed_tables(&self.before, &self.catalog).chain(parents) {
-                if self.held.has_read(table.storage) || is_block && self.has_discarded(table) {
-                    excluded.insert(table.storage);
-                }
-            }
+            let changed = changed_tables(&self.before, &self.catalog).chain(parents);
+            let read = changed.filter(|table| self.held.has_read(table.storage));
+            let discarded = self.discarded().filter(|_| self.discardable.is_some());
+            excluded.extend(read.chain(discarded).map(|table| table.storage));
         }
         for table in excluded.iter().filter_map(|storage| self.shared_table(*storage)) {
             if !is_broken(Rule::TableLock) {
@@ -86,26 +85,9 @@ impl Open {
         self.rewrite_rows(&rows).await
     }
 
-    /// Whether this conflict is about a row that DROP TABLE or TRUNCATE would remove unread. In
-    /// PostgreSQL its writer would have waited and kept the row, so the transaction must not run
-    /// again, although all results would be the same.
-    pub(super) fn would_discard(&self, key: &[u8]) -> bool {
-        let table = keys::storage(key).and_then(|storage| self.shared_table(storage));
-        table.is_some_and(|table| {
-            let (start, end) = rows_of(table);
-            let is_row = start.as_ref() < key && key < end.as_ref();
-            is_row && self.has_discarded(table) && !self.held.has_read(table.storage)
-        })
-    }
-
     /// The table that other transactions find under this number.
     pub(super) fn shared_table(&self, storage: u32) -> Option<&Table> {
         self.before.tables().find(|table| table.storage == storage)
-    }
-
-    fn has_discarded(&self, table: &Table) -> bool {
-        let now = self.catalog.table(table.oid);
-        now.is_none_or(|now| now.storage != table.storage)
     }
 
     async fn write_version(&self, storage: u32) -> SqlResult<()> {
@@ -142,12 +124,13 @@ impl Open {
     }
 }
 
-fn rows_of(table: &Table) -> (Bytes, Bytes) {
+/// The range of a table's rows.
+pub(super) fn rows_of(table: &Table) -> (Bytes, Bytes) {
     keys::entries(table.storage, table.primary().map_or(0, |index| index.id))
 }
 
 /// The tables of `before` that were altered or dropped, also if a later statement has undone that.
-fn changed_tables<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = &'a Table> {
+pub(super) fn changed_tables<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = &'a Table> {
     let changed = before.objects().filter(|old| {
         let new = after.object(old.oid());
         new.is_none_or(|new| !Arc::ptr_eq(old, new))

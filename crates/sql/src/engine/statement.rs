@@ -141,8 +141,13 @@ impl EngineSession {
             return Ok(false);
         }
         let engine = self.engine.clone();
-        let Ok(Some(mut again)) = engine.replay(open, &self.sequences).await else {
-            return Ok(false);
+        let mut again = match engine.replay(open, &self.sequences).await {
+            Ok(Some(again)) => again,
+            Err(error) if error.code == state::OBJECT_IN_USE => {
+                let conflict = SqlError::new(state::SERIALIZATION_FAILURE, error.message);
+                return Err(conflict.hint("Run the transaction again."));
+            }
+            Ok(None) | Err(_) => return Ok(false),
         };
         let path = self.search_path(&again.catalog);
         let is_ahead = load_ahead(&mut again, tree, &self.context, &path).await?;
@@ -256,6 +261,9 @@ impl EngineSession {
         let run = engine.run(open, &sequences, Vec::new());
         let statement = &prepared.statement;
         let done = change_catalog(open, &run, &context, &search_path, statement, may_build).await?;
+        if self.status == TransactionStatus::Open {
+            engine.note_discards(self.transaction().await?).await?;
+        }
         self.notices.extend(done.notices);
         self.add_temporary(&done.temporary);
         self.apply_requested_settings()?;

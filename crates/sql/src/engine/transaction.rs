@@ -15,6 +15,7 @@ use super::Engine;
 use super::ahead::Ahead;
 use super::block::Savepoint;
 use super::cached::{Cached, Expected};
+use super::discards::Discardable;
 use super::loaded::Loaded;
 use super::statement::{Outcome, load_ahead};
 use super::subtransactions::Subtransactions;
@@ -65,6 +66,8 @@ pub(super) struct Open {
     pub(super) kept_tables: Arc<Mutex<BTreeSet<u32>>>,
     /// Its row and table locks.
     pub(super) held: Arc<Locks>,
+    /// For a transaction block that drops or empties tables.
+    pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) steps: Vec<Step>,
     /// What COPY has loaded between these steps.
     pub(super) loaded: Vec<Loaded>,
@@ -122,6 +125,7 @@ impl Engine {
             written_tables: Arc::default(),
             kept_tables: Arc::default(),
             held: Arc::default(),
+            discardable: None,
             steps: Vec::new(),
             loaded: Vec::new(),
             is_replayable: true,
@@ -173,6 +177,7 @@ impl Engine {
             memory: Memory::new(self.options.memory),
             affected: AtomicU64::new(0),
             next_row: AtomicU32::new(0),
+            written_rows: Mutex::default(),
             ctes: Mutex::default(),
             locks: open.locks.clone(),
             clock: self.clock.clone(),
@@ -280,6 +285,13 @@ impl Engine {
             }
             open.steps.push(step.clone());
         }
+        if let Some(discardable) = &old.discardable
+            && let Err(error) = discardable.check(&open).await
+        {
+            open.txn.rollback().await;
+            return Err(error);
+        }
+        open.discardable.clone_from(&old.discardable);
         for load in &old.loaded {
             old.ahead.hand_over(load.table.storage, &open.ahead).await;
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -31,12 +31,15 @@ pub(crate) struct Writer<'r> {
     pub(crate) rules: Arc<TableRules>,
     /// Checks of foreign keys at the end of the statement.
     pub(crate) checks: Vec<PendingCheck>,
+    /// Whether another part of the statement writes the table, too.
+    shares_table: bool,
 }
 
 impl Run {
     /// Runs INSERT, UPDATE or DELETE, and returns its rows if the statement uses them.
     pub(crate) async fn modify(&self, modify: &Modify, env: Arc<Env>) -> SqlResult<Vec<Row>> {
         let mut writer = Writer::new(self, env.clone(), modify.table.clone(), modify.rules.clone()).await?;
+        writer.shares_table = modify.shares_table;
         let mut returned = Vec::new();
         let width = modify.table.columns.len();
         let count = match &modify.operation {
@@ -63,7 +66,7 @@ impl Run {
                 for row in self.all_rows(input, env.clone()).await? {
                     let key = writer.key(&row)?;
                     // A join may find a row several times. The first one counts.
-                    if !seen.insert(key) {
+                    if writer.is_written_elsewhere(&key) || !seen.insert(key) {
                         continue;
                     }
                     let mut new: Row = row.iter().take(width).cloned().collect();
@@ -90,7 +93,8 @@ impl Run {
                 let mut rows = Vec::new();
                 let mut seen = HashSet::new();
                 for mut row in self.all_rows(input, env).await? {
-                    if !seen.insert(writer.key(&row)?) {
+                    let key = writer.key(&row)?;
+                    if writer.is_written_elsewhere(&key) || !seen.insert(key) {
                         continue;
                     }
                     if modify.returns_rows {
@@ -130,7 +134,23 @@ impl<'r> Writer<'r> {
             table,
             rules,
             checks: Vec::new(),
+            shares_table: false,
         })
+    }
+
+    /// Whether another part of the statement has written this row. As in PostgreSQL, only one of
+    /// their changes takes place.
+    fn is_written_elsewhere(&self, key: &Bytes) -> bool {
+        self.shares_table && self.run.written_rows().contains(key)
+    }
+
+    fn note_written(&self, entry: &Entry) {
+        if entry.index == 0 {
+            self.run.held.note_written(&entry.key);
+            if self.shares_table {
+                self.run.written_rows().insert(entry.key.clone());
+            }
+        }
     }
 
     /// The key of a row.
@@ -264,6 +284,9 @@ impl<'r> Writer<'r> {
                     return Err(SqlError::new(state::CARDINALITY_VIOLATION, what)
                         .hint("Ensure that no rows proposed for insertion within the same command have duplicate constrained values."));
                 }
+                if self.is_written_elsewhere(&key) {
+                    continue;
+                }
                 if let Some(new) = self.update_existing(key, row, set, conflict, &mut known).await? {
                     written.push(new);
                 }
@@ -274,6 +297,7 @@ impl<'r> Writer<'r> {
                     known.insert(entry.key.clone(), Some(entry.value.clone()));
                     if entry.index == 0 {
                         updated.insert(entry.key.clone());
+                        self.note_written(&entry);
                     }
                 }
                 self.run.txn.put(entry.key, entry.value).await?;
@@ -417,7 +441,7 @@ impl<'r> Writer<'r> {
             // Entries of other indexes are often unchanged. The row itself is always written, so
             // that two transactions that change it conflict.
             if entry.index == 0 || removed.get(&entry.key) != Some(&entry.value) {
-                self.run.held.note_written(&entry.key);
+                self.note_written(&entry);
                 self.run.txn.put(entry.key, entry.value).await?;
             }
         }
@@ -435,7 +459,7 @@ impl<'r> Writer<'r> {
                 if self.is_claim(&entry) {
                     claims.leave(entry);
                 } else {
-                    self.run.held.note_written(&entry.key);
+                    self.note_written(&entry);
                     self.run.txn.delete(entry.key).await?;
                 }
             }
@@ -463,6 +487,10 @@ impl<'r> Writer<'r> {
 }
 
 impl Run {
+    fn written_rows(&self) -> MutexGuard<'_, HashSet<Bytes>> {
+        self.written_rows.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Lets the commit fail if the table's definition has changed meanwhile. Its rows may then be
     /// elsewhere, where nothing that this transaction has read for update is checked.
     pub(crate) async fn keep_definition(&self, table: &Table) -> SqlResult<()> {

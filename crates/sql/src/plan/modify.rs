@@ -18,6 +18,8 @@ pub struct Modify {
     pub operation: Operation,
     /// Whether anything uses the rows.
     pub returns_rows: bool,
+    /// Whether another part of the statement writes the table, too.
+    pub shares_table: bool,
     /// How many columns follow those of the table.
     pub others: usize,
 }

@@ -1,0 +1,85 @@
+//! Keeps a replay of DROP TABLE or TRUNCATE from discarding rows that the first run did not.
+//!
+//! In PostgreSQL, a writer waits from such a statement to the end of its transaction block, and its
+//! rows survive. Here it commits, and the block has a conflict. A replay would give the same
+//! results and discard the new rows, too. So it first compares the table with a snapshot from the
+//! time of the statement.
+
+use std::sync::Arc;
+
+use super::Engine;
+use super::locks::{changed_tables, rows_of};
+use super::transaction::Open;
+use crate::catalog::{Catalog, Table, keys};
+use crate::error::state;
+use crate::store::{Begin, Scan, Transaction};
+use crate::{SqlError, SqlResult};
+
+/// The rows that a transaction block may discard: those from before its first such statement.
+pub(super) struct Discardable {
+    snapshot: Box<dyn Transaction>,
+    catalog: Arc<Catalog>,
+}
+
+impl Open {
+    /// The tables that it has dropped or emptied without reading them. If it has read one, a replay
+    /// shows whether it would treat the new rows differently.
+    pub(super) fn discarded(&self) -> impl Iterator<Item = &Table> {
+        changed_tables(&self.before, &self.catalog).filter(|table| {
+            let now = self.catalog.table(table.oid);
+            now.is_none_or(|now| now.storage != table.storage) && !self.held.has_read(table.storage)
+        })
+    }
+}
+
+impl Engine {
+    /// Takes the snapshot after a schema change in a transaction block, if it is the first that
+    /// discards rows.
+    pub(super) async fn note_discards(&self, open: &mut Open) -> SqlResult<()> {
+        if open.discardable.is_some() || open.discarded().next().is_none() {
+            return Ok(());
+        }
+        let begin = Begin {
+            read_only: true,
+            ..Begin::default()
+        };
+        let snapshot = self.store.begin(begin).await?;
+        // The first read fixes it.
+        snapshot.get(vec![keys::catalog_version()], false).await?;
+        let catalog = open.before.clone();
+        open.discardable = Some(Arc::new(Discardable { snapshot, catalog }));
+        Ok(())
+    }
+}
+
+impl Discardable {
+    /// Refuses a replay that discards other rows than these.
+    pub(super) async fn check(&self, replay: &Open) -> SqlResult<()> {
+        for table in replay.discarded() {
+            // Rows of a large load can be older than the snapshot, though no table had them yet.
+            let is_known = self.catalog.tables().any(|known| known.storage == table.storage);
+            let (start, end) = rows_of(table);
+            let scan = Scan {
+                start,
+                end,
+                ..Scan::default()
+            };
+            let mut pages = replay.txn.scan(scan).await?;
+            loop {
+                let page = pages.next().await?;
+                if page.is_empty() {
+                    break;
+                }
+                let (keys, values): (_, Vec<_>) = page.into_iter().map(|(key, row)| (key, Some(row))).unzip();
+                if !is_known || self.snapshot.get(keys, false).await? != values {
+                    let what = format!(
+                        "others have written rows of table \"{}\" since this transaction dropped or emptied it",
+                        table.name
+                    );
+                    return Err(SqlError::new(state::OBJECT_IN_USE, what));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -68,7 +68,7 @@ pub(crate) struct Ddl<'a> {
     completed_job: Option<Oid>,
     numbers: (u32, u32),
     changed: BTreeSet<Oid>,
-    /// The columns that ALTER … TYPE has rewritten, by table and id, and whether a value has changed.
+    /// The columns that ALTER … TYPE has rewritten, by table and id: whether a value has changed.
     retyped: BTreeMap<(Oid, u32), bool>,
     has_changed_database: bool,
 }

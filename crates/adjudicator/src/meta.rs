@@ -14,8 +14,8 @@ use meridian_rpc::internal::{
 use meridian_rpc::meta::{adjudicators_from_wire, sealed_from_wire};
 use meridian_rpc::v1::BalancerNote;
 use meridian_types::{
-    Adjudicators, ChangeRefused, Key, NodeName, RangeId, RangeMap, Rebalance, StreamEnd, StreamId, Timestamp,
-    limits,
+    Adjudicators, ChangeRefused, ClusterVersion, Key, NodeName, RangeId, RangeMap, Rebalance, StreamEnd,
+    StreamId, Timestamp, limits,
 };
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
@@ -45,6 +45,7 @@ pub(crate) enum Change {
     Adopt(Adjudicators),
     Settled(StreamId),
     Pin(RangeId, bool),
+    RaiseVersion(ClusterVersion),
     /// The balancer's choice for this version of the map.
     Balance(u64, Rebalance, BalancerNote),
 }
@@ -59,7 +60,7 @@ pub(crate) struct MapChangeRequest {
 }
 
 impl Change {
-    /// The next map. If its version is the same, the map contains the change already.
+    /// The next map. If its versions are the same, the map contains the change already.
     pub(crate) fn apply(&self, map: &RangeMap) -> Result<RangeMap, ChangeRefused> {
         match self {
             Self::Move(range, to) => map.moved(*range, to),
@@ -71,6 +72,7 @@ impl Change {
             Self::Adopt(adjudicators) => map.with_adjudicators(adjudicators),
             Self::Settled(stream) => Ok(map.settled(*stream)),
             Self::Pin(range, is_pinned) => map.with_pin(*range, *is_pinned),
+            Self::RaiseVersion(version) => map.with_cluster_version(*version),
             Self::Balance(version, change, note) => {
                 map.rebalanced(*version, change, Timestamp(note.at), &note.reason)
             }
@@ -103,6 +105,7 @@ impl Change {
             Some(Wanted::Settled(stream)) => Ok(Self::Settled(StreamId(stream))),
             Some(Wanted::Pin(range)) => Ok(Self::Pin(RangeId(range), true)),
             Some(Wanted::Unpin(range)) => Ok(Self::Pin(RangeId(range), false)),
+            Some(Wanted::RaiseVersion(version)) => Ok(Self::RaiseVersion(ClusterVersion(version))),
             Some(Wanted::Balance(BalancerChange {
                 note,
                 change: Some(change),

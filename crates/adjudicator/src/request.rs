@@ -143,6 +143,8 @@ pub(crate) struct AttemptQuestion {
     pub(crate) start: Timestamp,
     /// Abort the attempt if it still waits for votes.
     pub(crate) give_up: bool,
+    /// The question is whether any attempt of the transaction has committed here (R22).
+    pub(crate) any_attempt: bool,
 }
 
 impl Question {
@@ -279,7 +281,14 @@ pub(crate) fn to_wire(refused: &Refusal, node: &NodeName) -> Refused {
             with: with.0,
             ..refusal(if *is_final { Reason::Conflict } else { Reason::Held }, message)
         },
-        Refusal::AskHome => refusal(Reason::Held, message),
+        Refusal::AskHome => Refused {
+            is_repeated: true,
+            ..refusal(Reason::Held, message)
+        },
+        Refusal::Repeated => Refused {
+            is_repeated: true,
+            ..refusal(Reason::GaveUp, message)
+        },
         Refusal::GaveUp => refusal(Reason::GaveUp, message),
         Refusal::UnknownHome { .. } => Refused {
             retry_delay_ms: 20,

@@ -213,6 +213,7 @@ impl Adjudicator for AdjudicatorService {
             attempt,
             start: Timestamp(query.start),
             give_up: query.give_up,
+            any_attempt: query.any_attempt,
         };
         let question = |reply| Question::AttemptOutcome(question, reply);
         let answer = self.ask(&handle, question).await?;
@@ -336,7 +337,11 @@ impl Service for AdjudicatorService {
     fn status(&self) -> ServiceStatus {
         let handles = self.registry.streams();
         // The meta stream has no range: only its owner shows it, after the others.
-        let is_shown = |status: &OwnedRangeStatus| status.stream != StreamId::META.0 || status.role == OWNER;
+        // A map that exists only in the configuration has no owner to show.
+        let is_stored = self.ctx.map.borrow().version > meridian_types::RangeMap::CONFIGURED;
+        let is_shown = |status: &OwnedRangeStatus| {
+            status.stream != StreamId::META.0 || (status.role == OWNER && is_stored)
+        };
         let map = self.ctx.map.borrow().clone();
         let status_of = |(_, handle): &(StreamId, StreamHandle)| {
             let status = handle

@@ -344,6 +344,27 @@ impl Client {
         Ok(answer.await?.version)
     }
 
+    /// Raises the cluster version to the highest that its programs support, and returns it. Older
+    /// programs refuse to start afterwards; this cannot be undone.
+    ///
+    /// # Errors
+    /// [`KvError::Invalid`] if a node does not answer or runs an older program.
+    /// [`KvError::Unavailable`] if the cluster did not confirm it: call it again.
+    pub async fn raise_cluster_version(&self) -> Result<u32> {
+        let answer = self.call_endpoints("raising the cluster version", async |transport| {
+            let request = meridian_rpc::v1::RaiseVersionRequest {};
+            let answer = AdminClient::new(transport).raise_version(request).await;
+            answer.map_err(|status| match status.code() {
+                tonic::Code::Unimplemented => KvError::invalid(
+                    "the cluster version was not raised: the router runs an older program; upgrade all nodes first",
+                )
+                .into(),
+                _ => status,
+            })
+        });
+        Ok(answer.await?.cluster_version)
+    }
+
     /// Where the cluster archives to. `None` if it does not.
     ///
     /// # Errors

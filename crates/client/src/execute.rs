@@ -161,6 +161,8 @@ impl Execute {
             trace: self.trace,
             // 0: as much as the session allows.
             max_answer_bytes: 0,
+            // Each attempt has a new id.
+            is_first_copy: true,
         }
     }
 

@@ -201,6 +201,11 @@ pub enum Action {
     /// It uses the configuration of the router that answers. Run it after that router has the new
     /// one.
     Adopt,
+    /// Finish an upgrade: raise the cluster version to that of the new program.
+    ///
+    /// It is refused unless every node answers and runs the new program. It cannot be undone: older
+    /// programs refuse to start afterwards.
+    RaiseVersion,
     /// Keep the cluster from moving, splitting or merging a range by itself.
     Pin {
         /// The range, as `ranges` shows it: 1 or r1.
@@ -494,6 +499,7 @@ impl Action {
             Self::Region(RegionAction::Drain { region }) => vec![command::drain(region.clone())],
             Self::Region(RegionAction::Undrain { region }) => vec![command::undrain(region.clone())],
             Self::Adopt => vec![command::adopt()],
+            Self::RaiseVersion => vec![Command::RaiseVersion],
             Self::Pin { range } => vec![command::pin(range, RangeChange::Pin)?],
             Self::Unpin { range } => vec![command::pin(range, RangeChange::Unpin)?],
             Self::Trace(trace) => vec![trace.action.command()?],

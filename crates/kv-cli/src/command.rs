@@ -89,6 +89,8 @@ pub enum Command {
     ChangeRanges(RangeChange),
     /// Change the key ranges, and wait until the change is complete.
     CompleteChange(RangeChange),
+    /// Raise the cluster version.
+    RaiseVersion,
     /// Show where the time of transactions goes.
     Trace(Tracing),
     /// Show the help.
@@ -142,6 +144,7 @@ pub const NAMES: &[&str] = &[
     "outcome",
     "pin",
     "put",
+    "raise-version",
     "ranges",
     "region",
     "rollback",
@@ -201,6 +204,7 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
             region => Command::Region(region.map(str::to_owned)),
         },
         Some("adopt") => adopt(),
+        Some("raise-version") => Command::RaiseVersion,
         Some("pin") => pin(&rest.text("a range")?, RangeChange::Pin)?,
         Some("unpin") => pin(&rest.text("a range")?, RangeChange::Unpin)?,
         Some("fault") => Command::Fault {

@@ -20,6 +20,7 @@ use crate::text::grouped;
 pub(crate) mod archive;
 mod clocks;
 mod journal;
+pub(crate) mod members;
 mod probe;
 mod sql;
 mod tls;
@@ -87,6 +88,7 @@ pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     let mut found = Findings(Vec::new());
     reachable(&mut found, nodes);
     versions(&mut found, nodes);
+    members::examine(&mut found, nodes);
     regions(&mut found, nodes);
     drained(&mut found, nodes);
     clocks::examine(&mut found, nodes);

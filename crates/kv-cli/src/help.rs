@@ -37,6 +37,7 @@ Cluster
   move RANGE NODE                    move a range to another adjudicator
   pin RANGE | unpin RANGE            keep a range as it is, or let it follow its load
   adopt                              let the adjudicators of the configuration own ranges
+  raise-version                      finish an upgrade: older programs cannot run afterwards
   split KEY | merge KEY              start a new range at KEY, or undo that
   bench [SECONDS]                    measure reads and commits between regions
   fault                              show links and stopped nodes (only with dev)

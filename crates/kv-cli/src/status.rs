@@ -23,6 +23,9 @@ pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) ->
             printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes))?;
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
+            if let Some(versions) = doctor::members::Versions::of(nodes) {
+                printer.text(&format!("\n{versions}"))?;
+            }
             if let Some(archive) = doctor::archive::ArchiveStatus::of(nodes) {
                 printer.text(&format!("\n{archive}"))?;
             }
@@ -202,7 +205,7 @@ fn applied_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
 
 fn node_json(node: &NodeStatus) -> Map<String, Value> {
     let services: Vec<Value> = node.services.iter().map(service_json).collect();
-    object(json!({
+    let mut fields = object(json!({
         "node": node.node,
         "region": node.region,
         "address": node.address,
@@ -216,7 +219,16 @@ fn node_json(node: &NodeStatus) -> Map<String, Value> {
         "disk_free_bytes": node.disk_free_bytes,
         "uptime_s": node.uptime_s,
         "services": services,
-    }))
+    }));
+    // Programs of cluster version 1 report none of these.
+    if node.supported_version > 0 {
+        fields.extend(object(json!({
+            "cluster_version": node.cluster_version,
+            "supported_version": node.supported_version,
+            "voters": node.voters,
+        })));
+    }
+    fields
 }
 
 fn service_json(service: &ServiceStatus) -> Value {

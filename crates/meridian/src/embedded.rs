@@ -44,7 +44,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use meridian_client::{Builder, Client};
 use meridian_clock::SharedClock;
 use meridian_rpc::{Listener, ServiceFailure};
-use meridian_types::{ClusterId, NodeName};
+use meridian_types::{ClusterId, ClusterVersion, NodeName};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio_util::sync::CancellationToken;
@@ -73,6 +73,10 @@ const CLOCK: ClockSource = ClockSource::Fixed { bound_us: 1 };
 /// How long the files of a killed node may stay in use, and how often a restart retries.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a start waits for the router to raise the cluster version, and how often it looks.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
+const RAISE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A running embedded cluster. Dropping it stops everything at once, like a crash, and loses
 /// nothing that was acknowledged. [`Self::shutdown`] stops it cleanly, which makes the next start
@@ -171,6 +175,7 @@ impl Cluster {
                 failure = node.failed() => return Err(ServiceFailure::clone(&failure).into()),
             }
         }
+        self.inner.wait_for_version().await;
         for BoundSocket {
             router,
             socket,
@@ -356,6 +361,20 @@ impl Inner {
             .unwrap_or_else(PoisonError::into_inner)
             .insert(name.to_owned(), Arc::new(node));
         Ok(())
+    }
+
+    /// Waits until all nodes have recorded this program's cluster version, so that the features
+    /// that need it work from the first call on. Only the first start of a version has to wait.
+    async fn wait_for_version(&self) {
+        let is_behind = |node: &Arc<Node>| node.cluster_version() < ClusterVersion::SUPPORTED;
+        let raised = async {
+            while self.running().iter().any(is_behind) {
+                tokio::time::sleep(RAISE_INTERVAL).await;
+            }
+        };
+        if tokio::time::timeout(RAISE_TIMEOUT, raised).await.is_err() {
+            tracing::warn!("the cluster version is not raised yet; the router keeps trying");
+        }
     }
 
     /// Starts a node that ran before. Retries for a while, because connections that break shortly

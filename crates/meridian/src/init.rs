@@ -3,14 +3,16 @@
 //!
 //! It writes in this order, so that an interrupted run can be repeated:
 //!
-//! 1. the cluster id into the configuration file,
-//! 2. `IDENTITY` into the directory of each journal node,
+//! 1. the cluster id, its version and its [voters](crate::voters) into the configuration file,
+//! 2. `IDENTITY` and `VOTERS` into the directory of each journal node,
 //! 3. the disk ids into the configuration file.
 //!
 //! A disk id is in the file only after its directory was registered. From then on, an empty
 //! directory means a lost disk, never a new one: a journal node that lost its disk has forgotten
 //! which epochs it promised and must not vote as if it were new. An empty directory alone cannot
 //! show the difference.
+
+mod id_file;
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -20,15 +22,17 @@ use meridian_journal::StartError;
 use meridian_journal::disk::{self, DiskIdentity};
 use meridian_journal::files::create_private_dir;
 use meridian_types::{ClusterId, DiskId};
-use toml_edit::{DocumentMut, value};
 use uuid::Uuid;
 
 use crate::certificates::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Certificates};
-use crate::config::{self, ClusterSection, File, Loaded, NodeSection, Role, TlsMode};
+use crate::config::{self, ClusterSection, File, Loaded, NodeSection, Role};
 use crate::error::Error;
-use crate::files::{PUBLIC_FILE, write_as, write_durably};
+use crate::files::{PUBLIC_FILE, write_as};
 use crate::new_identity;
 use crate::security::is_loopback;
+use crate::voters;
+
+pub(crate) use id_file::IdFile;
 
 /// The options of `meridian init`.
 #[derive(Clone, Debug)]
@@ -70,7 +74,8 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
     if let Some(template) = options.template.as_ref().filter(|_| !options.config.exists()) {
         copy_template(template, &options.config, &mut report)?;
     }
-    let loaded = Loaded::read_checked(&options.config)?;
+    let loaded = read(options)?;
+    voters::check_directories(&loaded.file)?;
     let mut ids = IdFile::open(&loaded)?;
     if let Some(name) = &options.replace_lost_disk {
         replace_disk(&loaded, &mut ids, name, DiskId(new_id()), &mut report)?;
@@ -81,6 +86,11 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
         None => loaded.file.nodes.iter().collect(),
     };
     refuse_lost_disks(&nodes)?;
+    let is_new = voters::is_new(&loaded.file);
+    if is_new {
+        voters::check_all_or_none_registered(&loaded.file)?;
+        ids.begin_cluster(&loaded.file);
+    }
     let turns_on = turns_on_tls(options.security, &loaded.file);
     if turns_on {
         ids.set_tls(loaded.file.cluster.id.is_some())?;
@@ -90,6 +100,7 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
         ));
     }
     let cluster = match loaded.file.cluster.id {
+        Some(id) if is_new => ids.write().map(|()| id)?,
         Some(id) => id,
         None => {
             let id = ClusterId(new_id());
@@ -112,7 +123,7 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
     for node in nodes {
         created += usize::from(create_node(
             node,
-            &cluster,
+            (&loaded.file, &cluster),
             &mut ids,
             DiskId(new_id()),
             &mut report,
@@ -125,6 +136,20 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
         ));
     }
     Ok(report)
+}
+
+/// Reads and checks the configuration. A voter whose disk is replaced need not have its old id.
+fn read(options: &InitOptions) -> Result<Loaded, Error> {
+    let mut loaded = Loaded::read(&options.config)?;
+    let File { cluster, nodes } = &mut loaded.file;
+    let is_voter = |name: &String| cluster.voters.iter().flatten().any(|voter| voter == name);
+    let lost = options.replace_lost_disk.as_ref();
+    if let Some(name) = lost.filter(|name| is_voter(name) && !cluster.unregistered.contains(name))
+        && let Some(node) = nodes.iter_mut().find(|node| node.name == *name)
+    {
+        node.disk_id.get_or_insert_default();
+    }
+    loaded.checked()
 }
 
 /// Draws an id from the operating system's randomness: ids of clusters and disks must be unique.
@@ -210,7 +235,7 @@ fn refuse_lost_disks(nodes: &[&NodeSection]) -> Result<(), Error> {
 /// Creates the node's directories. Returns whether anything was created.
 fn create_node(
     node: &NodeSection,
-    cluster: &ClusterSection,
+    (file, cluster): (&File, &ClusterSection),
     ids: &mut IdFile,
     fresh: DiskId,
     report: &mut Report,
@@ -223,6 +248,7 @@ fn create_node(
     if let (Some(dir), None) = (journal_dir(node), node.disk_id) {
         create_dir(&dir)?;
         let disk_id = register(&dir, node, cluster.stored_id().unwrap_or_default(), fresh)?;
+        voters::check_or_record(node, file)?;
         ids.set_disk(&node.name, disk_id)?;
         report.push(format!(
             "{}: disk {disk_id} registered in {}",
@@ -267,9 +293,16 @@ fn replace_disk(
             "{name} is not an initialised journal node: there is no disk to replace"
         )));
     };
+    if voters::of(&loaded.file).len() == 1 {
+        return Err(Error::Usage(format!(
+            "{name} is the only journal node, so no other can rebuild its disk: put the disk back, or restore the \
+             archive into a new cluster (`kv-cli archive restore --config`)"
+        )));
+    }
     create_data_dir(node, cluster)?;
     create_dir(&dir)?;
     disk::replace(&dir, stored_id, node.node_name(), fresh).map_err(|error| disk_error(node, &error))?;
+    voters::record(node, &loaded.file)?;
     ids.set_disk(name, fresh)?;
     report.push(format!(
         "{name}: disk {fresh} replaces {lost}; it votes again once the range owners have rebuilt it. \
@@ -327,7 +360,7 @@ fn disk_error(node: &NodeSection, error: &StartError) -> Error {
     let name = &node.name;
     Error::Usage(match error {
         StartError::NotRegistered { dir } => format!(
-            "{name}: {} holds no disk identity: run `meridian init` for a new cluster, or `meridian init --replace-lost-disk {name}` if the disk was lost",
+            "{name}: {} holds no disk identity: mount the right disk, run `meridian init` for a cluster that is being created, or `meridian init --replace-lost-disk {name}` if the disk was lost",
             dir.trim_end_matches("/.")
         ),
         other => format!("{name}: {other}"),
@@ -343,101 +376,4 @@ fn foreign_disk(node: &NodeSection, dir: &Path, found: &DiskIdentity) -> Error {
         found.disk_id,
         node.name
     ))
-}
-
-/// The configuration file, edited in place: comments and order stay.
-pub(crate) struct IdFile {
-    path: PathBuf,
-    document: DocumentMut,
-}
-
-impl IdFile {
-    pub(crate) fn open(loaded: &Loaded) -> Result<Self, Error> {
-        let document = loaded
-            .text
-            .parse()
-            .map_err(|error: toml_edit::TomlError| Error::Config {
-                path: loaded.path.clone(),
-                what: error.to_string(),
-            })?;
-        Ok(Self {
-            path: loaded.path.clone(),
-            document,
-        })
-    }
-
-    fn set_cluster(&mut self, id: ClusterId) -> Result<(), Error> {
-        self.set_in_cluster(&[("id", id)])
-    }
-
-    /// Sets the identity of a copy: its own id, and the id that its data carries.
-    pub(crate) fn set_identity(&mut self, id: ClusterId, data_id: ClusterId) -> Result<(), Error> {
-        self.set_in_cluster(&[("id", id), ("data_id", data_id)])
-    }
-
-    pub(crate) fn set_restored(&mut self, restored: &config::RestoredSection) -> Result<(), Error> {
-        let keys = restored.keys.iter().map(toml_edit::Array::from_iter);
-        let mut section = toml_edit::InlineTable::new();
-        section.insert("cluster", restored.cluster.as_str().into());
-        section.insert("at", restored.at.cast_signed().into());
-        section.insert("keys", keys.collect());
-        self.document["cluster"]["restored"] = value(section);
-        self.write()
-    }
-
-    fn set_in_cluster(&mut self, ids: &[(&str, ClusterId)]) -> Result<(), Error> {
-        let cluster = self.document.get_mut("cluster");
-        if let Some(cluster) = cluster.and_then(|item| item.as_table_like_mut()) {
-            for (name, id) in ids {
-                cluster.insert(name, value(id.to_string()));
-            }
-        }
-        self.write()
-    }
-
-    /// Turns on TLS and the audit log. A running cluster first accepts both kinds of connections.
-    fn set_tls(&mut self, is_running: bool) -> Result<(), Error> {
-        let mode = if is_running {
-            TlsMode::Optional
-        } else {
-            TlsMode::Required
-        };
-        let cluster = self
-            .document
-            .get_mut("cluster")
-            .and_then(|item| item.as_table_mut());
-        let Some(cluster) = cluster else {
-            return Err(Error::Config {
-                path: self.path.clone(),
-                what: "TLS cannot be turned on in `cluster = { … }`: write it as a section, [cluster]"
-                    .to_owned(),
-            });
-        };
-        let mut tls = toml_edit::Table::new();
-        tls.insert("mode", value(mode.name()));
-        tls.insert("dir", value(config::default_dir().display().to_string()));
-        cluster.insert("tls", tls.into());
-        if !cluster.contains_key("audit") {
-            cluster.insert("audit", toml_edit::Table::new().into());
-        }
-        self.write()
-    }
-
-    fn set_disk(&mut self, name: &str, id: DiskId) -> Result<(), Error> {
-        let nodes = self
-            .document
-            .get_mut("node")
-            .and_then(|item| item.as_array_of_tables_mut());
-        let named =
-            |table: &&mut toml_edit::Table| table.get("name").and_then(|name| name.as_str()) == Some(name);
-        if let Some(table) = nodes.and_then(|nodes| nodes.iter_mut().find(named)) {
-            table.insert("disk_id", value(id.to_string()));
-        }
-        self.write()
-    }
-
-    /// Replaces the file atomically and durably.
-    fn write(&self) -> Result<(), Error> {
-        write_durably(&self.path, &self.document.to_string())
-    }
 }

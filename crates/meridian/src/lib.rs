@@ -16,6 +16,7 @@
 //! - [`certificates`]: creates certificates for nodes and users.
 //! - [`config`]: the cluster's configuration file and the checks on it.
 //! - [`init`]: creates a cluster, once.
+//! - [`voters`]: keeps the set of journal nodes as it was created.
 //! - [`new_identity`]: gives a copy of a cluster its own identity.
 //! - [`restore`]: creates a cluster from an [`archive`].
 //! - [`node`]: starts and stops the services of one node, in any process.
@@ -30,6 +31,7 @@
 #![forbid(unsafe_code)]
 
 pub mod certificates;
+mod cluster_version;
 pub mod config;
 pub mod embedded;
 pub mod error;
@@ -39,6 +41,7 @@ pub mod health;
 pub mod init;
 mod lock;
 pub mod logging;
+mod mark;
 pub mod memory;
 pub mod metrics;
 pub mod new_identity;
@@ -50,6 +53,7 @@ pub mod serve;
 mod services;
 pub mod shutdown;
 pub mod status;
+pub mod voters;
 
 pub use bytes::Bytes;
 pub use error::Error;

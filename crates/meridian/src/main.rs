@@ -162,6 +162,7 @@ fn check(path: &Path) -> Result<(), Error> {
             path.display()
         )));
     }
+    meridian::voters::check_directories(&loaded.file)?;
     let nodes = loaded.file.nodes.len();
     let created = match loaded.file.cluster.id {
         Some(id) => format!("cluster {id}"),

@@ -18,13 +18,9 @@ use uuid::Uuid;
 
 use crate::config::{ClusterSection, Loaded, NodeSection, Role};
 use crate::error::Error;
-use crate::files::write_durably;
 use crate::init::{IdFile, Report, service_dir};
 use crate::lock::DirectoryLock;
-
-/// The file in a node's directory that names the cluster it belongs to, if that differs from the id
-/// in its data.
-const MARK_FILE: &str = "CLUSTER_ID";
+use crate::mark::Mark;
 
 /// The options of `meridian init --new-identity`.
 #[derive(Clone, Debug)]
@@ -153,28 +149,14 @@ fn belongs(cluster: &ClusterSection, mark: Option<ClusterId>) -> bool {
 }
 
 fn mark(dir: &Path, cluster: &ClusterSection) -> Result<(), Error> {
-    let id = cluster.id.unwrap_or_default();
-    write_durably(&dir.join(MARK_FILE), &format!("{id}\n"))
+    let cluster = Some(cluster.id.unwrap_or_default());
+    Mark {
+        cluster,
+        ..Mark::read(dir)?
+    }
+    .write(dir)
 }
 
 fn read_mark(dir: &Path) -> Result<Option<ClusterId>, Error> {
-    let path = dir.join(MARK_FILE);
-    let text = match std::fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => {
-            return Err(Error::Io {
-                what: "read the directory's cluster id",
-                path,
-                source,
-            });
-        }
-    };
-    match text.trim().parse() {
-        Ok(id) => Ok(Some(id)),
-        Err(_) => Err(Error::Usage(format!(
-            "{} is damaged: write into it the `id` from the configuration of the cluster that the directory belongs to",
-            path.display()
-        ))),
-    }
+    Ok(Mark::read(dir)?.cluster)
 }

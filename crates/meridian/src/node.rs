@@ -2,6 +2,7 @@
 //! reverse order.
 
 use std::future::pending;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +14,13 @@ use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{DESCRIPTORS, Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
-use meridian_types::{ClusterId, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, RangeMap};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::{Routes, RoutesBuilder};
 
+use crate::cluster_version::Records;
 use crate::config::{File, NodeSection, Role};
 use crate::error::Error;
 use crate::front;
@@ -59,6 +61,7 @@ pub struct Node {
     pub health: NodeHealth,
     /// Reports the node's status.
     pub report: NodeReport,
+    membership: Arc<guard::Membership>,
     draining: CancellationToken,
     services: Vec<RunningService>,
     /// Must live as long as the node: the services watch it.
@@ -78,16 +81,32 @@ struct RunningService {
 impl Node {
     /// Starts the services. If one fails to start, stops those that did start.
     pub fn start(start: NodeStart<'_>) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::launch(start))
+        Self::start_from(start, None)
     }
 
-    async fn launch(start: NodeStart<'_>) -> Result<Self, Error> {
+    /// [`Self::start`] for a node whose configuration is in the file `config`.
+    pub(crate) fn start_from(
+        start: NodeStart<'_>,
+        config: Option<PathBuf>,
+    ) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(Self::launch(start, config))
+    }
+
+    async fn launch(start: NodeStart<'_>, config: Option<PathBuf>) -> Result<Self, Error> {
+        let keeps_files = start.roles.iter().any(|role| role.keeps_files());
+        let data_dir = start.node.data_dir.clone().filter(|_| keeps_files);
+        let records = Records { data_dir, config };
+        let journals = start.file.with_role(Role::Journal);
+        let membership = Arc::new(guard::Membership::new(journals.clone(), records.read()?));
         let identity = Identity {
             cluster: start.cluster,
             node: start.node.node_name(),
             region: start.node.region.clone(),
         };
-        let network = start.network.with_caller_address(&start.node.address);
+        let network = start
+            .network
+            .with_caller_address(&start.node.address)
+            .with_voters(&journals);
         let env = Env::new(
             identity.node.clone(),
             start.node.region.clone(),
@@ -99,8 +118,10 @@ impl Node {
         let following = CancellationToken::new();
         let stops_following = following.clone().drop_guard();
         if start.roles.iter().any(|role| *role != Role::Journal) {
-            let journals = start.file.with_role(Role::Journal);
             meta::follow(&env, &journals, &map, &following);
+        } else {
+            // It needs only the cluster version, and has the stream itself.
+            meta::follow(&env, std::slice::from_ref(&env.node), &map, &following);
         }
         let common = SharedParts {
             owners: Owners::new(network, map_receiver.clone()),
@@ -142,6 +163,7 @@ impl Node {
             all,
         )
         .with_files(start.node.data_dir.clone())
+        .with_membership(membership.clone())
         .with_tls(start.tls);
         let is_router = start.roles.contains(&Role::Router);
         let mut public = RoutesBuilder::default();
@@ -155,7 +177,8 @@ impl Node {
         let nodes = start.file.nodes.iter();
         let addresses = nodes.map(|node| (node.node_name(), node.address.clone()));
         let copy_detector = guard::CopyDetector::new(start.network.clone(), addresses.collect());
-        let routes = guard::guarded_against_copies(routes, identity, copy_detector);
+        let routes = guard::guarded_for_members(routes, identity, copy_detector, membership.clone());
+        tokio::spawn(records.follow(common.map.clone(), membership.clone()));
         Ok(Self {
             routes: match start.access {
                 Some(access) => meridian_access::protect(routes, access),
@@ -163,11 +186,17 @@ impl Node {
             },
             health,
             report,
+            membership,
             draining,
             services,
             _map: map,
             _following: stops_following,
         })
+    }
+
+    /// The cluster version, as far as this node has recorded it.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.membership.version()
     }
 
     /// Returns when a service fails. The returned future does not keep the node alive.

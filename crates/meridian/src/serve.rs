@@ -106,7 +106,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         local.clone(),
         Arc::new(dialer(file, security.as_ref())),
     );
-    let starting = Node::start(NodeStart {
+    let start = NodeStart {
         file,
         node: &section,
         cluster,
@@ -116,7 +116,8 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         access: security.as_ref().map(|security| security.access.clone()),
         tls: security.as_ref().map(Security::status),
         seed: options.seed,
-    });
+    };
+    let starting = Node::start_from(start, Some(path.clone()));
     let node = tokio::select! {
         biased;
         // Nothing relies on the node yet, so it may stop at any point, as if it had been killed.
@@ -254,7 +255,8 @@ fn lock_directory(node: &NodeSection) -> Result<Option<DirectoryLock>, Error> {
     };
     if !dir.exists() && node.has(Role::Journal) {
         return Err(Error::Usage(format!(
-            "{}: {} does not exist: run `meridian init` or mount the right disk",
+            "{0}: {1} does not exist: run `meridian init` only while the cluster is being created. Otherwise mount \
+             the right disk, or, if it is lost, run `meridian init --replace-lost-disk {0}`",
             node.name,
             dir.display()
         )));

@@ -7,7 +7,7 @@ use meridian_journal::files::RealFiles;
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
-use meridian_types::{ClusterId, NodeName, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -51,6 +51,7 @@ fn stored_id(node: &NodeStart<'_>) -> ClusterId {
 
 async fn journal(node: &NodeStart<'_>, env: &Env, shutdown: CancellationToken) -> Result<Started, Error> {
     let identity = init::load_identity(node.node, stored_id(node))?;
+    crate::voters::check_or_record(node.node, node.file)?;
     let dir = init::service_dir(node.node, Role::Journal).unwrap_or_default();
     let files = RealFiles::new(&dir).map_err(|source| Error::Io {
         what: "open the journal's directory",
@@ -151,7 +152,11 @@ async fn router(
     common: &SharedParts,
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
-    let config = node.node.settings.router.clone();
+    let config = meridian_router::Config {
+        // Older programs refuse such a file, so none of them is meant to run any more.
+        raises_version: node.file.cluster.version == Some(ClusterVersion::SUPPORTED.0),
+        ..node.node.settings.router.clone()
+    };
     let queries = in_region(node, Role::Query);
     let mut env = common.env.clone();
     if queries.contains(&env.node) {

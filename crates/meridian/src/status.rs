@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use meridian_clock::SharedClock;
+use meridian_rpc::guard::Membership;
 use meridian_rpc::v1::node_server::{Node, NodeServer};
 use meridian_rpc::v1::{NodeStatus, NodeStatusRequest};
 use meridian_rpc::{Identity, Service};
 use meridian_tls::NodeTls;
+use meridian_types::ClusterVersion;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -41,6 +43,7 @@ pub struct NodeReport {
     services: Arc<[Arc<dyn Service>]>,
     files: Option<PathBuf>,
     tls: Option<TlsStatus>,
+    membership: Option<Arc<Membership>>,
     started: Instant,
 }
 
@@ -61,6 +64,7 @@ impl NodeReport {
             services: services.into(),
             files: None,
             tls: None,
+            membership: None,
             started: Instant::now(),
         }
     }
@@ -77,6 +81,13 @@ impl NodeReport {
         Self { tls, ..self }
     }
 
+    /// Also reports the voters and the cluster version.
+    #[must_use]
+    pub fn with_membership(self, membership: Arc<Membership>) -> Self {
+        let membership = Some(membership);
+        Self { membership, ..self }
+    }
+
     /// As a gRPC service.
     pub fn server(&self) -> NodeServer<Self> {
         NodeServer::new(self.clone())
@@ -87,7 +98,12 @@ impl NodeReport {
         let now = self.clock.now();
         let bound = self.clock.bound();
         let (disk_bytes, disk_free_bytes) = self.files.as_deref().and_then(disk).unwrap_or_default();
+        let membership = self.membership.as_deref();
+        let voters = membership.map(Membership::voters).unwrap_or_default();
         NodeStatus {
+            cluster_version: membership.map(Membership::version).unwrap_or_default().0,
+            supported_version: ClusterVersion::SUPPORTED.0,
+            voters: voters.iter().map(ToString::to_string).collect(),
             node: self.identity.node.to_string(),
             region: self.region.clone(),
             cluster_id: self.identity.cluster.to_string(),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use meridian_types::limits::OUTCOME_RETENTION;
 use meridian_types::{Lsn, Timestamp, TxnId};
 
-pub use commits::{Commits, ForgottenCommits};
+pub use commits::{Commits, ForgottenCommits, excludes};
 
 /// A commit may use its share of the memory this long ahead of time: commits come in batches, their
 /// timestamps lie ahead, and old outcomes are forgotten only now and then.
@@ -95,6 +95,11 @@ impl Outcomes {
         }
         let (commit, lsn) = self.commits.get(txn)?;
         Some(Outcome::Committed { commit, lsn })
+    }
+
+    /// See [`Commits::newest_id`].
+    pub fn newest_id(&self) -> Timestamp {
+        self.commits.newest_id()
     }
 
     /// The barred transactions.

@@ -204,6 +204,31 @@ impl Adjudicators {
             attempt: Some(attempt.into()),
             start: start.0,
             give_up: true,
+            any_attempt: false,
+        };
+        let mut client = client(self.network.transport(node));
+        self.ask(node, client.attempt_outcome(query), deadline).await
+    }
+
+    /// Asks `node` whether `stream` holds a commit of the transaction. Bars nothing.
+    pub(crate) async fn search(
+        &self,
+        node: &NodeName,
+        token: &CommitToken,
+        stream: StreamId,
+        deadline: Instant,
+    ) -> Result<OutcomeAnswer, String> {
+        let attempt = Attempt {
+            txn: token.txn,
+            number: 0,
+            home: stream,
+            home_epoch: meridian_types::Epoch(0),
+        };
+        let query = AttemptQuery {
+            attempt: Some(attempt.into()),
+            start: token.start.0,
+            give_up: false,
+            any_attempt: true,
         };
         let mut client = client(self.network.transport(node));
         self.ask(node, client.attempt_outcome(query), deadline).await

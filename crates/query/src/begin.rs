@@ -7,7 +7,6 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::{BeginRequest, Isolation};
 use meridian_types::{Timestamp, TxnId, limits};
-use uuid::Variant;
 
 use crate::config::Config;
 
@@ -24,20 +23,20 @@ const MAX_ID_AGE: Duration = limits::OUTCOME_RETENTION
 /// seven million appears to be from the last 30 days and is refused.
 const MAX_DETECTED_AGE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// When the id was created, if it is a UUID of version 7.
-fn made_at(id: TxnId) -> Option<Timestamp> {
-    // Other variants have no version.
-    if id.0.get_variant() != Variant::RFC4122 || id.0.get_version_num() != 7 {
-        return None;
-    }
-    let (seconds, nanos) = id.0.get_timestamp()?.to_unix();
-    Some(Timestamp::ZERO.saturating_add(Duration::new(seconds, nanos)))
+/// The earliest start of any copy of a transaction, given the start of one (R22). Copies of a
+/// transaction whose id carries no time cannot be dated.
+pub(crate) fn first_start(id: TxnId, start: Timestamp) -> Timestamp {
+    let is_possible = |made_at: &Timestamp| start.since(*made_at) <= MAX_ID_AGE + limits::MAX_TXN_AGE;
+    id.made_at()
+        .filter(is_possible)
+        .map_or(start, |made_at| made_at.min(start))
 }
 
 /// When the id was created, if that is too long ago: the client may have been told that the
 /// transaction aborted, and no node remembers it any more.
 pub(crate) fn stale_since(id: TxnId, now: Timestamp) -> Option<Timestamp> {
-    made_at(id).filter(|made_at| (MAX_ID_AGE..=MAX_DETECTED_AGE).contains(&now.since(*made_at)))
+    id.made_at()
+        .filter(|made_at| (MAX_ID_AGE..=MAX_DETECTED_AGE).contains(&now.since(*made_at)))
 }
 
 /// The snapshot that a transaction reads.
@@ -64,6 +63,8 @@ pub(crate) struct Options {
     pub(crate) trace: bool,
     /// It belongs to an SQL engine and may change tables.
     pub(crate) changes_tables: bool,
+    /// Its client has chosen the id, so other query processors may run copies of it (R22).
+    pub(crate) may_have_copies: bool,
 }
 
 impl Options {
@@ -106,6 +107,7 @@ impl Options {
             idle_timeout: config.idle_timeout(request.idle_timeout_ms),
             trace: request.trace,
             changes_tables: request.changes_tables,
+            may_have_copies: !request.txn_id.is_empty(),
         })
     }
 }

@@ -35,12 +35,14 @@ mod send;
 mod verdict;
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::internal::{DeletedRange, WriteSet};
+use meridian_rpc::internal::{DeletedRange, Refused, WriteSet};
 use meridian_rpc::v1::hop::Kind;
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
@@ -90,6 +92,8 @@ pub(crate) struct Prepared {
     deleted: Vec<KeyRange>,
     reads: Vec<KeyRange>,
     plan: Plan,
+    /// An owner has refused the last attempt because it knows another one of the transaction.
+    is_repeated: AtomicBool,
     /// Measures the commit if the transaction is traced.
     span: Span,
 }
@@ -104,14 +108,34 @@ impl Prepared {
         }
     }
 
-    /// Names a new attempt.
-    fn next_attempt(&self, home_epoch: Epoch) -> Attempt {
+    /// Names a new attempt of the query processor `node`.
+    fn next_attempt(&self, home_epoch: Epoch, node: &NodeName) -> Attempt {
+        let txn = &self.guard.txn;
+        // Votes are matched by name, and those for a copy were checked from another start.
+        let first = match txn.options.may_have_copies && !self.plan.is_single_range(self.home) {
+            true => first_number(node, self.start),
+            false => 0,
+        };
         Attempt {
-            txn: self.guard.txn.id,
-            number: self.guard.txn.next_attempt(),
+            txn: txn.id,
+            number: first.saturating_add(txn.next_attempt()),
             home: self.home,
             home_epoch,
         }
+    }
+
+    /// Whether it writes or deletes any of these keys.
+    fn writes_in(&self, keys: &KeyRange) -> bool {
+        let first = self.written.partition_point(|key| *key < keys.start);
+        self.written
+            .get(first)
+            .is_some_and(|key| keys.contains(key.as_ref()))
+            || self.deleted.iter().any(|deleted| deleted.overlaps(keys))
+    }
+
+    /// Notes what an owner's refusal says about other attempts of the transaction.
+    fn note_refusal(&self, refused: &Refused) {
+        self.is_repeated.fetch_or(refused.is_repeated, Ordering::Relaxed);
     }
 
     /// Whether its keys are grouped by this version of the range map.
@@ -222,6 +246,7 @@ impl Processor {
             deleted,
             reads,
             plan,
+            is_repeated: AtomicBool::new(false),
             span,
         })
     }
@@ -303,6 +328,14 @@ impl Processor {
             Err(_) => Err(KvError::OutcomeUnknown { token }),
         }
     }
+}
+
+/// Where the numbers of attempts begin for one copy of a transaction: a hash below 2^31.
+fn first_number(node: &NodeName, start: Timestamp) -> u32 {
+    // `DefaultHasher::new` has fixed keys, so a simulation repeats.
+    let mut hasher = DefaultHasher::new();
+    (&node.0, start.0).hash(&mut hasher);
+    u32::try_from(hasher.finish() >> 33).unwrap_or_default()
 }
 
 /// The payload of the journal entry, and the written keys in their order.

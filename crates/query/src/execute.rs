@@ -1,5 +1,6 @@
 //! `Execute`: runs a whole transaction in one call.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,11 +10,12 @@ use meridian_rpc::v1::precondition::Test;
 use meridian_rpc::v1::{
     BeginRequest, ExecuteRequest, ExecuteResponse, GetResponse, Mutation, Precondition, Trace,
 };
-use meridian_types::Key;
+use meridian_types::{CommitToken, Key, KeyRange};
 use prost::{Message, length_delimiter_len};
 use tokio::time::Instant;
 
 use crate::client::Client;
+use crate::copies::Found;
 use crate::processor::Processor;
 use crate::registry::IdPurpose;
 use crate::txn::{Committed, Ending, Txn};
@@ -80,6 +82,12 @@ impl Processor {
                 trace,
             } = run.await?;
             let min_start = match ending {
+                // An earlier copy has committed, and what it read is not known here.
+                Ok(Committed { commit, token })
+                    if commit <= token.start && !request.mutations.is_empty() && !values.is_empty() =>
+                {
+                    return Err(KvError::OutcomeUnknown { token });
+                }
                 Ok(committed) => return Ok(executed(values, committed, trace)),
                 Err(KvError::SnapshotTooOld { min_start }) => min_start,
                 Err(error) => return Err(error),
@@ -110,8 +118,16 @@ impl Processor {
         let txn = self.begin_as(begin, purpose, client)?;
         txn.skip_attempts(*attempts);
         let _roll_back = RollBack(txn.clone());
-        self.check_preconditions(&txn, &request.preconditions, deadline)
-            .await?;
+        let checked = self
+            .check_preconditions(&txn, &request.preconditions, deadline)
+            .await;
+        if matches!(checked, Err(KvError::PreconditionFailed { .. }))
+            && txn.options.may_have_copies
+            && !request.is_first_copy
+        {
+            Box::pin(self.check_no_copy_committed(txn.token(), &request.mutations, deadline)).await?;
+        }
+        checked?;
         let values = if request.reads.is_empty() {
             Vec::new()
         } else {
@@ -130,6 +146,26 @@ impl Processor {
             ending,
             trace: txn.trace(),
         })
+    }
+
+    /// A precondition may fail only because an earlier copy of the request has committed (R22). The
+    /// client must not be told then that nothing was written.
+    async fn check_no_copy_committed(
+        &self,
+        token: CommitToken,
+        mutations: &[Mutation],
+        deadline: Instant,
+    ) -> KvResult<()> {
+        let map = self.owners.map();
+        let is_written = |keys: &KeyRange| mutations.iter().any(|mutation| keys.contains(&mutation.key));
+        let live = map.entries.iter().filter(|entry| is_written(&entry.keys));
+        let mut streams: BTreeSet<_> = live.map(|entry| entry.stream).collect();
+        let now = self.env.clock.now().latest;
+        streams.extend(self.retired.to_search(&map, &token, now, is_written));
+        match self.search_streams(&map, streams, &token, deadline).await? {
+            Found::Nothing => Ok(()),
+            Found::Forgotten | Found::Committed(_) => Err(KvError::OutcomeUnknown { token }),
+        }
     }
 
     async fn check_preconditions(

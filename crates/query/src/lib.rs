@@ -22,6 +22,7 @@ mod buffer;
 mod client;
 mod commit;
 mod config;
+mod copies;
 mod delays;
 mod deleted;
 mod error;

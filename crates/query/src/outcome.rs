@@ -1,5 +1,5 @@
 //! `Outcome(token)`: finds out what became of a transaction, whichever query processor ran it (R1,
-//! I9).
+//! R22, I9).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,58 +15,34 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{CommitToken, StreamId, Timestamp};
 use tokio::time::Instant;
 
+use crate::begin::first_start;
 use crate::commit::OutcomeReply;
+use crate::copies::Found;
 use crate::processor::Processor;
 
 impl Processor {
-    /// Returns the final outcome. *Aborted* means that the transaction is barred by its home, or by
-    /// every stream if the home is not known. *Committed* is returned only once the commit
-    /// timestamp is in the past (R3).
+    /// Returns the final outcome. *Aborted* means that every stream has barred the transaction: a
+    /// copy of it may have chosen another home than the token names (R22). *Committed* is returned
+    /// only once the commit timestamp is in the past (R3).
     pub(crate) async fn outcome(&self, token: CommitToken, deadline: Instant) -> KvResult<OutcomeResponse> {
-        let mut outcome = Outcome::Aborted;
-        let mut unknown = None;
-        let mut asked: BTreeSet<StreamId> = BTreeSet::new();
-        loop {
-            let open: Vec<StreamId> = match token.home {
-                Some(home) => vec![home],
-                // Includes streams that were split or merged since, because they still answer for
-                // their transactions.
-                None => self.owners.map().streams_since(token.start).into_iter().collect(),
-            };
-            let open: Vec<StreamId> = open.into_iter().filter(|stream| asked.insert(*stream)).collect();
-            if open.is_empty() {
-                break;
+        let at_home = match token.home {
+            Some(home) => Some(self.outcome_in(&token, home, deadline).await?.0),
+            None => None,
+        };
+        let found = match at_home {
+            Some(OutcomeReply::Committed(commit)) => Found::Committed(commit),
+            Some(OutcomeReply::Forgotten) => Found::Forgotten,
+            Some(_) if is_broken(Rule::EveryHome) => Found::Nothing,
+            _ => {
+                let anywhere = self.bar_everywhere(token, deadline).await;
+                anywhere.map_err(|_| KvError::OutcomeUnknown { token })?
             }
-            let answers = open
-                .into_iter()
-                .map(|stream| self.outcome_in(&token, stream, deadline));
-            let mut answers: FuturesUnordered<_> = answers.collect();
-            let mut newest = 0;
-            while let Some(answer) = answers.next().await {
-                match answer {
-                    Ok((OutcomeReply::Committed(commit), _)) => {
-                        return self.answer_committed(token, commit, deadline).await;
-                    }
-                    Ok((OutcomeReply::Forgotten, _)) => outcome = Outcome::Forgotten,
-                    Ok((OutcomeReply::Aborted | OutcomeReply::Retry, version)) => {
-                        newest = newest.max(version)
-                    }
-                    Err(error) => unknown = Some(error),
-                }
-            }
-            // A stream that has ended does not answer for its successors. Wait until the map shows
-            // them, then ask them too.
-            if unknown.is_some() || !self.wait_for_map(newest, deadline).await {
-                unknown = unknown.or(Some(KvError::OutcomeUnknown { token }));
-                break;
-            }
-        }
-        if asked.is_empty() {
-            return Err(KvError::OutcomeUnknown { token });
-        }
-        if let Some(error) = unknown {
-            return Err(error);
-        }
+        };
+        let outcome = match found {
+            Found::Committed(commit) => return self.answer_committed(token, commit, deadline).await,
+            Found::Forgotten => Outcome::Forgotten,
+            Found::Nothing => Outcome::Aborted,
+        };
         tracing::info!(txn = %token.txn, ?outcome, "outcome requested");
         if outcome == Outcome::Aborted {
             log_answer(&token, "aborted", Timestamp::ZERO);
@@ -75,6 +51,51 @@ impl Processor {
             outcome: outcome.into(),
             commit_timestamp: 0,
         })
+    }
+
+    /// Asks every stream that may hold the commit. Each bars the transaction if it does not.
+    async fn bar_everywhere(&self, token: CommitToken, deadline: Instant) -> KvResult<Found> {
+        let token = CommitToken {
+            start: first_start(token.txn, token.start),
+            home: None,
+            ..token
+        };
+        let mut found = Found::Nothing;
+        let mut asked: BTreeSet<StreamId> = BTreeSet::new();
+        loop {
+            // Includes streams that were split or merged since, because they still answer for their
+            // transactions.
+            let map = self.owners.map();
+            let open = map.streams_since(token.start).into_iter();
+            let open = open.filter(|stream| asked.insert(*stream));
+            let mut answers: FuturesUnordered<_> = open
+                .map(|stream| self.outcome_in(&token, stream, deadline))
+                .collect();
+            if asked.is_empty() {
+                return Err(KvError::OutcomeUnknown { token });
+            }
+            if answers.is_empty() {
+                // An earlier copy may have committed in a stream that ended before this start.
+                let earlier = self.search_retired(&map, &token, |_| true, deadline);
+                return Ok(found.max(earlier.await?));
+            }
+            let (mut newest, mut is_complete) = (0, true);
+            while let Some(answer) = answers.next().await {
+                match answer {
+                    Ok((OutcomeReply::Committed(commit), _)) => return Ok(Found::Committed(commit)),
+                    Ok((OutcomeReply::Forgotten, _)) => found = Found::Forgotten,
+                    Ok((OutcomeReply::Aborted | OutcomeReply::Retry, version)) => {
+                        newest = newest.max(version)
+                    }
+                    Err(_) => is_complete = false,
+                }
+            }
+            // A stream that has ended does not answer for its successors. Wait until the map shows
+            // them, then ask them too.
+            if !is_complete || !self.wait_for_map(newest, deadline).await {
+                return Err(KvError::OutcomeUnknown { token });
+            }
+        }
     }
 
     /// Waits until this node has this version of the range map or a newer one. `false` if the

@@ -90,6 +90,12 @@ impl Plan {
         self.parts.iter().map(|(stream, _)| *stream)
     }
 
+    /// The streams that it writes. One of them is the home of each copy of the transaction.
+    pub(crate) fn written_streams(&self) -> Vec<StreamId> {
+        let written = self.parts.iter().filter(|(_, part)| part.is_written());
+        written.map(|(stream, _)| *stream).collect()
+    }
+
     /// Whether the transaction touches no range besides the home.
     pub(crate) fn is_single_range(&self, home: StreamId) -> bool {
         self.others(home).next().is_none()

@@ -22,6 +22,7 @@ use crate::begin::{self, Options};
 use crate::budget::Budget;
 use crate::client::Client;
 use crate::config::Config;
+use crate::copies::RetiredStreams;
 use crate::figures::Figures;
 use crate::mux::MuxLimits;
 use crate::registry::{IdPurpose, Registry};
@@ -46,6 +47,7 @@ pub(crate) struct Processor {
     /// Which journal entries are committed.
     pub(crate) committed: CommittedWatch,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) retired: RetiredStreams,
     pub(crate) budget: Arc<Budget>,
     pub(crate) retry: Retry,
     pub(crate) figures: Figures,
@@ -93,6 +95,7 @@ impl Processor {
             )),
             committed,
             registry: Registry::new(config.max_open_transactions, config.finished_transactions),
+            retired: RetiredStreams::default(),
             budget: Budget::new(config.max_buffered_bytes),
             operations: Arc::new(Semaphore::new(config.max_operations)),
             sessions: Arc::new(Semaphore::new(config.max_sessions)),

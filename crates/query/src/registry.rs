@@ -129,8 +129,7 @@ impl Registry {
     /// a transaction that is open, has committed or may still commit.
     ///
     /// A repeated `Execute` is not checked against its preconditions: they may fail only because
-    /// the first request committed. Asking the home first would cost a durable record for every
-    /// failed precondition, so the client is told to ask for the outcome.
+    /// the first request committed. The client is told to ask for the outcome.
     pub(crate) fn begin(
         self: &Arc<Self>,
         id: TxnId,

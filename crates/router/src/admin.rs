@@ -1,4 +1,5 @@
-//! Serves the status of the whole cluster, collected from every node, and changes of its ranges.
+//! Serves the status of the whole cluster, collected from every node, and changes of its ranges and
+//! its version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use meridian_rpc::v1::admin_server::Admin;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::v1::{
     ChangeRangesRequest, ChangeRangesResponse, ClusterStatusRequest, ClusterStatusResponse, NodeStatus,
-    NodeStatusRequest,
+    NodeStatusRequest, RaiseVersionRequest, RaiseVersionResponse,
 };
 use tonic::{Request, Response, Status};
 
@@ -17,6 +18,7 @@ use crate::NodeInfo;
 use crate::ranges;
 use crate::router::Router;
 use crate::status::SafeTransport;
+use crate::version;
 
 /// How many nodes are asked at the same time.
 const CONCURRENCY: usize = 32;
@@ -30,13 +32,7 @@ impl Admin for AdminService {
         &self,
         _: Request<ClusterStatusRequest>,
     ) -> Result<Response<ClusterStatusResponse>, Status> {
-        let router = &self.0;
-        let asked: Vec<_> = router
-            .nodes
-            .iter()
-            .map(|node| ask(router.clone(), node.clone()))
-            .collect();
-        let nodes = stream::iter(asked).buffered(CONCURRENCY).collect().await;
+        let nodes = ask_all(&self.0).await;
         Ok(Response::new(ClusterStatusResponse { nodes }))
     }
 
@@ -47,6 +43,24 @@ impl Admin for AdminService {
         let version = ranges::change(&self.0, request.into_inner()).await?;
         Ok(Response::new(ChangeRangesResponse { version }))
     }
+
+    async fn raise_version(
+        &self,
+        _: Request<RaiseVersionRequest>,
+    ) -> Result<Response<RaiseVersionResponse>, Status> {
+        let cluster_version = version::raise(&self.0).await?;
+        version::wait_until_known(&self.0, cluster_version).await;
+        Ok(Response::new(RaiseVersionResponse {
+            cluster_version: cluster_version.0,
+        }))
+    }
+}
+
+/// The status of every configured node.
+pub(crate) async fn ask_all(router: &Arc<Router>) -> Vec<NodeStatus> {
+    let nodes = router.nodes.iter();
+    let asked: Vec<_> = nodes.map(|node| ask(router.clone(), node.clone())).collect();
+    stream::iter(asked).buffered(CONCURRENCY).collect().await
 }
 
 /// Asks one node for its status; if it does not answer, returns the reason.

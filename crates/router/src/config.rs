@@ -34,6 +34,10 @@ pub struct Config {
     /// and makes them look up addresses again. A session whose client ignores the request is cut 5
     /// minutes later, when no transaction can be open in it.
     pub max_connection_age_ms: u64,
+    /// Raise the cluster version as soon as all nodes support it, without an operator: the cluster
+    /// was created by this program. Not read from the file.
+    #[serde(skip)]
+    pub raises_version: bool,
 }
 
 impl Default for Config {
@@ -49,6 +53,7 @@ impl Default for Config {
             request_timeout_ms: 30_000,
             drain_ms: 4_000,
             max_connection_age_ms: 20 * 60 * 1_000,
+            raises_version: false,
         }
     }
 }

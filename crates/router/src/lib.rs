@@ -12,6 +12,7 @@
 //! | `status` | makes statuses of other nodes safe to read |
 //! | `backends` | tracks which query processors are ready |
 //! | `admin`, `ranges`, `figures` | the status of the cluster and the router, changes of ranges |
+//! | `version` | raises the cluster version |
 //!
 //! Invariant: the router does not know what a transaction means, and holds nothing that must
 //! survive a restart.
@@ -33,6 +34,7 @@ mod ranges;
 mod router;
 mod status;
 mod upload;
+mod version;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -105,7 +107,11 @@ async fn launch(
         router: router.clone(),
     };
     let stopped = tokio::spawn(async move {
-        router.run().await;
+        tokio::select! {
+            biased;
+            () = router.run() => {}
+            never = version::raise_when_possible(&router) => match never {},
+        }
         Ok(())
     });
     Ok(Started {

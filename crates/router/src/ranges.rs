@@ -27,8 +27,23 @@ const ADJUDICATOR: &str = "adjudicator";
 /// Asks one adjudicator after another, first those that others name as the owner. If no adjudicator
 /// confirms the change, the error says that it may have been made.
 pub(crate) async fn change(router: &Router, request: ChangeRangesRequest) -> KvResult<u64> {
+    let unconfirmed = |last| {
+        format!(
+            "it is not known whether the ranges were changed: no adjudicator confirmed it ({last}); check the ranges before you try again"
+        )
+    };
+    send(router, to_internal(router, request)?, unconfirmed).await
+}
+
+/// Sends a change to the owner of the range map. `unconfirmed` words the error, given the last
+/// failure.
+pub(crate) async fn send(
+    router: &Router,
+    change: Change,
+    unconfirmed: impl FnOnce(String) -> String,
+) -> KvResult<u64> {
     let request = ChangeRequest {
-        change: Some(to_internal(router, request)?),
+        change: Some(change),
         // Lets an owner that was replaced notice that its map is outdated, so that it does not
         // refuse the change because of it.
         known_version: router.map.borrow().version,
@@ -72,9 +87,7 @@ pub(crate) async fn change(router: &Router, request: ChangeRangesRequest) -> KvR
             }
         }
     }
-    Err(KvError::unavailable(format!(
-        "it is not known whether the ranges were changed: no adjudicator confirmed it ({last}); check the ranges before you try again"
-    )))
+    Err(KvError::unavailable(unconfirmed(last)))
 }
 
 /// The configured adjudicators, sorted by name.

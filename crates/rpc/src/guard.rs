@@ -3,8 +3,10 @@
 //!
 //! These names are in the call's metadata, so a long-lived stream is checked once, when it opens.
 //! `copy_detector` finds callers that belong to a copy of the cluster with the same id.
+//! `membership` finds those that count other voters, or are too old for the cluster version.
 
 mod copy_detector;
+mod membership;
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use std::task::{Context, Poll};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, Ready, ready};
 use http::{HeaderMap, HeaderValue, Request, Response};
-use meridian_types::{ClusterId, NodeName};
+use meridian_types::{ClusterId, ClusterVersion, NodeName};
 use tonic::Status;
 use tonic::service::Routes;
 use tower::{Layer, Service};
@@ -22,6 +24,8 @@ use crate::FORMAT_VERSION;
 use crate::error::KvError;
 
 pub use copy_detector::CopyDetector;
+pub use membership::Membership;
+pub(crate) use membership::listed;
 
 const CLUSTER: &str = "meridian-cluster";
 const NODE: &str = "meridian-node";
@@ -29,6 +33,10 @@ const REGION: &str = "meridian-region";
 const FORMAT: &str = "meridian-format";
 /// The caller's address according to its own configuration.
 pub(crate) const ADDRESS: &str = "meridian-address";
+/// The journal nodes in the caller's configuration.
+pub(crate) const VOTERS: &str = "meridian-voters";
+/// The highest cluster version that the caller supports.
+const SUPPORTED: &str = "meridian-supported";
 /// Calls to these packages must name a cluster. Clients need not, but a name that they send must
 /// match.
 const INTERNAL_PATH: &str = "/meridian.internal.";
@@ -47,7 +55,7 @@ pub struct Identity {
 impl Identity {
     /// The metadata that identifies this node as the caller.
     pub(crate) fn headers(&self) -> HeaderMap {
-        let mut headers = HeaderMap::with_capacity(4);
+        let mut headers = HeaderMap::with_capacity(5);
         // The configuration refuses names that do not fit into a header, and a receiver refuses
         // calls without a name.
         let names = [
@@ -61,6 +69,7 @@ impl Identity {
             }
         }
         headers.insert(FORMAT, HeaderValue::from(FORMAT_VERSION));
+        headers.insert(SUPPORTED, HeaderValue::from(ClusterVersion::SUPPORTED.0));
         headers
     }
 
@@ -108,18 +117,34 @@ pub fn is_from_node(headers: &HeaderMap) -> bool {
 
 /// Adds the check to a node's services.
 pub fn guarded(routes: Routes, identity: Identity) -> Routes {
-    guarded_with(routes, identity, None)
+    guarded_with(routes, identity, None, None)
 }
 
 /// Like [`guarded`], but also refuses callers that belong to a copy of the cluster.
 pub fn guarded_against_copies(routes: Routes, identity: Identity, copy_detector: CopyDetector) -> Routes {
-    guarded_with(routes, identity, Some(Arc::new(copy_detector)))
+    guarded_with(routes, identity, Some(Arc::new(copy_detector)), None)
 }
 
-fn guarded_with(routes: Routes, identity: Identity, copy_detector: Option<Arc<CopyDetector>>) -> Routes {
+/// Like [`guarded_against_copies`], but also refuses nodes that cannot be members.
+pub fn guarded_for_members(
+    routes: Routes,
+    identity: Identity,
+    copy_detector: CopyDetector,
+    membership: Arc<Membership>,
+) -> Routes {
+    guarded_with(routes, identity, Some(Arc::new(copy_detector)), Some(membership))
+}
+
+fn guarded_with(
+    routes: Routes,
+    identity: Identity,
+    copy_detector: Option<Arc<CopyDetector>>,
+    membership: Option<Arc<Membership>>,
+) -> Routes {
     Routes::from(routes.prepare().into_axum_router().layer(GuardLayer {
         identity: Arc::new(identity),
         copy_detector,
+        membership,
     }))
 }
 
@@ -127,6 +152,7 @@ fn guarded_with(routes: Routes, identity: Identity, copy_detector: Option<Arc<Co
 struct GuardLayer {
     identity: Arc<Identity>,
     copy_detector: Option<Arc<CopyDetector>>,
+    membership: Option<Arc<Membership>>,
 }
 
 impl<S> Layer<S> for GuardLayer {
@@ -137,6 +163,7 @@ impl<S> Layer<S> for GuardLayer {
             inner,
             identity: self.identity.clone(),
             copy_detector: self.copy_detector.clone(),
+            membership: self.membership.clone(),
         }
     }
 }
@@ -146,6 +173,7 @@ struct Guard<S> {
     inner: S,
     identity: Arc<Identity>,
     copy_detector: Option<Arc<CopyDetector>>,
+    membership: Option<Arc<Membership>>,
 }
 
 impl<S, B, R> Service<Request<B>> for Guard<S>
@@ -168,8 +196,16 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        if let Err(error) = self.identity.check(request.uri().path(), request.headers()) {
-            let refused = refuse(&self.identity, request.uri().path(), error);
+        let (path, headers) = (request.uri().path(), request.headers());
+        let is_member = || match &self.membership {
+            // The status stays open to all nodes, so that `doctor` can show who differs.
+            Some(membership) if path.starts_with(INTERNAL_PATH) => {
+                membership.check(&self.identity.node, headers)
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = self.identity.check(path, headers).and_then(|()| is_member()) {
+            let refused = refuse(&self.identity, path, error);
             return Either::Left(Either::Left(ready(Ok(refused))));
         }
         let moved = self.copy_detector.as_ref().and_then(|copy_detector| {

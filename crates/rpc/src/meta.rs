@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_types::{
-    Adjudicators, Balance, Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, Reshape,
-    Reshaping, RetiredStream, StreamEnd, StreamId, StreamOrigin, Timestamp, TxnId, limits,
+    Adjudicators, Balance, ClusterVersion, Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry,
+    Reshape, Reshaping, RetiredStream, StreamEnd, StreamId, StreamOrigin, Timestamp, TxnId, limits,
 };
 use prost::Message;
 use rand::Rng;
@@ -35,6 +35,8 @@ use crate::internal::{
 use crate::network::Network;
 use crate::v1::BalancerNote;
 
+/// Precedes a map with a raised cluster version. No protobuf message begins with it.
+const VERSIONED: &[u8] = &[0];
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -123,12 +125,14 @@ impl Follower {
 
     fn learn(&self, map: &RangeMap) {
         self.map.send_if_modified(|current| {
-            let is_newer = map.version > current.version;
-            if is_newer {
-                tracing::info!(version = map.version, ranges = map.entries.len(), "range map");
-                *current = Arc::new(map.clone());
-            }
-            is_newer
+            let Some(map) = current.updated(map) else {
+                return false;
+            };
+            tracing::info!(
+                version = map.version, ranges = map.entries.len(), cluster_version = %map.cluster_version, "range map"
+            );
+            *current = Arc::new(map);
+            true
         });
     }
 }
@@ -175,8 +179,10 @@ pub fn encode(map: &RangeMap) -> Bytes {
         region: region.clone(),
         nodes: nodes.iter().map(|node| node.0.clone()).collect(),
     });
+    let is_raised = map.cluster_version > ClusterVersion::FIRST;
     let record = MapRecord {
         version: map.version,
+        cluster_version: if is_raised { map.cluster_version.0 } else { 0 },
         ranges: map.entries.iter().map(range_to_wire).collect(),
         retired: retired.collect(),
         origins: origins.collect(),
@@ -191,7 +197,8 @@ pub fn encode(map: &RangeMap) -> Bytes {
         balancer_borders: map.balance.borders.iter().map(|key| key.0.clone()).collect(),
         balancer_log: balancer_log(map),
     };
-    record.encode_to_vec().into()
+    let prefix = if is_raised { VERSIONED } else { &[] };
+    [prefix, &record.encode_to_vec()].concat().into()
 }
 
 /// The last automatic changes of the map.
@@ -203,7 +210,7 @@ pub fn balancer_log(map: &RangeMap) -> Vec<BalancerNote> {
 
 /// Decodes the payload of a MAP entry. Fails if it is malformed or if the map has gaps or overlaps.
 pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
-    let record = MapRecord::decode(payload)
+    let record = MapRecord::decode(payload.strip_prefix(VERSIONED).unwrap_or(payload))
         .map_err(|error| KvError::invalid(format!("a range map cannot be read: {error}")))?;
     let retired = record.retired.into_iter().map(|retired| {
         let stream = RetiredStream {
@@ -242,6 +249,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
         .collect();
     let map = RangeMap {
         version: record.version,
+        cluster_version: ClusterVersion::from_wire(record.cluster_version),
         entries: record.ranges.into_iter().map(range_from_wire).collect(),
         reshaping: Reshaping {
             retired: retired.collect(),
@@ -393,6 +401,16 @@ mod tests {
         map.entries.clear();
         assert!(decode(&encode(&map)).is_err());
         assert!(decode(b"\xff\xff").is_err());
+    }
+
+    #[test]
+    fn a_map_with_a_raised_cluster_version_is_no_message_for_older_programs() {
+        let first = RangeMap::single(vec!["a".into()]);
+        assert!(MapRecord::decode(encode(&first)).is_ok());
+        let raised = first.with_cluster_version(ClusterVersion(2)).unwrap();
+        assert!(MapRecord::decode(encode(&raised)).is_err());
+        assert_eq!(decode(&encode(&raised)), Ok(raised.clone()));
+        assert_eq!(decode(include_bytes!("../fixtures/2.map")), Ok(raised));
     }
 
     #[test]

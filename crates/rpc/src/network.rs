@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::Service;
 
 use crate::error::KvError;
-use crate::guard::{ADDRESS, Identity};
+use crate::guard::{ADDRESS, Identity, VOTERS, listed};
 use crate::listen::Connection;
 
 pub use connector::Encryption;
@@ -150,10 +150,21 @@ impl Network {
     /// copy of the cluster ([`CopyDetector`](crate::guard::CopyDetector)).
     #[must_use]
     pub fn with_caller_address(&self, address: &str) -> Self {
+        self.with_header(ADDRESS, address)
+    }
+
+    /// The same network, but calls also name the journal nodes that this node counts, sorted.
+    /// Receivers that count others refuse them ([`Membership`](crate::guard::Membership)).
+    #[must_use]
+    pub fn with_voters(&self, voters: &[NodeName]) -> Self {
+        self.with_header(VOTERS, &listed(voters))
+    }
+
+    fn with_header(&self, name: &'static str, value: &str) -> Self {
         let mut headers = self.inner.headers.clone();
-        // Nobody could call an address that does not fit into a header, so it is left out.
-        if let Ok(address) = HeaderValue::from_str(address) {
-            headers.insert(ADDRESS, address);
+        // Names of nodes fit into a header, and nobody could call an address that does not.
+        if let Ok(value) = HeaderValue::from_str(value) {
+            headers.insert(name, value);
         }
         Self {
             inner: Arc::new(Inner {

@@ -182,12 +182,25 @@ pub struct CommitToken {
     pub home: Option<StreamId>,
 }
 
+impl TxnId {
+    /// When the id was created, if it is a UUID of version 7. One of 64 random ids looks like one.
+    pub fn made_at(self) -> Option<Timestamp> {
+        // Other variants have no version.
+        if self.0.get_variant() != uuid::Variant::RFC4122 || self.0.get_version_num() != 7 {
+            return None;
+        }
+        let millis = self.0.as_u64_pair().0 >> 16;
+        Some(Timestamp(millis.saturating_mul(1_000_000)))
+    }
+}
+
 /// The name of an attempt to commit. Always compare the whole name, never a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Attempt {
     /// The transaction.
     pub txn: TxnId,
-    /// Counts from 1. Attempt n + 1 begins only when n can no longer commit.
+    /// Rises at one query processor, where the next attempt begins only when this one can no longer
+    /// commit. Copies of the transaction at other query processors use other numbers (R22).
     pub number: u32,
     /// The home: the stream that will hold the commit record.
     pub home: StreamId,

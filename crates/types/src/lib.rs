@@ -5,6 +5,7 @@
 //! numbers and depends on no other crate of the project.
 #![forbid(unsafe_code)]
 
+mod cluster_version;
 mod id;
 mod key;
 pub mod limits;
@@ -13,6 +14,7 @@ mod range_map;
 mod tables;
 mod time;
 
+pub use cluster_version::ClusterVersion;
 pub use id::{
     Attempt, ClusterId, CommitToken, DiskId, Epoch, LogBase, Lsn, NodeName, Position, RangeId, StreamId,
     TxnId,

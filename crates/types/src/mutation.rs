@@ -42,6 +42,12 @@ pub enum Rule {
     DurableBar,
     /// I9: an attempt that was reported as aborted is refused if it still arrives.
     AttemptBar,
+    /// R22: an owner votes against a transaction that it has committed as home.
+    RepeatedVote,
+    /// R22: retired streams are asked whether they have committed a transaction.
+    RetiredCommits,
+    /// R22: *aborted* needs the answers of all streams (broken: only that of the token's home).
+    EveryHome,
     /// R11: no transaction with a start below the promise of a vote may write the keys that the
     /// attempt writes.
     PromisedWrites,
@@ -174,7 +180,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 73] = [
+    pub const ALL: [Self; 76] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -191,6 +197,9 @@ impl Rule {
         Self::OutcomesRecovered,
         Self::DurableBar,
         Self::AttemptBar,
+        Self::RepeatedVote,
+        Self::RetiredCommits,
+        Self::EveryHome,
         Self::PromisedWrites,
         Self::HeldReads,
         Self::PrepareClosure,
@@ -269,6 +278,9 @@ impl Rule {
             Self::OutcomesRecovered => "outcomes-recovered",
             Self::DurableBar => "durable-bar",
             Self::AttemptBar => "attempt-bar",
+            Self::RepeatedVote => "repeated-vote",
+            Self::RetiredCommits => "retired-commits",
+            Self::EveryHome => "every-home",
             Self::PromisedWrites => "promised-writes",
             Self::HeldReads => "held-reads",
             Self::PrepareClosure => "prepare-closure",

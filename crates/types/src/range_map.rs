@@ -13,7 +13,7 @@ pub use changes::{
 };
 pub use members::Adjudicators;
 
-use crate::{Key, KeyRange, NodeName, RangeId, StreamId};
+use crate::{ClusterVersion, Key, KeyRange, NodeName, RangeId, StreamId};
 
 /// One range of the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct RangeMapEntry {
 /// closed, and a stream orders the same keys for ever.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeMap {
-    /// Rises with every change.
+    /// Rises with every change, except one of `cluster_version`.
     pub version: u64,
     /// Ordered by key, without gaps or overlaps.
     pub entries: Vec<RangeMapEntry>,
@@ -45,6 +45,8 @@ pub struct RangeMap {
     pub drained: BTreeMap<String, BTreeSet<NodeName>>,
     /// Pins, and what the balancer has changed.
     pub balance: Balance,
+    /// The cluster version. A node learns it with a delay, so it may see a lower one than others.
+    pub cluster_version: ClusterVersion,
 }
 
 impl RangeMap {
@@ -83,6 +85,7 @@ impl RangeMap {
             reshaping: Reshaping::default(),
             drained: BTreeMap::new(),
             balance: Balance::default(),
+            cluster_version: ClusterVersion::FIRST,
         }
     }
 

@@ -23,3 +23,4 @@ mod released;
 mod rolling;
 mod security;
 mod takeover;
+mod voters;

@@ -4,8 +4,8 @@
 //! T committed if its record is in the committed log, wherever the run ends. A committed record
 //! must be committed when the owner reports it, and so must T's `Barred` record when a question
 //! about the outcome is answered with *aborted*. A `Barred` record counts for its own stream only:
-//! a client that does not know the home asks all streams, and only the home's answer matters. If a
-//! query processor runs a transaction again under the same id, each run is identified by its start.
+//! a question goes to all streams, and only the home's answer matters. If query processors run a
+//! transaction again under the same id (R22), each run is identified by its start.
 
 use std::collections::BTreeMap;
 

@@ -100,6 +100,13 @@ impl Mutation {
                 "clients that ask for outcomes during commits, owners that lose the journal",
                 doubts,
             ),
+            Self::Rule(Rule::RepeatedVote | Rule::EveryHome) => {
+                ("transactions sent again, many ranges", resent)
+            }
+            Self::Rule(Rule::RetiredCommits) => (
+                "transactions sent again, ranges split and merged all the time",
+                resent_restless,
+            ),
             Self::Rule(Rule::AttemptBar) => ("broken connections, a slow network", late_requests),
             Self::Rule(
                 Rule::CurrentEpoch | Rule::FencePromise | Rule::StaleAppend | Rule::LogChoice | Rule::Quorum,
@@ -115,6 +122,17 @@ impl Mutation {
         };
         Some(Bias { description, apply })
     }
+}
+
+fn resent(plan: &mut Plan) {
+    plan.ranges = Ranges::crossing(&plan.clients, plan.keys);
+    plan.trim_min_age_ms = None;
+    plan.resends = true;
+}
+
+fn resent_restless(plan: &mut Plan) {
+    resent(plan);
+    plan.changes = Some(RangeChanges::restless(&plan.clients, plan.keys));
 }
 
 fn changing_schema(plan: &mut Plan) {

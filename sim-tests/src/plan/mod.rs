@@ -115,6 +115,8 @@ pub struct Plan {
     pub clients: Clients,
     /// The SQL clients, if any.
     pub sql: Option<SqlClients>,
+    /// Whether a client sends its transactions again through other query processors.
+    pub resends: bool,
     /// How many keys each workload has. Few keys cause conflicts.
     pub keys: usize,
     /// The longest pause of a client between two transactions.
@@ -182,6 +184,7 @@ impl Plan {
             balance: *pick(&mut part("balance"), &[Balance::default(), EAGER_BALANCE]),
             clients: Clients::new(&mut part("clients")),
             sql: SqlClients::new(&mut part("sql")),
+            resends: part("resends").random_bool(0.5),
             keys: *pick(rng, &[3, 6, 20]),
             think: Duration::from_millis(*pick(rng, &[5, 30, 120])),
             chaos: Duration::from_secs(rng.random_range(8..=20)),
@@ -235,6 +238,8 @@ impl Plan {
         if let Some(bias) = mutation.and_then(Mutation::bias) {
             (bias.apply)(&mut plan);
         }
+        // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
+        plan.resends &= plan.trim_min_age_ms.is_none();
         if let Some(changes) = &mut plan.changes {
             changes.host.fit(&plan.node_counts);
         }

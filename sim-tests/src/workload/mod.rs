@@ -16,6 +16,7 @@ mod pairs;
 mod recorded;
 mod recorder;
 mod registers;
+mod resends;
 mod savepoints;
 mod settle;
 mod slots;
@@ -139,10 +140,12 @@ impl Workload {
         let hosts = &shared.plan.clients.hosts;
         let sql = shared.plan.sql.as_ref();
         let sessions = sql.map(sql::workers).unwrap_or_default();
+        let resender = shared.plan.resends.then(|| resends::RESENDER.to_owned());
         let workers: Vec<&String> = hosts
             .iter()
             .flat_map(|host| host.workers.iter().map(|(_, name)| name))
             .chain(&sessions)
+            .chain(&resender)
             .collect();
         let control = Control::new(&workers, shared.plan.changes.is_some());
         let mut names: Vec<String> = (1..=hosts.len())
@@ -152,6 +155,7 @@ impl Workload {
         names.extend(shared.plan.changes.as_ref().map(|_| OPERATOR.to_owned()));
         let sql_hosts = 1..=sql.map_or(0, |sql| sql.hosts.len());
         names.extend(sql_hosts.map(|number| format!("{SQL_HOST}{number}")));
+        names.extend(resender);
         Self {
             control: Rc::new(control),
             history: History::new({
@@ -201,6 +205,10 @@ impl Workload {
         }
         if let Some(plan) = &shared.plan.sql {
             sql::start(sim, shared, &self.control, &self.sql, plan);
+        }
+        if shared.plan.resends {
+            let run = resends::run(shared.clone(), self.history.clone(), self.control.clone());
+            sim.client(resends::RESENDER, run);
         }
         let auditor = ClientHost::plain();
         let connector = Connector::new(AUDITOR, shared, &auditor);

@@ -92,6 +92,7 @@ async fn outcome(ctx: &Context, attempt: Attempt, start: Timestamp) -> Option<Ou
         start: start.0,
         // The attempt may be about to commit.
         give_up: false,
+        any_attempt: false,
     };
     let mut client = AdjudicatorClient::new(ctx.env.network.transport(&owner.node));
     let answer = tokio::time::timeout(OUTCOME_TIMEOUT, client.attempt_outcome(query)).await;

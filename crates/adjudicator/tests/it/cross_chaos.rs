@@ -298,6 +298,7 @@ impl Run {
                 attempt: Some(tried.attempt()),
                 start: tried.start.0,
                 give_up: self.rng.random_bool(0.3),
+                any_attempt: false,
             };
             let mut client = self.cluster.client(asked);
             let answer = timeout(Duration::from_secs(2), client.attempt_outcome(query)).await;

@@ -463,6 +463,7 @@ async fn a_home_that_dies_leaves_no_prepare_open() {
         attempt: Some(attempt),
         start: txn.start.0,
         give_up: false,
+        any_attempt: false,
     };
     let answer = world.cluster.client("a2").attempt_outcome(query).await;
     let answer = answer.unwrap().into_inner();

@@ -15,6 +15,7 @@ pub async fn attempt_outcome(cluster: &Cluster, name: &str, txn: &Txn, epoch: u6
         attempt: Some(txn.attempt(epoch).into()),
         start: txn.start.0,
         give_up: true,
+        any_attempt: false,
     };
     cluster
         .client(name)

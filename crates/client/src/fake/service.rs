@@ -172,4 +172,11 @@ impl Admin for FakeCluster {
     ) -> Result<Response<ChangeRangesResponse>, Status> {
         Err(only_sessions())
     }
+
+    async fn raise_version(
+        &self,
+        _: Request<RaiseVersionRequest>,
+    ) -> Result<Response<RaiseVersionResponse>, Status> {
+        Err(only_sessions())
+    }
 }

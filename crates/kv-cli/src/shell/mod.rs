@@ -133,6 +133,10 @@ impl Shell {
                 let version = self.client.change_ranges(change).await?;
                 Ok(self.printer.number("version", version)?)
             }
+            Command::RaiseVersion => {
+                let version = self.client.raise_cluster_version().await?;
+                Ok(self.printer.number("cluster_version", version.into())?)
+            }
             Command::CompleteChange(change) => {
                 let version = range_change::complete(&self.client, &change, self.timeout).await?;
                 Ok(self.printer.number("version", version)?)

@@ -1,6 +1,7 @@
 //! Checks a configuration as a whole: finds each problem, its line, and what to do about it.
 
 mod bounds;
+mod members;
 mod regions;
 mod storage;
 
@@ -51,6 +52,7 @@ pub fn check(file: &File, text: &str) -> Vec<Problem> {
     checker.directories();
     checker.disk_ids();
     checker.enough_of_each();
+    members::check(&mut checker);
     storage::check(&mut checker);
     regions::check(&mut checker);
     bounds::check(&mut checker);

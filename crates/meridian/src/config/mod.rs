@@ -128,6 +128,18 @@ pub struct ClusterSection {
     /// a copy. Written by `meridian init --new-identity`.
     #[serde(default, deserialize_with = "cluster_id")]
     pub data_id: Option<ClusterId>,
+    /// The cluster version, written by `meridian init` and by nodes when it is raised. Programs
+    /// that do not support it refuse the file.
+    #[serde(default)]
+    pub version: Option<u32>,
+    /// The journal nodes that the cluster was created with, written by `meridian init`. They cannot
+    /// be changed.
+    #[serde(default)]
+    pub voters: Option<Vec<String>>,
+    /// The voters whose disks `meridian init` has not registered yet. Only these get an empty disk
+    /// that votes.
+    #[serde(default)]
+    pub unregistered: Vec<String>,
     /// The regions. If none is listed, each region that a node names is active.
     #[serde(default, rename = "region")]
     pub regions: Vec<RegionSection>,
@@ -297,17 +309,21 @@ impl Loaded {
 
     /// Reads a file, checks it, and returns all errors if there are any.
     pub fn read_checked(path: &Path) -> Result<Self, Error> {
-        let loaded = Self::read(path)?;
-        let errors: Vec<String> = check::check(&loaded.file, &loaded.text)
+        Self::read(path)?.checked()
+    }
+
+    /// Returns all errors of the file, if there are any.
+    pub(crate) fn checked(self) -> Result<Self, Error> {
+        let errors: Vec<String> = check::check(&self.file, &self.text)
             .into_iter()
             .filter(|problem| problem.is_error)
             .map(|problem| problem.to_string())
             .collect();
         if errors.is_empty() {
-            return Ok(loaded);
+            return Ok(self);
         }
         Err(Error::Config {
-            path: path.to_owned(),
+            path: self.path,
             what: errors.join("\n"),
         })
     }

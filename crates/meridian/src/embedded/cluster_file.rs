@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use meridian_archive::Location;
 use meridian_clock::SharedClock;
 use meridian_journal::{StartError, disk};
-use meridian_types::{ClusterId, DiskId};
+use meridian_types::{ClusterId, ClusterVersion, DiskId};
 use rand::RngCore;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -25,10 +25,12 @@ use crate::config::{
 use crate::error::Error;
 use crate::files::write_durably;
 use crate::lock::DirectoryLock;
-use crate::{init, restore, serve};
+use crate::{init, restore, serve, voters};
 
 const STATE_FILE: &str = "CLUSTER";
-const FORMAT: u32 = 1;
+/// The cluster version. All nodes run this program, so a cluster gets its version when it is
+/// opened.
+const FORMAT: u32 = ClusterVersion::SUPPORTED.0;
 /// The region of all nodes in a cluster with a single region.
 const REGION: &str = "local";
 /// The nodes of a cluster with one region: role and count.
@@ -124,9 +126,17 @@ pub(super) fn open(
         }
     };
     let file = configuration(options, &state);
+    let recorded: Vec<String> = state.disks.keys().cloned().collect();
+    voters::compare(&recorded, &file).map_err(|what| Error::Config {
+        path: path.clone(),
+        what,
+    })?;
+    voters::check_directories(&file)?;
     if !state.is_complete {
         register_disks(&file, &state)?;
-        state.is_complete = true;
+    }
+    if !state.is_complete || state.format < FORMAT {
+        (state.is_complete, state.format) = (true, FORMAT);
         write(&path, &state)?;
     }
     Ok((file, ClusterId(state.cluster)))
@@ -232,6 +242,9 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
         cluster: ClusterSection {
             id: Some(ClusterId(state.cluster)),
             data_id: None,
+            version: Some(FORMAT),
+            voters: Some(state.disks.keys().cloned().collect()),
+            unregistered: Vec::new(),
             regions: state.regions.clone(),
             ranges: state.ranges.clone(),
             settings: options.settings.clone(),
@@ -294,7 +307,7 @@ fn read(path: &Path) -> Result<Option<ClusterFile>, Error> {
         what,
     };
     let state: ClusterFile = toml::from_str(&text).map_err(|error| broken(error.to_string()))?;
-    if state.format != FORMAT {
+    if !(1..=FORMAT).contains(&state.format) {
         return Err(broken(format!(
             "unknown format version {} (this program supports {FORMAT}): use the version of the program that wrote it",
             state.format

@@ -8,6 +8,7 @@ mod command;
 mod contention;
 mod embedded;
 mod init;
+mod members;
 #[cfg(target_os = "linux")]
 mod memory;
 mod new_identity;
@@ -16,6 +17,7 @@ mod postgres;
 mod process;
 mod ranges;
 mod regions;
+mod resends;
 #[cfg(target_os = "linux")]
 mod robustness;
 mod stale_reads;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Attempt, CommitToken, Interval, Lsn, Timestamp};
+use meridian_types::{Attempt, CommitToken, Epoch, Interval, Lsn, StreamId, Timestamp, TxnId};
 
 use super::Adjudication;
 use crate::outcomes::Outcome;
@@ -144,6 +144,18 @@ impl Adjudication {
                 .raise_window_low(forgotten.next().unwrap_or(forgotten));
         }
     }
+}
+
+/// Whether one of these attempts belongs to the transaction.
+pub(super) fn has_attempt_of<T>(attempts: &BTreeMap<Attempt, T>, txn: TxnId) -> bool {
+    let lowest = Attempt {
+        txn,
+        number: 0,
+        home: StreamId(0),
+        home_epoch: Epoch(0),
+    };
+    let next = attempts.range(lowest..).next();
+    next.is_some_and(|(attempt, _)| attempt.txn == txn)
 }
 
 /// The attempts that the owner of this epoch will never commit.

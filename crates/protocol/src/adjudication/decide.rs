@@ -6,6 +6,7 @@ use std::time::Duration;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Interval, Key, KeyRange, Lsn, Timestamp, TxnId};
 
+use super::attempts::has_attempt_of;
 use super::{Adjudication, ReadLimit, Refusal};
 use crate::clock_rules::is_too_far_ahead;
 use crate::conflict::{Conflict, RecentWrite};
@@ -161,6 +162,10 @@ impl Adjudication {
             return Err(Refusal::ReadsTooLarge {
                 limit: ReadLimit::Ranges(self.limits.checked_reads),
             });
+        }
+        // R22: that attempt may still commit at its home, whatever this one's start.
+        if has_attempt_of(&self.prepares.open, request.attempt.txn) && request.attempt.home == self.stream() {
+            return Err(Refusal::AskHome);
         }
         let reads = if is_broken(Rule::ReadCheck) {
             &[]

@@ -242,6 +242,7 @@ impl Adjudication {
             | Refusal::ReadsTooLarge { .. }
             | Refusal::StartTooFarAhead { .. }
             | Refusal::OutOfTime => why,
+            Refusal::AskHome => Refusal::Repeated,
             _ => Refusal::GaveUp,
         })
     }

@@ -18,6 +18,7 @@ use meridian_types::{Attempt, Interval, Lsn, Timestamp};
 
 use super::prepares::{Ended, TouchedKeys};
 use super::{Adjudication, CommitRequest, Refusal};
+use crate::outcomes::Outcome;
 
 /// The part of a transaction that touches this range, at an owner that is not its home.
 pub type PrepareRequest<'a> = CommitRequest<'a>;
@@ -111,6 +112,13 @@ impl Adjudication {
             Some(Ended::Aborted) => return Err(Refusal::GaveUp),
             Some(Ended::PerhapsCommitted) => return Err(Refusal::AskHome),
             None => {}
+        }
+        // R22: a copy of the transaction at another query processor may have chosen this home.
+        let has_committed = matches!(self.outcomes.get(attempt.txn), Some(Outcome::Committed { .. }));
+        if (has_committed || self.pending_commits.has_attempt_of(attempt.txn))
+            && !is_broken(Rule::RepeatedVote)
+        {
+            return Err(Refusal::AskHome);
         }
         if !self.known_homes.contains(&attempt.home) && !is_broken(Rule::MapVersion) {
             return Err(Refusal::UnknownHome { home: attempt.home });

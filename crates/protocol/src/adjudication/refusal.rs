@@ -93,6 +93,10 @@ pub enum Refusal {
     /// that may change. It never commits, but another attempt may.
     #[error("the attempt was given up")]
     GaveUp,
+    /// As [`Self::GaveUp`], because one of its ranges knows another attempt of the transaction,
+    /// which may have committed with another home (R22).
+    #[error("the attempt was given up, because another attempt of the transaction is known")]
+    Repeated,
     /// The attempt's home is not in the range map version that this owner last made durable. Try
     /// again.
     #[error("the home {home} is not known here yet")]
@@ -117,7 +121,7 @@ impl Refusal {
     /// client may run the transaction again.
     pub fn is_definite_abort(&self, epoch: Epoch) -> bool {
         match self {
-            Self::SnapshotTooOld { .. } | Self::Barred { .. } | Self::GaveUp => true,
+            Self::SnapshotTooOld { .. } | Self::Barred { .. } | Self::GaveUp | Self::Repeated => true,
             Self::Conflict { is_final, .. } => *is_final,
             Self::WrongEpoch { current } => *current > epoch,
             Self::Forgotten

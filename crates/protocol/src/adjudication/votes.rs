@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_types::{Attempt, StreamId, Timestamp, TxnId};
 
+use super::attempts::has_attempt_of;
 use super::prepares::TouchedKeys;
 use super::{AdjudicationLimits, Refusal, Vote};
 
@@ -52,6 +53,10 @@ impl PendingCommits {
 
     pub(super) fn contains(&self, attempt: &Attempt) -> bool {
         self.waiting.contains_key(attempt)
+    }
+
+    pub(super) fn has_attempt_of(&self, txn: TxnId) -> bool {
+        has_attempt_of(&self.waiting, txn)
     }
 
     pub(super) fn get(&self, attempt: &Attempt) -> Option<&PendingCommit> {

@@ -12,6 +12,17 @@ const SMALLEST: usize = 256;
 /// remembered.
 const LARGEST_PART: usize = 8;
 
+/// An id that lies further ahead of the clock than this is taken for random bytes.
+const MAX_ID_LEAD: Duration = Duration::from_secs(60);
+
+/// Whether a sealed stream with this [`Commits::newest_id`] cannot have committed the transaction
+/// within [`OUTCOME_RETENTION`] before `now` (R22). It compares ids with each other, so it holds
+/// however wrong the clock of their client is.
+pub fn excludes(newest_id: Timestamp, txn: TxnId, now: Timestamp) -> bool {
+    txn.made_at()
+        .is_some_and(|made_at| newest_id < made_at && made_at <= now.saturating_add(MAX_ID_LEAD))
+}
+
 /// Commits that were forgotten.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ForgottenCommits {
@@ -35,6 +46,7 @@ pub struct Commits {
     generations: VecDeque<Generation>,
     len: usize,
     largest: usize,
+    newest_id: Timestamp,
 }
 
 /// `time` divided by `count`; all of it if `count` is zero.
@@ -58,7 +70,14 @@ impl Commits {
             generations: VecDeque::new(),
             len: 0,
             largest: (limit / LARGEST_PART).max(SMALLEST),
+            newest_id: Timestamp::ZERO,
         }
+    }
+
+    /// The latest creation time in the ids of all commits, except those that lay far ahead of their
+    /// commit. See [`excludes`].
+    pub fn newest_id(&self) -> Timestamp {
+        self.newest_id
     }
 
     /// The number of commits.
@@ -97,6 +116,11 @@ impl Commits {
 
     /// Adds a commit that is not there yet.
     pub fn push(&mut self, txn: TxnId, commit: Timestamp, lsn: Lsn) {
+        if let Some(made_at) = txn.made_at()
+            && made_at <= commit.saturating_add(OUTCOME_RETENTION + MAX_ID_LEAD)
+        {
+            self.newest_id = self.newest_id.max(made_at);
+        }
         let full = |generation: &mut Generation| generation.by_txn.len() == generation.by_txn.capacity();
         if self.generations.back_mut().is_none_or(full) {
             self.begin_generation(commit);

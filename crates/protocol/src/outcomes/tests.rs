@@ -126,3 +126,29 @@ fn commits_are_known_until_they_are_too_old() {
     }
     assert!(outcomes.is_empty());
 }
+
+#[test]
+fn a_commit_is_never_excluded_while_it_is_remembered() {
+    let second = |seconds: u64| Timestamp((1_800_000_000 + seconds) * 1_000_000_000);
+    let id = |at: Timestamp| {
+        TxnId(uuid::Builder::from_unix_timestamp_millis(at.0 / 1_000_000, &[7; 10]).into_uuid())
+    };
+    let commit = second(1_000);
+    // The clock of the client is behind, right, or ahead by up to an hour.
+    for made_at in (0..5_000).step_by(10).map(second) {
+        let mut commits = Commits::new(10);
+        commits.push(id(made_at), commit, Lsn(1));
+        for now in (1_000..=1_000 + OUTCOME_RETENTION.as_secs())
+            .step_by(10)
+            .map(second)
+        {
+            assert!(!excludes(commits.newest_id(), id(made_at), now));
+        }
+    }
+    let mut commits = Commits::new(10);
+    commits.push(id(commit), commit, Lsn(1));
+    commits.push(id(second(1_000_000)), second(1_001), Lsn(2));
+    assert!(excludes(commits.newest_id(), id(second(1_002)), second(1_002)));
+    let random = TxnId(Uuid::from_u128(u128::MAX));
+    assert!(!excludes(commits.newest_id(), random, second(1_002)));
+}

@@ -1,17 +1,19 @@
 //! Repeats commit attempts until one has a definite result. All use the same start and the same
 //! home.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::hop::Kind;
-use meridian_types::{Attempt, CommitToken, Timestamp};
+use meridian_types::{Attempt, CommitToken, RangeMap, Timestamp};
 use tokio::time::Instant;
 
 use super::Prepared;
 use super::send::Sent;
 use super::verdict::Verdict;
+use crate::copies::Found;
 use crate::processor::Processor;
 
 /// Time reserved before the deadline to abort an attempt that was refused temporarily.
@@ -105,6 +107,9 @@ impl Processor {
                 return Ok(commit);
             }
             prepared.regroup(&map)?;
+            if let Some(commit) = self.retired_commit(prepared, &map, deadlines).await? {
+                return Ok(commit);
+            }
             let voters = self.find_voters(prepared, deadlines).await?;
             prepared.span.step(Kind::FindOwners, asked);
             // A request sent after its deadline could arrive when no node remembers any more what
@@ -114,7 +119,7 @@ impl Processor {
             }
             let attempt = *state
                 .current
-                .get_or_insert_with(|| prepared.next_attempt(owner.epoch));
+                .get_or_insert_with(|| prepared.next_attempt(owner.epoch, &self.env.node));
             self.env.reached("query: commit to be sent").await;
             let Sent { mut verdict, refusal } =
                 self.send(prepared, attempt, &owner.node, voters, deadlines).await;
@@ -125,6 +130,15 @@ impl Processor {
             if matches!(verdict, Verdict::Unknown) {
                 tracing::debug!(txn = %token.txn, stream = %attempt.home, epoch = %attempt.home_epoch, "commit in doubt");
                 verdict = Box::pin(self.resolve(&token, attempt, deadlines.client)).await;
+            }
+            if prepared.is_repeated.swap(false, Ordering::Relaxed)
+                && !matches!(verdict, Verdict::Committed(_))
+            {
+                let search =
+                    self.search_streams(&map, prepared.plan.written_streams(), &token, deadlines.client);
+                if let Some(commit) = committed_copy(Box::pin(search).await?, token)? {
+                    return Ok(commit);
+                }
             }
             let is_over = matches!(verdict, Verdict::Aborted | Verdict::GivenUp);
             let (verdict, at_least) = match refusal {
@@ -173,6 +187,30 @@ impl Processor {
         }
     }
 
+    /// The commit of an earlier copy of the transaction in a stream that was split or merged since.
+    /// The streams that order its keys now do not know it (R22).
+    async fn retired_commit(
+        &self,
+        prepared: &Prepared,
+        map: &RangeMap,
+        deadlines: Deadlines,
+    ) -> KvResult<Option<Timestamp>> {
+        if !prepared.guard.txn.options.may_have_copies || map.reshaping.retired.is_empty() {
+            return Ok(None);
+        }
+        let token = prepared.token();
+        let search = self.search_retired(
+            map,
+            &token,
+            |keys| prepared.writes_in(keys),
+            deadlines.last_attempt,
+        );
+        let found = search.await.map_err(|_| {
+            KvError::unavailable("the owner of a range that was just split or merged did not answer in time")
+        })?;
+        committed_copy(found, token)
+    }
+
     /// Ends the current attempt before another one begins. Returns the commit timestamp if it has
     /// committed.
     async fn end_current(
@@ -201,6 +239,15 @@ impl Processor {
             Verdict::Aborted => Ok(None),
             _ => Err(KvError::OutcomeUnknown { token: *token }),
         }
+    }
+}
+
+/// The timestamp at which another copy has committed, if one has.
+fn committed_copy(found: Found, token: CommitToken) -> KvResult<Option<Timestamp>> {
+    match found {
+        Found::Nothing => Ok(None),
+        Found::Forgotten => Err(KvError::OutcomeUnknown { token }),
+        Found::Committed(commit) => Ok(Some(commit)),
     }
 }
 

@@ -28,7 +28,7 @@ use super::verdict::VoteRefusal;
 use crate::plan::RangePart;
 use crate::processor::Processor;
 use crate::retry::remaining_ms;
-use crate::trace::{Span, prepare_hops};
+use crate::trace::prepare_hops;
 
 /// The owners of the ranges besides the home.
 pub(super) type Voters = BTreeMap<StreamId, Owner>;
@@ -62,7 +62,7 @@ impl Processor {
         let votes = voters.into_iter().filter_map(|(stream, owner)| {
             let part = prepared.plan.part(stream)?;
             let request = prepare_request(prepared, attempt, stream, part, home_node);
-            Some(self.prepare(request, owner, deadlines, &prepared.span))
+            Some(self.prepare(request, owner, deadlines, prepared))
         });
         let mut votes: FuturesUnordered<_> = votes.collect();
         while let Some(vote) = votes.next().await {
@@ -79,7 +79,7 @@ impl Processor {
         request: PrepareRequest,
         first: Owner,
         deadlines: Deadlines,
-        span: &Span,
+        prepared: &Prepared,
     ) -> Result<(), VoteRefusal> {
         let stream = StreamId(request.stream);
         let mut backoff = self.retry.backoff();
@@ -94,7 +94,7 @@ impl Processor {
                 .adjudicators
                 .prepare(&owner.node, request, deadlines.last_attempt)
                 .await;
-            span.add(|| {
+            prepared.span.add(|| {
                 let trace = match &answer {
                     Ok(Some(decision::Result::Voted(voted))) => voted.trace.clone(),
                     _ => None,
@@ -105,6 +105,7 @@ impl Processor {
                 Ok(Some(decision::Result::Voted(_))) => return Ok(()),
                 Ok(Some(decision::Result::Refused(refused))) => {
                     self.learn_owner(stream, &owner, &refused);
+                    prepared.note_refusal(&refused);
                     let pause = Duration::from_millis(refused.retry_delay_ms);
                     let message = refused.message.clone();
                     if let Some(refusal) = VoteRefusal::from_participant(refused) {

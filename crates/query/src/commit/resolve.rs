@@ -28,7 +28,7 @@ const LONG_DELAY: Duration = Duration::from_secs(1);
 
 impl Processor {
     /// Finds the owner of a stream. Waits until there is one.
-    pub(super) async fn find_owner(
+    pub(crate) async fn find_owner(
         &self,
         stream: StreamId,
         backoff: &mut Backoff,

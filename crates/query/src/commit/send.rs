@@ -114,6 +114,7 @@ impl Processor {
                 Verdict::Committed(Timestamp(committed.commit))
             }
             Ok(Some(decision::Result::Refused(refused))) => {
+                prepared.note_refusal(&refused);
                 if refused.has_turn {
                     prepared.guard.txn.note_turn();
                 }

@@ -285,6 +285,7 @@ impl Core {
             message: "as the script says".to_owned(),
             retry_delay_ms: 1,
             has_turn: false,
+            is_repeated: false,
         }
     }
 

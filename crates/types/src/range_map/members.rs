@@ -1,17 +1,46 @@
-//! Changes of the adjudicators and of the drained regions, as operators request them. Each is a
-//! pure function that returns the next map.
+//! Changes of the adjudicators, the drained regions and the cluster version, as operators request
+//! them. Each is a pure function that returns the next map.
 
 use std::collections::BTreeSet;
 
 use super::changes::refused;
 use super::{ChangeRefused, RangeMap};
-use crate::NodeName;
+use crate::{ClusterVersion, NodeName};
 
 /// Adjudicators with their regions, in an order that is the same for all nodes with the same
 /// configuration.
 pub type Adjudicators = Vec<(NodeName, String)>;
 
 impl RangeMap {
+    /// Raises the cluster version; it never falls. The map's own version stays, so a map that
+    /// exists only in the configuration goes on following it.
+    pub fn with_cluster_version(&self, version: ClusterVersion) -> Result<Self, ChangeRefused> {
+        if version > ClusterVersion::SUPPORTED {
+            return refused(format!(
+                "the owner of the range map does not support cluster version {version}: upgrade it first"
+            ));
+        }
+        Ok(Self {
+            cluster_version: self.cluster_version.max(version),
+            ..self.clone()
+        })
+    }
+
+    /// This map after a record of the meta stream has arrived; `None` if that says nothing new.
+    pub fn updated(&self, record: &Self) -> Option<Self> {
+        let newer = if record.version > self.version {
+            record
+        } else {
+            self
+        };
+        let cluster_version = self.cluster_version.max(record.cluster_version);
+        let is_new = newer.version > self.version || cluster_version > self.cluster_version;
+        is_new.then(|| Self {
+            cluster_version,
+            ..newer.clone()
+        })
+    }
+
     /// Whether the adjudicator is in a drained region.
     pub fn is_drained(&self, node: &NodeName) -> bool {
         self.drained.values().any(|nodes| nodes.contains(node))
@@ -171,6 +200,30 @@ mod tests {
         let back = drained.with_undrained("a").unwrap();
         assert_eq!((back.version, order(&back, 1)), (3, order(&map(), 1)));
         assert_eq!(back.with_undrained("a"), Ok(back.clone()));
+    }
+
+    #[test]
+    fn the_cluster_version_only_rises_and_leaves_a_configured_map_alone() {
+        let raised = map().with_cluster_version(ClusterVersion::SUPPORTED).unwrap();
+        assert_eq!(raised.version, RangeMap::CONFIGURED);
+        assert_eq!(
+            raised.with_cluster_version(ClusterVersion::FIRST),
+            Ok(raised.clone())
+        );
+        assert!(raised.with_cluster_version(ClusterVersion(u32::MAX)).is_err());
+
+        let own = RangeMap::single(vec!["c1".into()]);
+        let learned = own.updated(&raised).unwrap();
+        assert_eq!(learned.entries, own.entries);
+        assert_eq!(learned.cluster_version, ClusterVersion::SUPPORTED);
+        assert_eq!(learned.updated(&raised), None);
+        // The feed of another journal node may be behind.
+        let split = map().split(&"f".into()).unwrap();
+        let both = learned.updated(&split).unwrap();
+        assert_eq!(
+            (both.version, both.cluster_version),
+            (2, ClusterVersion::SUPPORTED)
+        );
     }
 
     #[test]

@@ -112,6 +112,7 @@ async fn calls(client: &Client, token: CommitToken) -> Result<()> {
     for change in changes {
         let _: u64 = Client::change_ranges(client, change).await?;
     }
+    let _: u32 = Client::raise_cluster_version(client).await?;
     Ok(())
 }
 
@@ -335,6 +336,7 @@ fn tokens(token: CommitToken) -> String {
     let CommitToken { txn, start, home } = token;
     let _: (Timestamp, Option<u64>) = (start, home.map(|stream| stream.0));
     let _: Option<TxnId> = TxnId::from_slice(&TxnId::to_bytes(txn));
+    let _: Option<Timestamp> = TxnId::made_at(txn);
     let again: TxnId = txn.to_string().parse().unwrap();
     again.to_string()
 }

@@ -258,6 +258,7 @@ fn from_wire(refused: Refused) -> Refusal {
             is_final: true,
         },
         Reason::SnapshotTooOld => Refusal::SnapshotTooOld { window_low: with },
+        _ if refused.is_repeated => Refusal::AskHome,
         _ => Refusal::GaveUp,
     }
 }

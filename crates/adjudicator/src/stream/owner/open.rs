@@ -123,8 +123,14 @@ impl Owner {
             adjudication.seal_stream();
         }
         let log = OwnerLog::adopt(ctx.clone(), stream, &fence, recovered.log, recovered.base);
-        let configured = || ctx.map.borrow().as_ref().clone();
-        let map = (stream == StreamId::META).then(|| recovered.map.unwrap_or_else(configured));
+        let map = (stream == StreamId::META).then(|| match recovered.map {
+            Some(map) if map.version > RangeMap::CONFIGURED => map,
+            // At most the cluster version was written. The ranges still follow the configuration.
+            written => RangeMap {
+                cluster_version: written.unwrap_or_default().cluster_version,
+                ..known_map.as_ref().clone()
+            },
+        });
         let mut owner = Self {
             stream,
             range,

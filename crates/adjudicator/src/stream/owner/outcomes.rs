@@ -2,6 +2,7 @@
 
 use meridian_protocol::adjudication::{AttemptAnswer, OutcomeAnswer as Known};
 use meridian_protocol::events;
+use meridian_protocol::outcomes::Outcome as Remembered;
 use meridian_rpc::internal::OutcomeAnswer;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_types::mutation::{Rule, is_broken};
@@ -54,9 +55,13 @@ impl Owner {
             attempt,
             start,
             give_up,
+            any_attempt,
         } = *question;
         if !self.has_room() {
             return drop(reply.send(self.outcome(Outcome::Pending)));
+        }
+        if any_attempt {
+            return self.answer_search(attempt.txn, start, reply);
         }
         if give_up {
             self.abort_attempt(attempt);
@@ -74,6 +79,30 @@ impl Owner {
             AttemptAnswer::Pending => Outcome::Pending,
         };
         let _ = reply.send(self.outcome(outcome));
+    }
+
+    /// A query processor asks whether another copy of its transaction has committed here (R22).
+    /// Once the seal of the stream is committed, the answer holds for good.
+    fn answer_search(&mut self, txn: TxnId, start: Timestamp, reply: oneshot::Sender<OutcomeAnswer>) {
+        let outcomes = self.adjudication.outcomes();
+        let outcome = match outcomes.get(txn) {
+            Some(Remembered::Committed { commit, lsn }) => {
+                return self.answer_with_commit(reply, commit, lsn);
+            }
+            None if start < outcomes.outcome_low() => Outcome::Forgotten,
+            Some(Remembered::Barred { .. }) | None => Outcome::Aborted,
+        };
+        let Some((_, seal)) = self.lifecycle.sealed() else {
+            return drop(reply.send(OutcomeAnswer {
+                is_live: true,
+                ..self.outcome(outcome)
+            }));
+        };
+        let answer = OutcomeAnswer {
+            newest_id: Some(outcomes.newest_id().0),
+            ..self.outcome(outcome)
+        };
+        self.answer_at(seal, Answer::Outcome(reply, answer));
     }
 
     /// The forgotten record, if there is one, is at `lsn` at the latest: a participant's closures

@@ -8,7 +8,7 @@
 use meridian_protocol::events;
 use meridian_rpc::internal::ChangeResponse;
 use meridian_rpc::meta;
-use meridian_types::{MAX_CARRIED_BARS, RangeMap};
+use meridian_types::{ClusterVersion, MAX_CARRIED_BARS, RangeMap};
 use tokio::sync::oneshot;
 
 use super::Owner;
@@ -42,13 +42,20 @@ impl Owner {
         if !self.has_room() || map.version < request.known_version {
             return drop(reply.send(ChangeResponse::default()));
         }
+        if map.cluster_version > ClusterVersion::SUPPORTED {
+            // This program would drop the fields that it does not know.
+            let (node, version) = (&self.ctx.env.node, map.cluster_version);
+            return drop(reply.send(refused(format!(
+                "{node} does not support cluster version {version}: upgrade it"
+            ))));
+        }
         let change = &request.change;
         let mut next = match change.apply(map) {
             Ok(next) => next,
             Err(why) => return drop(reply.send(refused(why.to_string()))),
         };
         let version = next.version;
-        if version == map.version {
+        if version == map.version && next.cluster_version == map.cluster_version {
             // The map says so already, perhaps by an entry that is not committed yet.
             let last = self.log.last().lsn;
             return self.answer_at(last, Answer::Changed(reply, version));

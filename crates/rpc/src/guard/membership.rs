@@ -1,0 +1,111 @@
+//! Refuses nodes of this cluster that must not take part in it.
+//!
+//! Majorities of different sets of voters need not overlap, so nodes that count different journal
+//! nodes could commit two histories. A program that does not support the cluster version could
+//! misread what the others write.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use http::HeaderMap;
+use meridian_types::{ClusterVersion, NodeName};
+
+use super::{NODE, SUPPORTED, VOTERS};
+use crate::error::KvError;
+
+/// What a node demands of the nodes that call it.
+#[derive(Debug)]
+pub struct Membership {
+    voters: Vec<NodeName>,
+    /// `voters` as in the metadata of a call.
+    listed: String,
+    version: AtomicU32,
+}
+
+/// Names as in the metadata of a call. No name contains a comma.
+pub(crate) fn listed(nodes: &[NodeName]) -> String {
+    let names: Vec<&str> = nodes.iter().map(|node| node.0.as_str()).collect();
+    names.join(",")
+}
+
+impl Membership {
+    /// For a node that counts these journal nodes, sorted, and knows of this cluster version.
+    pub fn new(voters: Vec<NodeName>, version: ClusterVersion) -> Self {
+        Self {
+            listed: listed(&voters),
+            voters,
+            version: AtomicU32::new(version.0),
+        }
+    }
+
+    /// The journal nodes.
+    pub fn voters(&self) -> &[NodeName] {
+        &self.voters
+    }
+
+    /// The cluster version, as far as this node knows.
+    pub fn version(&self) -> ClusterVersion {
+        ClusterVersion(self.version.load(Ordering::Relaxed))
+    }
+
+    /// Refuses callers that do not support this version from now on.
+    pub fn raise(&self, version: ClusterVersion) {
+        self.version.fetch_max(version.0, Ordering::Relaxed);
+    }
+
+    /// Whether `node` may serve a call of another node with this metadata. Programs of cluster
+    /// version 1 name neither their voters nor a version.
+    pub(super) fn check(&self, node: &NodeName, headers: &HeaderMap) -> Result<(), KvError> {
+        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        let caller = text(NODE).unwrap_or("the caller");
+        let supported = text(SUPPORTED).and_then(|version| version.parse().ok());
+        let (supported, version) = (ClusterVersion::from_wire(supported.unwrap_or(0)), self.version());
+        if supported < version {
+            return Err(KvError::unavailable(format!(
+                "the cluster has version {version}, and the program of {caller} supports only {supported}: upgrade it"
+            )));
+        }
+        match text(VOTERS) {
+            Some(theirs) if theirs != self.listed => Err(KvError::unavailable(format!(
+                "{caller} is configured with the journal nodes {theirs}, but {node} with {}. The journal nodes of a \
+                 cluster cannot be changed: give every node the configuration with those that it was created with",
+                self.listed
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    fn check(membership: &Membership, metadata: &[(&'static str, &'static str)]) -> Result<(), KvError> {
+        let mut headers = HeaderMap::new();
+        for (name, value) in metadata {
+            headers.insert(*name, HeaderValue::from_static(value));
+        }
+        membership.check(&"a".into(), &headers)
+    }
+
+    #[test]
+    fn a_caller_with_other_voters_is_refused() {
+        let membership = Membership::new(vec!["a".into(), "b".into()], ClusterVersion::FIRST);
+        assert_eq!(check(&membership, &[(VOTERS, "a,b")]), Ok(()));
+        for other in ["a", "a,b,c", "a,c"] {
+            assert!(check(&membership, &[(VOTERS, other)]).is_err(), "{other}");
+        }
+    }
+
+    #[test]
+    fn an_older_program_is_served_until_the_version_is_raised() {
+        let membership = Membership::new(vec!["a".into()], ClusterVersion::FIRST);
+        assert_eq!(check(&membership, &[]), Ok(()));
+        membership.raise(ClusterVersion(2));
+        membership.raise(ClusterVersion::FIRST);
+        assert!(check(&membership, &[]).is_err());
+        assert_eq!(check(&membership, &[(SUPPORTED, "2")]), Ok(()));
+        assert_eq!(check(&membership, &[(SUPPORTED, "3")]), Ok(()));
+    }
+}

@@ -1,0 +1,37 @@
+//! The cluster version: which formats and messages every member of a cluster understands.
+
+use std::fmt;
+
+/// The version of a whole cluster. It only rises, and only when all members support the new one.
+/// Programs that do not support it cannot be members afterwards.
+///
+/// A feature that older programs would misread gets a constant here, and is used only while
+/// [`RangeMap::cluster_version`](crate::RangeMap::cluster_version) is at least that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClusterVersion(pub u32);
+
+impl ClusterVersion {
+    /// A cluster whose version was never raised. Its members need not know about versions.
+    pub const FIRST: Self = Self(1);
+    /// All members check the voters and the cluster version, and keep R22.
+    pub const CHECKED_MEMBERS: Self = Self(2);
+    /// The highest version that this program supports.
+    pub const SUPPORTED: Self = Self::CHECKED_MEMBERS;
+
+    /// The version in a message. Programs that do not know about versions send 0.
+    pub fn from_wire(version: u32) -> Self {
+        Self(version).max(Self::FIRST)
+    }
+}
+
+impl Default for ClusterVersion {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

@@ -71,6 +71,11 @@ impl Cluster {
         Self::start_configured(regions(layout), Some(program), &[]).await
     }
 
+    /// [`Self::start_secure`] with another binary than the one under test.
+    pub async fn start_secure_with(layout: Layout, program: PathBuf) -> Self {
+        Self::start_configured(one_region(layout), Some(program), &["--secure"]).await
+    }
+
     /// [`Self::start`], with all connections to nodes passing the tap.
     pub async fn start_tapped(layout: Layout, is_secure: bool, tap: &Arc<Tap>) -> Self {
         let permit = alone().await;

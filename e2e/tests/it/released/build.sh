@@ -3,8 +3,8 @@
 #
 # The source comes from the history of this repository. Dependencies that this checkout has already
 # compiled are reused where version and features match; the rest takes two minutes on one core. The
-# program is kept in target/released/COMMIT, so a CI that keeps `target` builds each version only
-# once.
+# program is a debug build. It is kept in $MERIDIAN_RELEASED/COMMIT, by default in target/released,
+# so a CI that keeps this directory builds each version only once.
 set -euo pipefail
 
 fail() {
@@ -16,7 +16,7 @@ root=$(git -C "$(dirname "${BASH_SOURCE[0]}")" rev-parse --show-toplevel)
 commit=$(git -C "$root" rev-parse --quiet --verify --short=12 "${1:?a commit}^{commit}") ||
     fail "the history lacks $1: in a shallow clone, run git fetch --unshallow"
 target=${CARGO_TARGET_DIR:-$root/target}
-kept=$target/released/$commit
+kept=${MERIDIAN_RELEASED:-$target/released}/$commit
 if [[ ! -x $kept/meridian ]]; then
     # Cargo distinguishes packages of two workspaces by their paths in them. One directory deeper,
     # the old packages do not replace ours.

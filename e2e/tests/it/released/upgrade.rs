@@ -1,11 +1,15 @@
-//! Upgrades a cluster of a released version to this one, node by node, under load.
+//! Upgrades clusters of released versions to this one, node by node: under load, and (`data`) with
+//! SQL data and an archive.
 //!
 //! `cargo test -p meridian-e2e --test end_to_end released::upgrade -- --ignored`. The first run
-//! builds the older program from the history of this repository: two minutes on one core, and 120
-//! MB in `target`.
+//! builds the older programs from the history of this repository, which takes some minutes each.
 
+mod data;
+
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use meridian_client::{KeyRange, Txn};
@@ -15,12 +19,22 @@ use meridian_e2e::{Cluster, RegionLayout};
 /// The oldest version whose nodes work together with this one: be86747, plus two commits that
 /// change only how it is built.
 const OLDEST: &str = "52514a6dff796f4bfcb9b646c847dd3583f286b5";
+/// The last version without a cluster version.
+const UNVERSIONED: &str = "892bf714a8a4525e76702629c29220073676edf8";
 const RANGES: usize = 4;
 const STEADY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 
+/// The server of a released version. All are built before any test starts a cluster, because a
+/// build moves this version's program aside.
 fn released(commit: &str) -> PathBuf {
+    static BUILT: LazyLock<BTreeMap<&str, PathBuf>> =
+        LazyLock::new(|| [OLDEST, UNVERSIONED].map(|commit| (commit, build(commit))).into());
+    BUILT[commit].clone()
+}
+
+fn build(commit: &str) -> PathBuf {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/released/build.sh");
     let built = Command::new(script).arg(commit).output().expect("bash runs");
     let why = String::from_utf8_lossy(&built.stderr);
@@ -68,19 +82,62 @@ async fn clears_a_range(cluster: &Cluster) -> bool {
     cleared.is_ok()
 }
 
+/// Starts the node with the older program, which must end at once. Returns what it has printed.
+async fn refusal(program: &Path, config: &Path, node: &str) -> String {
+    let mut serve = tokio::process::Command::new(program);
+    serve
+        .arg("serve")
+        .arg("--config")
+        .arg(config)
+        .args(["--node", node]);
+    let ended = tokio::time::timeout(TIMEOUT, serve.kill_on_drop(true).output()).await;
+    let ended = ended
+        .unwrap_or_else(|_| panic!("{node} runs with the older program"))
+        .unwrap();
+    assert!(!ended.status.success(), "{node}");
+    String::from_utf8(ended.stderr).unwrap()
+}
+
+/// With a configuration from before the raise, the older program still refuses the directories.
+async fn assert_directories_refused(cluster: &mut Cluster, program: &Path, config_before: &str) {
+    cluster.kill_all();
+    let older = cluster.directory().join("older.toml");
+    std::fs::write(&older, config_before).unwrap();
+    for node in ["journal-a1", "journal-w1", "storage-b1"] {
+        let said = refusal(program, &older, node).await;
+        assert!(said.contains("CLUSTER_ID"), "{node}: {said}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "builds the released version first: some minutes"]
-async fn a_cluster_of_a_released_version_is_upgraded_under_load() {
+#[ignore = "builds the released versions first: some minutes"]
+async fn a_cluster_of_the_oldest_version_is_upgraded_under_load() {
+    upgrade_under_load(OLDEST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds the released versions first: some minutes"]
+async fn a_cluster_without_a_cluster_version_is_upgraded_under_load() {
+    let (mut cluster, config_before) = upgrade_under_load(UNVERSIONED).await;
+    assert_directories_refused(&mut cluster, &released(UNVERSIONED), &config_before).await;
+}
+
+/// Returns the upgraded cluster, and the configuration that the older program has written.
+async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
     let layout = RegionLayout {
         ranges: RANGES,
         ..RegionLayout::default()
     };
-    let mut cluster = Cluster::start_regions_with(layout, released(OLDEST)).await;
+    let mut cluster = Cluster::start_regions_with(layout, released(commit)).await;
+    let config_before = std::fs::read_to_string(cluster.config()).unwrap();
     let clients = [cluster.client_in("a"), cluster.client_in("b")];
     let load = Load::start(&clients, RANGES);
     tokio::time::sleep(STEADY).await;
     let mut is_cleared = false;
     for node in nodes_in_order(&cluster) {
+        let refused = cluster.client_in("a").raise_cluster_version().await;
+        let refused = refused.expect_err("an older program still runs").to_string();
+        assert!(refused.contains("an older program"), "before {node}: {refused}");
         cluster.set_program(&node, None);
         cluster.restart(&node).await;
         println!("{node}: upgraded");
@@ -99,6 +156,18 @@ async fn a_cluster_of_a_released_version_is_upgraded_under_load() {
         is_cleared = clears_a_range(&cluster).await;
     }
     assert!(is_cleared, "a cluster of new nodes deletes ranges");
+    assert!(
+        cluster
+            .kv_cli("a", &["status"])
+            .contains("cluster version 1 (can be raised to 2)")
+    );
+    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "2");
+    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 2"));
+    for node in nodes_in_order(&cluster) {
+        let said = refusal(&released(commit), cluster.config(), &node).await;
+        assert!(said.contains("unknown field `version`"), "{node}: {said}");
+    }
+    assert!(clears_a_range(&cluster).await, "commits go on after the raise");
     // `stop` also checks the ledger.
     let results = load.stop().await;
     // On a busy machine calls may time out and ranges may change owners. Errors that indicate a
@@ -114,4 +183,5 @@ async fn a_cluster_of_a_released_version_is_upgraded_under_load() {
         .iter()
         .filter(|error| signs.iter().any(|sign| error.contains(sign)));
     assert_eq!(misunderstood.collect::<Vec<_>>(), Vec::<&String>::new());
+    (cluster, config_before)
 }

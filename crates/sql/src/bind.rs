@@ -96,6 +96,8 @@ pub struct Binder<'a> {
     depth: usize,
     /// The relations that the statement uses.
     pub uses: Vec<Oid>,
+    /// Whether a function was bound that is not immutable.
+    pub(crate) calls_mutable: bool,
     /// If the query of a view is bound, the user whose privileges it needs.
     view_owner: Option<String>,
     checks: Checks,
@@ -242,6 +244,7 @@ impl<'a> Binder<'a> {
             next_cte: 0,
             depth: 0,
             uses: Vec::new(),
+            calls_mutable: false,
             view_owner: None,
             checks: Checks::All,
             mentions: Mutex::default(),

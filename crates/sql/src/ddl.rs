@@ -14,8 +14,10 @@ mod create;
 mod database;
 mod default_privileges;
 mod drop;
+mod expressions;
 mod grant;
 mod index;
+mod like;
 mod owned;
 mod ownership;
 mod references;
@@ -23,6 +25,7 @@ mod reindex;
 mod relocate;
 mod table;
 mod texts;
+mod triggers;
 mod types;
 mod using_index;
 mod validate;
@@ -195,6 +198,7 @@ impl<'a> Ddl<'a> {
             return Ok(());
         }
         self.rename_in_texts();
+        self.check_immutable()?;
         if self.numbers.1 == 0 {
             self.take_numbers().await?;
         }
@@ -363,7 +367,10 @@ impl<'a> Ddl<'a> {
     ) -> SqlResult<Option<Arc<Table>>> {
         match self.owned_table(name) {
             Ok(table) => Ok(Some(table)),
-            Err(error) if if_exists && error.code == state::UNDEFINED_TABLE => {
+            Err(error)
+                if if_exists
+                    && [state::UNDEFINED_TABLE, state::INVALID_SCHEMA_NAME].contains(&error.code) =>
+            {
                 self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
                 Ok(None)
             }

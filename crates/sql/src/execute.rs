@@ -17,6 +17,7 @@
 
 mod access;
 mod advisory;
+mod bulk_checks;
 mod claims;
 mod duplicates;
 mod foreign_keys;
@@ -35,7 +36,7 @@ mod subquery;
 mod window;
 mod write;
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -49,6 +50,7 @@ use futures::{SinkExt, StreamExt, TryStreamExt, stream};
 pub(crate) use access::{NEXT_IDENTITY, may_read};
 pub use advisory::SessionLocks;
 pub(crate) use advisory::{LeftLock, release_left};
+pub use bulk_checks::PostponedChecks;
 pub(crate) use duplicates::{not_unique, shown};
 pub use foreign_keys::PendingCheck;
 pub use locks::Locks;
@@ -59,7 +61,7 @@ pub use memory::Memory;
 pub(crate) use memory::size;
 pub(crate) use rows::{add_labels, entries, entry, rest_of_key};
 pub use rows::{decode, encode_value};
-pub use sequence::{SequenceState, Sequences};
+pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
 pub(crate) use write::Writer;
 
 use crate::catalog::{Database, Job};
@@ -85,10 +87,14 @@ pub struct Run {
     pub sequences: Arc<Sequences>,
     /// The session's last values of sequences.
     pub sequence_state: Arc<Mutex<SequenceState>>,
-    /// Values for sequences from an earlier run of the statement, and those that it has taken.
-    pub taken: Mutex<(VecDeque<i64>, Vec<i64>)>,
+    /// The sequences that the transaction has created, restarted or altered.
+    pub pending_sequences: Arc<PendingSequences>,
+    /// What the statement has done with sequences, in this run and an earlier one.
+    pub taken: Mutex<SequenceCalls>,
     /// Checks of foreign keys at the end of the transaction.
     pub deferred: Arc<Mutex<Vec<PendingCheck>>>,
+    /// Those at the end of COPY, while one runs.
+    pub postponed: Mutex<Option<PostponedChecks>>,
     /// What SET CONSTRAINTS ALL has said: whether checks wait for the end of the transaction.
     pub constraints: Arc<Mutex<Option<bool>>>,
     /// The tables whose version the transaction checks already.
@@ -113,8 +119,6 @@ pub struct Run {
     pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// Whether the transaction runs again after a conflict.
     pub is_repeated: bool,
-    /// What `setval` did in an earlier run still holds.
-    pub has_set_sequences: bool,
     /// Counts what the steps do, for EXPLAIN ANALYZE.
     pub measures: Option<Measures>,
 }

@@ -18,7 +18,7 @@ pub struct Statement {
     pub source: Option<std::ops::Range<usize>>,
     /// Its syntax tree. `None` for an empty statement and for an extension.
     pub tree: Option<ast::Statement>,
-    /// The statement, if the crate sqlparser does not know it.
+    /// The statement, or for COPY its options, if the crate sqlparser does not know them.
     pub extension: Option<Extension>,
 }
 

@@ -134,6 +134,10 @@ pub trait Transaction: Send + Sync {
     fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
         Box::pin(async { Ok(None) })
     }
+    /// Whether so many more writes, with so many bytes, bring the transaction near its limits.
+    fn may_overflow(&self, _count: usize, _bytes: usize) -> bool {
+        false
+    }
     /// A text with which [`Store::outcome`] tells what became of the transaction. `None`: not
     /// possible.
     fn token(&self) -> Option<String> {

@@ -2,6 +2,7 @@
 
 mod access;
 pub(crate) mod adapt;
+mod copy;
 mod database;
 pub(crate) mod dialect;
 mod extension;
@@ -22,12 +23,13 @@ use crate::error::state;
 use crate::session::Statement;
 use crate::{SqlError, SqlResult};
 
+pub use copy::{CopyArgument, CopyClauses};
 pub use database::DatabaseOptions;
 pub use extension::{Direction, Extension, ReindexTarget, RelationChange, TableChange};
 pub use missing::Missing;
 pub use owned::OwnedChange;
 pub(crate) use redact::redacted;
-pub(crate) use text::text_of;
+pub(crate) use text::{portable, text_of};
 
 /// The parser calls itself for nested parts, so their depth is limited.
 const MAX_DEPTH: usize = 120;
@@ -44,16 +46,7 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
         if parser.peek_token_ref().token == Token::EOF {
             break;
         }
-        let extension = extension::parse(&mut parser).map_err(|error| malformed(error, text, &parser))?;
-        let tree = match extension {
-            Some(_) => None,
-            None => Some(
-                parser
-                    .parse_statement()
-                    .map(|statement| access::check_option(&mut parser, statement))
-                    .map_err(|error| malformed(error, text, &parser))?,
-            ),
-        };
+        let (tree, extension) = statement(&mut parser).map_err(|error| malformed(error, text, &parser))?;
         let is_end = matches!(parser.peek_token_ref().token, Token::SemiColon | Token::EOF);
         if !is_end {
             return Err(near(text, &parser));
@@ -71,6 +64,20 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
     Ok(statements)
 }
 
+fn statement(parser: &mut Parser<'_>) -> Result<(Option<ast::Statement>, Option<Extension>), ParserError> {
+    if extension::word(parser, 0) == "COPY" {
+        let (tree, clauses) = copy::parse(parser)?;
+        return Ok((Some(tree), Some(Extension::Copy(clauses))));
+    }
+    Ok(match extension::parse(parser)? {
+        Some(extension) => (None, Some(extension)),
+        None => {
+            let tree = parser.parse_statement()?;
+            (Some(access::check_option(parser, tree)), None)
+        }
+    })
+}
+
 /// Parses the text of a query.
 pub(crate) fn query(text: &str) -> SqlResult<ast::Query> {
     let mut parser = parser(text)?;
@@ -86,29 +93,6 @@ pub(crate) fn expression(text: &str) -> SqlResult<ast::Expr> {
     parser
         .parse_expr()
         .map_err(|error| malformed(error, text, &parser))
-}
-
-/// sqlparser knows only TRUE and FALSE for the options of COPY.
-fn plain_options(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let mut follows_option = false;
-    for token in &mut tokens {
-        let Token::Word(word) = &token.token else {
-            follows_option &= matches!(token.token, Token::Whitespace(_));
-            continue;
-        };
-        let plain = match word.value.to_uppercase().as_str() {
-            "ON" => "TRUE",
-            "OFF" => "FALSE",
-            name => {
-                follows_option = name == "FREEZE" || name == "HEADER";
-                continue;
-            }
-        };
-        if std::mem::take(&mut follows_option) {
-            token.token = Token::make_keyword(plain);
-        }
-    }
-    tokens
 }
 
 /// The tokenizer takes the lines after `COPY … FROM STDIN;` for its data, as in a script for psql.
@@ -156,14 +140,7 @@ fn parser(text: &str) -> SqlResult<Parser<'static>> {
     let mut tokens = tokenize(text)?;
     limits::check_chains(&tokens)?;
     access::spell_out(&mut tokens);
-    let is_copy = text
-        .trim_start()
-        .get(..4)
-        .is_some_and(|word| word.eq_ignore_ascii_case("copy"));
-    let tokens = match is_copy {
-        true => plain_options(tokens),
-        false => adapt::adapt(tokens),
-    };
+    let tokens = adapt::adapt(tokens);
     Ok(Parser::new(&DIALECT)
         .with_recursion_limit(MAX_DEPTH)
         .with_tokens_with_locations(tokens))

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
 use super::args::Import;
+use super::tables::is_written_last;
 use super::{Layout, Problem, Reader, Record, file_failure, is_standard};
 use crate::failure::{Code, Failure};
 
@@ -29,6 +30,8 @@ pub(super) enum Found {
     Header(Vec<u8>),
     Note(String),
     Batch(Batch),
+    /// A skipped record that the earlier run has kept for its end.
+    Unwritten(Record),
     End(Option<Problem>),
 }
 
@@ -109,6 +112,10 @@ fn read(
         match next {
             Ok(None) => break None,
             Err(problem) if problem.record.is_none() => break Some(problem),
+            Ok(Some(record)) if to_skip > 0 && is_written_last(record.key.as_ref()) => {
+                to_skip -= 1;
+                send(Found::Unwritten(record))?;
+            }
             _ if to_skip > 0 => to_skip -= 1,
             Err(problem) if args.skip_errors.is_none() => break Some(problem),
             Err(problem) => {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use meridian_client::{
     Client, Error, Execute, Key, KeyRange, KvError, Row, ScanOptions, Timestamp, TxnOptions,
 };
-use meridian_types::limits;
+use meridian_types::{TABLES_PREFIX, is_table_key, limits};
 use tokio::time::Instant;
 
 use crate::args::Export;
@@ -38,6 +38,16 @@ pub async fn export(client: &Client, args: &Export, format: Option<Format>) -> R
         Ok(at) => {
             sink.target.finish().await?;
             remark(&format!("{}, as of {at}", progress.summary()));
+            if sink.has_tables {
+                remark(match args.prefix.len() > TABLES_PREFIX.len() {
+                    true => {
+                        "the file has only a part of the keys of SQL, from which no table can be restored"
+                    }
+                    false => {
+                        "the file includes the SQL tables: import restores them into a cluster that has none"
+                    }
+                });
+            }
             Ok(())
         }
         Err(failure) => Err(failure.advise(sink.target.abandon().await)),
@@ -137,6 +147,7 @@ struct Sink {
     layout: Layout,
     target: Target,
     bytes: u64,
+    has_tables: bool,
 }
 
 impl Sink {
@@ -151,6 +162,7 @@ impl Sink {
             layout,
             target,
             bytes: 0,
+            has_tables: false,
         })
     }
 
@@ -158,6 +170,7 @@ impl Sink {
         let mut lines = Vec::new();
         for row in rows {
             let (key, value) = (row.key.as_ref(), Some(row.value.as_ref()));
+            self.has_tables |= is_table_key(key);
             match self.layout {
                 Layout::JsonLines => write_json(&mut lines, key, value)?,
                 Layout::Csv => write_csv(&mut lines, key, value)?,

@@ -20,6 +20,7 @@ use super::batches::{self, Batch, Found, Input};
 use super::progress::Progress;
 use super::rejects::{self, Rejects};
 use super::rerun::{self, Origin};
+use super::tables::Tables;
 use super::{Layout, Problem};
 use crate::failure::{Code, Failure};
 use crate::interrupt::Interrupt;
@@ -54,6 +55,7 @@ pub async fn import(
         position: input.position.clone(),
         done: args.skip,
         has_repeated_keys: false,
+        tables: Tables::default(),
     };
     let result = interrupt
         .stops(writer.write_all(batches::spawn(input, layout, args.clone())))
@@ -83,6 +85,7 @@ pub async fn import(
     let command = |changes: &[_], skip| rerun::command(origin, args, format, changes, skip);
     match result {
         Ok(None) => {
+            writer.tables.check_complete()?;
             remark(&writer.progress.summary());
             Ok(())
         }
@@ -123,6 +126,7 @@ struct Writer<'a> {
     /// How many of the first records are skipped, acknowledged or set aside.
     done: u64,
     has_repeated_keys: bool,
+    tables: Tables,
 }
 
 /// A transaction under way.
@@ -146,6 +150,7 @@ impl Writer<'_> {
                 }
                 Some(Found::Note(note)) => self.progress.remark(&note),
                 Some(Found::Batch(batch)) => self.send(batch).await?,
+                Some(Found::Unwritten(record)) => drop(self.tables.admit(self.client, record).await?),
                 Some(Found::End(problem)) => break problem,
                 None => {
                     return Err(Failure::new(
@@ -158,6 +163,9 @@ impl Writer<'_> {
         while !self.under_way.is_empty() {
             self.acknowledge().await?;
         }
+        if problem.is_none() {
+            self.tables.publish(self.client).await?;
+        }
         Ok(problem)
     }
 
@@ -166,6 +174,9 @@ impl Writer<'_> {
         let mut latest = BTreeMap::new();
         for record in batch.records {
             bytes += (record.key.0.len() + record.value.len()) as u64;
+            let Some(record) = self.tables.admit(self.client, record).await? else {
+                continue;
+            };
             if latest.insert(record.key.clone(), record.value).is_some() && !self.has_repeated_keys {
                 self.has_repeated_keys = true;
                 let key = escape(record.key.as_ref());
@@ -179,12 +190,13 @@ impl Writer<'_> {
         {
             self.acknowledge().await?;
         }
+        let count = latest.len();
         let execute = latest
             .into_iter()
             .fold(Execute::new(), |execute, (key, value)| execute.put(key, value));
         let client = self.client.clone();
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
-            match records {
+            match count {
                 0 => Ok(()),
                 _ => client.execute(&execute).await.map(drop),
             }

@@ -8,6 +8,7 @@ mod progress;
 mod read;
 mod rejects;
 mod rerun;
+mod tables;
 mod target;
 
 use std::fs::{File, Metadata};

@@ -1,6 +1,8 @@
 //! Runs the binary against an in-memory cluster on the loopback interface.
 #![allow(clippy::unwrap_used)]
 
+#[cfg(feature = "embedded")]
+mod backups;
 mod commands;
 #[cfg(feature = "embedded")]
 mod dev;

@@ -3,6 +3,7 @@
 
 mod blocks;
 mod commits;
+mod copy;
 mod databases;
 mod dialects;
 mod drivers;
@@ -11,8 +12,10 @@ mod explain;
 mod limits;
 mod locks;
 mod migrations;
+mod nodes;
 mod orphans;
 mod row_locks;
+mod sequences;
 mod server;
 mod sessions;
 mod shortcuts;

@@ -330,6 +330,7 @@ impl Binder<'_> {
             Err(NotChosen::Ambiguous) => return Err(self.no_function(name, &given, NotChosen::Ambiguous)),
             _ => return self.cast_call(name, args, &given),
         };
+        self.calls_mutable |= function.volatility != crate::functions::Volatility::Immutable;
         let resolved = chosen.map(|chosen| chosen.args).unwrap_or_default();
         let wanted = registry::expand(function.args, function.is_variadic, given.len()).unwrap_or_default();
         let result = registry::result_type(function.result, &wanted, &resolved, self);

@@ -49,6 +49,7 @@ impl Binder<'_> {
                     Datum::Oid(oid) if to.oid == Oid::REGCLASS => {
                         self.mention_literal(literal, Literal::Relation(*oid));
                     }
+                    Datum::TimestampTz(at) => self.mention_literal(literal, Literal::Instant(*at)),
                     Datum::Enum(_) => self.mention_label(literal, to.oid),
                     _ => {}
                 }

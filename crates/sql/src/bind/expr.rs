@@ -90,15 +90,22 @@ impl Binder<'_> {
             }
             E::Interval(interval) => {
                 let value = self.expr(&interval.value, scope, clause)?;
+                let modifier = interval_modifier(interval);
                 let text = match (&value.kind, &interval.leading_field) {
-                    (Kind::Const(Datum::Text(text)), Some(unit)) => text_constant(format!("{text} {unit}")),
+                    (Kind::Const(Datum::Text(text)), Some(unit)) if modifier.is_none() => {
+                        text_constant(format!("{text} {unit}"))
+                    }
                     _ => value,
                 };
                 let text = match text.kind {
                     Kind::Const(value) => Expr::constant(value, Oid::UNKNOWN),
                     kind => Expr { kind, ty: text.ty },
                 };
-                self.coerce(text, Oid::INTERVAL.into(), CastContext::Explicit)?
+                let ty = Type {
+                    oid: Oid::INTERVAL,
+                    modifier: modifier.unwrap_or(-1),
+                };
+                self.coerce(text, ty, CastContext::Explicit)?
             }
             E::Cast {
                 kind: CastKind::Cast | CastKind::DoubleColon,
@@ -569,4 +576,14 @@ pub(crate) fn not(expr: Expr) -> Expr {
 
 pub(super) fn negate(expr: Expr, negated: bool) -> Expr {
     if negated { not(expr) } else { expr }
+}
+
+/// The modifier for the fields after the text of an interval, if it has those of the standard.
+fn interval_modifier(interval: &ast::Interval) -> Option<i32> {
+    let first = interval.leading_field.as_ref()?;
+    let fields = format!("{first} TO {}", interval.last_field.as_ref().unwrap_or(first));
+    let precision = interval
+        .fractional_seconds_precision
+        .or(interval.leading_precision);
+    crate::types::datetime::fields::modifier(&fields, precision)
 }

@@ -147,7 +147,7 @@ impl Binder<'_> {
                 };
                 let columns: Vec<QueryColumn> = relation.columns.iter().enumerate().map(column).collect();
                 let mut source = Source {
-                    plan: Plan::System(relation),
+                    plan: super::store_calls::system_rows(relation),
                     scope: Scope::of(Some(&shown), &columns),
                 };
                 // Only psql and pg_dump ask for this column, so other queries do without it.

@@ -71,6 +71,8 @@ pub(crate) enum Literal {
     Relation(Oid),
     /// A label of an enum, by its place there.
     Label(Oid, i64),
+    /// A timestamptz, whose text may depend on the time zone of the session.
+    Instant(i64),
 }
 
 impl From<&ScopeColumn> for Column {

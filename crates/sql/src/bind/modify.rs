@@ -219,9 +219,18 @@ impl Binder<'_> {
     }
 
     /// The plan that inserts the rows of the WITH query 0, which have these columns: for COPY.
-    pub(crate) fn copy_into(&mut self, table: &Arc<Table>, given: &[usize]) -> SqlResult<Plan> {
-        let input = self.completed(Plan::Cte(0, given.len()), table, given)?;
+    pub(crate) fn copy_into(
+        &mut self,
+        table: &Arc<Table>,
+        given: &[usize],
+        filter: Option<&ast::Expr>,
+    ) -> SqlResult<Plan> {
+        let mut input = self.completed(Plan::Cte(0, given.len()), table, given)?;
         let scope = table_scope(table, &table.name);
+        if let Some(filter) = filter {
+            let filter = self.table_expression(filter, &scope, "COPY FROM WHERE conditions")?;
+            input = Plan::Filter(Box::new(input), self.condition(filter, "WHERE")?);
+        }
         let conflict = None;
         Ok(self
             .modified(

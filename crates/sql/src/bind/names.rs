@@ -167,6 +167,13 @@ impl Binder<'_> {
                 seconds(Oid::TIMESTAMPTZ, precision)
             }
             DataType::Timestamp(precision, _) => seconds(Oid::TIMESTAMP, precision),
+            DataType::Interval {
+                fields: Some(fields),
+                precision,
+            } => {
+                let modifier = crate::types::datetime::fields::modifier(&fields.to_string(), *precision);
+                of(Oid::INTERVAL, modifier.unwrap_or(-1))
+            }
             DataType::Interval { precision, .. } => seconds(Oid::INTERVAL, precision),
             DataType::Regclass => plain(Oid::REGCLASS),
             DataType::Array(element) => {

@@ -373,6 +373,15 @@ impl VisitorMut for Names<'_> {
     }
 
     fn pre_visit_value(&mut self, value: &mut ValueWithSpan) -> ControlFlow<()> {
+        if let Some(Literal::Instant(at)) = self.mentions.literals.get(&value.span.start) {
+            let mut text = String::new();
+            crate::types::datetime::write(
+                &crate::Datum::TimestampTz(*at),
+                &crate::Context::default(),
+                &mut text,
+            );
+            value.value = Value::SingleQuotedString(text);
+        }
         if let Some(Literal::Label(oid, place)) = self.mentions.literals.get(&value.span.start)
             && let Some(found) = self.catalog.enum_type(*oid)
             && let Some((_, label)) = found.labels.iter().find(|(known, _)| known == place)

@@ -8,6 +8,7 @@ use super::{Binder, Clause, Scope};
 use crate::error::state;
 use crate::expr::{Expr, Kind};
 use crate::plan::{Plan, Subquery, SubqueryKind};
+use crate::system::Relation;
 use crate::types::cast::CastContext;
 use crate::{Oid, SqlError, SqlResult};
 
@@ -15,7 +16,7 @@ use crate::{Oid, SqlError, SqlResult};
 pub(super) const SCHEMA: &str = "meridian";
 
 /// Functions of sequences. They ask the store, so they are computed before the expression.
-pub(super) const SEQUENCE_FUNCTIONS: [&str; 7] = [
+pub(super) const SEQUENCE_FUNCTIONS: [&str; 8] = [
     "nextval",
     "currval",
     "setval",
@@ -24,6 +25,8 @@ pub(super) const SEQUENCE_FUNCTIONS: [&str; 7] = [
     // For a sequence that is read as a table.
     "sequence_value",
     "sequence_is_called",
+    // For pg_sequences.
+    "sequence_listed_value",
 ];
 
 /// Functions of advisory locks, with the types of their results.
@@ -34,6 +37,26 @@ const ADVISORY_FUNCTIONS: [(&str, Oid); 5] = [
     ("pg_advisory_unlock_all", Oid::VOID),
     ("pg_advisory_xact_lock", Oid::VOID),
 ];
+
+/// The rows of a system relation. The catalogue lacks the last column of `pg_sequences`.
+pub(super) fn system_rows(relation: &'static Relation) -> Plan {
+    if relation.name != "pg_sequences" {
+        return Plan::System(relation);
+    }
+    let last = relation.columns.len() - 1;
+    let value = Subquery {
+        plan: Plan::one_row(),
+        kind: SubqueryKind::Sequence("sequence_listed_value", vec![Expr::column(last, Oid::REGCLASS)]),
+        is_correlated: true,
+    };
+    let column =
+        |(place, (_, ty)): (usize, &(&str, Oid))| Expr::column(place + usize::from(place == last), *ty);
+    let rows = Plan::Apply(Box::new(Plan::System(relation)), vec![value]);
+    Plan::Project(
+        Box::new(rows),
+        relation.columns.iter().enumerate().map(column).collect(),
+    )
+}
 
 impl Binder<'_> {
     pub(super) fn sequence_call(

@@ -74,6 +74,9 @@ pub struct Table {
     /// Its foreign keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub foreign_keys: Vec<ForeignKey>,
+    /// Foreign keys from and to it that do not apply to changes of its rows: DISABLE TRIGGER ALL.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled_keys: Vec<Oid>,
     /// The comments on its indexes and constraints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub part_comments: Vec<PartComment>,
@@ -216,6 +219,9 @@ pub struct ForeignKey {
     pub to: Oid,
     /// The ids of the columns there.
     pub to_columns: Vec<u32>,
+    /// MATCH FULL: the referring columns are all NULL, or none is.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_match_full: bool,
     /// What happens to rows whose target is deleted.
     pub on_delete: Action,
     /// What happens to rows whose target gets other values.
@@ -229,6 +235,16 @@ pub struct ForeignKey {
     /// NOT VALID: whether older rows may break it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_unchecked: bool,
+}
+
+impl ForeignKey {
+    /// Whether a row with these values needs no referenced row.
+    pub fn is_exempt(&self, values: &[crate::Datum]) -> bool {
+        match self.is_match_full {
+            true => values.iter().all(crate::Datum::is_null),
+            false => values.iter().any(crate::Datum::is_null),
+        }
+    }
 }
 
 /// What a foreign key does.
@@ -307,6 +323,9 @@ pub struct Sequence {
     pub cycles: bool,
     /// How many values a session takes at once.
     pub cache: i64,
+    /// Grows with every restart and every change of the options above.
+    #[serde(default, skip_serializing_if = "is_first_generation")]
+    pub generation: u32,
     /// The table and column with which it is dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owned_by: Option<(Oid, u32)>,
@@ -316,6 +335,10 @@ pub struct Sequence {
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
+}
+
+fn is_first_generation(generation: &u32) -> bool {
+    *generation == 0
 }
 
 /// An enum type.

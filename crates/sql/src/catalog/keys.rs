@@ -11,6 +11,8 @@
 //! PREFIX 'n'                              the next number for an object
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
 //! PREFIX 's' oid                          the last value of a sequence
+//! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
+//! PREFIX 's' oid 'r'                      its last restart
 //! PREFIX 'g' storage                      rows to be deleted: those of a dropped or truncated table. With a
 //!                                         time as its value: only then
 //! PREFIX 'i' storage index                entries to be deleted: those of a dropped index
@@ -197,6 +199,16 @@ pub fn garbage_storage(key: &[u8]) -> Option<u32> {
 /// The last value of a sequence.
 pub fn sequence(oid: Oid) -> Bytes {
     key(b's', &[oid.0]).into()
+}
+
+/// The epoch of a sequence.
+pub fn sequence_epoch(oid: Oid) -> Bytes {
+    [&sequence(oid)[..], b"e"].concat().into()
+}
+
+/// The last restart of a sequence.
+pub fn sequence_restart(oid: Oid) -> Bytes {
+    [&sequence(oid)[..], b"r"].concat().into()
 }
 
 /// A part of an advisory lock: `h`, `u` or `x`.

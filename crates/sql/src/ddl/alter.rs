@@ -109,6 +109,8 @@ impl Ddl<'_> {
                 return self.alter_column(table, place, op).await;
             }
             Operation::OwnerTo { new_owner } => return self.give_to(&Object::Table(table), new_owner),
+            Operation::DisableTrigger { name } => self.switch_triggers(&mut table, name, false)?,
+            Operation::EnableTrigger { name } => self.switch_triggers(&mut table, name, true)?,
             Operation::SetLogged | Operation::SetUnlogged | Operation::ReplicaIdentity { .. } => {}
             Operation::SetOptionsParens { options } => super::view_options::refuse_for_table(options)?,
             Operation::ResetOptions { .. } => {}
@@ -229,8 +231,13 @@ impl Ddl<'_> {
             }
             self.drop_object(&view, true).await?;
         }
+        self.drop_generated_from(table, name, cascade).await?;
+        let place = table.position(id).unwrap_or(place);
+        let reading = self.indexes_reading(table, place)?;
         let uses = |index: &crate::catalog::Index| {
-            index.columns.iter().any(|column| column.column == id) || index.included.contains(&id)
+            index.columns.iter().any(|column| column.column == id)
+                || index.included.contains(&id)
+                || reading.contains(&index.oid)
         };
         if table.primary().is_some_and(uses) {
             if table.columns.len() == 1 {
@@ -276,7 +283,7 @@ impl Ddl<'_> {
             _ => None,
         });
         if let Some(sequence) = owned {
-            self.remove_sequence(sequence).await?;
+            self.remove(sequence);
         }
         table.columns.retain(|column| column.id != id);
         Ok(())

@@ -94,6 +94,7 @@ impl Ddl<'_> {
             | Extension::DropDatabase { .. }
             | Extension::Fetch { .. }
             | Extension::Missing(_)
+            | Extension::Copy(_)
             | Extension::SetConstraints { .. } => return Ok(None),
         }))
     }
@@ -166,40 +167,64 @@ impl Ddl<'_> {
                 SequenceOptions::OwnedBy(None) => new.owned_by = None,
             }
         }
-        let new = check_sequence(new)?;
-        match restart {
-            Some(value) => self.restart(&new, value).await?,
-            // Values that were taken in advance have the old distance.
-            None if new.increment != old.increment => {
-                self.run.sequences.give_back(&*self.run.store, &old).await?;
-            }
-            None => {}
+        let mut new = check_sequence(new)?;
+        if let Some(value) = restart {
+            return self.restart(new, value).await;
+        }
+        // Dumps set the owner of each sequence, which changes no value.
+        if options
+            .iter()
+            .any(|option| !matches!(option, SequenceOptions::OwnedBy(_)))
+        {
+            new.generation = self.oid().await?.0;
+            check_position(&new, self.run.continue_sequence(&old, &new).await?)?;
         }
         self.put(Object::Sequence(new));
         Ok(())
     }
 
-    async fn restart(&self, sequence: &Sequence, value: Option<i64>) -> SqlResult<()> {
+    /// Lets a sequence begin again, at this value or at its start.
+    pub(super) async fn restart(&mut self, mut sequence: Sequence, value: Option<i64>) -> SqlResult<()> {
         let value = value.unwrap_or(sequence.start);
-        if !(sequence.min..=sequence.max).contains(&value) {
-            let (word, bound, name) = if value < sequence.min {
-                ("less", sequence.min, "MINVALUE")
-            } else {
-                ("greater", sequence.max, "MAXVALUE")
-            };
-            let what = format!("RESTART value ({value}) cannot be {word} than {name} ({bound})");
-            return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        check_position(&sequence, value)?;
+        sequence.generation = self.oid().await?.0;
+        self.run.pending_sequences.restart(&sequence, value);
+        self.put(Object::Sequence(sequence));
+        Ok(())
+    }
+
+    /// The `setval` of a dump names the sequence, whose name stays when its table is renamed.
+    async fn add_named_identity(
+        &mut self,
+        table: Table,
+        column: &Ident,
+        name: &ObjectName,
+        operation: &AlterTableOperation,
+    ) -> SqlResult<()> {
+        let place = self.binder().place(&table, &ident(column))?;
+        let owner = table.columns.get(place).map(|column| (table.oid, column.id));
+        let name = super::shortened(&crate::bind::object_name(name).1);
+        self.exists(table.schema, &name, false)?;
+        self.alter(table, operation).await?;
+        let added = self.catalog.objects().find_map(|object| match &**object {
+            Object::Sequence(found) if found.owned_by == owner && self.before.object(found.oid).is_none() => {
+                Some(found.clone())
+            }
+            _ => None,
+        });
+        if let Some(added) = added {
+            self.put(Object::Sequence(Sequence { name, ..added }));
         }
-        self.run
-            .sequences
-            .set(&*self.run.store, sequence.oid, value, false)
-            .await
+        Ok(())
     }
 
     async fn change_table(&mut self, mut table: Table, change: &TableChange) -> SqlResult<()> {
         let (name, change) = match change {
             TableChange::Nothing => return Ok(()),
             TableChange::Known(operation) => return self.alter(table, operation).await,
+            TableChange::AddNamedIdentity(column, name, operation) => {
+                return self.add_named_identity(table, column, name, operation).await;
+            }
             TableChange::DropIdentity(name, _)
             | TableChange::SetGenerated(name, _)
             | TableChange::Restart(name, _) => (name, change),
@@ -227,18 +252,29 @@ impl Ddl<'_> {
             TableChange::DropIdentity(..) => {
                 column.identity = None;
                 column.default = None;
-                self.remove_sequence(sequence.oid).await?;
+                self.remove(sequence.oid);
             }
             TableChange::SetGenerated(_, GeneratedAs::ByDefault) => {
                 column.identity = Some(Identity::ByDefault);
             }
             TableChange::SetGenerated(..) => column.identity = Some(Identity::Always),
             TableChange::Restart(_, value) => {
-                return self.restart(&sequence, *value).await;
+                return self.restart(sequence, *value).await;
             }
-            TableChange::Known(_) | TableChange::Nothing => {}
+            TableChange::Known(_) | TableChange::AddNamedIdentity(..) | TableChange::Nothing => {}
         }
         self.put(Object::Table(table));
         Ok(())
     }
+}
+
+/// Refuses a value of a sequence outside of its bounds.
+fn check_position(sequence: &Sequence, value: i64) -> SqlResult<()> {
+    let (word, name, bound) = match value {
+        _ if value < sequence.min => ("less", "MINVALUE", sequence.min),
+        _ if value > sequence.max => ("greater", "MAXVALUE", sequence.max),
+        _ => return Ok(()),
+    };
+    let what = format!("RESTART value ({value}) cannot be {word} than {name} ({bound})");
+    Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what))
 }

@@ -203,6 +203,12 @@ impl Ddl<'_> {
             };
             names.iter().map(id).collect::<SqlResult<Vec<u32>>>()
         };
+        if foreign.match_kind == Some(ast::ConstraintReferenceMatchKind::Partial) {
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "MATCH PARTIAL not yet implemented",
+            ));
+        }
         let columns = ids(table, &foreign.columns)?;
         let to_columns = match foreign.referred_columns.is_empty() {
             false => ids(&parent, &foreign.referred_columns)?,
@@ -248,6 +254,7 @@ impl Ddl<'_> {
             columns,
             to: parent.oid,
             to_columns,
+            is_match_full: foreign.match_kind == Some(ast::ConstraintReferenceMatchKind::Full),
             on_delete: action(foreign.on_delete),
             on_update: action(foreign.on_update),
             is_deferrable: is_deferred || characteristics.is_some_and(|found| found.deferrable == Some(true)),

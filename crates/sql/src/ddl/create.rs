@@ -94,8 +94,7 @@ impl Ddl<'_> {
         let max = max.unwrap_or(most);
         let start = start.unwrap_or(if increment > 0 { min } else { max });
         let oid = self.oid().await?;
-        self.run.sequences.clear(&*self.run.store, oid).await?;
-        check_sequence(Sequence {
+        let sequence = check_sequence(Sequence {
             oid,
             schema,
             name,
@@ -107,10 +106,13 @@ impl Ddl<'_> {
             max,
             cycles,
             cache,
+            generation: 0,
             owned_by,
             acl: Acl::default(),
             comment: None,
-        })
+        })?;
+        self.run.pending_sequences.restart(&sequence, start);
+        Ok(sequence)
     }
 
     /// The table and the column that OWNED BY names, for a sequence with this schema and owner.
@@ -121,7 +123,8 @@ impl Ddl<'_> {
         owner: &str,
     ) -> SqlResult<Option<(Oid, u32)>> {
         let mut parts = name.0.clone();
-        let column = parts.pop().map(|column| column.to_string()).unwrap_or_default();
+        let column = object_name(name).1;
+        parts.pop();
         if parts.is_empty() {
             return Err(SqlError::new(state::SYNTAX_ERROR, "invalid OWNED BY option")
                 .hint("Specify OWNED BY table.column or OWNED BY NONE."));
@@ -134,7 +137,7 @@ impl Ddl<'_> {
         if table.schema != schema {
             return wrong("sequence must be in same schema as table it is linked to");
         }
-        let place = self.binder().place(&table, column.trim_matches('"'))?;
+        let place = self.binder().place(&table, &column)?;
         Ok(table.columns.get(place).map(|column| (table.oid, column.id)))
     }
 

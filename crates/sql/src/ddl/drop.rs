@@ -229,18 +229,9 @@ impl Ddl<'_> {
                 .map(|other| other.oid())
                 .collect();
             for sequence in owned {
-                self.remove_sequence(sequence).await?;
+                self.remove(sequence);
             }
         }
-        if let Object::Sequence(_) = object {
-            return self.remove_sequence(oid).await;
-        }
-        self.remove(oid);
-        Ok(())
-    }
-
-    pub(super) async fn remove_sequence(&mut self, oid: Oid) -> SqlResult<()> {
-        self.run.txn.delete(keys::sequence(oid)).await?;
         self.remove(oid);
         Ok(())
     }
@@ -290,20 +281,9 @@ impl Ddl<'_> {
             table.storage = self.oid().await?.0;
             table.set_built();
             if truncate.identity == Some(TruncateIdentityOption::Restart) {
-                let owned = self.catalog.objects().filter_map(|object| match &**object {
-                    Object::Sequence(sequence)
-                        if sequence.owned_by.is_some_and(|(owner, _)| owner == table.oid) =>
-                    {
-                        Some((sequence.oid, sequence.start))
-                    }
-                    _ => None,
-                });
-                let owned: Vec<_> = owned.collect();
-                for (sequence, start) in owned {
-                    self.run
-                        .sequences
-                        .set(&*self.run.store, sequence, start, false)
-                        .await?;
+                let owned: Vec<_> = self.catalog.sequences_of(table.oid).cloned().collect();
+                for sequence in owned {
+                    self.restart(sequence, None).await?;
                 }
             }
             self.put(Object::Table(table));

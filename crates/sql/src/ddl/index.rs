@@ -139,7 +139,7 @@ impl Ddl<'_> {
         mut new: Table,
         first: usize,
     ) -> SqlResult<Table> {
-        if !self.is_large(old).await? {
+        if !self.is_large(&new, first).await? {
             self.add_entries(&new, first).await?;
             return Ok(new);
         }
@@ -163,13 +163,24 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    async fn is_large(&self, table: &Table) -> SqlResult<bool> {
+    /// Whether the entries of the indexes from `first` on are too many for the transaction.
+    async fn is_large(&self, table: &Table, first: usize) -> SqlResult<bool> {
+        let env = self.env();
+        let rules = self.binder().rules(table)?;
         let scan = TableScan::all(Arc::new(table.clone()));
-        let mut rows = self.run.scan_online(&scan, self.env());
-        let mut count = 0;
+        let mut rows = self.run.scan_online(&scan, env.clone());
+        let (mut read, mut count, mut bytes) = (0, 0, 0);
         while let Some(batch) = rows.try_next().await? {
-            count += batch.len();
-            if count > MANY_ROWS {
+            read += batch.len();
+            for row in batch {
+                for entry in entries(table, &rules, &row, &env)? {
+                    if entry.index >= first {
+                        count += 1;
+                        bytes += entry.key.len() + entry.value.len();
+                    }
+                }
+            }
+            if read > MANY_ROWS || self.run.txn.may_overflow(count, bytes) {
                 return Ok(true);
             }
         }

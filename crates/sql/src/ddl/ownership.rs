@@ -111,7 +111,11 @@ impl Ddl<'_> {
     /// allows that.
     pub(super) fn owned_relation(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Object>> {
         let (schema, bare) = object_name(name);
-        if let Some(Found::Object(object)) = self.binder().find_relation(schema.as_deref(), &bare)? {
+        let found = match self.binder().find_relation(schema.as_deref(), &bare) {
+            Err(error) if if_exists && error.code == state::INVALID_SCHEMA_NAME => None,
+            found => found?,
+        };
+        if let Some(Found::Object(object)) = found {
             require_owner(self.context, &object)?;
             return Ok(Some((*object).clone()));
         }

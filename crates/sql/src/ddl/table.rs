@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::{self, ColumnOption, CreateTableLikeKind, DataType, GeneratedAs, TableConstraint};
+use sqlparser::ast::{self, ColumnOption, DataType, GeneratedAs, TableConstraint};
 
+use super::like::Like;
 use super::{Ddl, shortened};
 use crate::bind::{Checks, Clause, ident, object_name};
 use crate::catalog::{Column, Identity, Index, IndexColumn, Object, Schema, Table};
@@ -48,6 +49,7 @@ impl Ddl<'_> {
             next_index: 1,
             checks: Vec::new(),
             foreign_keys: Vec::new(),
+            disabled_keys: Vec::new(),
             part_comments: Vec::new(),
             acl: Acl::default(),
             comment: None,
@@ -55,21 +57,16 @@ impl Ddl<'_> {
         if let Some(query) = &create.query {
             return self.create_table_as(table, query, create).await;
         }
-        if let Some(CreateTableLikeKind::Plain(like) | CreateTableLikeKind::Parenthesized(like)) =
-            &create.like
-        {
-            let other = self.binder().table(&like.name)?;
-            self.require(other.oid, Privilege::Select)?;
-            for column in other.visible() {
-                self.require_type(column.ty.oid)?;
-                let mut copy = Column::new(table.next_column, column.name.clone(), column.ty);
-                copy.not_null = column.not_null;
-                table.columns.push(copy);
-                table.next_column += 1;
-            }
+        if create.like.is_some() {
+            let what = "syntax error at or near \"LIKE\"";
+            return Err(SqlError::new(state::SYNTAX_ERROR, what).hint("Write CREATE TABLE new (LIKE old)."));
         }
-        let mut constraints = Vec::new();
+        let (mut constraints, mut copied_keys) = (Vec::new(), 0);
         for definition in &create.columns {
+            if let Some(like) = Like::of(definition) {
+                copied_keys += usize::from(self.add_like(&mut table, &like).await?);
+                continue;
+            }
             let (column, mut own) = self.column(&mut table, definition).await?;
             if table.columns.iter().any(|known| known.name == column.name) {
                 let what = format!("column \"{}\" specified more than once", column.name);
@@ -89,6 +86,7 @@ impl Ddl<'_> {
             .iter()
             .filter(|constraint| is_primary(constraint))
             .count()
+            + copied_keys
             > 1
         {
             let what = format!(
@@ -102,6 +100,7 @@ impl Ddl<'_> {
                 let primary = constraints.remove(place);
                 self.add_constraint(&mut table, &primary).await?;
             }
+            None if copied_keys > 0 => {}
             None => self.add_hidden_key(&mut table).await?,
         }
         // Foreign keys of a table to itself find it in the catalogue.

@@ -189,9 +189,10 @@ impl Ddl<'_> {
         match kind {
             CommentObject::Column => {
                 let mut parts = name.0.clone();
-                let column = parts.pop().map(|part| part.to_string()).unwrap_or_default();
+                let column = object_name(name).1;
+                parts.pop();
                 let table = self.owned_table(&ObjectName(parts))?;
-                let place = self.binder().place(&table, column.trim_matches('"'))?;
+                let place = self.binder().place(&table, &column)?;
                 let mut table = (*table).clone();
                 if let Some(column) = table.columns.get_mut(place) {
                     column.comment = comment;

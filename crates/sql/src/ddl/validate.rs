@@ -190,7 +190,7 @@ impl Ddl<'_> {
             let (mut wanted, mut from) = (Vec::new(), Vec::new());
             for row in &batch {
                 let values = take(row, &referring);
-                if !values.iter().any(Datum::is_null) && seen.insert(format!("{values:?}")) {
+                if !key.is_exempt(&values) && seen.insert(format!("{values:?}")) {
                     wanted.push(values);
                     from.push(take(row, &primary));
                 }

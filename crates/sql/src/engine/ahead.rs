@@ -15,11 +15,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::lock::Mutex;
+use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::Clock;
@@ -28,8 +30,10 @@ use crate::error::state;
 use crate::store::{Begin, Hop, Pages, Scan, Store, Transaction};
 use crate::{SqlError, SqlResult};
 
-/// How many writes are committed at once.
-const CHUNK: usize = 4_000;
+/// Rows are committed when they have so many keys or bytes. With one more, they must still fit into
+/// a transaction.
+const CHUNK: usize = MAX_TXN_KEYS * 2 / 5;
+const CHUNK_BYTES: usize = MAX_TXN_BYTES * 2 / 5;
 /// How long a load may take: 23 hours.
 const MAX_MICROS: i64 = 82_800_000_000;
 /// When its rows are deleted unless something keeps them. The clocks of processes may differ, so
@@ -46,6 +50,9 @@ pub(super) struct Ahead {
     store: Arc<dyn Store>,
     clock: Clock,
     state: Mutex<State>,
+    /// The writes of `main`, and their bytes.
+    main_count: AtomicUsize,
+    main_bytes: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -55,8 +62,9 @@ struct State {
     /// When the first number was taken.
     began: Option<i64>,
     writing: Option<Box<dyn Transaction>>,
-    /// The writes of `writing`.
+    /// The writes of `writing`, and their bytes.
     count: usize,
+    bytes: usize,
     /// Sees all writes that were committed.
     reading: Option<Arc<dyn Transaction>>,
     /// All writes so far.
@@ -82,7 +90,14 @@ impl Ahead {
             store,
             clock,
             state: Mutex::default(),
+            main_count: AtomicUsize::new(0),
+            main_bytes: AtomicUsize::new(0),
         }
+    }
+
+    fn count_write(&self, bytes: usize) {
+        self.main_count.fetch_add(1, Relaxed);
+        self.main_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// The number of the key's rows if they are committed ahead.
@@ -126,6 +141,7 @@ impl Ahead {
             Some(writing) => writing,
             None => self.store.begin(Begin::default()).await?,
         };
+        state.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
         match value {
             Some(value) => writing.put(key, value).await?,
             None => writing.delete(key).await?,
@@ -133,7 +149,7 @@ impl Ahead {
         state.writing = Some(writing);
         state.count += 1;
         state.total += 1;
-        if state.count >= CHUNK {
+        if state.count >= CHUNK || state.bytes >= CHUNK_BYTES {
             state.flush().await?;
         }
         Ok(())
@@ -204,7 +220,7 @@ impl State {
     /// Commits what was written.
     async fn flush(&mut self) -> SqlResult<()> {
         if let Some(writing) = self.writing.take() {
-            self.count = 0;
+            (self.count, self.bytes) = (0, 0);
             self.reading = None;
             // True until the commit has succeeded, also if its caller gives up.
             let was_incomplete = std::mem::replace(&mut self.is_incomplete, true);
@@ -276,6 +292,7 @@ impl Transaction for Ahead {
                 }
                 self.main.delete(keys::kept(storage)).await?;
             }
+            self.count_write(key.len() + value.len());
             self.main.put(key, value).await
         }
         .boxed()
@@ -285,7 +302,10 @@ impl Transaction for Ahead {
         async move {
             match self.ahead_of(&key).await {
                 Some(storage) => self.write(storage, key, None).await,
-                None => self.main.delete(key).await,
+                None => {
+                    self.count_write(key.len());
+                    self.main.delete(key).await
+                }
             }
         }
         .boxed()
@@ -317,6 +337,11 @@ impl Transaction for Ahead {
 
     fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
         self.main.count(start, end)
+    }
+
+    fn may_overflow(&self, count: usize, bytes: usize) -> bool {
+        self.main_count.load(Relaxed) + count >= MAX_TXN_KEYS * 4 / 5
+            || self.main_bytes.load(Relaxed) + bytes >= MAX_TXN_BYTES * 4 / 5
     }
 
     fn token(&self) -> Option<String> {

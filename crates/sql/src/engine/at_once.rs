@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use meridian_types::mutation::{Rule, is_broken};
 use sqlparser::ast;
@@ -17,11 +18,13 @@ use super::client::EngineSession;
 use super::portal::OpenPortal;
 use super::statement::Kind;
 use super::transaction::Checksum;
+use crate::bind::Binder;
 use crate::catalog::{Catalog, is_current, keys};
 use crate::execute::point;
 use crate::expr::Env;
 use crate::plan::Plan;
 use crate::session::{Execution, Prepared};
+use crate::system::describe::named_relations;
 use crate::{Datum, SqlResult};
 
 impl EngineSession {
@@ -38,6 +41,23 @@ impl EngineSession {
         };
         let reads = point::first_keys(&plan, &env).unwrap_or_default();
         Some(Expected { reads, checks })
+    }
+
+    /// The epochs of the sequences that an INSERT into this table will probably read.
+    pub(super) fn expected_epochs(&self, table: &ast::ObjectName) -> Vec<Bytes> {
+        let catalog = self.engine.known_catalog();
+        let path = self.search_path(&catalog);
+        let Ok(table) = Binder::new(&catalog, &self.context, &path, "", Vec::new()).table(table) else {
+            return Vec::new();
+        };
+        let defaults = table
+            .columns
+            .iter()
+            .filter_map(|column| column.default.as_deref());
+        defaults
+            .flat_map(named_relations)
+            .map(keys::sequence_epoch)
+            .collect()
     }
 
     /// `None` stands for all errors, because with an old catalogue they may be wrong.

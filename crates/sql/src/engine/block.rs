@@ -154,8 +154,6 @@ impl EngineSession {
             return Ok(());
         };
         open.txn.rollback_to(savepoint.id.clone()).await?;
-        self.engine
-            .forget_sequences_since(&savepoint.catalog, &open.catalog);
         open.catalog = savepoint.catalog.clone();
         // An older portal may still return rows that it has read ahead and locked since.
         let has_older = self.portals.range(..savepoint.next_portal).next().is_some();

@@ -256,9 +256,7 @@ impl EngineSession {
         }
         self.local.clear();
         self.become_idle();
-        self.open
-            .take()
-            .inspect(|open| self.engine.forget_sequences(open))
+        self.open.take()
     }
 
     /// Forgets what belonged to the transaction that has ended.

@@ -125,6 +125,10 @@ impl Engine {
             if checked.is_ok() && !open.changes.is_empty() {
                 checked = Box::pin(open.check_removals(context)).await;
             }
+            let pending = &open.pending_sequences;
+            if checked.is_ok() {
+                checked = pending.publish(&*open.txn, &open.before, &open.catalog).await;
+            }
             if let Err(error) = checked {
                 open.txn.rollback().await;
                 return Err(error);
@@ -132,6 +136,11 @@ impl Engine {
             let conflict = match super::audit::recorded(context, &open.changes, open.txn.commit()).await {
                 Ok(()) => {
                     self.learn(&open.catalog);
+                    if !Arc::ptr_eq(&open.before, &open.catalog) {
+                        let settled =
+                            pending.settle(&self.sequences, &*self.store, &open.before, &open.catalog);
+                        Box::pin(settled).await;
+                    }
                     return Ok(());
                 }
                 Err(error) if error.code == state::SERIALIZATION_FAILURE => error,

@@ -1,18 +1,22 @@
 //! COPY.
 
+mod charset;
+mod fields;
 mod format;
 mod input;
+mod lines;
 mod output;
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use sqlparser::ast::{self, CopyLegacyOption, CopyOption, CopySource, CopyTarget};
+use sqlparser::ast::{self, CopySource, CopyTarget};
 
-use self::format::{Format, FormatKind, SIGNATURE};
+use self::format::{Columns, Format, FormatKind, Header, SIGNATURE};
 pub(super) use self::input::CopyIn;
 use self::input::CopyTable;
+use self::lines::Lines;
 pub(super) use self::output::CopyOut;
 use super::client::EngineSession;
 use super::loaded::Loaded;
@@ -24,13 +28,45 @@ use crate::expr::Env;
 use crate::plan::Plan;
 use crate::privileges::Privilege;
 use crate::session::{CopyFormat, Execution, Portal};
+use crate::syntax::CopyClauses;
 use crate::types::{binary, text};
 use crate::{SqlError, SqlResult, Type};
+
+/// Rows are written when their data has so many bytes, however few they are.
+const BATCH_BYTES: usize = 2 << 20;
 
 /// The table of a load if its transaction can run again although the data was sent once: nothing
 /// else was lost before, and the rows need no other table.
 fn repeatable(ahead: Option<Arc<Table>>, was_replayable: bool) -> Option<Arc<Table>> {
     ahead.filter(|table| was_replayable && table.foreign_keys.is_empty())
+}
+
+/// The places of the columns that COPY reads or writes.
+fn places(binder: &Binder<'_>, table: &Table, names: &[ast::Ident]) -> SqlResult<Vec<usize>> {
+    if names.is_empty() {
+        let all = table.columns.iter().enumerate();
+        let stored = all.filter(|(_, column)| !column.is_hidden && column.generated.is_none());
+        return Ok(stored.map(|(place, _)| place).collect());
+    }
+    let mut places = Vec::new();
+    for name in names.iter().map(ident) {
+        let place = binder.place(table, &name)?;
+        if table
+            .columns
+            .get(place)
+            .is_some_and(|column| column.generated.is_some())
+        {
+            let what = format!("column \"{name}\" is a generated column");
+            return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what)
+                .detail("Generated columns cannot be used in COPY."));
+        }
+        if places.contains(&place) {
+            let what = format!("column \"{name}\" specified more than once");
+            return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
+        }
+        places.push(place);
+    }
+    Ok(places)
 }
 
 impl EngineSession {
@@ -39,15 +75,13 @@ impl EngineSession {
         source: &CopySource,
         to: bool,
         target: &CopyTarget,
-        options: &[CopyOption],
-        legacy: &[CopyLegacyOption],
+        clauses: &CopyClauses,
         statement: &str,
     ) -> SqlResult<Execution> {
         if !matches!(target, CopyTarget::Stdin | CopyTarget::Stdout) {
             return Err(SqlError::unsupported("COPY with a file of the server")
                 .hint("Use COPY FROM STDIN or COPY TO STDOUT. psql's \\copy command also works for files."));
         }
-        let format = Format::new(options, legacy)?;
         if !to {
             self.read_ahead().await;
         }
@@ -65,7 +99,7 @@ impl EngineSession {
             params: Arc::new([]),
             outer: Vec::new(),
         });
-        let mut target = None;
+        let (mut target, mut known) = (None, Vec::new());
         let (plan, columns, name) = match source {
             CopySource::Query(query) => {
                 let bound = binder.query(query)?;
@@ -80,16 +114,8 @@ impl EngineSession {
                 let table = binder.table(table_name)?;
                 let privilege = if to { Privilege::Select } else { Privilege::Insert };
                 binder.require(table.oid, privilege)?;
-                let mut places = Vec::new();
-                for column in columns {
-                    places.push(binder.place(&table, &ident(column))?);
-                }
-                if places.is_empty() {
-                    let visible = table.columns.iter().enumerate();
-                    let visible =
-                        visible.filter(|(_, column)| !column.is_hidden && column.generated.is_none());
-                    places.extend(visible.map(|(place, _)| place));
-                }
+                let places = places(&binder, &table, columns)?;
+                known.extend(table.visible().map(|column| column.name.clone()));
                 let described = places.iter().filter_map(|place| table.columns.get(*place));
                 let described: Vec<_> = described.map(|column| (column.name.clone(), column.ty)).collect();
                 let plan = match to {
@@ -101,13 +127,18 @@ impl EngineSession {
                         let scan = Plan::Scan(crate::plan::TableScan::all(table.clone()));
                         Plan::Project(Box::new(scan), exprs)
                     }
-                    false => binder.copy_into(&table, &places)?,
+                    false => binder.copy_into(&table, &places, clauses.filter.as_deref())?,
                 };
-                target = (!to && ahead.is_none()).then(|| (table_name.clone(), places));
+                target = (!to && ahead.is_none()).then(|| (table_name.clone(), places, table.indexes.len()));
                 (plan, described, table.name.clone())
             }
         };
         let (names, types): (Vec<String>, Vec<Type>) = columns.into_iter().unzip();
+        let columns = Columns {
+            copied: &names,
+            known: &known,
+        };
+        let format = Format::new(&clauses.options, to, &columns)?;
         let described = CopyFormat {
             is_binary: format.kind == FormatKind::Binary,
             columns: types.len(),
@@ -144,21 +175,25 @@ impl EngineSession {
             );
             return Ok(Execution::CopyOut(described, Portal(portal)));
         }
+        run.begin_postponing();
         self.copy = Some(CopyIn {
             format,
             types,
             names,
             table: name,
             buffer: Vec::new(),
-            searched: (0, false),
+            lines: Lines::default(),
             rows: Vec::new(),
+            bytes: 0,
             line: 0,
             count: 0,
             has_begun: false,
             has_ended: false,
-            target: target.map(|(name, places)| CopyTable {
+            target: target.map(|(name, places, indexes)| CopyTable {
                 name,
                 places,
+                filter: clauses.filter.clone(),
+                indexes,
                 was_replayable,
             }),
             ahead: repeatable(ahead, was_replayable),
@@ -193,8 +228,11 @@ impl EngineSession {
         let context = self.context.clone();
         let catalog = self.transaction().await?.catalog.clone();
         let path = self.search_path(&catalog);
-        let plan =
-            Binder::new(&catalog, &context, &path, "", Vec::new()).copy_into(&table, &target.places)?;
+        let plan = Binder::new(&catalog, &context, &path, "", Vec::new()).copy_into(
+            &table,
+            &target.places,
+            target.filter.as_deref(),
+        )?;
         if let Some(copy) = &mut self.copy {
             copy.plan = Arc::new(plan);
             copy.env = Arc::new(Env {
@@ -206,35 +244,42 @@ impl EngineSession {
         Ok(())
     }
 
-    pub(super) async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
-        let copy = self
-            .copy
-            .as_mut()
-            .ok_or_else(|| SqlError::new(state::PROTOCOL_VIOLATION, "no COPY is running"))?;
-        copy.buffer.extend_from_slice(&data);
-        copy.read(false)?;
-        if copy.rows.len() >= self.engine.options.load_rows {
+    /// Reads data, and writes the rows if there are enough.
+    async fn copy_read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
+        let copy = self.copy.as_mut().ok_or_else(no_copy)?;
+        copy.read(data, is_last)?;
+        let indexes = copy.target.as_ref().map_or(0, |target| target.indexes);
+        let is_large = copy.rows.len() >= self.engine.options.load_rows
+            || copy.bytes >= BATCH_BYTES
+            || indexes > 0
+                && copy
+                    .run
+                    .txn
+                    .may_overflow(copy.rows.len() * indexes, copy.bytes * indexes);
+        if is_large {
             self.enlarge_copy().await?;
-            if let Some(copy) = &mut self.copy {
-                copy.write().await?;
-            }
         }
-        Ok(())
+        match &mut self.copy {
+            Some(copy) if is_large || is_last => copy.write().await,
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
+        self.copy_read(&data, false).await
     }
 
     pub(super) async fn copy_finish(&mut self, failure: Option<String>) -> SqlResult<String> {
-        let mut copy = self
-            .copy
-            .take()
-            .ok_or_else(|| SqlError::new(state::PROTOCOL_VIOLATION, "no COPY is running"))?;
-        if let Some(why) = failure {
-            return Err(SqlError::new(
+        let read = match failure {
+            Some(why) => Err(SqlError::new(
                 state::QUERY_CANCELED,
                 format!("COPY from stdin failed: {why}"),
-            ));
-        }
-        copy.read(true)?;
-        copy.write().await?;
+            )),
+            None => self.copy_read(&[], true).await,
+        };
+        let copy = self.copy.take().ok_or_else(no_copy)?;
+        read?;
+        copy.run.check(copy.run.end_postponing(), &copy.env).await?;
         self.keep_loaded(&copy).await;
         Ok(format!("COPY {}", copy.count))
     }
@@ -245,10 +290,7 @@ impl EngineSession {
         let (Some(table), Some(open)) = (&copy.ahead, &mut self.open) else {
             return;
         };
-        let takes_numbers = {
-            let taken = copy.run.taken.lock().unwrap_or_else(PoisonError::into_inner);
-            !taken.1.is_empty()
-        };
+        let takes_numbers = !copy.run.sequence_calls().made.is_empty();
         if let Some(writes) = open.ahead.writes(table.storage).await
             && !takes_numbers
         {
@@ -272,9 +314,9 @@ impl EngineSession {
             copy.has_begun = true;
             match copy.format.kind {
                 FormatKind::Binary => out.push(Bytes::from([SIGNATURE, &[0; 8]].concat())),
-                _ if copy.format.has_header => {
+                _ if copy.format.header != Header::Absent => {
                     let names: Vec<Option<String>> = copy.names.iter().cloned().map(Some).collect();
-                    out.push(copy.line(&names));
+                    out.push(copy.line(&names, true)?);
                 }
                 _ => {}
             }
@@ -315,8 +357,12 @@ impl EngineSession {
                 })
             });
             let fields: Vec<Option<String>> = shown.collect();
-            out.push(copy.line(&fields));
+            out.push(copy.line(&fields, false)?);
         }
         Ok((out, None))
     }
+}
+
+fn no_copy() -> SqlError {
+    SqlError::new(state::PROTOCOL_VIOLATION, "no COPY is running")
 }

@@ -171,6 +171,17 @@ impl EngineSession {
                 self.wants_block("SET TRANSACTION");
                 self.transaction_modes(modes)
             }
+            // Dumps with --disable-triggers ask for the user that the session has anyway.
+            Set::SetSessionAuthorization(set)
+                if match &set.kind {
+                    ast::SetSessionAuthorizationParamKind::Default => true,
+                    ast::SetSessionAuthorizationParamKind::User(name) => {
+                        crate::bind::ident(name) == self.context.user
+                    }
+                } =>
+            {
+                Ok(())
+            }
             Set::SetRole { .. } | Set::SetSessionAuthorization(_) => {
                 Err(SqlError::unsupported("changing the user of a session").hint("Log in as the other user."))
             }

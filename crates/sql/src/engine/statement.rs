@@ -1,6 +1,6 @@
 //! Runs statements: queries and changes of rows as plans, the others as changes of the catalogue.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use futures::TryStreamExt;
 use sqlparser::ast;
@@ -16,7 +16,7 @@ use crate::bind::Binder;
 use crate::catalog::{Catalog, keys};
 use crate::ddl::{Ddl, Done};
 use crate::error::state;
-use crate::execute::{Rows, Run, produce};
+use crate::execute::{Rows, Run, SequenceCall, produce};
 use crate::expr::Env;
 use crate::plan::Plan;
 use crate::session::{Execution, Prepared, Statement, TransactionStatus};
@@ -101,6 +101,13 @@ impl EngineSession {
         if let ast::Statement::Lock(_) = tree {
             return Box::pin(self.lock_table(&prepared)).await;
         }
+        if let ast::Statement::Copy {
+            source, to, target, ..
+        } = tree
+            && let Some(Extension::Copy(clauses)) = &statement.extension
+        {
+            return Box::pin(self.copy_statement(source, *to, target, clauses, &statement.text)).await;
+        }
         if !is_planned(tree) {
             // Boxed, because every query would otherwise allocate and move their large futures.
             return match Box::pin(self.utility(tree, &statement.text, &params)).await? {
@@ -119,11 +126,15 @@ impl EngineSession {
         }
         // Only a load may need them again.
         let again = loaded_table(tree).map(|_| params.clone());
-        match (self.run_planned(&prepared, tree, params, false).await, again) {
+        let mut taken = Vec::new();
+        match (
+            self.run_planned(&prepared, tree, params, false, &mut taken).await,
+            again,
+        ) {
             // Too many rows, unless they can be committed ahead.
             (Err(error), Some(params)) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
                 match Box::pin(self.begin_load(tree)).await? {
-                    true => self.run_planned(&prepared, tree, params, true).await,
+                    true => self.run_planned(&prepared, tree, params, true, &mut taken).await,
                     false => Err(error),
                 }
             }
@@ -163,15 +174,21 @@ impl EngineSession {
         Ok(is_ahead)
     }
 
+    /// `taken`: the values of sequences from a run that has failed, before and after this one.
     async fn run_planned(
         &mut self,
         prepared: &Arc<Prepared>,
         tree: &ast::Statement,
         params: Vec<Datum>,
         is_load: bool,
+        taken: &mut Vec<SequenceCall>,
     ) -> SqlResult<Execution> {
+        let has_fresh_snapshot = self.open.is_none() && !self.begin.serializable;
         if self.open.is_none() {
-            let expected = self.expected(prepared, &params).unwrap_or_default();
+            let mut expected = self.expected(prepared, &params).unwrap_or_default();
+            if let Some(table) = loaded_table(tree).filter(|_| has_fresh_snapshot) {
+                expected.reads.extend(self.expected_epochs(table));
+            }
             Box::pin(self.begin_transaction(expected)).await?;
         }
         let catalog = self.transaction().await?.catalog.clone();
@@ -186,7 +203,8 @@ impl EngineSession {
         let engine = self.engine.clone();
         let sequences = self.sequences.clone();
         let open = self.transaction().await?;
-        let run = engine.run(open, &sequences, Vec::new());
+        let run = engine.run(open, &sequences, std::mem::take(taken));
+        run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot;
         let step = Step {
             prepared: prepared.clone(),
             plan: Some((Arc::downgrade(&plan), Arc::downgrade(&catalog))),
@@ -197,15 +215,13 @@ impl EngineSession {
             checksum: 0,
             is_load,
         };
-        let outcome = start_plan(&run, plan, open.catalog.clone(), &params, &context, tree).await?;
-        let affected = usize::try_from(run.affected.load(std::sync::atomic::Ordering::Relaxed));
-        if !is_load
-            && loaded_table(tree).is_some()
-            && affected.is_ok_and(|rows| rows >= engine.options.load_rows)
-        {
+        let mut outcome = start_plan(&run, plan, open.catalog.clone(), &params, &context, tree).await;
+        if outcome.is_ok() && !is_load && loaded_table(tree).is_some() && open.txn.may_overflow(0, 0) {
             // Reports now if there were too many writes, while the statement can still run again.
-            open.txn.get(vec![keys::catalog_version()], false).await?;
+            let written = open.txn.get(vec![keys::catalog_version()], false).await;
+            outcome = written.and(outcome);
         }
+        let outcome = outcome.inspect_err(|_| *taken = std::mem::take(&mut run.sequence_calls().made))?;
         self.apply_requested_settings()?;
         match outcome {
             Outcome::Done(tag) => {
@@ -317,9 +333,8 @@ impl EngineSession {
     pub(super) fn complete(&mut self, place: usize, checksum: u64, run: &Run) {
         let steps = self.open.as_mut().map(|open| &mut open.steps);
         if let Some(step) = steps.and_then(|steps| steps.get_mut(place)) {
-            let mut taken = run.taken.lock().unwrap_or_else(PoisonError::into_inner);
             step.checksum = checksum;
-            step.taken.append(&mut taken.1);
+            step.taken.append(&mut run.sequence_calls().made);
         }
     }
 

@@ -20,9 +20,12 @@ use super::loaded::Loaded;
 use super::statement::{Outcome, load_ahead};
 use super::subtransactions::Subtransactions;
 use crate::catalog::keys::AdvisoryLock;
-use crate::catalog::{self, Catalog, Object};
+use crate::catalog::{self, Catalog};
 use crate::error::state;
-use crate::execute::{Locks, Memory, PendingCheck, Run, SequenceState, SessionLocks};
+use crate::execute::{
+    Locks, Memory, PendingCheck, PendingSequences, Run, SequenceCall, SequenceCalls, SequenceState,
+    SessionLocks,
+};
 use crate::expr::Env;
 use crate::plan::Plan;
 use crate::session::Prepared;
@@ -40,7 +43,7 @@ pub(super) struct Step {
     pub(super) context: Arc<Context>,
     pub(super) search_path: Arc<[Oid]>,
     /// The values that sequences have returned.
-    pub(super) taken: Vec<i64>,
+    pub(super) taken: Vec<SequenceCall>,
     /// Of the tag and all rows.
     pub(super) checksum: u64,
     /// Its rows were committed ahead.
@@ -82,6 +85,7 @@ pub(super) struct Open {
     pub(super) locks: Arc<SessionLocks>,
     /// Those that it held when the transaction began.
     pub(super) locked: Vec<AdvisoryLock>,
+    pub(super) pending_sequences: Arc<PendingSequences>,
     /// What `currval` and `lastval` knew before its first statement.
     sequences_before: OnceLock<SequenceState>,
 }
@@ -134,33 +138,19 @@ impl Engine {
             ending: Vec::new(),
             locks: locks.clone(),
             locked,
+            pending_sequences: Arc::default(),
             sequences_before: OnceLock::new(),
         })
     }
 
-    /// Forgets the values of sequences that a transaction has created in vain: others get their
-    /// numbers.
-    pub(super) fn forget_sequences(&self, open: &Open) {
-        self.forget_sequences_since(&open.before, &open.catalog);
-    }
-
-    /// The same for those that were created between two catalogues.
-    pub(super) fn forget_sequences_since(&self, before: &Arc<Catalog>, after: &Arc<Catalog>) {
-        if Arc::ptr_eq(before, after) {
-            return;
-        }
-        for object in after.objects() {
-            if let Object::Sequence(sequence) = &**object
-                && before.object(sequence.oid).is_none()
-            {
-                self.sequences.forget(sequence.oid);
-            }
-        }
-    }
-
     /// What a statement of the transaction shares. `taken`: values for sequences from an earlier
     /// run.
-    pub(super) fn run(&self, open: &Open, state: &Arc<Mutex<SequenceState>>, taken: Vec<i64>) -> Arc<Run> {
+    pub(super) fn run(
+        &self,
+        open: &Open,
+        state: &Arc<Mutex<SequenceState>>,
+        taken: Vec<SequenceCall>,
+    ) -> Arc<Run> {
         open.sequences_before
             .get_or_init(|| state.lock().unwrap_or_else(PoisonError::into_inner).clone());
         Arc::new(Run {
@@ -168,8 +158,10 @@ impl Engine {
             store: self.store.clone(),
             sequences: self.sequences.clone(),
             sequence_state: state.clone(),
-            taken: Mutex::new((taken.into(), Vec::new())),
+            pending_sequences: open.pending_sequences.clone(),
+            taken: Mutex::new(SequenceCalls::after(taken)),
             deferred: open.deferred.clone(),
+            postponed: Mutex::default(),
             constraints: open.constraints.clone(),
             written_tables: open.written_tables.clone(),
             kept_tables: open.kept_tables.clone(),
@@ -182,7 +174,6 @@ impl Engine {
             locks: open.locks.clone(),
             clock: self.clock.clone(),
             is_repeated: false,
-            has_set_sequences: false,
             measures: None,
         })
     }
@@ -254,9 +245,6 @@ impl Engine {
             let mut run = self.run(&open, &rewound, step.taken.clone());
             if let Some(run) = Arc::get_mut(&mut run) {
                 run.is_repeated = true;
-                // A change of the schema may create or restart a sequence.
-                run.has_set_sequences =
-                    old.catalog.version == old.before.version && open.catalog.version == old.before.version;
             }
             let result = self.start(&mut open, run.clone(), step).await;
             let outcome = match result {

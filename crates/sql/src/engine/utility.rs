@@ -169,17 +169,6 @@ impl EngineSession {
                 let rows = self.explain(statement, text, params, &types, options).await?;
                 Ok(Some(self.rows(rows, "EXPLAIN")))
             }
-            Tree::Copy {
-                source,
-                to,
-                target,
-                options,
-                legacy_options,
-                ..
-            } => self
-                .copy_statement(source, *to, target, options, legacy_options, text)
-                .await
-                .map(Some),
             // Nothing is listened to.
             Tree::UNLISTEN { .. } => done("UNLISTEN"),
             Tree::Analyze(_) => done("ANALYZE"),

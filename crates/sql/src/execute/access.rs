@@ -31,6 +31,14 @@ pub(super) fn check_privilege(function: &str, sequence: Option<&Object>, env: &E
     }
 }
 
+/// Whether `pg_sequences` shows the user the last value.
+pub(super) fn may_read_sequence(sequence: Option<&Object>, env: &Env) -> bool {
+    let context = &env.context;
+    let has =
+        |privilege| sequence.is_some_and(|object| may(&context.roles, &context.user, object, privilege));
+    context.roles.is_open() || has(Privilege::Usage) || has(Privilege::Select)
+}
+
 /// Whether the sequence is that of an identity column which the user may write.
 fn fills_identity(sequence: &Object, env: &Env) -> bool {
     let Object::Sequence(sequence) = sequence else {

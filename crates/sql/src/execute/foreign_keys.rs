@@ -89,7 +89,7 @@ impl Writer<'_> {
             let places = places(&self.table, &key.columns);
             let new = values(row, &places);
             let is_unchanged = old.is_some_and(|old| is_same(&values(old, &places), &new));
-            if is_unchanged || new.iter().any(Datum::is_null) {
+            if is_unchanged || key.is_exempt(&new) || self.table.disabled_keys.contains(&key.oid) {
                 continue;
             }
             self.checks.push(PendingCheck::Parent {
@@ -144,7 +144,7 @@ impl Writer<'_> {
         action: Action,
     ) -> SqlResult<()> {
         let gone_values = gone.iter().filter(|values| !values.iter().any(Datum::is_null));
-        if gone_values.clone().next().is_none() {
+        if gone_values.clone().next().is_none() || self.table.disabled_keys.contains(&key.oid) {
             return Ok(());
         }
         if action == Action::NoAction || action == Action::Restrict {
@@ -247,7 +247,7 @@ impl Writer<'_> {
                 _ => now.push(check),
             }
         }
-        self.run.check(now, &self.env).await
+        self.run.check(self.run.postpone(now), &self.env).await
     }
 }
 
@@ -262,7 +262,7 @@ impl Run {
     /// Checks foreign keys.
     pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
         let mut seen = HashSet::new();
-        for check in checks {
+        for check in self.check_in_bulk(checks, env).await? {
             let (table, oid) = check.key();
             // Tables and constraints may have been dropped since.
             let Some(child) = env.catalog.table(table) else {
@@ -291,6 +291,10 @@ impl Run {
                         "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
                         child.name, key.name
                     );
+                    if wanted.iter().any(Datum::is_null) {
+                        let detail = "MATCH FULL does not allow mixing of null and nonnull key values.";
+                        return Err(violation(what, detail.to_owned(), child, key, env));
+                    }
                     let detail = format!(
                         "{} is not present in table \"{}\".",
                         named(child, &key.columns, &wanted, env),
@@ -399,6 +403,9 @@ fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Optio
         let what = format!("no unique index for the foreign key {}", key.name);
         return Err(SqlError::internal(what));
     };
+    if wanted.iter().any(Datum::is_null) {
+        return Ok(None);
+    }
     let mut ordered = Vec::new();
     for part in &index.columns {
         let at = key.to_columns.iter().position(|id| *id == part.column);

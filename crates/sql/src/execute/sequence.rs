@@ -1,35 +1,35 @@
-//! Sequences. Their values are taken outside of the transaction, so that writers do not wait for
-//! each other, and a process takes many at once, because each time costs a commit.
+//! Sequences. Their values are taken outside of the transaction, so that writers do not conflict.
+//!
+//! A process hands out values from a block that it has reserved. `setval` and `ALTER SEQUENCE` in
+//! any process make all blocks void, so each statement first reads the version of its sequence.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `position` | which values follow |
+//! | `record` | the stored state |
+//! | `blocks` | the values that this process has reserved |
+//! | `pending` | what an open transaction has created, restarted or altered |
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+mod blocks;
+mod pending;
+mod position;
+mod record;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{MutexGuard, PoisonError};
 
+pub use self::blocks::Sequences;
+use self::blocks::Version;
+use self::pending::Pending;
+pub use self::pending::PendingSequences;
+use self::position::Position;
+use self::record::{Record, dropped};
 use super::Run;
-use super::access::check_privilege;
-use crate::catalog::{Object, Sequence, keys};
+use super::access::{check_privilege, may_read_sequence};
+use crate::catalog::{Object, Sequence};
 use crate::error::state;
 use crate::expr::Env;
-use crate::store::{Begin, Store};
 use crate::{Datum, Oid, SqlError, SqlResult};
-
-/// How many values a process takes at once.
-const BLOCK: i64 = 64;
-/// How often a process tries to take values if others do the same.
-const ATTEMPTS: usize = 100;
-
-/// The values that a process has taken.
-#[derive(Debug, Default)]
-pub struct Sequences {
-    blocks: Mutex<HashMap<Oid, Arc<futures::lock::Mutex<Block>>>>,
-}
-
-#[derive(Debug, Default)]
-struct Block {
-    next: i64,
-    left: i64,
-}
 
 /// The values that a session has seen.
 #[derive(Clone, Debug, Default)]
@@ -38,195 +38,154 @@ pub struct SequenceState {
     last: Option<Oid>,
 }
 
-impl Sequences {
-    fn block(&self, oid: Oid) -> Arc<futures::lock::Mutex<Block>> {
-        self.blocks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(oid)
-            .or_default()
-            .clone()
-    }
+/// A call of `nextval` or `setval`, with its result.
+#[derive(Clone, Copy, Debug)]
+pub struct SequenceCall(Callee, i64);
 
-    async fn next(&self, store: &dyn Store, sequence: &Sequence) -> SqlResult<i64> {
-        let block = self.block(sequence.oid);
-        let mut block = block.lock().await;
-        if block.left == 0 {
-            *block = take(store, sequence).await?;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Callee {
+    sequence: Oid,
+    generation: u32,
+    is_setval: bool,
+}
+
+/// What a statement has done with sequences.
+#[derive(Debug, Default)]
+pub struct SequenceCalls {
+    /// The results of an earlier run of the statement. They count as long as the sequence has the
+    /// same generation: after a restart, it would hand them out again.
+    earlier: BTreeMap<Callee, VecDeque<i64>>,
+    /// The calls of this run.
+    pub(crate) made: Vec<SequenceCall>,
+    versions: BTreeMap<Oid, Version>,
+    /// The snapshot was taken for this statement, and reading it adds no check to the commit. So
+    /// versions can come from it, which usually saves a call to the store.
+    pub(crate) has_fresh_snapshot: bool,
+}
+
+impl SequenceCalls {
+    /// For a statement that has made these calls in an earlier run.
+    pub(crate) fn after(earlier: Vec<SequenceCall>) -> Self {
+        let mut calls = Self::default();
+        for SequenceCall(callee, value) in earlier {
+            calls.earlier.entry(callee).or_default().push_back(value);
         }
-        let value = block.next;
-        block.left -= 1;
-        block.next = value.saturating_add(sequence.increment);
-        Ok(value)
+        calls
     }
 
-    /// Forgets the values that were taken for a sequence that does not exist.
-    pub(crate) fn forget(&self, oid: Oid) {
-        let mut blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
-        blocks.remove(&oid);
-    }
-
-    /// Prepares a new sequence. Its number may have belonged to one whose transaction did not
-    /// commit.
-    pub(crate) async fn clear(&self, store: &dyn Store, oid: Oid) -> SqlResult<()> {
-        self.forget(oid);
-        let txn = store.begin(Begin::default()).await?;
-        let found = txn.get(vec![keys::sequence(oid)], false).await?;
-        if found.iter().any(Option::is_some) {
-            txn.delete(keys::sequence(oid)).await?;
-            return txn.commit().await;
-        }
-        txn.rollback().await;
-        Ok(())
-    }
-
-    /// The last value, and whether the next one follows it instead of being the same.
-    async fn state(&self, store: &dyn Store, sequence: &Sequence) -> SqlResult<(i64, bool)> {
-        let block = self.block(sequence.oid);
-        let block = block.lock().await;
-        if block.left > 0 {
-            return Ok((block.next.saturating_sub(sequence.increment), true));
-        }
-        let txn = store.begin(Begin::default()).await?;
-        let found = txn.get(vec![keys::sequence(sequence.oid)], false).await?;
-        txn.rollback().await;
-        let found = found.into_iter().next().flatten();
-        found.map_or(Ok((sequence.start, false)), |bytes| read(&bytes))
-    }
-
-    /// Gives back the values that were taken and not used.
-    pub(crate) async fn give_back(&self, store: &dyn Store, sequence: &Sequence) -> SqlResult<()> {
-        let block = self.block(sequence.oid);
-        let mut block = block.lock().await;
-        if block.left == 0 {
-            return Ok(());
-        }
-        let last = block.next.saturating_sub(sequence.increment);
-        *block = Block::default();
-        change(store, sequence.oid, |_| Ok(((last, true), ()))).await
-    }
-
-    /// Sets the last value. `is_called`: the next one follows it.
-    pub(crate) async fn set(
-        &self,
-        store: &dyn Store,
-        oid: Oid,
-        value: i64,
-        is_called: bool,
-    ) -> SqlResult<()> {
-        let block = self.block(oid);
-        let mut block = block.lock().await;
-        *block = Block::default();
-        change(store, oid, |_| Ok(((value, is_called), ()))).await
+    fn repeat(&mut self, callee: Callee) -> Option<i64> {
+        self.earlier.get_mut(&callee)?.pop_front()
     }
 }
 
-/// Takes the next values.
-async fn take(store: &dyn Store, sequence: &Sequence) -> SqlResult<Block> {
-    let step = sequence.increment;
-    change(store, sequence.oid, |known| {
-        let first = match known {
-            None => sequence.start,
-            Some((last, false)) => last,
-            Some((last, true)) => match last
-                .checked_add(step)
-                .filter(|next| (sequence.min..=sequence.max).contains(next))
-            {
-                Some(next) => next,
-                None if sequence.cycles => {
-                    if step > 0 {
-                        sequence.min
-                    } else {
-                        sequence.max
-                    }
-                }
-                None => {
-                    let (which, value) = if step > 0 {
-                        ("maximum", sequence.max)
-                    } else {
-                        ("minimum", sequence.min)
-                    };
-                    let what = format!(
-                        "nextval: reached {which} value of sequence \"{}\" ({value})",
-                        sequence.name
-                    );
-                    return Err(SqlError::new("2200H", what));
-                }
-            },
-        };
-        let end = if step > 0 { sequence.max } else { sequence.min };
-        let possible = (i128::from(end) - i128::from(first)) / i128::from(step) + 1;
-        let count = i64::try_from(possible)
-            .unwrap_or(i64::MAX)
-            .min(BLOCK.max(sequence.cache))
-            .max(1);
-        let last = first + (count - 1) * step;
-        Ok((
-            (last, true),
-            Block {
-                next: first,
-                left: count,
-            },
-        ))
-    })
-    .await
-}
-
-/// Changes the stored state of a sequence in a transaction of its own.
-async fn change<T>(
-    store: &dyn Store,
-    oid: Oid,
-    change: impl Fn(Option<(i64, bool)>) -> SqlResult<((i64, bool), T)> + Send + Sync,
-) -> SqlResult<T>
-where
-    T: Send,
-{
-    let key = keys::sequence(oid);
-    let mut attempt = 0;
-    loop {
-        attempt += 1;
-        let txn = store.begin(Begin::default()).await?;
-        let found = txn.get(vec![key.clone()], false).await?;
-        let known = found
-            .into_iter()
-            .next()
-            .flatten()
-            .map(|bytes| read(&bytes))
-            .transpose()?;
-        let (value, result) = match change(known) {
-            Ok(changed) => changed,
-            Err(error) => {
-                txn.rollback().await;
-                return Err(error);
-            }
-        };
-        txn.put(key.clone(), write(value)).await?;
-        match txn.commit().await {
-            Ok(()) => return Ok(result),
-            Err(error) if error.code == state::SERIALIZATION_FAILURE && attempt < ATTEMPTS => {}
-            Err(error) => return Err(error),
+impl Callee {
+    fn new(sequence: &Sequence, is_setval: bool) -> Self {
+        Self {
+            sequence: sequence.oid,
+            generation: sequence.generation,
+            is_setval,
         }
     }
-}
-
-fn write((value, is_called): (i64, bool)) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(9);
-    bytes.put_i64(value);
-    bytes.put_u8(is_called.into());
-    bytes.freeze()
-}
-
-fn read(mut bytes: &[u8]) -> SqlResult<(i64, bool)> {
-    if bytes.len() != 9 {
-        return Err(SqlError::internal(
-            "the stored value of a sequence has the wrong length",
-        ));
-    }
-    let value = bytes.get_i64();
-    Ok((value, bytes.get_u8() != 0))
 }
 
 impl Run {
+    pub(crate) fn sequence_calls(&self) -> MutexGuard<'_, SequenceCalls> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The version of a sequence at some moment since the statement began.
+    async fn sequence_version(&self, sequence: &Sequence) -> SqlResult<Version> {
+        let (known, has_fresh_snapshot) = {
+            let calls = self.sequence_calls();
+            (
+                calls.versions.get(&sequence.oid).copied(),
+                calls.has_fresh_snapshot,
+            )
+        };
+        let version = match known {
+            Some(known) => return Ok(known),
+            None if has_fresh_snapshot => Version {
+                generation: sequence.generation,
+                epoch: record::epoch(&*self.txn, sequence.oid).await?,
+            },
+            None => {
+                let record = Record::read(&*self.store, sequence.oid).await?;
+                record.ok_or_else(|| dropped(sequence))?.version()
+            }
+        };
+        self.sequence_calls().versions.insert(sequence.oid, version);
+        Ok(version)
+    }
+
+    /// `None`: another transaction has dropped the sequence.
+    async fn sequence_position(&self, sequence: &Sequence) -> SqlResult<Option<Position>> {
+        match self.pending_sequences.get(sequence) {
+            Some(Pending::Private(position)) => Ok(Some(position)),
+            _ => self.sequences.position(&*self.store, sequence.oid).await,
+        }
+    }
+
+    async fn nextval(&self, sequence: &Sequence) -> SqlResult<i64> {
+        let callee = Callee::new(sequence, false);
+        let value = match self.pending_sequences.get(sequence) {
+            Some(Pending::Private(_) | Pending::Altered { may_go_back: true }) => {
+                let position = self.sequence_position(sequence).await?;
+                let value = position.ok_or_else(|| dropped(sequence))?.next(sequence)?;
+                let pending = Pending::Private(Position::after(value));
+                self.pending_sequences.insert(sequence, pending);
+                value
+            }
+            pending => {
+                let earlier = self.sequence_calls().repeat(callee);
+                match earlier {
+                    Some(value) => value,
+                    None => {
+                        let seen = self.sequence_version(sequence).await?;
+                        let next = self
+                            .sequences
+                            .next(&*self.store, sequence, seen, pending.is_some());
+                        next.await?
+                    }
+                }
+            }
+        };
+        self.sequence_calls().made.push(SequenceCall(callee, value));
+        Ok(value)
+    }
+
+    async fn setval(&self, sequence: &Sequence, position: Position) -> SqlResult<()> {
+        let callee = Callee::new(sequence, true);
+        let is_repeated = self.sequence_calls().repeat(callee).is_some();
+        if self.pending_sequences.get(sequence).is_some() {
+            self.pending_sequences
+                .insert(sequence, Pending::Private(position));
+        } else if !is_repeated {
+            // Setting it again would hand out twice what others have taken since the first run.
+            self.sequences.set(&*self.store, sequence, position).await?;
+        }
+        self.sequence_calls()
+            .made
+            .push(SequenceCall(callee, position.value));
+        Ok(())
+    }
+
+    /// Lets a new generation continue where the old one stands. Returns a value that the sequence
+    /// has certainly reached.
+    pub(crate) async fn continue_sequence(&self, old: &Sequence, new: &Sequence) -> SqlResult<i64> {
+        let (pending, reached) = match self.pending_sequences.get(old) {
+            Some(Pending::Private(position)) => (Pending::Private(position), position.value),
+            earlier => {
+                let may_go_back = earlier == Some(Pending::Altered { may_go_back: true })
+                    || (old.increment > 0) != (new.increment > 0)
+                    || new.cycles && (old.cycles, old.min, old.max) != (true, new.min, new.max);
+                let reached = self.sequences.flush(&*self.store, old).await?;
+                (Pending::Altered { may_go_back }, reached)
+            }
+        };
+        self.pending_sequences.insert(new, pending);
+        Ok(reached)
+    }
+
     /// nextval, currval, setval and lastval.
     pub(crate) async fn sequence_function(&self, name: &str, args: &[Datum], env: &Env) -> SqlResult<Datum> {
         if args.iter().any(Datum::is_null) {
@@ -254,10 +213,19 @@ impl Run {
                 format!("\"{name}\" is not a sequence"),
             ));
         };
+        if name == "sequence_listed_value" {
+            let position = match may_read_sequence(object, env) {
+                true => self.sequence_position(sequence).await?,
+                false => None,
+            };
+            let position = position.filter(|position| position.is_called);
+            return Ok(position.map_or(Datum::Null, |position| Datum::Int8(position.value)));
+        }
         check_privilege(name, object, env)?;
         let value = match name {
             "pg_sequence_last_value" | "sequence_value" | "sequence_is_called" => {
-                let (value, is_called) = self.sequences.state(&*self.store, sequence).await?;
+                let position = self.sequence_position(sequence).await?;
+                let Position { value, is_called } = position.ok_or_else(|| dropped(sequence))?;
                 return Ok(match name {
                     "sequence_value" => Datum::Int8(value),
                     "sequence_is_called" => Datum::Int8(is_called.into()),
@@ -285,34 +253,13 @@ impl Run {
                     return Err(SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what));
                 }
                 let is_called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
-                // Setting it again would hand out twice what others have taken since the first run.
-                if !self.has_set_sequences {
-                    self.sequences.set(&*self.store, oid, value, is_called).await?;
-                }
+                self.setval(sequence, Position { value, is_called }).await?;
                 if !is_called {
                     return Ok(Datum::Int8(value));
                 }
                 value
             }
-            _ => {
-                // A transaction that runs again gets the same values.
-                let known = self
-                    .taken
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .0
-                    .pop_front();
-                let value = match known {
-                    Some(known) => known,
-                    None => self.sequences.next(&*self.store, sequence).await?,
-                };
-                self.taken
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .1
-                    .push(value);
-                value
-            }
+            _ => self.nextval(sequence).await?,
         };
         state(&|state| {
             state.last = Some(oid);

@@ -136,7 +136,7 @@ pub const FUNCTIONS: &[Function] = &[
     stable("age", &[TIMESTAMPTZ], INTERVAL, clock::age),
     immutable("age", &[TIMESTAMP, TIMESTAMP], INTERVAL, clock::age),
     // PostgreSQL calls it immutable, although it depends on the time zone.
-    stable("age", &[TIMESTAMPTZ, TIMESTAMPTZ], INTERVAL, clock::age),
+    Function::new("age", &[TIMESTAMPTZ, TIMESTAMPTZ], INTERVAL, clock::age),
     immutable("isfinite", &[DATE], BOOL, clock::isfinite),
     immutable("isfinite", &[TIMESTAMP], BOOL, clock::isfinite),
     immutable("isfinite", &[TIMESTAMPTZ], BOOL, clock::isfinite),

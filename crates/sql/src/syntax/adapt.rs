@@ -12,6 +12,8 @@
 //! | `(ORDER BY a ROWS … EXCLUDE TIES)` | `("EXCLUDE TIES" ORDER BY a ROWS …)`, like the name of a window |
 //! | `GROUP BY DISTINCT a` | `GROUP BY "GROUP BY DISTINCT", a` |
 //! | `= ANY (VALUES …)` | `= ANY (WITH "VALUES" AS (SELECT 1) VALUES …)` |
+//! | `OPERATOR(pg_catalog.=) ANY` | `= ANY` |
+//! | `(LIKE t INCLUDING ALL)` | `("LIKE clause INCLUDING ALL" int REFERENCES t)`, like a column |
 //! | `SELECT 1 FOR UPDATE` | `SELECT 1 WHERE TRUE FOR UPDATE`, because `for` could be an alias |
 //! | `FETCH FIRST (1 + 1) ROWS` | `FETCH FIRST '1 + 1' ROWS` |
 //! | `FOR NO KEY UPDATE`, `FOR KEY SHARE` | `FOR UPDATE`, `FOR SHARE` |
@@ -19,8 +21,12 @@
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::text::token_text;
+
 /// The function that stands for ROWS FROM.
 pub(crate) const ROWS_FROM: &str = "ROWS FROM";
+/// The beginning of the name of the column that stands for LIKE. Then follow its options.
+pub(crate) const LIKE: &str = "LIKE clause ";
 /// The first key of GROUP BY DISTINCT.
 pub(crate) const DISTINCT_SETS: &str = "GROUP BY DISTINCT";
 /// The beginning of the name of a window whose frame leaves out rows. Then follow which ones, and
@@ -154,10 +160,24 @@ impl Adapter {
         {
             let text = self.in_parentheses();
             all(vec![Token::SingleQuotedString(text)])
-        } else if is_word(this, "sequence") && follows(&Token::LParen) && is_word(self.ahead(0), "name") {
-            // Dumps name the sequence of an identity column, which has that name anyway.
+        } else if is_word(this, "sequence")
+            && follows(&Token::LParen)
+            && is_word(self.ahead(0), "name")
+            && !self.is_added_identity()
+        {
+            // The parser has no place for the name, so the sequence gets the usual one.
             self.skip_name();
             return;
+        } else if is_word(this, "like")
+            && (follows(&Token::LParen) || follows(&Token::Comma))
+            && self.is_in_table_elements()
+        {
+            all(self.like_as_column())
+        } else if is_word(this, "operator")
+            && let Some((symbol, count)) = self.quantified_operator()
+        {
+            self.skip(count);
+            vec![symbol]
         } else if is_word(this, "table") && (begins_query(previous) || is_word(before, "into")) {
             all(vec![keyword("SELECT"), Token::Mul, keyword("FROM")])
         } else if is_word(this, "rows")
@@ -208,8 +228,8 @@ impl Adapter {
                 .rest
                 .by_ref()
                 .take(count)
-                .map(|found| found.token.to_string());
-            let name = found.token.to_string() + &parts.collect::<String>();
+                .map(|found| token_text(&found.token));
+            let name = token_text(&found.token) + &parts.collect::<String>();
             all(vec![quoted(name.trim())])
         } else {
             if is_word(this, "set") {
@@ -234,10 +254,80 @@ impl Adapter {
             if depth == 0 {
                 break;
             }
-            text.push_str(&found.token.to_string());
+            text.push_str(&token_text(&found.token));
         }
         self.depth = self.depth.saturating_sub(1);
         text
+    }
+
+    /// Whether the next token stands in the list of columns of CREATE TABLE.
+    fn is_in_table_elements(&self) -> bool {
+        let statement = self.adapted.rsplit(|found| found.token == Token::SemiColon);
+        let mut words = statement.take(1).flatten().filter(|found| !is_blank(found));
+        self.depth == 1
+            && is_word(words.next(), "create")
+            && words.take(3).any(|found| is_word(Some(found), "table"))
+    }
+
+    /// Takes the table and the options after LIKE.
+    fn like_as_column(&mut self) -> Vec<Token> {
+        const OPTIONS: [&str; 10] = [
+            "all",
+            "comments",
+            "compression",
+            "constraints",
+            "defaults",
+            "generated",
+            "identity",
+            "indexes",
+            "statistics",
+            "storage",
+        ];
+        let mut count = 1;
+        while self
+            .ahead(count)
+            .is_some_and(|found| found.token == Token::Period)
+            && count < 5
+        {
+            count += 2;
+        }
+        let table: Vec<Token> = (0..count)
+            .filter_map(|place| Some(self.ahead(place)?.token.clone()))
+            .collect();
+        self.skip(count);
+        let mut name = LIKE.to_owned();
+        while is_one_of(self.ahead(0), &["including", "excluding"]) && is_one_of(self.ahead(1), &OPTIONS) {
+            let words = (0..2).filter_map(|place| self.ahead(place));
+            name.extend(words.map(|found| format!("{} ", found.token).to_uppercase()));
+            self.skip(2);
+        }
+        let column = [
+            Token::make_word(&name, Some('"')),
+            Token::make_keyword("INT"),
+            Token::make_keyword("REFERENCES"),
+        ];
+        column.into_iter().chain(table).collect()
+    }
+
+    /// The operator in `(pg_catalog.=)` if that follows before ANY or ALL, and its count of tokens.
+    fn quantified_operator(&self) -> Option<(TokenWithSpan, usize)> {
+        let is = |place: usize, token: Token| self.ahead(place).is_some_and(|found| found.token == token);
+        let has_schema = is_word(self.ahead(1), "pg_catalog") && is(2, Token::Period);
+        let place = if has_schema { 3 } else { 1 };
+        let is_quantified = is(0, Token::LParen)
+            && is(place + 1, Token::RParen)
+            && is_one_of(self.ahead(place + 2), &["any", "all", "some"]);
+        let symbol = self.ahead(place).filter(|_| is_quantified)?;
+        Some((symbol.clone(), place + 2))
+    }
+
+    /// Whether the tokens end with `ADD GENERATED … AS IDENTITY (`, which `extension` parses.
+    fn is_added_identity(&self) -> bool {
+        let last = self.adapted.iter().rev().filter(|found| !is_blank(found));
+        let mut before = last
+            .take(7)
+            .skip_while(|found| !is_word(Some(found), "generated"));
+        is_word(before.nth(1), "add")
     }
 
     /// Leaves out the rest of `SEQUENCE NAME schema.name`.
@@ -409,7 +499,7 @@ fn expressions_as_names(rest: &mut impl Iterator<Item = TokenWithSpan>, adapted:
         match part.first().filter(|_| has_call).map(|first| first.span) {
             None => adapted.append(part),
             Some(span) => {
-                let text: String = part.drain(..).map(|found| found.token.to_string()).collect();
+                let text: String = part.drain(..).map(|found| token_text(&found.token)).collect();
                 let token = Token::make_word(text.trim(), Some('"'));
                 adapted.push(TokenWithSpan { token, span });
             }

@@ -1,7 +1,8 @@
 //! Statements that the crate sqlparser does not know, parsed from its tokens.
 
 use sqlparser::ast::{
-    AlterTableOperation, GeneratedAs, Ident, ObjectName, SequenceOptions, Statement as Tree,
+    AlterColumnOperation, AlterTableOperation, GeneratedAs, Ident, ObjectName, SequenceOptions,
+    Statement as Tree,
 };
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
@@ -16,6 +17,8 @@ pub(super) type Parsed<T> = Result<T, ParserError>;
 /// A statement that sqlparser does not know.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Extension {
+    /// The clauses of COPY. The rest of the statement is its tree.
+    Copy(super::CopyClauses),
     /// FETCH and MOVE.
     Fetch {
         /// The cursor.
@@ -164,6 +167,8 @@ pub enum RelationChange {
 pub enum TableChange {
     /// One that sqlparser knows.
     Known(Box<AlterTableOperation>),
+    /// ALTER COLUMN … ADD GENERATED with SEQUENCE NAME: the column, that name, and the rest.
+    AddNamedIdentity(Ident, ObjectName, Box<AlterTableOperation>),
     /// ALTER COLUMN … DROP IDENTITY
     DropIdentity(Ident, bool),
     /// ALTER COLUMN … SET GENERATED
@@ -558,6 +563,9 @@ fn column_change(parser: &mut Parser<'_>) -> Parsed<TableChange> {
     expect(parser, &["ALTER"])?;
     accept(parser, &["COLUMN"]);
     let column = parser.parse_identifier()?;
+    if accept(parser, &["ADD", "GENERATED"]) {
+        return named_identity(parser, column);
+    }
     if accept(parser, &["DROP", "IDENTITY"]) {
         return Ok(TableChange::DropIdentity(
             column,
@@ -582,6 +590,34 @@ fn column_change(parser: &mut Parser<'_>) -> Parsed<TableChange> {
         return Ok(TableChange::Nothing);
     }
     Err(other())
+}
+
+/// What follows ADD GENERATED in dumps.
+fn named_identity(parser: &mut Parser<'_>, column: Ident) -> Parsed<TableChange> {
+    let generated_as = match accept(parser, &["ALWAYS"]) {
+        true => GeneratedAs::Always,
+        false => expect(parser, &["BY", "DEFAULT"]).map(|()| GeneratedAs::ByDefault)?,
+    };
+    expect(parser, &["AS", "IDENTITY"])?;
+    parser.expect_token(&Token::LParen)?;
+    expect(parser, &["SEQUENCE", "NAME"])?;
+    let Tree::CreateSequence {
+        name,
+        sequence_options,
+        ..
+    } = parser.parse_create_sequence(false)?
+    else {
+        return Err(other());
+    };
+    parser.expect_token(&Token::RParen)?;
+    let operation = AlterTableOperation::AlterColumn {
+        column_name: column.clone(),
+        op: AlterColumnOperation::AddGenerated {
+            generated_as: Some(generated_as),
+            sequence_options: Some(sequence_options),
+        },
+    };
+    Ok(TableChange::AddNamedIdentity(column, name, Box::new(operation)))
 }
 
 #[cfg(test)]

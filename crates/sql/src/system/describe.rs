@@ -20,6 +20,7 @@ pub(crate) fn type_name(catalog: &Catalog, ty: Type) -> String {
             Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ if modifier >= 0 => {
                 found.sql_name.replacen(' ', &format!("({modifier}) "), 1)
             }
+            Oid::INTERVAL => crate::types::datetime::fields::type_name(modifier),
             _ => found.sql_name.to_owned(),
         };
     }
@@ -193,6 +194,9 @@ pub(crate) fn foreign_key(env: &Env, table: &Table, key: &ForeignKey) -> String 
         super::relation_name(env, key.to).unwrap_or_default(),
         parent.map_or_else(String::new, |parent| names(parent, &key.to_columns))
     );
+    if key.is_match_full {
+        text.push_str(" MATCH FULL");
+    }
     for (event, action) in [("UPDATE", key.on_update), ("DELETE", key.on_delete)] {
         let action = match action {
             Action::NoAction => continue,

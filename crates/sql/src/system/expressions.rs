@@ -133,7 +133,10 @@ pub(crate) fn shown(
     is_short: bool,
 ) -> String {
     let written = written(env, table, text, ty, is_short);
-    written.unwrap_or_else(|| describe::expression(env, text))
+    written.unwrap_or_else(|| {
+        let portable = crate::syntax::expression(text).map(|parsed| crate::syntax::portable(&parsed));
+        describe::expression(env, portable.as_deref().unwrap_or(text))
+    })
 }
 
 /// A bound expression over columns with these names.

@@ -342,7 +342,10 @@ fn referential_constraints(env: &Env) -> Vec<Record> {
                     "unique_constraint_name",
                     unique.map_or(Datum::Null, |index| text(index.name.as_str())),
                 ),
-                ("match_option", text("NONE")),
+                (
+                    "match_option",
+                    text(if key.is_match_full { "FULL" } else { "NONE" }),
+                ),
                 ("update_rule", rule(key.on_update)),
                 ("delete_rule", rule(key.on_delete)),
             ]);

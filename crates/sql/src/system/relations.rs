@@ -469,7 +469,7 @@ fn constraints(env: &Env) -> Vec<Record> {
                 ("confrelid", oid(key.to)),
                 ("confupdtype", action(key.on_update)),
                 ("confdeltype", action(key.on_delete)),
-                ("confmatchtype", text("s")),
+                ("confmatchtype", text(if key.is_match_full { "f" } else { "s" })),
                 ("conkey", int2_array(key.columns.iter().copied())),
                 ("confkey", int2_array(key.to_columns.iter().copied())),
             ]);
@@ -809,13 +809,22 @@ fn sequence_list(env: &Env) -> Vec<Record> {
             ("schemaname", text(env.catalog.schema_name(found.schema))),
             ("sequencename", text(found.name.as_str())),
             ("sequenceowner", text(roles::shown_owner(env, &found.owner))),
+            (
+                "data_type",
+                text(match found.ty.oid {
+                    Oid::INT2 => "smallint",
+                    Oid::INT4 => "integer",
+                    _ => "bigint",
+                }),
+            ),
             ("start_value", Datum::Int8(found.start)),
             ("min_value", Datum::Int8(found.min)),
             ("max_value", Datum::Int8(found.max)),
             ("increment_by", Datum::Int8(found.increment)),
             ("cycle", Datum::Bool(found.cycles)),
             ("cache_size", Datum::Int8(found.cache)),
-            ("last_value", Datum::Null),
+            // The binder asks the store for the value of the sequence with this number.
+            ("last_value", Datum::Oid(found.oid)),
         ]),
         _ => None,
     });

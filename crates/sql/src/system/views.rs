@@ -11,7 +11,7 @@ use super::search_path;
 use crate::bind::{Binder, Checks, Mentions, Names, ident, output_name, written};
 use crate::catalog::{Catalog, View};
 use crate::expr::Env;
-use crate::syntax::{quoted, text_of};
+use crate::syntax::{self, quoted};
 use crate::{Context, Oid, SqlResult};
 
 /// The query of a view as PostgreSQL shows it. Objects that the session would not find by their
@@ -21,7 +21,7 @@ pub(super) fn definition(env: &Env, view: &View, is_short: bool) -> String {
 }
 
 fn printed(env: &Env, view: &View, is_short: bool) -> SqlResult<String> {
-    let mut query = crate::syntax::query(&view.query)?;
+    let mut query = syntax::query(&view.query)?;
     let mentions = bound(&env.catalog, &env.context, view, &query)?;
     let names: Vec<&str> = view.columns.iter().map(|column| column.name.as_str()).collect();
     let needs_schema = |oid: Oid| !is_found(env, oid);
@@ -37,7 +37,7 @@ fn printed(env: &Env, view: &View, is_short: bool) -> SqlResult<String> {
     }
     let all = Names::new(&env.catalog, mentions, &needs_schema);
     all.for_readers().apply(&mut query);
-    Ok(named(query, &view.name, &names))
+    Ok(named_with(query, &view.name, &names, syntax::portable))
 }
 
 /// The query of a view of the catalogue `before`, with the names of the catalogue `now`.
@@ -47,7 +47,7 @@ pub(crate) fn renamed(
     context: &Arc<Context>,
     view: &View,
 ) -> SqlResult<String> {
-    let mut query = crate::syntax::query(&view.query)?;
+    let mut query = syntax::query(&view.query)?;
     let mentions = bound(before, context, view, &query)?;
     Names::new(now, mentions, &|_| true).apply(&mut query);
     let columns: Vec<&str> = view.columns.iter().map(|column| column.name.as_str()).collect();
@@ -57,7 +57,7 @@ pub(crate) fn renamed(
 /// Whether the query of a view still returns its columns with this catalogue.
 pub(crate) fn works(catalog: &Catalog, context: &Arc<Context>, view: &View) -> bool {
     let types = || {
-        let query = crate::syntax::query(&view.query)?;
+        let query = syntax::query(&view.query)?;
         Ok(inspector(catalog, context, view)
             .query(&query)?
             .columns
@@ -83,19 +83,19 @@ fn bound(catalog: &Catalog, context: &Arc<Context>, view: &View, query: &Query) 
 }
 
 /// The text of a query whose results have these names.
-pub(crate) fn named(mut query: Query, view: &str, names: &[&str]) -> String {
+pub(crate) fn named(query: Query, view: &str, names: &[&str]) -> String {
+    named_with(query, view, names, syntax::text_of)
+}
+
+fn named_with(mut query: Query, view: &str, names: &[&str], print: fn(&Query) -> String) -> String {
     let mut words = HashSet::new();
     let _ = query.visit(&mut BareWords(&mut words));
     if name_results(&mut query.body, names, &words) {
-        return text_of(&query);
+        return print(&query);
     }
     let columns: Vec<String> = names.iter().map(|name| quoted(name)).collect();
     let columns = columns.join(", ");
-    format!(
-        "SELECT * FROM ({}) AS {}({columns})",
-        text_of(&query),
-        quoted(view)
-    )
+    format!("SELECT * FROM ({}) AS {}({columns})", print(&query), quoted(view))
 }
 
 /// The names that may mean results of a query, for example in its ORDER BY.

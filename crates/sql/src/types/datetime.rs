@@ -6,12 +6,14 @@
 //! | [`zone`], [`abbreviations`] | offsets and names of time zones |
 //! | [`tokens`], [`words`] | what texts consist of |
 //! | [`read`], [`interval`] | the text of dates and times, and of intervals |
+//! | [`fields`] | `interval day to second` and the like as modifiers |
 //! | [`write`](mod@write) | the other direction |
 //! | [`convert`] | conversions between the types, rounding |
 
 pub mod abbreviations;
 pub mod calendar;
 pub mod convert;
+pub mod fields;
 pub mod interval;
 pub mod read;
 pub mod tokens;

@@ -15,6 +15,9 @@ use crate::expr::Env;
 use crate::store::{Begin, KeyValue, Scan, Transaction};
 use crate::{Context, Oid, SqlError, SqlResult};
 
+/// A step ends with the page that brings its rows to so many bytes.
+const STEP_BYTES: usize = 4 << 20;
+
 /// What a step has done.
 pub(super) enum Step {
     /// The job is at its end.
@@ -213,14 +216,19 @@ async fn next_rows(
         ..Scan::default()
     };
     let mut pages = txn.scan(scan).await?;
-    let mut rows = Vec::new();
-    loop {
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    while bytes < STEP_BYTES {
         let page = pages.next().await?;
         if page.is_empty() {
-            return Ok(rows);
+            break;
         }
+        bytes += page
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum::<usize>();
         rows.extend(page);
     }
+    Ok(rows)
 }
 
 /// Ends the job and removes the index, because of an error that will not go away.

@@ -1,12 +1,28 @@
 //! The options of COPY.
 
-use sqlparser::ast::{CopyLegacyCsvOption, CopyLegacyOption, CopyOption};
+use std::collections::BTreeMap;
 
+use super::charset::Charset;
 use crate::error::state;
+use crate::syntax::CopyArgument;
 use crate::{SqlError, SqlResult};
 
 /// The beginning of the binary format.
 pub(super) const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
+
+const OPTIONS: [&str; 11] = [
+    "format",
+    "freeze",
+    "delimiter",
+    "null",
+    "header",
+    "quote",
+    "escape",
+    "force_quote",
+    "force_not_null",
+    "force_null",
+    "encoding",
+];
 
 /// The format of the data.
 #[derive(Clone, Debug)]
@@ -14,9 +30,14 @@ pub(super) struct Format {
     pub(super) kind: FormatKind,
     pub(super) delimiter: u8,
     pub(super) null: String,
-    pub(super) has_header: bool,
+    pub(super) header: Header,
     pub(super) quote: u8,
     pub(super) escape: u8,
+    pub(super) charset: Option<Charset>,
+    /// The places of the columns with FORCE_QUOTE, FORCE_NOT_NULL and FORCE_NULL.
+    pub(super) force_quote: Vec<usize>,
+    pub(super) force_not_null: Vec<usize>,
+    pub(super) force_null: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,80 +47,202 @@ pub(super) enum FormatKind {
     Binary,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Header {
+    Absent,
+    Present,
+    /// It must have the names of the columns.
+    Match,
+}
+
+/// The columns that a COPY reads or writes.
+pub(super) struct Columns<'a> {
+    pub(super) copied: &'a [String],
+    /// All that its table has.
+    pub(super) known: &'a [String],
+}
+
+/// The options of a statement by their names.
+struct Options<'a>(BTreeMap<&'a str, &'a CopyArgument>);
+
+impl<'a> Options<'a> {
+    fn new(given: &'a [(String, CopyArgument)]) -> SqlResult<Self> {
+        let mut options = BTreeMap::new();
+        for (name, argument) in given {
+            if !OPTIONS.contains(&name.as_str()) {
+                return Err(syntax(format!("option \"{name}\" not recognized")));
+            }
+            if options.insert(name.as_str(), argument).is_some() {
+                return Err(syntax("conflicting or redundant options"));
+            }
+        }
+        Ok(Self(options))
+    }
+
+    fn text(&self, name: &str) -> SqlResult<Option<&'a str>> {
+        match self.0.get(name) {
+            None => Ok(None),
+            Some(CopyArgument::Text(text)) => Ok(Some(text)),
+            Some(_) => Err(syntax(format!("{name} requires a parameter"))),
+        }
+    }
+
+    fn byte(&self, name: &str) -> SqlResult<Option<u8>> {
+        match self.text(name)?.map(str::as_bytes) {
+            None => Ok(None),
+            Some([byte]) => Ok(Some(*byte)),
+            Some(_) => Err(refused(format!(
+                "COPY {name} must be a single one-byte character"
+            ))),
+        }
+    }
+
+    /// `None`: the argument is no Boolean value.
+    fn flag(&self, name: &str) -> Option<bool> {
+        match self.0.get(name) {
+            None => Some(false),
+            Some(CopyArgument::None) => Some(true),
+            Some(CopyArgument::Text(text)) => match text.to_lowercase().as_str() {
+                "true" | "on" | "1" => Some(true),
+                "false" | "off" | "0" => Some(false),
+                _ => None,
+            },
+            Some(_) => None,
+        }
+    }
+
+    fn header(&self, to: bool) -> SqlResult<Header> {
+        let is_match = matches!(self.text("header"), Ok(Some(text)) if text.eq_ignore_ascii_case("match"));
+        match self.flag("header") {
+            Some(true) => Ok(Header::Present),
+            Some(false) => Ok(Header::Absent),
+            None if is_match && to => Err(refused("cannot use \"match\" with HEADER in COPY TO")),
+            None if is_match => Ok(Header::Match),
+            None => Err(syntax("header requires a Boolean value or \"match\"")),
+        }
+    }
+
+    fn places(&self, option: &str, columns: &Columns<'_>) -> SqlResult<Vec<usize>> {
+        let place = |name: &String| match columns.copied.iter().position(|known| known == name) {
+            Some(place) => Ok(place),
+            None if columns.known.contains(name) => {
+                let what = format!(
+                    "{} column \"{name}\" not referenced by COPY",
+                    option.to_uppercase()
+                );
+                Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what))
+            }
+            None => Err(SqlError::new(
+                state::UNDEFINED_COLUMN,
+                format!("column \"{name}\" does not exist"),
+            )),
+        };
+        match self.0.get(option) {
+            None => Ok(Vec::new()),
+            Some(CopyArgument::Columns(names)) => names.iter().map(place).collect(),
+            Some(CopyArgument::All) if option == "force_quote" => Ok((0..columns.copied.len()).collect()),
+            Some(_) => Err(invalid(format!(
+                "argument to option \"{option}\" must be a list of column names"
+            ))),
+        }
+    }
+
+    /// Refuses options that mean nothing in this format or direction.
+    fn check_use(&self, kind: FormatKind, to: bool) -> SqlResult<()> {
+        for name in self.0.keys() {
+            let is_forced = name.starts_with("force_");
+            let shown = name.replace('_', " ");
+            if kind == FormatKind::Binary && ["delimiter", "null"].contains(name) {
+                return Err(syntax(format!(
+                    "cannot specify {} in BINARY mode",
+                    name.to_uppercase()
+                )));
+            }
+            if kind != FormatKind::Csv && (is_forced || ["quote", "escape"].contains(name)) {
+                return Err(refused(format!("COPY {shown} available only in CSV mode")));
+            }
+            if is_forced && to != (*name == "force_quote") {
+                let direction = if to { "FROM" } else { "TO" };
+                return Err(refused(format!(
+                    "COPY {shown} only available using COPY {direction}"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Format {
-    pub(super) fn new(options: &[CopyOption], legacy: &[CopyLegacyOption]) -> SqlResult<Self> {
-        let mut kind = FormatKind::Text;
-        for option in options {
-            if let CopyOption::Format(name) = option {
-                kind = match name.value.to_lowercase().as_str() {
-                    "text" => FormatKind::Text,
-                    "csv" => FormatKind::Csv,
-                    "binary" => FormatKind::Binary,
-                    other => {
-                        let what = format!("COPY format \"{other}\" not recognized");
-                        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
-                    }
-                };
-            }
-        }
-        for option in legacy {
-            match option {
-                CopyLegacyOption::Binary => kind = FormatKind::Binary,
-                CopyLegacyOption::Csv(_) => kind = FormatKind::Csv,
-                _ => {}
-            }
-        }
-        let is_csv = kind == FormatKind::Csv;
-        let mut format = Self {
+    pub(super) fn new(given: &[(String, CopyArgument)], to: bool, columns: &Columns<'_>) -> SqlResult<Self> {
+        let options = Options::new(given)?;
+        let kind = match options.text("format")?.map(str::to_lowercase).as_deref() {
+            None | Some("text") => FormatKind::Text,
+            Some("csv") => FormatKind::Csv,
+            Some("binary") => FormatKind::Binary,
+            Some(other) => return Err(invalid(format!("COPY format \"{other}\" not recognized"))),
+        };
+        options.check_use(kind, to)?;
+        options
+            .flag("freeze")
+            .ok_or_else(|| syntax("freeze requires a Boolean value"))?;
+        let (delimiter, null) = if kind == FormatKind::Csv {
+            (b',', "")
+        } else {
+            (b'\t', "\\N")
+        };
+        let quote = options.byte("quote")?.unwrap_or(b'"');
+        let charset = options.text("encoding")?.map(Charset::named).transpose()?;
+        let format = Self {
             kind,
-            delimiter: if is_csv { b',' } else { b'\t' },
-            null: if is_csv { String::new() } else { "\\N".to_owned() },
-            has_header: false,
-            quote: b'"',
-            escape: b'"',
+            delimiter: options.byte("delimiter")?.unwrap_or(delimiter),
+            null: options.text("null")?.unwrap_or(null).to_owned(),
+            header: options.header(to)?,
+            quote,
+            escape: options.byte("escape")?.unwrap_or(quote),
+            charset: charset.flatten().filter(|_| kind != FormatKind::Binary),
+            force_quote: options.places("force_quote", columns)?,
+            force_not_null: options.places("force_not_null", columns)?,
+            force_null: options.places("force_null", columns)?,
         };
-        let byte = |character: char| {
-            u8::try_from(character).ok().filter(u8::is_ascii).ok_or_else(|| {
-                let what = "COPY delimiter must be a single one-byte character";
-                SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
-            })
-        };
-        let mut escape = None;
-        for option in options {
-            match option {
-                CopyOption::Format(_) | CopyOption::Freeze(_) => {}
-                CopyOption::Delimiter(character) => format.delimiter = byte(*character)?,
-                CopyOption::Null(null) => format.null.clone_from(null),
-                CopyOption::Header(header) => format.has_header = *header,
-                CopyOption::Quote(character) => format.quote = byte(*character)?,
-                CopyOption::Escape(character) => escape = Some(byte(*character)?),
-                CopyOption::Encoding(name) if name.to_uppercase().replace('-', "") == "UTF8" => {}
-                other => return Err(SqlError::unsupported(format!("the option {other} of COPY"))),
-            }
-        }
-        for option in legacy {
-            match option {
-                CopyLegacyOption::Delimiter(character) => format.delimiter = byte(*character)?,
-                CopyLegacyOption::Null(null) => format.null.clone_from(null),
-                CopyLegacyOption::Header => format.has_header = true,
-                CopyLegacyOption::Csv(options) => {
-                    for option in options {
-                        match option {
-                            CopyLegacyCsvOption::Header => format.has_header = true,
-                            CopyLegacyCsvOption::Quote(character) => format.quote = byte(*character)?,
-                            CopyLegacyCsvOption::Escape(character) => escape = Some(byte(*character)?),
-                            other => {
-                                return Err(SqlError::unsupported(format!("the option {other} of COPY")));
-                            }
-                        }
-                    }
-                }
-                _ => {}
-            }
-        }
-        format.escape = escape.unwrap_or(format.quote);
+        format.check()?;
         Ok(format)
     }
+
+    /// Refuses options with which the data could not be read back.
+    fn check(&self) -> SqlResult<()> {
+        let (is_csv, delimiter) = (self.kind == FormatKind::Csv, self.delimiter);
+        let begins_escape =
+            b"\\.".contains(&delimiter) || delimiter.is_ascii_lowercase() || delimiter.is_ascii_digit();
+        Err(if b"\r\n".contains(&delimiter) {
+            invalid("COPY delimiter cannot be newline or carriage return")
+        } else if self.null.contains(['\r', '\n']) {
+            invalid("COPY null representation cannot use newline or carriage return")
+        } else if !is_csv && begins_escape {
+            invalid(format!("COPY delimiter cannot be \"{}\"", char::from(delimiter)))
+        } else if self.kind == FormatKind::Binary && self.header != Header::Absent {
+            refused("cannot specify HEADER in BINARY mode")
+        } else if is_csv && delimiter == self.quote {
+            invalid("COPY delimiter and quote must be different")
+        } else if self.null.as_bytes().contains(&delimiter) {
+            refused("COPY delimiter must not appear in the NULL specification")
+        } else if is_csv && self.null.as_bytes().contains(&self.quote) {
+            refused("CSV quote character must not appear in the NULL specification")
+        } else {
+            return Ok(());
+        })
+    }
+}
+
+fn syntax(what: impl Into<String>) -> SqlError {
+    SqlError::new(state::SYNTAX_ERROR, what)
+}
+
+fn invalid(what: impl Into<String>) -> SqlError {
+    SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+}
+
+fn refused(what: impl Into<String>) -> SqlError {
+    SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
 }
 
 pub(super) fn malformed(what: impl Into<String>) -> SqlError {

@@ -1,10 +1,13 @@
 //! Reads the data of COPY … FROM STDIN.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use super::format::{Format, FormatKind, SIGNATURE, malformed};
-use sqlparser::ast::ObjectName;
+use sqlparser::ast::{Expr, ObjectName};
 
+use super::fields;
+use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
+use super::lines::{Found, Lines};
 use crate::catalog::Table;
 use crate::error::state;
 use crate::execute::Run;
@@ -20,6 +23,10 @@ pub(super) struct CopyTable {
     pub(super) name: ObjectName,
     /// The places of the columns.
     pub(super) places: Vec<usize>,
+    /// WHERE
+    pub(super) filter: Option<Box<Expr>>,
+    /// How many keys a row needs.
+    pub(super) indexes: usize,
     /// Whether the transaction could run again before COPY.
     pub(super) was_replayable: bool,
 }
@@ -32,13 +39,13 @@ pub(in crate::engine) struct CopyIn {
     pub(super) table: String,
     /// Data that is not a whole row yet.
     pub(super) buffer: Vec<u8>,
-    /// How much of the buffer was searched for the end of the row, and whether it ends within
-    /// quotes.
-    pub(super) searched: (usize, bool),
+    pub(super) lines: Lines,
+    /// The rows that are not written yet, and the size of their data.
     pub(super) rows: Vec<Row>,
+    pub(super) bytes: usize,
     pub(super) line: u64,
     pub(super) count: u64,
-    /// Whether the beginning was read: the header.
+    /// Whether the header of the binary format was read.
     pub(super) has_begun: bool,
     pub(super) has_ended: bool,
     /// The table until the first rows are written.
@@ -57,55 +64,66 @@ impl CopyIn {
         if rows.is_empty() {
             return Ok(());
         }
-        self.count += u64::try_from(rows.len()).unwrap_or_default();
+        self.bytes = 0;
         self.run.set_cte(0, Arc::new(rows));
         Run::drain(self.run.rows(&self.plan, self.env.clone())).await?;
+        self.count += self.run.affected.load(Ordering::Relaxed);
         Ok(())
     }
 
-    /// Takes whole rows from the buffer.
-    pub(super) fn read(&mut self, is_last: bool) -> SqlResult<()> {
-        if self.format.kind == FormatKind::Binary {
-            return self.read_binary(is_last);
+    /// Takes the next data, and reads the rows that are whole with it.
+    pub(super) fn read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        match &self.format.charset {
+            _ if self.has_ended && self.format.kind != FormatKind::Binary => return Ok(()),
+            Some(charset) => buffer.extend_from_slice(&charset.decode(data)?),
+            None => buffer.extend_from_slice(data),
         }
-        let mut start = 0;
-        while !self.has_ended {
-            let end = self.end_of_row(start);
-            let rest = self.buffer.get(start..).unwrap_or_default();
-            let (line, next) = match end {
-                Some(end) => (rest.get(..end).unwrap_or_default().to_vec(), start + end + 1),
-                None if is_last && !rest.is_empty() => (rest.to_vec(), self.buffer.len()),
-                None => break,
-            };
-            start = next;
-            self.searched = (0, false);
-            self.line += 1;
-            let line = line.strip_suffix(b"\r").unwrap_or(&line);
-            if line == b"\\." {
-                self.has_ended = true;
-                break;
-            }
-            if !self.has_begun {
-                self.has_begun = true;
-                if self.format.has_header {
-                    continue;
-                }
-            }
-            let row = self.row(line).map_err(|error| self.at(error))?;
-            self.rows.push(row);
-        }
-        self.buffer.drain(..start.min(self.buffer.len()));
-        if self.buffer.len() > MAX_ROW {
+        let used = match self.format.kind {
+            FormatKind::Binary => self.read_binary(&buffer, is_last)?,
+            _ => self
+                .read_lines(&buffer, is_last)
+                .map_err(|error| self.at(error))?,
+        };
+        self.bytes += used;
+        buffer.drain(..used.min(buffer.len()));
+        if buffer.len() > MAX_ROW {
             return Err(SqlError::new(
                 state::PROGRAM_LIMIT_EXCEEDED,
                 format!("a row is longer than {} MiB", MAX_ROW >> 20),
             ));
         }
+        self.buffer = buffer;
         Ok(())
     }
 
+    /// Returns how many bytes it has used.
+    fn read_lines(&mut self, data: &[u8], is_last: bool) -> SqlResult<usize> {
+        let mut start = 0;
+        while !self.has_ended {
+            let rest = data.get(start..).unwrap_or_default();
+            let (length, next) = match self.lines.next(rest, &self.format, is_last)? {
+                Found::Incomplete => break,
+                Found::Line(length, next) => (length, next),
+                Found::End(length) => {
+                    self.has_ended = true;
+                    (length, rest.len())
+                }
+            };
+            start += next;
+            let line = rest.get(..length).unwrap_or_default();
+            if self.line == 0 && self.format.header != Header::Absent {
+                self.check_header(line)?;
+            } else if length > 0 || !self.has_ended {
+                self.rows.push(self.row(line)?);
+            }
+            self.line += 1;
+        }
+        Ok(start)
+    }
+
     fn at(&self, error: SqlError) -> SqlError {
-        let place = format!("COPY {}, line {}", self.table, self.line);
+        let place = format!("COPY {}, line {}", self.table, self.line + 1);
         let detail = error
             .detail
             .clone()
@@ -113,33 +131,41 @@ impl CopyIn {
         error.detail(detail)
     }
 
-    /// Where the first row ends. In CSV, a line break within quotes belongs to the value.
-    fn end_of_row(&mut self, start: usize) -> Option<usize> {
-        let rest = self.buffer.get(start..).unwrap_or_default();
-        let (from, mut is_quoted) = self.searched;
-        for (place, byte) in rest.iter().enumerate().skip(from) {
-            if self.format.kind == FormatKind::Csv && *byte == self.format.quote {
-                is_quoted = !is_quoted;
-            }
-            if *byte == b'\n' && !is_quoted {
-                return Some(place);
-            }
+    fn check_header(&self, line: &[u8]) -> SqlResult<()> {
+        if self.format.header != Header::Match {
+            return Ok(());
         }
-        self.searched = (rest.len(), is_quoted);
-        None
+        let fields = fields::split(line, &self.format)?;
+        if fields.len() != self.names.len() {
+            let (found, expected) = (fields.len(), self.names.len());
+            let what = format!("wrong number of fields in header line: got {found}, expected {expected}");
+            return Err(malformed(what));
+        }
+        for (number, (field, name)) in (1..).zip(fields.iter().zip(&self.names)) {
+            let found = match field {
+                Some(field) if field == name => continue,
+                Some(field) => format!("\"{field}\""),
+                None => format!("null value (\"{}\")", self.format.null),
+            };
+            return Err(malformed(format!(
+                "column name mismatch in header line field {number}: got {found}, expected \"{name}\""
+            )));
+        }
+        Ok(())
     }
 
     fn row(&self, line: &[u8]) -> SqlResult<Row> {
-        let fields = match self.format.kind {
-            FormatKind::Csv => self.csv_fields(line)?,
-            _ => self.text_fields(line)?,
-        };
-        if let (Some(name), true) = (self.names.get(fields.len()), fields.len() < self.types.len()) {
+        if self.types.is_empty() && line.is_empty() {
+            return Ok(Row::new());
+        }
+        let mut fields = fields::split(line, &self.format)?;
+        if let Some(name) = self.names.get(fields.len()) {
             return Err(malformed(format!("missing data for column \"{name}\"")));
         }
         if fields.len() > self.types.len() {
             return Err(malformed("extra data after last expected column"));
         }
+        fields::force(&mut fields, &self.format);
         let value = |(field, ty): (Option<String>, &Type)| match field {
             None => Ok(Datum::Null),
             Some(field) => self.env.catalog.read_text(&field, *ty, &self.env.context),
@@ -147,119 +173,11 @@ impl CopyIn {
         fields.into_iter().zip(&self.types).map(value).collect()
     }
 
-    fn text_fields(&self, line: &[u8]) -> SqlResult<Vec<Option<String>>> {
-        let mut fields = Vec::new();
-        let (mut field, mut raw) = (Vec::new(), Vec::new());
-        let mut bytes = line.iter().copied().peekable();
-        loop {
-            let next = bytes.next();
-            match next {
-                Some(b'\\') => {
-                    raw.push(b'\\');
-                    let Some(escaped) = bytes.next() else {
-                        field.push(b'\\');
-                        continue;
-                    };
-                    raw.push(escaped);
-                    field.push(match escaped {
-                        b'n' => b'\n',
-                        b'r' => b'\r',
-                        b't' => b'\t',
-                        b'b' => 0x08,
-                        b'f' => 0x0c,
-                        b'v' => 0x0b,
-                        b'0'..=b'7' => {
-                            let mut value = u32::from(escaped - b'0');
-                            for _ in 0..2 {
-                                let Some(digit) = bytes.next_if(|byte| (b'0'..=b'7').contains(byte)) else {
-                                    break;
-                                };
-                                value = value * 8 + u32::from(digit - b'0');
-                            }
-                            u8::try_from(value & 0xff).unwrap_or_default()
-                        }
-                        b'x' => {
-                            let mut value = None;
-                            for _ in 0..2 {
-                                let Some(digit) = bytes.next_if(u8::is_ascii_hexdigit) else {
-                                    break;
-                                };
-                                let digit = char::from(digit).to_digit(16).unwrap_or_default();
-                                value = Some(value.unwrap_or(0) * 16 + digit);
-                            }
-                            value.and_then(|value| u8::try_from(value).ok()).unwrap_or(b'x')
-                        }
-                        other => other,
-                    });
-                }
-                Some(byte) if byte != self.format.delimiter => {
-                    raw.push(byte);
-                    field.push(byte);
-                }
-                _ => {
-                    let is_null = std::mem::take(&mut raw) == self.format.null.as_bytes();
-                    let value = std::mem::take(&mut field);
-                    fields.push(if is_null { None } else { Some(utf8(value)?) });
-                    if next.is_none() {
-                        return Ok(fields);
-                    }
-                }
-            }
-        }
-    }
-
-    fn csv_fields(&self, line: &[u8]) -> SqlResult<Vec<Option<String>>> {
-        let (quote, escape) = (self.format.quote, self.format.escape);
-        let mut fields = Vec::new();
-        let mut field = Vec::new();
-        let (mut is_quoted, mut had_quotes) = (false, false);
-        let mut bytes = line.iter().copied().peekable();
-        loop {
-            let next = bytes.next();
-            match next {
-                Some(byte) if is_quoted => {
-                    if byte == escape
-                        && bytes
-                            .next_if(|next| *next == quote || *next == escape)
-                            .is_some_and(|next| {
-                                field.push(next);
-                                true
-                            })
-                    {
-                        continue;
-                    }
-                    if byte == quote {
-                        is_quoted = false
-                    } else {
-                        field.push(byte)
-                    }
-                }
-                Some(byte) if byte == quote => {
-                    is_quoted = true;
-                    had_quotes = true;
-                }
-                Some(byte) if byte != self.format.delimiter => field.push(byte),
-                _ => {
-                    if is_quoted {
-                        return Err(malformed("unterminated CSV quoted field"));
-                    }
-                    let value = std::mem::take(&mut field);
-                    let is_null = !had_quotes && value == self.format.null.as_bytes();
-                    fields.push(if is_null { None } else { Some(utf8(value)?) });
-                    had_quotes = false;
-                    if next.is_none() {
-                        return Ok(fields);
-                    }
-                }
-            }
-        }
-    }
-
-    fn read_binary(&mut self, is_last: bool) -> SqlResult<()> {
+    /// Returns how many bytes it has used.
+    fn read_binary(&mut self, data: &[u8], is_last: bool) -> SqlResult<usize> {
         let mut start = 0;
         if !self.has_begun {
-            let Some(length) = self
-                .buffer
+            let Some(length) = data
                 .get(15..19)
                 .and_then(|bytes| bytes.try_into().ok())
                 .map(i32::from_be_bytes)
@@ -267,20 +185,24 @@ impl CopyIn {
                 return if is_last {
                     Err(malformed("COPY file signature not recognized"))
                 } else {
-                    Ok(())
+                    Ok(0)
                 };
             };
-            if !self.buffer.starts_with(SIGNATURE) {
+            if !data.starts_with(SIGNATURE) {
                 return Err(malformed("COPY file signature not recognized"));
             }
             start = 19 + usize::try_from(length).map_err(|_| malformed("invalid COPY file header"))?;
-            if self.buffer.len() < start {
-                return Ok(());
+            if data.len() < start {
+                return if is_last {
+                    Err(malformed("invalid COPY file header"))
+                } else {
+                    Ok(0)
+                };
             }
             self.has_begun = true;
         }
         while !self.has_ended {
-            match self.binary_row(start)? {
+            match self.binary_row(data, start)? {
                 Some((Some(row), next)) => {
                     self.line += 1;
                     self.rows.push(row);
@@ -290,20 +212,24 @@ impl CopyIn {
                     self.has_ended = true;
                     start = next;
                 }
-                None if is_last => return Err(malformed("unexpected EOF in COPY data")),
+                None if is_last && start < data.len() => {
+                    return Err(malformed("unexpected EOF in COPY data"));
+                }
                 None => break,
             }
         }
-        self.buffer.drain(..start.min(self.buffer.len()));
-        Ok(())
+        if self.has_ended && start < data.len() {
+            return Err(malformed("received copy data after EOF marker"));
+        }
+        Ok(start)
     }
 
     /// The row at this place, and where the next one begins. `None`: it is not complete. No row:
     /// the end.
-    fn binary_row(&self, start: usize) -> SqlResult<Option<(Option<Row>, usize)>> {
+    fn binary_row(&self, data: &[u8], start: usize) -> SqlResult<Option<(Option<Row>, usize)>> {
         let mut at = start;
         let mut take = |count: usize| {
-            let bytes = self.buffer.get(at..at + count);
+            let bytes = data.get(at..at + count);
             at += count;
             bytes
         };
@@ -344,13 +270,4 @@ impl CopyIn {
         }
         Ok(Some((Some(row), at)))
     }
-}
-
-fn utf8(bytes: Vec<u8>) -> SqlResult<String> {
-    String::from_utf8(bytes).map_err(|_| {
-        SqlError::new(
-            state::CHARACTER_NOT_IN_REPERTOIRE,
-            "invalid byte sequence for encoding \"UTF8\"",
-        )
-    })
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::format::{Format, FormatKind};
-use crate::Type;
 use crate::execute::Rows;
+use crate::{SqlResult, Type};
 
 /// COPY … TO STDOUT.
 pub(in crate::engine) struct CopyOut {
@@ -18,7 +18,7 @@ pub(in crate::engine) struct CopyOut {
 
 impl CopyOut {
     /// A line with these fields.
-    pub(super) fn line(&self, fields: &[Option<String>]) -> Bytes {
+    pub(super) fn line(&self, fields: &[Option<String>], is_header: bool) -> SqlResult<Bytes> {
         let mut line = Vec::new();
         for (place, field) in fields.iter().enumerate() {
             if place > 0 {
@@ -31,7 +31,8 @@ impl CopyOut {
             if self.format.kind == FormatKind::Csv {
                 let (quote, escape) = (self.format.quote, self.format.escape);
                 let needs_quotes = *field == self.format.null
-                    || field == "\\."
+                    || !is_header && self.format.force_quote.contains(&place)
+                    || field == "\\." && fields.len() == 1
                     || field.bytes().any(|byte| {
                         byte == quote || byte == self.format.delimiter || byte == b'\n' || byte == b'\r'
                     });
@@ -68,6 +69,9 @@ impl CopyOut {
             }
         }
         line.push(b'\n');
-        line.into()
+        Ok(match &self.format.charset {
+            Some(charset) => charset.encode(&String::from_utf8_lossy(&line))?.into(),
+            None => line.into(),
+        })
     }
 }

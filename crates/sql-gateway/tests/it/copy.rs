@@ -1,0 +1,209 @@
+//! COPY reads and writes data as PostgreSQL does. All tests pass there, too.
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures::{SinkExt, TryStreamExt};
+use tokio_postgres::{Client, Error};
+
+use crate::nodes::{Nodes, answer, code};
+
+/// What follows `COPY t FROM STDIN`, the data, and the rows or the error.
+const READ: &[(&str, &[u8], &str)] = &[
+    ("csv header", b"k,v\ra,1\rb,2\r", "a|1 b|2"),
+    ("csv header", b"k,v\r\na,\"1\r\n2\"\r\nb,2", "a|1\r\n2 b|2"),
+    ("csv", b"a,\"1\n\"\rb,\"\r\"\r", "a|1\n b|\r"),
+    ("", b"a\t1\rb\t2\r\\.\rc\t3\r", "a|1 b|2"),
+    ("", b"a\t1\r\n\\.\r\n", "a|1"),
+    ("csv", b"a,1\nb,2\r\n", "error 22P04"),
+    ("csv", b"a,1\r\nb,2\n", "error 22P04"),
+    ("csv", b"a,1\nb,2\rc,3\n", "error 22P04"),
+    ("", b"a\t1\rb\t2\n", "error 22P04"),
+    ("", b"a\t1\\\n2\n", "a|1\n2"),
+    (
+        "",
+        b"a\t\\101\\x42\\xg\\q\\\\.\nb\t\\N\nc\t\\\\N\n",
+        "a|ABxgq\\. b|NULL c|\\N",
+    ),
+    ("", b"a\t1\\.x\n", "error 22P04"),
+    ("", b"a\t1\\.\nb\t2\n", "a|1"),
+    ("", b"a\t1\n\n", "error 22P04"),
+    ("", b"a\t\\0\n", "error 22021"),
+    ("csv", b"\\.x,1\n\"\\.\",\\.\n\\.\nb,2\n", "\\.|\\. \\.x|1"),
+    ("csv", b"a,\"1\n", "error 22P04"),
+    ("csv", b"a,x\"y,\"\"\"z\n", "a|xy,\"z"),
+    (
+        r"(format csv, escape '\')",
+        b"a,\"5\\\" disk\"\nb,\"\\\\\"\nc,\\\n",
+        "a|5\" disk b|\\ c|\\",
+    ),
+    (r"csv quote as '''' escape as E'\\'", b"a,'\\'\"'\n", "a|'\""),
+    (
+        "(format csv, force_null (v))",
+        b"\"a\",\"\"\n\"\",\n",
+        "|NULL a|NULL",
+    ),
+    ("(format csv, force_not_null (v))", b",\n", "NULL|"),
+    (
+        "(format csv, force_null (v), force_not_null (v))",
+        b"a,\nb,\"\"\n",
+        "a| b|NULL",
+    ),
+    (
+        "csv null 'x' force not null k force null v",
+        b"x,\"x\"\n",
+        "x|NULL",
+    ),
+    (
+        "(format 'csv', header match, delimiter ';')",
+        b"k;\"v\"\na;1\n",
+        "a|1",
+    ),
+    ("(format csv, header match)", b"v,k\na,1\n", "error 22P04"),
+    ("(header 1, freeze off, delimiter E'\\t')", b"k\tv\na\t1\n", "a|1"),
+    ("with delimiter as '|' null as ''", b"a|\n", "a|NULL"),
+    ("(format csv, encoding 'latin1')", b"\xe4,\x80\n", "\u{e4}|\u{80}"),
+    (
+        "(format csv, encoding 'Windows-1252')",
+        b"\xe4,\x80\n",
+        "\u{e4}|\u{20ac}",
+    ),
+    ("csv encoding 'latin9'", b"a,\xa4\n", "a|\u{20ac}"),
+    ("csv encoding 'win1252'", b"a,\x81\n", "error 22P05"),
+    ("csv", b"a,\xe4\n", "error 22021"),
+    ("csv where v::int > 1", b"a,1\nb,2\n", "b|2"),
+    (
+        "binary",
+        b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0\0\x02\0\0\0\x01a\xff\xff\xff\xff",
+        "a|NULL",
+    ),
+    (
+        "binary",
+        b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0\xff\xff\0",
+        "error 22P04",
+    ),
+];
+
+/// Statements, and their data or the error.
+const WRITTEN: &[(&str, &[u8])] = &[
+    (
+        "t TO STDOUT (format csv, header, force_quote *)",
+        b"k,v\n\"\xc3\xa4\",\n",
+    ),
+    ("t TO STDOUT csv force quote k encoding 'latin1'", b"\"\xe4\",\n"),
+    ("t TO STDOUT (encoding 'koi8r')", b"error 22P05"),
+    ("(SELECT v ISNULL FROM t) TO STDOUT", b"t\n"),
+    ("t TO STDOUT (format csv, force_null (k))", b"error 0A000"),
+    ("t (k) TO STDOUT (format csv, force_quote (v))", b"error 42P10"),
+    ("t TO STDOUT (format csv, force_quote (w))", b"error 42703"),
+    ("t (k, k) TO STDOUT", b"error 42701"),
+    ("t TO STDOUT (header match)", b"error 0A000"),
+    ("t TO STDOUT (quote '!')", b"error 0A000"),
+    ("t TO STDOUT (delimiter 'ab')", b"error 0A000"),
+    ("t TO STDOUT (delimiter 'n')", b"error 22023"),
+    ("t TO STDOUT (format csv, null ',')", b"error 0A000"),
+    ("t TO STDOUT (format binary, null 'x')", b"error 42601"),
+    ("t TO STDOUT (header, header)", b"error 42601"),
+    ("t TO STDOUT (colour)", b"error 42601"),
+    ("t TO STDOUT (encoding 'none')", b"error 22023"),
+];
+
+/// Sends the data in messages of `size` bytes.
+async fn copy_in(client: &Client, statement: &str, data: &[u8], size: usize) -> Result<u64, Error> {
+    let mut sink = pin!(client.copy_in(statement).await?);
+    for part in data.chunks(size) {
+        sink.send(Bytes::copy_from_slice(part)).await?;
+    }
+    sink.finish().await
+}
+
+#[tokio::test]
+async fn data_is_read_in_whatever_parts_it_arrives() {
+    let nodes = Nodes::open().await;
+    nodes.run("a: CREATE TABLE t (k text, v text)").await;
+    for (options, data, expected) in READ {
+        for size in [1, 3, data.len()] {
+            let found = match copy_in(&nodes.a, &format!("COPY t FROM STDIN {options}"), data, size).await {
+                Ok(count) => {
+                    assert_eq!(
+                        answer(&nodes.a, "SELECT count(*) FROM t").await,
+                        count.to_string()
+                    );
+                    answer(
+                        &nodes.a,
+                        "SELECT * FROM t ORDER BY k COLLATE \"C\"; DELETE FROM t",
+                    )
+                    .await
+                }
+                Err(error) => code(&error),
+            };
+            assert_eq!(found, *expected, "{options}: {} by {size}", data.escape_ascii());
+        }
+    }
+}
+
+#[tokio::test]
+async fn options_take_effect_or_are_refused() {
+    let nodes = Nodes::open().await;
+    nodes
+        .run("a: CREATE TABLE t (k text, v text); INSERT INTO t VALUES ('ä', NULL)")
+        .await;
+    for (statement, expected) in WRITTEN {
+        let copied = async {
+            let parts = nodes.a.copy_out(&format!("COPY {statement}")).await?;
+            parts.map_ok(|part| part.to_vec()).try_concat().await
+        };
+        let found = copied.await.unwrap_or_else(|error| code(&error).into_bytes());
+        assert_eq!(
+            found.escape_ascii().to_string(),
+            expected.escape_ascii().to_string(),
+            "{statement}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn foreign_keys_are_checked_at_the_end_for_any_number_of_rows() {
+    let nodes = Nodes::open().await;
+    nodes
+        .run("a: CREATE TABLE t (id int PRIMARY KEY, next int REFERENCES t)")
+        .await;
+    let chain: String = (1..10_500).map(|id| format!("{id}\t{}\n", id + 1)).collect();
+    let error = copy_in(&nodes.a, "COPY t FROM STDIN", chain.as_bytes(), 8_192).await;
+    assert_eq!(code(&error.unwrap_err()), "error 23503");
+    let ring = chain + "10500\t1\n";
+    let count = copy_in(&nodes.a, "COPY t FROM STDIN", ring.as_bytes(), 8_192).await;
+    assert_eq!(count.unwrap(), 10_500);
+}
+
+#[tokio::test]
+async fn few_rows_with_many_indexes_are_a_large_load() {
+    let nodes = Nodes::open().await;
+    let indexes = "CREATE INDEX ON t (n);".repeat(12);
+    nodes.run(&format!("a: CREATE TABLE t (n int); {indexes}")).await;
+    let data: String = (0..900).map(|n| format!("{n}\n")).collect();
+    let count = copy_in(&nodes.a, "COPY t FROM STDIN", data.as_bytes(), 8_192).await;
+    assert_eq!(count.unwrap(), 900);
+    nodes
+        .run(&format!(
+            "a: TRUNCATE t
+             a: INSERT INTO t SELECT generate_series(1, 900)
+             a: {indexes} SELECT count(*) FROM t WHERE n > 0 => 900"
+        ))
+        .await;
+}
+
+#[tokio::test]
+async fn disabled_triggers_switch_off_the_foreign_keys_of_one_table() {
+    let script = "
+        a: CREATE TABLE p (id int PRIMARY KEY); CREATE TABLE c (p int REFERENCES p ON DELETE CASCADE)
+        a: SET SESSION AUTHORIZATION DEFAULT; ALTER TABLE c DISABLE TRIGGER USER
+        b: INSERT INTO c VALUES (1) => error 23503
+        a: ALTER TABLE c DISABLE TRIGGER ALL
+        b: INSERT INTO c VALUES (1), (2); INSERT INTO p VALUES (1), (2); DELETE FROM p WHERE id = 1
+        a: ALTER TABLE c ENABLE TRIGGER ALL; ALTER TABLE p DISABLE TRIGGER ALL
+        b: INSERT INTO c VALUES (3) => error 23503
+        b: DELETE FROM p; SELECT * FROM c => 2
+        a: ALTER TABLE c DISABLE TRIGGER other => error 42704";
+    Nodes::open().await.run(script).await;
+}

@@ -1,0 +1,106 @@
+//! Splits a line of text or CSV into its fields.
+
+use super::format::{Format, FormatKind, malformed};
+use crate::error::state;
+use crate::{SqlError, SqlResult};
+
+/// The fields of a line. `None` is NULL.
+pub(super) fn split(line: &[u8], format: &Format) -> SqlResult<Vec<Option<String>>> {
+    let mut fields = Vec::new();
+    let mut rest = line;
+    loop {
+        let (value, length) = match format.kind {
+            FormatKind::Csv => csv_field(rest, format)?,
+            _ => text_field(rest, format.delimiter),
+        };
+        // The text for NULL has no quotes, and is compared before escapes are replaced.
+        let is_null = rest.get(..length) == Some(format.null.as_bytes());
+        fields.push(if is_null { None } else { Some(utf8(value)?) });
+        match rest.get(length + 1..) {
+            Some(next) => rest = next,
+            None => return Ok(fields),
+        }
+    }
+}
+
+/// Applies FORCE_NOT_NULL and FORCE_NULL.
+pub(super) fn force(fields: &mut [Option<String>], format: &Format) {
+    for (place, field) in fields.iter_mut().enumerate() {
+        match field {
+            None if format.force_not_null.contains(&place) => *field = Some(format.null.clone()),
+            Some(text) if format.force_null.contains(&place) && *text == format.null => *field = None,
+            _ => {}
+        }
+    }
+}
+
+/// The value of the first field, and its length in the line.
+fn text_field(line: &[u8], delimiter: u8) -> (Vec<u8>, usize) {
+    let (mut value, mut at) = (Vec::new(), 0);
+    while let Some(&byte) = line.get(at).filter(|byte| **byte != delimiter) {
+        at += 1;
+        if byte != b'\\' {
+            value.push(byte);
+        } else if let Some((byte, length)) = unescape(line.get(at..).unwrap_or_default()) {
+            value.push(byte);
+            at += length;
+        }
+    }
+    (value, at)
+}
+
+/// The byte that the text after a backslash stands for, and the length of that text.
+fn unescape(text: &[u8]) -> Option<(u8, usize)> {
+    let number = |skipped: usize, radix: u32, most: usize| {
+        let digits = text.iter().skip(skipped).take(most);
+        let digits = digits.map_while(|digit| char::from(*digit).to_digit(radix));
+        let (value, count) = digits.fold((0, 0), |(value, count), digit| (value * radix + digit, count + 1));
+        let [low, ..] = value.to_le_bytes();
+        (count > 0).then_some((low, skipped + count))
+    };
+    let byte = match *text.first()? {
+        b'0'..=b'7' => return number(0, 8, 3),
+        b'x' => return number(1, 16, 2).or(Some((b'x', 1))),
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'b' => 0x08,
+        b'f' => 0x0c,
+        b'v' => 0x0b,
+        other => other,
+    };
+    Some((byte, 1))
+}
+
+/// The value of the first field, and its length in the line.
+fn csv_field(line: &[u8], format: &Format) -> SqlResult<(Vec<u8>, usize)> {
+    let (mut value, mut at, mut is_quoted) = (Vec::new(), 0, false);
+    while let Some(&byte) = line
+        .get(at)
+        .filter(|byte| is_quoted || **byte != format.delimiter)
+    {
+        at += 1;
+        match line.get(at) {
+            Some(&next)
+                if is_quoted && byte == format.escape && (next == format.quote || next == format.escape) =>
+            {
+                value.push(next);
+                at += 1;
+            }
+            _ if byte == format.quote => is_quoted = !is_quoted,
+            _ => value.push(byte),
+        }
+    }
+    match is_quoted {
+        true => Err(malformed("unterminated CSV quoted field")),
+        false => Ok((value, at)),
+    }
+}
+
+fn utf8(bytes: Vec<u8>) -> SqlResult<String> {
+    String::from_utf8(bytes).map_err(|_| {
+        let what = "invalid byte sequence for encoding \"UTF8\"";
+        SqlError::new(state::CHARACTER_NOT_IN_REPERTOIRE, what)
+            .hint("If the file has another encoding, name it: COPY … (ENCODING 'WIN1252').")
+    })
+}

@@ -132,8 +132,8 @@ mod tests {
                 "create table t (a text default ?, b varchar(10), c int[] default array[?, ?], check (b > 'a'))",
             ),
             (
-                "create table t (a, b) as values (1, $$x$$), (-2.5e3, U&'y'), (true, x'1f')",
-                "create table t (a, b) as values (?, ?), (-?, ?), (?, ?)",
+                "create table t as values (1, $$x$$), (-2.5e3, U&'y'), (true, x'1f')",
+                "create table t as values (?, ?), (-?, ?), (?, ?)",
             ),
             (
                 "alter table t alter a type text using coalesce(b, 'x'), add c char(2) default 'y'",

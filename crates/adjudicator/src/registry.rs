@@ -85,8 +85,8 @@ pub(crate) struct StreamHandle {
     pub(crate) fenced_epoch: Arc<AtomicU64>,
     /// Whether the log is ahead of the clock.
     pub(crate) ahead: Arc<LogAhead>,
-    /// The node to which the stream was just handed over, and until when no other node should take
-    /// it.
+    /// The node to which the stream was just handed over, which may be this one, and until when no
+    /// other node should take it.
     pub(crate) successor: Arc<Mutex<Option<(KnownOwner, Instant)>>>,
 }
 

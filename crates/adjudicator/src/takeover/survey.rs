@@ -107,9 +107,33 @@ impl Survey {
         self.rejoining
     }
 
-    /// The owner, if it is not gone. If its lease has lapsed or it is silent, it is asked itself:
-    /// an idle owner answers, a paused one does not.
+    /// The owner if it is not gone, or the successor that it has handed the stream over to.
     pub(super) async fn live_owner(&self, ctx: &Context, stream: StreamId) -> Option<KnownOwner> {
+        match self.named_owner(ctx, stream).await {
+            None if self.has_released() => self.successor(ctx, stream).await,
+            owner => owner,
+        }
+    }
+
+    /// The candidate that is taking over with the state of the last owner. Journal nodes do not
+    /// know it before its fence, and the last owner may have stopped since.
+    async fn successor(&self, ctx: &Context, stream: StreamId) -> Option<KnownOwner> {
+        let lasts = self.views.values().filter_map(|view| view.last);
+        let released = lasts.map(Position::from).max()?.epoch;
+        let mut others = ctx.map.borrow().candidates(stream);
+        others.retain(|node| *node != ctx.env.node);
+        let claim = |node: NodeName| async move {
+            let named = ask(ctx, stream, &node).await;
+            // An idle owner of an earlier epoch may not know that it was deposed.
+            named.filter(|named| named.node == node && named.epoch > released)
+        };
+        let claims = futures::future::join_all(others.into_iter().map(claim)).await;
+        claims.into_iter().flatten().next()
+    }
+
+    /// The owner that the journal nodes name, if it is not gone. If its lease has lapsed or it is
+    /// silent, it is asked itself: an idle owner answers, a paused one does not.
+    async fn named_owner(&self, ctx: &Context, stream: StreamId) -> Option<KnownOwner> {
         let owner = self.owner()?;
         if owner.node == ctx.env.node {
             // This process, before it was restarted.

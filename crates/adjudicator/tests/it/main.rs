@@ -10,6 +10,7 @@ mod cross_chaos;
 mod cross_range;
 mod disks;
 mod fake_journal;
+mod handovers;
 mod journal_faults;
 mod leases;
 mod map;

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_protocol::adjudication::HandedOver;
-use meridian_types::NodeName;
 use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Epoch, NodeName};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -45,6 +45,9 @@ pub(in crate::stream) struct Handover {
     permit: Option<OwnedSemaphorePermit>,
     /// The state of the previous owner, and until when to try to take over with it.
     received: Option<(Arc<HandedOver>, Instant)>,
+    /// This node has accepted the stream and does not serve it yet: the lowest epoch that it can
+    /// get, and until when other candidates leave the stream to it.
+    claim: Option<(Epoch, Instant)>,
     /// Commits that name the next epoch wait for it until then.
     hold_until: Option<Instant>,
 }
@@ -201,8 +204,19 @@ impl Handover {
 
     /// This node takes over with the state of the previous owner.
     pub(in crate::stream) fn receive(&mut self, state: Arc<HandedOver>, at: Instant) {
+        self.claim = Some((state.released.epoch.next(), at + RECEIVED_FOR));
         self.received = Some((state, at + RECEIVED_FOR));
         self.hold_until = Some(at + SUCCESSOR_FIRST);
+    }
+
+    /// The epoch for which this node takes over with a received state, and until when it tries.
+    pub(in crate::stream) fn claim(&self) -> Option<(Epoch, Instant)> {
+        self.claim
+    }
+
+    /// This node serves the stream, or has given it up.
+    pub(in crate::stream) fn end_claim(&mut self) {
+        self.claim = None;
     }
 
     /// Whether it is still worth trying to take over with the received state.

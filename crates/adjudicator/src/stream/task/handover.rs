@@ -21,8 +21,8 @@ use crate::stream::lifecycle::{Goal, LastRecord, Transfer};
 use crate::stream::{calls, map_reports};
 use crate::takeover;
 
-/// How long one candidate may take to accept a stream from a process that shuts down.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a candidate may take to accept a stream if there are others to try.
+const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Task {
     /// The range map changed.
@@ -129,7 +129,7 @@ impl Task {
         match goal {
             Goal::Move(to) => {
                 let state = self.state_to_hand_over();
-                self.hand_over_to(state, [to].into(), self.ctx.config.release_timeout());
+                self.hand_over_to(state, [to].into());
             }
             Goal::Seal => {
                 self.handover.watch_end(true, Instant::now());
@@ -166,18 +166,17 @@ impl Task {
         }
         others.retain(|node| *node != self.ctx.env.node);
         let state = self.state_to_hand_over();
-        self.hand_over_to(state, others, SHUTDOWN_TIMEOUT);
+        self.hand_over_to(state, others);
     }
 
     /// Steps down and sends the state to the first of these nodes.
-    fn hand_over_to(
-        &mut self,
-        state: Option<Arc<HandedOver>>,
-        mut nodes: VecDeque<NodeName>,
-        timeout: Duration,
-    ) {
+    fn hand_over_to(&mut self, state: Option<Arc<HandedOver>>, mut nodes: VecDeque<NodeName>) {
         let (Some(state), Some(node)) = (state, nodes.pop_front()) else {
             return;
+        };
+        let timeout = match nodes.is_empty() {
+            true => self.ctx.config.release_timeout(),
+            false => CANDIDATE_TIMEOUT,
         };
         // The successor's epoch is not known yet; this is the lowest that it can be.
         let successor = KnownOwner {
@@ -206,7 +205,7 @@ impl Task {
         if is_accepted {
             self.handover.on_accepted(Instant::now());
         } else if !transfer.others.is_empty() {
-            self.hand_over_to(Some(transfer.state), transfer.others, SHUTDOWN_TIMEOUT);
+            self.hand_over_to(Some(transfer.state), transfer.others);
         } else {
             tracing::info!(stream = %self.stream, "no successor has accepted the stream");
             self.known_owner = None;

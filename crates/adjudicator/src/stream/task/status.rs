@@ -5,11 +5,13 @@ use std::sync::PoisonError;
 use meridian_rpc::v1::OwnedRangeStatus;
 
 use super::{Role, Task};
+use crate::request::KnownOwner;
+use crate::stream::lifecycle::Phase;
 use crate::stream::range_status;
 
 impl Task {
     /// Publishes what the task is doing now.
-    pub(super) fn publish_status(&self) {
+    pub(super) fn publish_status(&mut self) {
         let mut shown = self.handle.status.lock().unwrap_or_else(PoisonError::into_inner);
         match &self.role {
             Role::Standby => *shown = self.not_owner("standby"),
@@ -20,11 +22,20 @@ impl Task {
         drop(shown);
         let first = self.handover.successor_first();
         let successor = first.and_then(|first| Some((self.known_owner.clone()?, first)));
+        match &self.role {
+            Role::Recovering => {}
+            Role::Owner(owner) if owner.phase() == Phase::Opening => {}
+            Role::Owner(_) | Role::Standby => self.handover.end_claim(),
+        }
+        let claim = self.handover.claim().map(|(epoch, until)| {
+            let node = self.ctx.env.node.clone();
+            (KnownOwner { node, epoch }, until)
+        });
         *self
             .handle
             .successor
             .lock()
-            .unwrap_or_else(PoisonError::into_inner) = successor;
+            .unwrap_or_else(PoisonError::into_inner) = claim.or(successor);
     }
 
     fn not_owner(&self, role: &str) -> OwnedRangeStatus {

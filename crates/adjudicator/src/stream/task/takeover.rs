@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Role, Task};
 use crate::request::{KnownOwner, wrong_epoch};
-use crate::stream::lifecycle::{Fencing, LastRecord};
+use crate::stream::lifecycle::{Fencing, Goal, LastRecord};
 use crate::stream::owner::Owner;
 use crate::takeover::{self, TakeoverState, Verdict};
 
@@ -195,18 +195,20 @@ impl Task {
 
     pub(super) fn begin_shutdown(&mut self) {
         self.release_until = Some(Instant::now() + self.ctx.config.release_timeout());
-        self.retry_at = None;
-        self.recovery = None;
         for question in self.parked.drain(..) {
             question.not_owner(self.stream.0, None);
         }
-        match &mut self.role {
-            Role::Owner(owner) if owner.is_serving() => owner.begin_release(LastRecord::Released),
-            _ => self.release_until = Some(Instant::now()),
+        let is_sealing = self.handover.goal() == Some(&Goal::Seal) && self.handover.deadline().is_some();
+        if is_sealing {
+            self.release_until = Some(Instant::now());
         }
+        // The shutdown continues a move that has begun, within its own deadline.
+        self.handover.on_not_owner();
     }
 
-    /// Returns whether the task can end.
+    /// Returns whether the task can end. A move, a takeover with a received state, or a fence that
+    /// is under way is completed first: the recent writes would be lost with this process, and the
+    /// next owner would refuse every open transaction as too old (R18).
     pub(super) fn continue_shutdown(&mut self, at: Instant) -> bool {
         let Some(until) = self.release_until else {
             return false;
@@ -214,17 +216,24 @@ impl Task {
         if self.handover.is_transferring() {
             return at >= until;
         }
-        let Role::Owner(owner) = &mut self.role else {
-            return true;
+        // If the process stops its journal nodes as well, there is no quorum to wait for.
+        let connected = self.links.iter().filter(|link| link.id().is_some()).count();
+        let gives_up = at >= until || connected < self.ctx.quorum();
+        let owner = match &mut self.role {
+            Role::Owner(owner) => owner,
+            Role::Recovering => return gives_up || !self.handover.has_received(at),
+            Role::Standby => return true,
         };
+        if owner.is_serving() {
+            self.recovery = None;
+            owner.begin_release(LastRecord::Released);
+        }
         if owner.continue_release() {
             tracing::info!(stream = %self.stream, epoch = %owner.epoch(), "released");
             self.offer_to_candidates();
             return !self.handover.is_transferring();
         }
         owner.send_log(&mut self.links);
-        // If the process stops its journal nodes as well, there is no quorum to wait for.
-        let connected = self.links.iter().filter(|link| link.id().is_some()).count();
-        at >= until || connected < self.ctx.quorum()
+        gives_up
     }
 }

@@ -99,6 +99,9 @@ pub(crate) async fn locate_or_take_over(
     if second.promised() > first.promised() {
         return Verdict::Failed("another candidate has begun to take over".to_owned());
     }
+    if second.is_renewed_since(&first) {
+        return Verdict::Failed("the owner is slow, but has renewed its lease".to_owned());
+    }
     let reaches = second.reaches();
     if ctx.time_until(reaches).is_some() {
         return Verdict::LogAhead(reaches);

@@ -69,6 +69,14 @@ impl Survey {
         )
     }
 
+    /// Whether the owner has renewed its lease at a replica since an earlier survey.
+    pub(super) fn is_renewed_since(&self, earlier: &Self) -> bool {
+        self.views.iter().any(|(replica, view)| {
+            let before = earlier.views.get(replica);
+            view.owner_connected && before.is_some_and(|before| before.lease_end < view.lease_end)
+        })
+    }
+
     /// The floor of the next owner (R18), by the log that would be adopted.
     pub(super) fn reaches(&self) -> Timestamp {
         reaches(self.views.values())

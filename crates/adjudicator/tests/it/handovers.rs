@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use meridian_adjudicator::Config;
 use meridian_clock::Timestamp;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::refused::Reason;
@@ -114,4 +115,27 @@ async fn an_owner_that_is_stopped_during_a_move_completes_it() {
     }
     cluster.stop("a2").await;
     assert_alive(&mut cluster, "a1", start).await;
+}
+
+/// On a busy machine, a lease lapses for a moment, and the owner's answer to a standby comes late.
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_renews_its_lease_while_it_is_suspected_stays() {
+    let config = Config {
+        takeover_delay_ms: 5_000,
+        ..Config::default()
+    };
+    let mut cluster = Cluster::start_with(&["a1", "a2"], config).await;
+    let mut decider = cluster.decider("a1").await;
+    let ids: Vec<_> = (0..60).map(|_| cluster.new_txn()).collect();
+    sleep(Duration::from_secs(10)).await;
+    // It gets no new calls, but keeps its connections.
+    cluster.local.remove(&"a1".into());
+    let commits = async {
+        for id in ids {
+            sleep(Duration::from_millis(100)).await;
+            decider.commit(&Txn::writing(id, cluster.now(), "k")).await;
+        }
+    };
+    let (owner, ()) = tokio::join!(cluster.locate("a2"), commits);
+    assert_eq!(owner, ("a1".to_owned(), 1));
 }

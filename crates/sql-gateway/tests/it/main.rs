@@ -19,4 +19,5 @@ mod sequences;
 mod server;
 mod sessions;
 mod shortcuts;
+mod time_zones;
 mod two_nodes;

@@ -128,7 +128,7 @@ impl EngineSession {
                 self.change_setting(&name, value)
             }
             Set::SetTimeZone { local, value } => {
-                let value = set_value(value);
+                let value = time_zone_value(value);
                 let is_default = ["default", "local"].contains(&value.to_lowercase().as_str());
                 let value = (!is_default).then_some(value.as_str());
                 if *local {
@@ -277,6 +277,24 @@ pub(super) fn show_name(variable: &[Ident]) -> String {
         ["transaction", "isolation", "level"] => "transaction_isolation".to_owned(),
         ["session", "authorization"] => "session_authorization".to_owned(),
         _ => words.join("."),
+    }
+}
+
+/// The text of the value in SET TIME ZONE. An interval counts east of UTC, while the same text
+/// alone is a POSIX rule, which counts west.
+fn time_zone_value(value: &ast::Expr) -> String {
+    let text = set_value(value);
+    let ast::Expr::Interval(interval) = value else {
+        return text;
+    };
+    match interval.last_field.as_ref().or(interval.leading_field.as_ref()) {
+        Some(ast::DateTimeField::Hour) if text.contains(':') => {
+            format!("interval '{} hours'", text.split(':').next().unwrap_or_default())
+        }
+        Some(unit) if text.parse::<f64>().is_ok() => {
+            format!("interval '{} {unit}'", text.split('.').next().unwrap_or_default())
+        }
+        _ => format!("interval '{text}'"),
     }
 }
 

@@ -7,6 +7,7 @@ use jiff::tz::TimeZone;
 
 use super::limits;
 use crate::error::state;
+use crate::types::datetime::zone;
 use crate::{Context, SqlError, SqlResult};
 
 /// A setting: its name as it is shown, its default, and whether clients are told about changes.
@@ -229,7 +230,7 @@ impl Settings {
                 );
             }
             (Some(value), "timezone") => {
-                let (zone, shown) = time_zone(value).ok_or_else(|| invalid("TimeZone", value))?;
+                let (zone, shown) = time_zone(value)?;
                 context.time_zone = zone;
                 context.time_zone_name.clone_from(&shown);
                 shown
@@ -373,23 +374,17 @@ fn shown_time(millis: u64) -> String {
     }
 }
 
-/// The time zone that a text names: by its name, or the hours east of UTC.
-fn time_zone(value: &str) -> Option<(TimeZone, String)> {
-    let value = value.trim().trim_matches('\'');
-    if value.eq_ignore_ascii_case("utc")
-        || value.eq_ignore_ascii_case("default")
-        || value.eq_ignore_ascii_case("local")
-    {
-        return Some((TimeZone::UTC, "UTC".to_owned()));
+/// The time zone that a text names, and its name.
+fn time_zone(value: &str) -> SqlResult<(TimeZone, String)> {
+    let value = value.trim();
+    let value = value
+        .strip_prefix('\'')
+        .map_or(value, |quoted| quoted.trim_matches('\''));
+    let is_default = ["utc", "default", "local"]
+        .iter()
+        .any(|name| value.eq_ignore_ascii_case(name));
+    match is_default {
+        true => Ok((TimeZone::UTC, "UTC".to_owned())),
+        false => zone::for_session(value),
     }
-    if let Ok(hours) = value.parse::<f64>() {
-        #[allow(clippy::cast_possible_truncation)] // checked by the library
-        let offset = jiff::tz::Offset::from_seconds((hours * 3_600.0) as i32).ok()?;
-        return Some((TimeZone::fixed(offset), format!("<{value}>")));
-    }
-    let zone = TimeZone::get(value)
-        .ok()
-        .or_else(|| TimeZone::posix(value).ok())?;
-    let name = zone.iana_name().unwrap_or(value).to_owned();
-    Some((zone, name))
 }

@@ -1214,7 +1214,7 @@ pub(super) const COLUMNS: &[Described] = &[
         &[
             ("name", Oid::TEXT),
             ("abbrev", Oid::TEXT),
-            ("utc_offset", Oid::TEXT),
+            ("utc_offset", Oid::INTERVAL),
             ("is_dst", Oid::BOOL),
         ],
     ),

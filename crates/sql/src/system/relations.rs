@@ -6,7 +6,9 @@ use crate::catalog::{
     Object, PG_CATALOG, PUBLIC, Table,
 };
 use crate::expr::Env;
+use crate::types::datetime::zone;
 use crate::types::{BUILT_IN, Category};
+use crate::value::Interval;
 use crate::{Datum, Oid, Type};
 
 /// The number of pg_class, where comments on relations belong.
@@ -39,6 +41,7 @@ pub(super) fn records(name: &str) -> fn(&Env) -> Vec<Record> {
         "pg_roles" | "pg_authid" => roles::roles,
         "pg_auth_members" => roles::members,
         "pg_settings" => settings,
+        "pg_timezone_names" => time_zones,
         "pg_am" => access_methods,
         "pg_collation" => collations,
         "pg_tablespace" => tablespaces,
@@ -642,6 +645,24 @@ fn settings(env: &Env) -> Vec<Record> {
         ]
     };
     env.context.settings.iter().map(setting).collect()
+}
+
+fn time_zones(env: &Env) -> Vec<Record> {
+    let now = env.context.transaction_time;
+    let record = |(name, rules): (String, _)| {
+        let offset = Interval {
+            months: 0,
+            days: 0,
+            micros: i64::from(zone::offset_at(&rules, now)) * 1_000_000,
+        };
+        vec![
+            ("name", text(name.as_str())),
+            ("abbrev", text(zone::abbreviation_at(&rules, now).as_str())),
+            ("utc_offset", Datum::Interval(offset)),
+            ("is_dst", Datum::Bool(zone::is_summer_at(&rules, now))),
+        ]
+    };
+    zone::all().map(record).collect()
 }
 
 fn access_methods(_: &Env) -> Vec<Record> {

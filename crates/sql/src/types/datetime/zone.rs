@@ -1,10 +1,13 @@
 //! Time zones: offsets at an instant and at a local time, and the names that texts use for them.
 
+use std::sync::LazyLock;
+
 use jiff::Timestamp;
-use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase};
 
 use super::abbreviations::{self, Meaning};
 use super::calendar::{DAY, SECOND, UNIX_EPOCH_DAYS};
+use super::interval::{self, Range};
 use super::write::offset as write_offset;
 use crate::error::state;
 use crate::{SqlError, SqlResult};
@@ -14,6 +17,15 @@ use crate::{SqlError, SqlResult};
 const CYCLE_SECONDS: i64 = 146_097 * 86_400;
 /// jiff ends with year 9999.
 const LAST_SECOND: i64 = 253_000_000_000;
+
+/// The rules within the program. Those of the machines could differ between nodes, or be missing.
+static DATABASE: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
+
+/// All time zones that have a name, with that name.
+pub fn all() -> impl Iterator<Item = (String, TimeZone)> {
+    let names = DATABASE.available();
+    names.filter_map(|name| Some((name.to_string(), DATABASE.get(name.as_str()).ok()?)))
+}
 
 /// A time zone as a text names it.
 #[derive(Clone, Debug)]
@@ -42,7 +54,7 @@ impl Zone {
         match abbreviations::find(abbreviation)? {
             Meaning::Offset(seconds) => Some(Self::Fixed(seconds)),
             Meaning::Place(name) => {
-                let zone = TimeZone::get(name).ok()?;
+                let zone = DATABASE.get(name).ok()?;
                 Some(Self::Abbreviation(abbreviation.to_ascii_uppercase(), zone))
             }
         }
@@ -50,7 +62,7 @@ impl Zone {
 
     /// The time zone with this full name or POSIX rule, in any case.
     pub fn region(name: &str) -> Option<Self> {
-        TimeZone::get(name).ok().or_else(|| posix(name)).map(Self::Rules)
+        DATABASE.get(name).ok().or_else(|| posix(name)).map(Self::Rules)
     }
 
     /// The offset at an instant, in seconds east of UTC.
@@ -99,7 +111,7 @@ pub fn unknown(name: &str) -> SqlError {
 }
 
 /// The time zone that `SET TimeZone` means, and its name as `SHOW TimeZone` writes it. A number
-/// counts hours east of UTC. Abbreviations are no names here.
+/// counts hours east of UTC, and so does `interval '…'`. Abbreviations are no names here.
 pub fn for_session(value: &str) -> SqlResult<(TimeZone, String)> {
     let invalid = || {
         SqlError::new(
@@ -107,9 +119,22 @@ pub fn for_session(value: &str) -> SqlResult<(TimeZone, String)> {
             format!("invalid value for parameter \"TimeZone\": \"{value}\""),
         )
     };
-    if let Some(hours) = value.trim().parse::<f64>().ok().filter(|hours| hours.is_finite()) {
+    let seconds = match quoted_interval(value) {
+        Some(text) => {
+            let interval = interval::read(text, Range::of(-1).0).map_err(|_| invalid())??;
+            if interval.months != 0 || interval.days != 0 {
+                let unit = if interval.months != 0 { "months" } else { "days" };
+                return Err(invalid().detail(format!("Cannot specify {unit} in time zone interval.")));
+            }
+            Some(i32::try_from(interval.micros / SECOND).unwrap_or(i32::MAX))
+        }
+        None => {
+            let hours = value.trim().parse::<f64>().ok().filter(|hours| hours.is_finite());
+            hours.map(|hours| (hours * 3600.0) as i32)
+        }
+    };
+    if let Some(seconds) = seconds {
         let out_of_range = || invalid().detail("UTC timezone offset is out of range.");
-        let seconds = (hours * 3600.0) as i32;
         let zone = Offset::from_seconds(seconds)
             .map_err(|_| out_of_range())?
             .to_time_zone();
@@ -120,12 +145,19 @@ pub fn for_session(value: &str) -> SqlResult<(TimeZone, String)> {
         let name = format!("<{offset}>{sign}{}", offset.trim_start_matches(['+', '-']));
         return Ok((zone, name));
     }
-    if let Ok(zone) = TimeZone::get(value) {
+    if let Ok(zone) = DATABASE.get(value) {
         let name = zone.iana_name().unwrap_or(value).to_owned();
         return Ok((zone, name));
     }
     let zone = posix(value).ok_or_else(invalid)?;
     Ok((zone, value.to_ascii_uppercase()))
+}
+
+/// The text within `interval '…'`.
+fn quoted_interval(value: &str) -> Option<&str> {
+    let (word, rest) = value.split_at_checked("interval".len())?;
+    let text = rest.trim_start().strip_prefix('\'')?.strip_suffix('\'')?;
+    word.eq_ignore_ascii_case("interval").then_some(text)
 }
 
 /// Moves microseconds since 2000 into the range of jiff by whole cycles of the calendar.
@@ -143,6 +175,11 @@ pub fn offset_at(zone: &TimeZone, utc: i64) -> i32 {
 /// The abbreviation that a time zone uses at an instant.
 pub fn abbreviation_at(zone: &TimeZone, utc: i64) -> String {
     zone.to_offset_info(instant(utc)).abbreviation().to_owned()
+}
+
+/// Whether a time zone has summer time at an instant.
+pub fn is_summer_at(zone: &TimeZone, utc: i64) -> bool {
+    zone.to_offset_info(instant(utc)).dst().is_dst()
 }
 
 /// The offset of a time zone at a local time. A time that was skipped counts as before the change,
@@ -205,11 +242,11 @@ fn posix(rule: &str) -> Option<TimeZone> {
     TimeZone::posix(&format!("{}{offset}{summer}{rest}{dates}", long_name(name))).ok()
 }
 
-/// jiff wants names of at least three characters.
+/// jiff wants names of at least three characters, without the colon of `<+05:30>`.
 fn long_name(name: &str) -> String {
     if name.len() < 3 {
         format!("<{name:->3}>")
     } else {
-        name.to_owned()
+        name.replace(':', "")
     }
 }

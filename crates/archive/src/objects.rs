@@ -3,6 +3,7 @@
 
 mod address;
 mod memory;
+mod patience;
 mod real;
 
 use bytes::Bytes;

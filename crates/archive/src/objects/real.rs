@@ -11,6 +11,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 
 use super::address::{Address, Bucket, is_endpoint};
+use super::patience::Patience;
 use super::{Listed, Objects};
 use crate::envelope::MAX_FILE_BYTES;
 use crate::error::{Error, Result};
@@ -18,6 +19,8 @@ use crate::error::{Error, Result};
 /// A request is repeated only briefly, so that the archiver's status names the cause soon.
 const RETRIES: usize = 4;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long a request may make no progress.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) struct RealObjects {
     store: Box<dyn ObjectStore>,
@@ -75,6 +78,13 @@ fn bucket(bucket: Bucket) -> Opened {
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket.name)
         .with_retry(retry);
+    // With these variables, the user has chosen the library's own limits.
+    if ["AWS_TIMEOUT", "AWS_READ_TIMEOUT"]
+        .iter()
+        .all(|name| std::env::var_os(name).is_none())
+    {
+        builder = builder.with_http_connector(Patience(PATIENCE));
+    }
     for (setting, value) in [
         (Setting::S3Endpoint, bucket.endpoint),
         (Setting::Region, bucket.region),

@@ -17,7 +17,7 @@ x-service: &service
   # address.
   command: ["serve", "--listen", "0.0.0.0:7400"]
   restart: unless-stopped
-  stop_grace_period: 20s
+  stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

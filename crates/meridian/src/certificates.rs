@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::issue::{Authority, Issued, Validity};
+use meridian_tls::issue::{Authority, Issued, Validity, hosts_of};
 
 use crate::config::NodeSection;
 use crate::error::Error;
@@ -88,8 +88,25 @@ impl Certificates {
     }
 
     /// Creates or renews the certificate of a node. `hosts`: further names and addresses at which
-    /// it is reached.
+    /// it is reached. Those of its last certificate stay.
     pub fn create_node(&self, node: &NodeSection, hosts: &[String], days: u32) -> Result<Report, Error> {
+        self.create_node_for(node, &[hosts, &self.hosts_of(&node.name)?].concat(), days)
+    }
+
+    /// The names and addresses in the certificate of a node, if it has one here.
+    pub fn hosts_of(&self, name: &str) -> Result<Vec<String>, Error> {
+        if !self.has_node(name) {
+            return Ok(Vec::new());
+        }
+        hosts_of(&self.path(&format!("{name}.crt"))).map_err(|error| {
+            Error::Usage(format!(
+                "{error}. To replace it without its names, add --forget-hosts"
+            ))
+        })
+    }
+
+    /// Like [`Self::create_node`], without the names and addresses of its last certificate.
+    pub fn create_node_for(&self, node: &NodeSection, hosts: &[String], days: u32) -> Result<Report, Error> {
         let own = host(&node.address).trim_start_matches('[').trim_end_matches(']');
         let mut all = vec![own.to_owned()];
         all.extend(hosts.iter().cloned());
@@ -107,17 +124,17 @@ impl Certificates {
         hosts.extend(LOCAL_HOSTS.map(str::to_owned));
         hosts.sort();
         hosts.dedup();
-        let issued = self
-            .authority()?
+        let authority = self.authority()?;
+        let issued = authority
             .node(name, &hosts, self.validity(days))
             .map_err(unusable)?;
         let certificate = self.path(&format!("{name}.crt"));
         write(&certificate, &self.path(&format!("{name}.key")), &issued)?;
-        Ok(vec![format!(
-            "{name}: {}, for {}",
-            certificate.display(),
-            hosts.join(", ")
-        )])
+        let created = format!("{name}: {}, for {}", certificate.display(), hosts.join(", "));
+        Ok([created]
+            .into_iter()
+            .chain(self.early_end(&authority, days))
+            .collect())
     }
 
     /// Creates or renews the certificate of a user.
@@ -127,15 +144,29 @@ impl Certificates {
                 "{name:?} cannot be the name of a file, so its certificate has to be created by another program"
             )));
         }
-        let issued = self
-            .authority()?
-            .user(name, self.validity(days))
-            .map_err(unusable)?;
+        let authority = self.authority()?;
+        let issued = authority.user(name, self.validity(days)).map_err(unusable)?;
         let dir = self.path("users");
         create_dir(&dir)?;
         let certificate = dir.join(format!("{name}.crt"));
         write(&certificate, &dir.join(format!("{name}.key")), &issued)?;
-        Ok(vec![format!("user {name}: {}", certificate.display())])
+        let created = format!("user {name}: {}", certificate.display());
+        Ok([created]
+            .into_iter()
+            .chain(self.early_end(&authority, days))
+            .collect())
+    }
+
+    /// A warning if the authority ends before a certificate for so many days does.
+    fn early_end(&self, authority: &Authority, days: u32) -> Option<String> {
+        let end = match authority.expires()?.duration_since(self.now) {
+            Ok(left) if left >= DAY * days => return None,
+            Ok(left) => format!("expires in {} days", left.as_secs() / DAY.as_secs()),
+            Err(_) => "has expired".to_owned(),
+        };
+        Some(format!(
+            "warning: the authority {end}, and psql refuses its certificates from then on: replace it as docs/security.md describes"
+        ))
     }
 
     fn authority(&self) -> Result<Authority, Error> {

@@ -76,6 +76,9 @@ pub enum CertCommand {
         /// Further names and addresses at which it is reached, besides that in the configuration.
         #[arg(long, value_delimiter = ',')]
         host: Vec<String>,
+        /// Leave out the names and addresses of its last certificate, which otherwise stay.
+        #[arg(long)]
+        forget_hosts: bool,
         /// For how many days it is valid.
         #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,

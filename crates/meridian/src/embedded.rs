@@ -323,7 +323,7 @@ impl Cluster {
         // Heal all links, because a clean shutdown needs the other regions.
         self.inner.hub.links.set(|_| true, false);
         let nodes = self.inner.running();
-        for role in Role::ALL.into_iter().rev() {
+        for role in node::STOP_ORDER {
             let stops: FuturesUnordered<_> = nodes.iter().map(|node| node.stop_role(role)).collect();
             stops.collect::<()>().await;
         }

@@ -119,11 +119,21 @@ fn certificate(command: CertCommand) -> Result<(), Error> {
         CertCommand::Node {
             name,
             place,
-            host,
+            mut host,
+            forget_hosts,
             days,
         } => {
             let loaded = Loaded::read(&place.config)?;
-            certificates(&place).create_node(loaded.file.node(&name)?, &host, days)?
+            let (node, chosen) = (loaded.file.node(&name)?, certificates(&place));
+            if forget_hosts {
+                chosen.create_node_for(node, &host, days)?
+            } else {
+                // The first certificate of a new authority replaces the one in use.
+                if !chosen.dir.join(format!("{name}.crt")).exists() {
+                    host.extend(certificates(&CertArgs { dir: None, ..place }).hosts_of(&name)?);
+                }
+                chosen.create_node(node, &host, days)?
+            }
         }
         CertCommand::Client { user, place, days } => certificates(&place).create_user(&user, days)?,
     })

@@ -1,5 +1,5 @@
-//! Runs the services of one node: starts them in order behind one set of routes, and stops them in
-//! reverse order.
+//! Runs the services of one node: starts them in order behind one set of routes, and stops them,
+//! those that face clients first.
 
 use std::future::pending;
 use std::path::PathBuf;
@@ -30,6 +30,18 @@ use crate::status::{NodeReport, TlsStatus};
 
 /// How long one service may take to stop. After that the node continues without it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Each service outlives those that need it. The archiver stops when no client commits any more, so
+/// that its last file has the transactions that ended during the drain.
+pub(crate) const STOP_ORDER: [Role; Role::ALL.len()] = [
+    Role::Sql,
+    Role::Router,
+    Role::Query,
+    Role::Archive,
+    Role::Storage,
+    Role::Adjudicator,
+    Role::Journal,
+];
 
 /// What a node needs to start.
 pub struct NodeStart<'a> {
@@ -164,6 +176,7 @@ impl Node {
         )
         .with_files(start.node.data_dir.clone())
         .with_membership(membership.clone())
+        .with_configured_archive(start.file.cluster.archive.is_some())
         .with_tls(start.tls);
         let is_router = start.roles.contains(&Role::Router);
         let mut public = RoutesBuilder::default();
@@ -267,8 +280,10 @@ pub(crate) async fn wait_ready(health: &NodeHealth, timeout: Duration) -> Result
 }
 
 async fn stop_all(services: &[RunningService]) {
-    for running in services.iter().rev() {
-        running.stop().await;
+    for role in STOP_ORDER {
+        for running in services.iter().filter(|running| running.role == role) {
+            running.stop().await;
+        }
     }
 }
 
@@ -306,8 +321,12 @@ impl RunningService {
         self.stop.cancel();
         let mut ended = self.ended.clone();
         let end = ended.wait_for(Option::is_some);
-        if tokio::time::timeout(STOP_TIMEOUT, end).await.is_err() {
-            tracing::warn!(role = %self.role, "did not stop within {STOP_TIMEOUT:?}, continuing without it");
+        let timeout = match self.role {
+            Role::Sql => meridian_sql_gateway::DRAIN + STOP_TIMEOUT,
+            _ => STOP_TIMEOUT,
+        };
+        if tokio::time::timeout(timeout, end).await.is_err() {
+            tracing::warn!(role = %self.role, "did not stop within {timeout:?}, continuing without it");
         }
     }
 }

@@ -25,12 +25,10 @@ pub struct TlsStatus {
     pub tls: Arc<NodeTls>,
 }
 
-impl TlsStatus {
-    /// When the certificate expires, in seconds since 1970.
-    fn expires(&self) -> Option<u64> {
-        let expires = self.tls.expires()?.duration_since(SystemTime::UNIX_EPOCH);
-        expires.ok().map(|since| since.as_secs())
-    }
+/// Seconds since 1970; 0 for none.
+fn seconds(time: Option<SystemTime>) -> u64 {
+    let since = time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    since.map_or(0, |since| since.as_secs())
 }
 
 /// Reports the status of one node.
@@ -44,6 +42,7 @@ pub struct NodeReport {
     files: Option<PathBuf>,
     tls: Option<TlsStatus>,
     membership: Option<Arc<Membership>>,
+    archive_configured: bool,
     started: Instant,
 }
 
@@ -65,6 +64,7 @@ impl NodeReport {
             files: None,
             tls: None,
             membership: None,
+            archive_configured: false,
             started: Instant::now(),
         }
     }
@@ -86,6 +86,15 @@ impl NodeReport {
     pub fn with_membership(self, membership: Arc<Membership>) -> Self {
         let membership = Some(membership);
         Self { membership, ..self }
+    }
+
+    /// Also reports whether the configuration names an archive, which some node must then write.
+    #[must_use]
+    pub fn with_configured_archive(self, archive_configured: bool) -> Self {
+        Self {
+            archive_configured,
+            ..self
+        }
     }
 
     /// As a gRPC service.
@@ -124,7 +133,13 @@ impl NodeReport {
             disk_free_bytes,
             uptime_s: self.started.elapsed().as_secs(),
             tls: self.tls.as_ref().map_or("off", |tls| tls.mode.name()).to_owned(),
-            certificate_expires: self.tls.as_ref().and_then(TlsStatus::expires).unwrap_or_default(),
+            certificate_expires: seconds(self.tls.as_ref().and_then(|status| status.tls.expires())),
+            authority_expires: seconds(
+                self.tls
+                    .as_ref()
+                    .and_then(|status| status.tls.authority_expires()),
+            ),
+            archive_configured: self.archive_configured,
             ..NodeStatus::default()
         }
     }

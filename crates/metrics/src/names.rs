@@ -112,7 +112,7 @@ families! {
          (kernel), an assumed bound because no source was found (assumed), or a growing bound because the source \
          has gone (lost).";
     CERTIFICATE: GAUGE "meridian_certificate_valid_seconds" [] ALL_ROLES USES_TLS,
-        "Time until the node's certificate expires.";
+        "Time until the node's certificate or its authority expires.";
     LOG_LOST: COUNTER "meridian_log_lines_lost_total" [] ALL_ROLES ALWAYS,
         "Log lines that were dropped because standard error was full, closed or not read.";
     PANICS: COUNTER "meridian_panics_total" [] ALL_ROLES ALWAYS,
@@ -311,6 +311,8 @@ families! {
     ARCHIVE_LOSS: GAUGE "meridian_archive_data_loss_seconds" [] ARCHIVE ARCHIVES,
         "The data loss if everything burned now: the age of the last moment that can be restored. The lowest \
          value of all archivers counts. Infinite until the archiver has seen a checkpoint.";
+    ARCHIVE_FAULTS: GAUGE "meridian_archive_faults" [] ARCHIVE ARCHIVES,
+        "Damaged or missing files, and gaps, that the audit of the writing archiver has found.";
     ARCHIVE_WRITING: GAUGE "meridian_archive_writing" [] ARCHIVE ARCHIVES,
         "1 at the archiver that writes, 0 at those that stand by.";
 }

@@ -101,7 +101,10 @@ impl Connection {
             }
             io.request().await
         };
-        self.interrupts.idle(timeout_ms, next).await
+        match self.is_ready && !is_in_transaction {
+            true => self.interrupts.between_transactions(next).await,
+            false => self.interrupts.idle(timeout_ms, next).await,
+        }
     }
 
     /// Handles one message. Fails when the connection ends.

@@ -96,6 +96,8 @@ pub(crate) async fn greet(
             }
             Opening::Cancel { process, secret } => {
                 cancels.cancel(process, secret);
+                // libpq waits for the end of the connection, and fails without TLS's close_notify.
+                io.close().await;
                 return Ok(None);
             }
             opening @ Opening::Session { .. } => {

@@ -45,7 +45,16 @@ pub(crate) struct Interrupts {
     pub(crate) key: (i32, i32),
     cancels: Arc<Cancels>,
     cancelled: Arc<Notify>,
-    shutdown: CancellationToken,
+    shutdown: Shutdown,
+}
+
+/// The two steps in which the server ends.
+#[derive(Clone)]
+pub(crate) struct Shutdown {
+    /// No session and no transaction begins any more.
+    pub(crate) draining: CancellationToken,
+    /// Open transactions are rolled back. Never before `draining`.
+    pub(crate) expired: CancellationToken,
 }
 
 impl Drop for Interrupts {
@@ -55,7 +64,7 @@ impl Drop for Interrupts {
 }
 
 impl Interrupts {
-    pub(crate) fn new(cancels: Arc<Cancels>, shutdown: CancellationToken) -> io::Result<Self> {
+    pub(crate) fn new(cancels: Arc<Cancels>, shutdown: &Shutdown) -> io::Result<Self> {
         let cancelled = Arc::new(Notify::new());
         let secret = getrandom::u32()?.cast_signed();
         let process = loop {
@@ -74,7 +83,10 @@ impl Interrupts {
             cancels,
             cancelled,
             // Every poll locks the token, so connections do not share one.
-            shutdown: shutdown.child_token(),
+            shutdown: Shutdown {
+                draining: shutdown.draining.child_token(),
+                expired: shutdown.expired.child_token(),
+            },
         })
     }
 
@@ -97,14 +109,26 @@ impl Interrupts {
         };
         tokio::select! {
             biased;
-            () = self.shutdown.cancelled() => Err(Stop::shutdown()),
+            () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
             () = self.cancelled.notified() => cancelled("user request"),
             () = after(statement_timeout_ms) => cancelled("statement timeout"),
             done = work => done,
         }
     }
 
-    /// Waits for the next message. The wait is bounded while a transaction is open.
+    /// Waits for the first message of a transaction, unless the server drains.
+    pub(crate) async fn between_transactions<T>(
+        &self,
+        wait: impl Future<Output = Result<T, Stop>>,
+    ) -> Result<T, Stop> {
+        tokio::select! {
+            biased;
+            () = self.shutdown.draining.cancelled() => Err(Stop::shutdown()),
+            done = wait => done,
+        }
+    }
+
+    /// Waits for any other message. The wait is bounded while a transaction is open.
     pub(crate) async fn idle<T>(
         &self,
         transaction_timeout_ms: u64,
@@ -112,7 +136,7 @@ impl Interrupts {
     ) -> Result<T, Stop> {
         tokio::select! {
             biased;
-            () = self.shutdown.cancelled() => Err(Stop::shutdown()),
+            () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
             done = wait => done,
             () = after(transaction_timeout_ms) => Err(Stop::Fatal(meridian_sql::SqlError::new(
                 state::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,

@@ -43,7 +43,7 @@ use futures::future::BoxFuture;
 use meridian_sql::SqlResult;
 use meridian_sql::session::Session;
 
-pub use server::{Limits, serve, serve_within};
+pub use server::{Limits, serve, serve_and_drain, serve_within};
 
 /// Decides who may connect, and opens their sessions.
 pub trait Gate: Send + Sync {

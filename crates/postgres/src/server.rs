@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,14 +22,17 @@ use crate::Gate;
 use crate::channel::Channel;
 use crate::connection::Connection;
 use crate::greeting::{greet, log_in, refuse};
-use crate::interrupts::{Cancels, Interrupts};
+use crate::interrupts::{Cancels, Interrupts, Shutdown};
 use crate::logins::Logins;
 use crate::stop::Stop;
 
-/// How long statements may take to end when the server stops.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long commits, and the last messages to clients, may take after the drain.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long to wait when no connection can be accepted, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// With this error, libpq tries the next host of its list.
+const CANNOT_CONNECT_NOW: &str = "57P03";
 
 /// Finds clients that have disappeared without a word, for example because they lost power.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
@@ -66,7 +70,7 @@ pub(crate) struct Server {
     connections: Semaphore,
     logins: Arc<Logins>,
     cancels: Arc<Cancels>,
-    shutdown: CancellationToken,
+    shutdown: Shutdown,
 }
 
 /// Serves PostgreSQL's protocol until `shutdown`. Then clients get the error 57P01.
@@ -87,6 +91,20 @@ pub fn serve_within(
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
+    serve_and_drain(limits, Duration::ZERO, socket, gate, tls, shutdown)
+}
+
+/// Like [`serve_within`], but after `shutdown` open transactions have the time `drain` to end. New
+/// sessions are refused with 57P03, and each session ends with 57P01 once it is outside of a
+/// transaction. Statements can still be cancelled.
+pub fn serve_and_drain(
+    limits: Limits,
+    drain: Duration,
+    socket: TcpListener,
+    gate: Arc<dyn Gate>,
+    tls: Option<Arc<NodeTls>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
         let mut key = [0; 32];
         getrandom::fill(&mut key)?;
@@ -98,12 +116,20 @@ pub fn serve_within(
             connections: Semaphore::new(limits.connections),
             logins: Arc::new(Logins::new(limits.logins)),
             cancels: Arc::default(),
-            shutdown: shutdown.clone(),
+            shutdown: Shutdown {
+                draining: shutdown.clone(),
+                expired: CancellationToken::new(),
+            },
+        });
+        let mut drained = pin!(async {
+            shutdown.cancelled().await;
+            let all = u32::try_from(limits.connections).unwrap_or(u32::MAX);
+            let _ = timeout(drain, server.connections.acquire_many(all)).await;
         });
         let mut open = JoinSet::new();
         loop {
             tokio::select! {
-                () = shutdown.cancelled() => break,
+                () = &mut drained => break,
                 Some(ended) = open.join_next() => {
                     if let Err(error) = ended {
                         tracing::error!(%error, "a connection has failed");
@@ -121,6 +147,7 @@ pub fn serve_within(
             }
         }
         drop(socket);
+        server.shutdown.expired.cancel();
         let ended = async { while open.join_next().await.is_some() {} };
         if timeout(SHUTDOWN_TIMEOUT, ended).await.is_err() {
             tracing::warn!(connections = open.len(), "statements did not end in time");
@@ -135,7 +162,7 @@ async fn connect(stream: TcpStream, address: SocketAddr, server: Arc<Server>) {
     let entered = tokio::select! {
         biased;
         () = login.ended.cancelled() => return,
-        () = server.shutdown.cancelled() => return,
+        () = server.shutdown.expired.cancelled() => return,
         entered = timeout(server.login_timeout, enter(stream, address.ip(), &server)) => entered,
     };
     drop(login);
@@ -158,6 +185,11 @@ async fn enter(
     let Some(mut client) = greet(stream, server.tls.as_deref(), &server.cancels).await? else {
         return Ok(None);
     };
+    if server.shutdown.draining.is_cancelled() {
+        let error = SqlError::new(CANNOT_CONNECT_NOW, "the database system is shutting down");
+        refuse(client.io, &error.hint("Connect to another node.")).await;
+        return Ok(None);
+    }
     let Ok(permit) = server.connections.try_acquire() else {
         let error = SqlError::new(state::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
         refuse(client.io, &error).await;
@@ -165,7 +197,7 @@ async fn enter(
     };
     match log_in(&mut client, address, server).await {
         Ok(session) => {
-            let interrupts = Interrupts::new(server.cancels.clone(), server.shutdown.clone())?;
+            let interrupts = Interrupts::new(server.cancels.clone(), &server.shutdown)?;
             let (process, secret) = interrupts.key;
             let mut io = client.io;
             io.responses.cancel_key(process, secret);

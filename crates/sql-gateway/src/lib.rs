@@ -41,10 +41,12 @@ use tasks::Tasks;
 pub use token::{parse_token, token_text};
 use users::Users;
 
+/// How long open transactions may take to end after a shutdown has begun.
+pub const DRAIN: Duration = Duration::from_secs(10);
 /// The seconds from 1970 to 2000, where PostgreSQL's timestamps begin.
 const EPOCH: i64 = 946_684_800;
 
-/// Serves clients of PostgreSQL until `shutdown`.
+/// Serves clients of PostgreSQL until `shutdown`, and then their open transactions for [`DRAIN`].
 ///
 /// `client`: must be allowed to change tables ([`meridian_client::Builder::changes_tables`]).
 /// `access`: the cluster's users, if it has any. Everyone then has to log in, over TLS.
@@ -85,11 +87,11 @@ async fn run(
     shutdown: CancellationToken,
 ) -> io::Result<()> {
     let gate = Arc::new(ClusterGate { engines, access });
-    let stop = shutdown.clone();
+    // Also during the drain: open transactions keep their advisory locks.
     let work = async move {
-        stop.run_until_cancelled(tasks.run()).await;
+        tasks.run().await;
     };
-    let serving = meridian_postgres::serve(socket, gate, tls, shutdown);
+    let serving = meridian_postgres::serve_and_drain(Default::default(), DRAIN, socket, gate, tls, shutdown);
     match select(Box::pin(serving), Box::pin(work)).await {
         Either::Left((result, _)) => result,
         Either::Right(((), serving)) => serving.await,

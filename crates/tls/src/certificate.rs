@@ -1,9 +1,11 @@
 //! Reads the parts of a certificate that rustls does not show.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::CertificateDer;
+use x509_parser::extensions::GeneralName;
 use x509_parser::oid_registry::{
     OID_PKCS1_SHA256WITHRSA, OID_PKCS1_SHA384WITHRSA, OID_PKCS1_SHA512WITHRSA, OID_SIG_ECDSA_WITH_SHA256,
     OID_SIG_ECDSA_WITH_SHA384, OID_SIG_ECDSA_WITH_SHA512,
@@ -52,4 +54,41 @@ pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let mut names = parsed.subject().iter_common_name();
     let name = names.next()?.as_str().ok()?.to_owned();
     (names.next().is_none() && !name.is_empty()).then_some(name)
+}
+
+/// The DNS names and IP addresses for which the certificate is valid.
+pub(crate) fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let Ok((_, parsed)) = parse_x509_certificate(certificate) else {
+        return Vec::new();
+    };
+    let host = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            address.ok().map(|address| address.to_string())
+        }
+        _ => None,
+    };
+    let names = parsed.subject_alternative_name().ok().flatten();
+    names.map_or_else(Vec::new, |names| {
+        names.value.general_names.iter().filter_map(host).collect()
+    })
+}
+
+/// Whether the certificate is for this public key.
+pub(crate) fn has_key(certificate: &CertificateDer<'_>, public_key: &[u8]) -> bool {
+    parse_x509_certificate(certificate)
+        .is_ok_and(|(_, parsed)| *parsed.public_key().subject_public_key.data == *public_key)
+}
+
+/// Whether the certificate names this authority as its issuer.
+pub(crate) fn names_issuer(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
+    match (
+        parse_x509_certificate(certificate),
+        parse_x509_certificate(authority),
+    ) {
+        (Ok((_, own)), Ok((_, authority))) => own.issuer().as_raw() == authority.subject().as_raw(),
+        _ => false,
+    }
 }

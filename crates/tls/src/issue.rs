@@ -9,6 +9,7 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
+use crate::certificate::{expires, has_key, hosts};
 use crate::{Error, pem};
 
 /// Certificates are valid from a little before they were made, because clocks differ.
@@ -42,6 +43,7 @@ impl std::fmt::Debug for Issued {
 /// An authority that signs certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
+    expires: Option<SystemTime>,
 }
 
 impl Authority {
@@ -70,20 +72,30 @@ impl Authority {
             key: key.serialize_pem(),
         };
         let issuer = Issuer::new(params, key);
-        Ok((Self { issuer }, issued))
+        let expires = expires(certificate.der());
+        Ok((Self { issuer, expires }, issued))
     }
 
-    /// Reads an authority that was created before, by this or another program.
+    /// Reads an authority that was created before, by this or another program. While an authority
+    /// is replaced, the file has several certificates: the one of the key counts.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, Error> {
-        let chain = pem::certificates(certificate)?;
-        let own = chain
-            .first()
-            .ok_or_else(|| Error::file(certificate, "contains no certificate"))?;
+        let all = pem::certificates(certificate)?;
         let pair = KeyPair::try_from(&pem::key(key)?)
             .map_err(|error| Error::file(key, format!("cannot sign certificates: {error}")))?;
+        let own = all.iter().filter(|own| has_key(own, pair.public_key_raw()));
+        let own = own.max_by_key(|own| expires(own)).ok_or_else(|| {
+            let key = key.display();
+            Error::file(certificate, format!("contains no certificate of the key {key}: add that authority's certificate, or use the key of one that is there"))
+        })?;
         let issuer = Issuer::from_ca_cert_der(own, pair)
             .map_err(|error| Error::file(certificate, format!("cannot sign certificates: {error}")))?;
-        Ok(Self { issuer })
+        let expires = expires(own);
+        Ok(Self { issuer, expires })
+    }
+
+    /// When it expires. Most clients refuse its certificates from then on.
+    pub fn expires(&self) -> Option<SystemTime> {
+        self.expires
     }
 
     /// A certificate for a node that is reached at these hosts: DNS names and IP addresses.
@@ -116,6 +128,14 @@ impl Authority {
             key: key.serialize_pem(),
         })
     }
+}
+
+/// The DNS names and IP addresses for which the first certificate of a file is valid.
+pub fn hosts_of(certificate: &Path) -> Result<Vec<String>, Error> {
+    Ok(pem::certificates(certificate)?
+        .first()
+        .map(hosts)
+        .unwrap_or_default())
 }
 
 fn params(name: &str, validity: Validity) -> Result<CertificateParams, Error> {

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 
@@ -53,6 +54,7 @@ struct Loaded {
     client: Arc<ClientConfig>,
     nodes: Nodes,
     expires: Option<SystemTime>,
+    authority_expires: Option<SystemTime>,
 }
 
 impl NodeTls {
@@ -120,6 +122,12 @@ impl NodeTls {
     pub fn expires(&self) -> Option<SystemTime> {
         self.loaded.current().expires
     }
+
+    /// When the authority of the node's certificate expires, or the last authority for users if
+    /// that is earlier. rustls ignores these dates, but OpenSSL, and so libpq, does not.
+    pub fn authority_expires(&self) -> Option<SystemTime> {
+        self.loaded.current().authority_expires
+    }
 }
 
 async fn accept<T>(
@@ -163,6 +171,8 @@ fn load(files: &NodeFiles, hosts: Arc<[ServerName<'static>]>) -> Result<Loaded, 
     server.alpn_protocols = vec![HTTP2.to_vec()];
     http1_server.alpn_protocols = vec![HTTP1.to_vec()];
     postgres_server.alpn_protocols = vec![POSTGRES.to_vec()];
+    let signed_by = verifier(&node_roots, false)?;
+    check_signature(files, &chain, &*signed_by)?;
     let own = (files.certificate.clone(), files.key.clone());
     Ok(Loaded {
         server: Arc::new(server),
@@ -173,10 +183,47 @@ fn load(files: &NodeFiles, hosts: Arc<[ServerName<'static>]>) -> Result<Loaded, 
             .filter(|own| certificate::has_known_hash(own))
             .cloned(),
         client: Arc::new(client::config(node_roots.clone(), Some(&own))?),
-        nodes: Nodes {
-            signed_by: verifier(&node_roots, false)?,
-            hosts,
-        },
+        nodes: Nodes { signed_by, hosts },
         expires: chain.iter().filter_map(certificate::expires).min(),
+        authority_expires: authority_expires(files, &chain)?,
     })
+}
+
+/// Refuses a certificate that names one of the authorities but is signed with another key: nobody
+/// could verify it. One of an unknown authority is accepted, because clients may know that.
+fn check_signature(
+    files: &NodeFiles,
+    chain: &[CertificateDer<'_>],
+    verifier: &dyn ClientCertVerifier,
+) -> Result<(), Error> {
+    // A moment at which the dates do not hide the signature.
+    let end = chain.iter().filter_map(certificate::expires).min();
+    let end = end.and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let (Some((own, intermediates)), Some(end)) = (chain.split_first(), end) else {
+        return Ok(());
+    };
+    match verifier.verify_client_cert(own, intermediates, UnixTime::since_unix_epoch(end)) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::BadSignature)) => Err(Error::file(
+            &files.certificate,
+            format!(
+                "names an authority in {}, but is signed with another key: create it again with `meridian cert node`",
+                files.node_authorities.display()
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// An old authority that stays in a file beside its successor does not count.
+fn authority_expires(files: &NodeFiles, chain: &[CertificateDer<'_>]) -> Result<Option<SystemTime>, Error> {
+    let mut own = pem::certificates(&files.node_authorities)?;
+    own.retain(|authority| {
+        chain
+            .iter()
+            .any(|link| certificate::names_issuer(link, authority))
+    });
+    let users = pem::certificates(&files.user_authorities)?;
+    let last =
+        |authorities: Vec<CertificateDer<'_>>| authorities.iter().filter_map(certificate::expires).max();
+    Ok(last(own).into_iter().chain(last(users)).min())
 }

@@ -1,5 +1,6 @@
 //! Checks how strictly TLS is required, and when certificates expire.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_client::proto::NodeStatus;
@@ -33,19 +34,12 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
             "when all nodes and clients use TLS, set mode = \"required\" in [cluster.tls] and restart the nodes one by one",
         );
     }
-    for node in answering(nodes).filter(|node| node.certificate_expires > 0) {
-        let now = Duration::from_nanos(node.clock_latest);
-        let left = Duration::from_secs(node.certificate_expires).saturating_sub(now);
-        let severity = match left {
-            left if left < EXPIRES_NOW => Severity::Problem,
-            left if left < EXPIRES_SOON => Severity::Warning,
-            _ => continue,
+    authorities(found, nodes);
+    for node in answering(nodes) {
+        let Some((severity, end)) = near_end(node, node.certificate_expires) else {
+            continue;
         };
-        let days = left.as_secs() / DAY.as_secs();
-        let what = match left.is_zero() {
-            true => format!("the certificate of {} has expired", node.node),
-            false => format!("the certificate of {} expires in {days} days", node.node),
-        };
+        let what = format!("the certificate of {} {end}", node.node);
         found.add(
             severity,
             "certificate-expires",
@@ -56,4 +50,39 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
             ),
         );
     }
+}
+
+/// One finding for all nodes that have the same authority.
+fn authorities(found: &mut Findings, nodes: &[NodeStatus]) {
+    let mut ending: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for node in answering(nodes) {
+        if let Some(end) = near_end(node, node.authority_expires) {
+            ending.entry(end).or_default().push(&node.node);
+        }
+    }
+    for ((severity, end), nodes) in ending {
+        found.add(
+            severity,
+            "authority-expires",
+            format!("a certificate authority of {} {end}; psql refuses it after its end", nodes.join(", ")),
+            "create another with `meridian cert ca --dir NEW`, add NEW/ca.crt to ca.crt on all machines and clients, and \
+             renew all certificates with `--dir NEW`",
+        );
+    }
+}
+
+/// How serious an end is, and when it comes, if that is soon. `expires`: seconds since 1970, or 0.
+fn near_end(node: &NodeStatus, expires: u64) -> Option<(Severity, String)> {
+    let left = Duration::from_secs(expires).saturating_sub(Duration::from_nanos(node.clock_latest));
+    let severity = match left {
+        _ if expires == 0 => return None,
+        left if left < EXPIRES_NOW => Severity::Problem,
+        left if left < EXPIRES_SOON => Severity::Warning,
+        _ => return None,
+    };
+    let end = match left.is_zero() {
+        true => "has expired".to_owned(),
+        false => format!("expires in {} days", left.as_secs() / DAY.as_secs()),
+    };
+    Some((severity, end))
 }

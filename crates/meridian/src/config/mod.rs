@@ -47,8 +47,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// All roles, in the order in which a process starts them. It stops them in reverse order,
-    /// because a service may need the earlier ones to stop cleanly.
+    /// All roles, in the order in which a process starts them.
     pub const ALL: [Self; 7] = [
         Self::Journal,
         Self::Adjudicator,

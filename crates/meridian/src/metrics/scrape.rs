@@ -79,6 +79,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("storage", "fills", &names::STORAGE_FILLS, &[]),
     ("storage", "newest_hits", &names::STORAGE_HITS, &[]),
     ("storage", "newest_misses", &names::STORAGE_MISSES, &[]),
+    ("archive", "faults", &names::ARCHIVE_FAULTS, &[]),
     ("archive", "writing", &names::ARCHIVE_WRITING, &[]),
 ];
 
@@ -99,8 +100,9 @@ fn record(status: &NodeStatus) {
         let is_used = status.clock_source == source.name();
         set(&names::CLOCK_SOURCE, &[source.name()], u64::from(is_used));
     }
-    if status.certificate_expires > 0 {
-        let expires = status.certificate_expires.saturating_mul(1_000_000_000);
+    let ends = [status.certificate_expires, status.authority_expires];
+    if let Some(first) = ends.into_iter().filter(|end| *end > 0).min() {
+        let expires = first.saturating_mul(1_000_000_000);
         let left = seconds(expires, status.clock_latest);
         names::CERTIFICATE.gauge(&[]).set(left);
     }

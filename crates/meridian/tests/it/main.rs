@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod balancer;
+mod certificates;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod command;
@@ -20,4 +21,5 @@ mod regions;
 mod resends;
 #[cfg(target_os = "linux")]
 mod robustness;
+mod sql_node;
 mod stale_reads;

@@ -26,6 +26,8 @@ const KEPT_BYTES: usize = 1 << 20;
 pub(crate) struct Responses {
     pub(crate) bytes: BytesMut,
     row: DataRow,
+    /// The settings as the client knows them.
+    reported: Vec<(String, String)>,
 }
 
 impl Responses {
@@ -89,8 +91,13 @@ impl Responses {
         self.put_short(&BackendKeyData::new(process, SecretKey::I32(secret)));
     }
 
-    /// The value of a setting.
+    /// The value of a setting, unless the client knows it.
     pub(crate) fn setting(&mut self, name: String, value: String) {
+        match self.reported.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, known)) if *known == value => return,
+            Some((_, known)) => known.clone_from(&value),
+            None => self.reported.push((name.clone(), value.clone())),
+        }
         self.put_short(&ParameterStatus::new(name, value));
     }
 

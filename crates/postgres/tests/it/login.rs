@@ -134,12 +134,20 @@ async fn tls_protects_the_connection_and_certificates_replace_passwords() {
     config.alpn_protocols = vec![b"postgresql".to_vec()];
     let stream = TcpStream::connect(server.address).await.unwrap();
     let name = "localhost".try_into().unwrap();
-    let mut stream = TlsConnector::from(Arc::new(config))
-        .connect(name, stream)
-        .await
-        .unwrap();
+    let connector = TlsConnector::from(Arc::new(config));
+    let mut stream = connector.connect(name, stream).await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"postgresql"[..]));
     assert_eq!(first_answer(&mut stream, 0).await, b'R');
+
+    // A cancel request gets no answer, but an orderly end of TLS.
+    let stream = TcpStream::connect(server.address).await.unwrap();
+    let mut stream = connector
+        .connect("localhost".try_into().unwrap(), stream)
+        .await
+        .unwrap();
+    let cancel = [16_u32, 80_877_102, 1, 2].map(u32::to_be_bytes).concat();
+    stream.write_all(&cancel).await.unwrap();
+    assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
 }
 
 /// Asks for a session, and returns the type of the first answer.

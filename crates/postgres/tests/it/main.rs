@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod copy;
+mod drain;
 mod driver;
 mod fake;
 mod login;

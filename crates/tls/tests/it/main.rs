@@ -271,3 +271,22 @@ async fn unusable_files_are_refused_with_the_cause() {
         assert!(error.contains(why), "expected {why:?}: {error}");
     }
 }
+
+#[tokio::test]
+async fn a_certificate_with_a_wrong_signature_is_not_used() {
+    let place = Place::new();
+    let authority = std::fs::read_to_string(place.path("ca.crt")).unwrap();
+    let issuer = rcgen::Issuer::from_ca_cert_pem(&authority, rcgen::KeyPair::generate().unwrap()).unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let params = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
+    let server = place.node();
+    let wrong = Issued {
+        certificate: params.signed_by(&key, &issuer).unwrap().pem(),
+        key: key.serialize_pem(),
+    };
+    place.write("n1", &wrong);
+    let error = NodeTls::new(place.node_files()).unwrap_err().to_string();
+    assert!(error.contains("signed with another key"), "{error}");
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    assert_eq!(connect(&place.client(None), &server).await, Ok(Peer::Anonymous));
+}

@@ -59,9 +59,9 @@ groups:
         expr: 'meridian_certificate_valid_seconds < 14 * 24 * 3600'
         labels: {severity: critical}
         annotations:
-          summary: 'the certificate of {{ $labels.node }} expires in {{ $value | humanizeDuration }}'
+          summary: 'the certificate of {{ $labels.node }} or its authority expires in {{ $value | humanizeDuration }}'
           cause: 'Nobody has renewed it. Once it has expired, neither clients nor other nodes can connect.'
-          remedy: 'Renew it with `meridian cert node {{ $labels.node }}` and copy the files to its machine. The node uses them without a restart.'
+          remedy: 'Renew it with `meridian cert node {{ $labels.node }}` and copy the files to its machine. The node uses them without a restart. `kv-cli doctor` says whether the authority has to be replaced first.'
   - name: meridian-clocks
     rules:
       - alert: MeridianClockUnhealthy
@@ -264,6 +264,13 @@ groups:
           summary: 'the applier of {{ $labels.node }} is busy for {{ $value | humanizePercentage }} of the time'
           cause: 'The write load is near the limit of one storage node.'
           remedy: 'Use a faster disk, or storage nodes that each hold a part of the keys (`storage_keys`).'
+      - alert: MeridianArchiveFaulty
+        expr: 'max(meridian_archive_faults) > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'the archive cannot restore all that it should'
+          cause: 'Files were damaged or deleted, the archive was off for too long, or the disks of the cluster were put back.'
+          remedy: 'Run `kv-cli doctor`, and `kv-cli archive verify` for the names of the files.'
       - alert: MeridianArchiveBehind
         expr: 'min(meridian_archive_data_loss_seconds) > 90'
         for: 1m

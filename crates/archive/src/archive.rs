@@ -67,7 +67,7 @@ impl Location {
 #[derive(Clone)]
 pub struct Archive {
     pub(crate) objects: Arc<dyn Objects>,
-    key: Option<SecretKey>,
+    pub(crate) key: Option<SecretKey>,
     cluster: ClusterId,
     began: Timestamp,
 }
@@ -131,6 +131,15 @@ impl Archive {
     /// The cluster whose data it holds.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
+    }
+
+    /// Fails if the place no longer holds this archive, or if this key does not open it.
+    pub(crate) async fn check_identity(&self, key: Option<SecretKey>) -> Result<()> {
+        let found = Self::open(self.objects.clone(), key).await?;
+        match (found.cluster, found.began) == (self.cluster, self.began) {
+            true => Ok(()),
+            false => Err(Error::Invalid(format!("{self:?} holds another archive now"))),
+        }
     }
 
     /// When it was begun.

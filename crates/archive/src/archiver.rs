@@ -7,6 +7,7 @@
 //! | `turn` | decides which archiver writes |
 //! | `transactions` | copies new transactions from the journal |
 //! | `checkpoint` | copies all keys from the storage nodes |
+//! | `watch` | notices an archive that was replaced or damaged, or has another history |
 //!
 //! Invariant: no commit waits for an archiver, and an archive that fails stops no node.
 
@@ -15,6 +16,7 @@ mod control;
 mod session;
 mod transactions;
 mod turn;
+mod watch;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +32,7 @@ use meridian_rpc::thread::run_on_thread;
 use meridian_rpc::v1::{ArchiveState, ServiceStatus};
 use meridian_rpc::{Env, Service, ServiceFailure, Started};
 use meridian_types::{ClusterId, NodeName};
-use tokio::sync::watch;
+use tokio::sync::watch::Sender;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
@@ -73,8 +75,8 @@ struct Archiver {
     config: Config,
     env: Env,
     owners: Owners,
-    state: watch::Sender<ArchiveState>,
-    progress: watch::Sender<Progress>,
+    state: Sender<ArchiveState>,
+    progress: Sender<Progress>,
     shutdown: CancellationToken,
 }
 
@@ -87,8 +89,8 @@ pub fn start(
 ) -> Result<Started, ServiceFailure> {
     let failure = |what| ServiceFailure { role: ROLE, what };
     let archiver = Arc::new(Archiver {
-        state: watch::Sender::new(control::load(&config).map_err(failure)?),
-        progress: watch::Sender::new(Progress::new(env.clock.now().latest)),
+        state: Sender::new(control::load(&config).map_err(failure)?),
+        progress: Sender::new(Progress::new(env.clock.now().latest)),
         config,
         env,
         owners,

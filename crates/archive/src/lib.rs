@@ -28,10 +28,12 @@
 
 mod archive;
 pub mod archiver;
+mod audit;
 mod compaction;
 mod contents;
 mod envelope;
 mod error;
+mod gaps;
 mod layer;
 mod log;
 mod name;

@@ -15,6 +15,9 @@ use crate::time::show;
 pub(crate) const LEVELS: u8 = 4;
 /// The directory of the files that an archiver has found damaged.
 pub(crate) const DAMAGED: &str = "damaged";
+/// Has a file for each archived transaction that the cluster was found to lack, named by its commit
+/// timestamp.
+pub(crate) const DIVERGED: &str = "diverged";
 /// The directory of the parts.
 pub(crate) const PARTS: &str = "parts";
 

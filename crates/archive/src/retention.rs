@@ -17,6 +17,7 @@ use meridian_types::Timestamp;
 use crate::archive::Archive;
 use crate::contents::Contents;
 use crate::error::Result;
+use crate::gaps;
 use crate::name::{FileName, Kind, PARTS, Span, tag_time};
 use crate::settings::{DAY, Settings};
 use crate::time::civil;
@@ -79,7 +80,13 @@ impl Archive {
     /// Removes what the settings do not retain.
     pub(crate) async fn prune(&self, settings: &Settings) -> Result<()> {
         let contents = self.contents(Timestamp::ZERO).await?;
-        for file in expired(&contents, settings) {
+        let expired = expired(&contents, settings);
+        if let Some(head) = contents.head().filter(|_| !expired.is_empty()) {
+            // With a longer retention, these moments would later count as lost.
+            self.waive(gaps::until(head.saturating_sub(settings.keep)))
+                .await?;
+        }
+        for file in expired {
             self.objects.delete(&file.to_string()).await?;
             if file.kind.has_parts() {
                 self.delete_parts(&file.tag).await?;

@@ -381,3 +381,63 @@ async fn an_archive_of_format_1_is_read_whole() {
         assert!(refused.unwrap_err().to_string().contains("encrypted"));
     }
 }
+
+/// The report after so many rounds that every file was read, for a retention without end.
+async fn audited(archive: &Archive) -> audit::Report {
+    let mut audit = audit::Audit::default();
+    for _ in 0..10 {
+        audit.round(archive, Duration::MAX).await.unwrap();
+    }
+    audit.round(archive, Duration::MAX).await.unwrap()
+}
+
+#[tokio::test]
+async fn the_audit_finds_every_damaged_file_and_every_loss_of_a_moment() {
+    let (objects, archive, _) = archived(1).await;
+    for step in 0.. {
+        if !archive.pack(SIZES, format!("p{step}")).await.unwrap() {
+            break;
+        }
+    }
+    let is_content =
+        |report: audit::Report| report.damaged == 0 && report.gaps.is_empty() && !report.lacks_present;
+    assert!(is_content(audited(&archive).await));
+    let windows = async || archive.contents(Timestamp::ZERO).await.unwrap().windows();
+    let (sound, promised) = (objects.files().clone(), windows().await);
+    for (path, content) in sound
+        .iter()
+        .filter(|(path, _)| *path != "ARCHIVE" && !path.starts_with("waived"))
+    {
+        objects.files().insert(path.clone(), content.slice(1..));
+        assert_eq!(audited(&archive).await.damaged, 1, "{path}");
+        objects.files().remove(path);
+        // The archiver writes the newest transactions again.
+        let ends = archive.head().await.unwrap();
+        let is_whole = windows().await
+            == [Span {
+                to: ends,
+                ..promised[0]
+            }]
+            && !path.starts_with("parts");
+        assert_eq!(is_content(audited(&archive).await), is_whole, "without {path}");
+        objects.files().clone_from(&sound);
+    }
+}
+
+#[tokio::test]
+async fn what_retention_has_removed_is_no_gap_under_a_longer_retention() {
+    let (_, archive, _) = archived(2).await;
+    for step in 0.. {
+        if !archive.pack(SIZES, format!("p{step}")).await.unwrap() {
+            break;
+        }
+    }
+    let settings = Settings {
+        keep: Duration::from_nanos(10),
+        ..Settings::default()
+    };
+    archive.prune(&settings).await.unwrap();
+    assert!(archive.view(Some(Timestamp(30))).await.is_err());
+    let report = audited(&archive).await;
+    assert_eq!((report.damaged, report.gaps), (0, Vec::new()));
+}

@@ -8,7 +8,8 @@ use crate::contents::Contents;
 use crate::error::{Error, Result};
 use crate::layer::{Index, Part};
 use crate::log::Log;
-use crate::name::{DAMAGED, FileName, Kind, Span, part_path};
+use crate::name::{DAMAGED, DIVERGED, FileName, Kind, Span, part_path};
+use crate::time::show;
 
 impl Archive {
     /// Returns an error for each damaged or missing file, and for each gap after which transactions
@@ -39,11 +40,27 @@ impl Archive {
                     self.objects.describe(&file.path)
                 )));
             }
+            if let Some(at) = self.diverged().await? {
+                errors.push(Error::Invalid(format!(
+                    "{self:?} has a transaction of {} that the cluster lacks, as after its disks were put back to \
+                     older copies: keep this archive, and begin another",
+                    show(at)
+                )));
+            }
             // A gap that only one listing shows is the work of an archiver.
             let later = gaps(&after);
             errors.extend(gaps(&before).into_iter().filter(|gap| later.contains(gap)));
             Ok(errors)
         })
+    }
+
+    /// The first archived transaction that the cluster was found to lack.
+    pub(crate) async fn diverged(&self) -> Result<Option<Timestamp>> {
+        let files = self.objects.list(DIVERGED, "").await?;
+        let commits = files
+            .iter()
+            .filter_map(|file| file.path.split_once('/')?.1.parse().ok());
+        Ok(commits.min().map(Timestamp))
     }
 
     async fn verify_file(&self, file: &FileName) -> Vec<Error> {

@@ -124,11 +124,12 @@ pub fn print(
             let rows: Vec<_> = found.iter().map(row).collect();
             printer.columns(None, &["severity", "kind", "what", "advice"], &rows)?;
         }
-        Format::Table | Format::Raw if found.is_empty() => {
-            let nodes = status.nodes.len();
-            printer.text(&format!("no problems found ({nodes} nodes checked)"))?;
-        }
         Format::Table | Format::Raw => {
+            // Notes about the archive can last for ever on a healthy cluster.
+            if serious == 0 && found.iter().all(|finding| finding.kind.contains("archive")) {
+                let nodes = status.nodes.len();
+                printer.text(&format!("no problems found ({nodes} nodes checked)"))?;
+            }
             for finding in &found {
                 let Finding {
                     severity,

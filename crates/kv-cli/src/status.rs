@@ -26,9 +26,7 @@ pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) ->
             if let Some(versions) = doctor::members::Versions::of(nodes) {
                 printer.text(&format!("\n{versions}"))?;
             }
-            if let Some(archive) = doctor::archive::ArchiveStatus::of(nodes) {
-                printer.text(&format!("\n{archive}"))?;
-            }
+            printer.text(&format!("\n{}", doctor::archive::summary(nodes)))?;
             alarms(printer, nodes)
         }
     }

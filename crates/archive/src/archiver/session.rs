@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join5;
+use futures::future::{join, join5};
 use meridian_rpc::v1::ServiceStatus;
 use meridian_types::Timestamp;
 use rand::Rng;
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::transactions::TransactionCopier;
 use super::{Archiver, ROLE, checkpoint};
 use crate::archive::Archive;
+use crate::audit::Report;
 use crate::contents::Contents;
 use crate::error::{Error, Result};
 use crate::name::{Kind, Span, new_tag};
@@ -33,13 +34,14 @@ pub(super) enum Job {
     Pack,
     Merge,
     Prune,
+    Audit,
 }
 
 /// What this archiver knows of the archive.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     started: Timestamp,
-    is_writing: bool,
+    pub is_writing: bool,
     /// How many files it has written since it took its turn.
     pub written: u64,
     /// The end of the archived transactions; zero if it is not known.
@@ -47,6 +49,13 @@ pub(super) struct Progress {
     /// From the beginning of the newest checkpoint to the last moment that it can restore.
     restorable: Option<Span>,
     failures: BTreeMap<Job, String>,
+    /// When the archive was begun, which tells it from others; zero before it is open.
+    began: Timestamp,
+    shares_disk: bool,
+    /// The audit has seen that files behind `restorable` are gone.
+    is_survey_due: bool,
+    /// The last findings, at the archiver that writes.
+    audit: Report,
 }
 
 impl Progress {
@@ -72,13 +81,38 @@ impl Progress {
         }
     }
 
+    pub fn on_audited(&mut self, report: Report) {
+        self.is_survey_due |= report.lacks_present;
+        self.audit = report;
+    }
+
     fn lacks_checkpoint(&self) -> bool {
-        self.restorable.is_none_or(|span| span.to < self.head)
+        self.is_survey_due || self.restorable.is_none_or(|span| span.to < self.head)
     }
 
     pub fn status(&self, now: Timestamp, settings: &Settings) -> ServiceStatus {
         let restorable = self.restorable.map(|span| span.to);
+        let Report {
+            damaged,
+            gaps,
+            diverged,
+            ..
+        } = &self.audit;
         let figures = [
+            ("began", self.began.0),
+            ("written", self.written),
+            ("shares_disk", u64::from(self.shares_disk)),
+            ("keep_ms", millis(settings.keep)),
+            (
+                "faults",
+                damaged + gaps.len() as u64 + u64::from(diverged.is_some()),
+            ),
+            ("damaged", *damaged),
+            ("latest_damaged", u64::from(self.audit.is_latest_damaged)),
+            ("gaps", gaps.len() as u64),
+            ("last_gap_from", gaps.last().map_or(0, |gap| gap.from.0)),
+            ("last_gap_to", gaps.last().map_or(0, |gap| gap.to.0)),
+            ("diverged_at", diverged.unwrap_or_default().0),
             ("writing", u64::from(self.is_writing)),
             ("restorable_to", restorable.unwrap_or_default().0),
             ("checkpoint_begun", self.restorable.map_or(0, |span| span.from.0)),
@@ -121,7 +155,7 @@ pub(super) struct Session {
     pub settings: Settings,
 }
 
-/// Runs until shutdown.
+/// Runs until shutdown, or until the place holds another archive or none.
 pub(super) async fn run(archiver: Arc<Archiver>, settings: Settings) {
     let shutdown = archiver.shutdown.clone();
     let open = async {
@@ -141,6 +175,9 @@ pub(super) async fn run(archiver: Arc<Archiver>, settings: Settings) {
         archive,
         settings,
     };
+    let (began, shares_disk) = (session.archive.began(), session.shares_disk());
+    let progress = &session.archiver.progress;
+    progress.send_modify(|progress| (progress.began, progress.shares_disk) = (began, shares_disk));
     let mut copier = TransactionCopier::new(&session);
     let Settings {
         interval,
@@ -158,7 +195,15 @@ pub(super) async fn run(archiver: Arc<Archiver>, settings: Settings) {
             session.prune()
         }),
     );
-    shutdown.run_until_cancelled(jobs).await;
+    tokio::select! {
+        biased;
+        () = shutdown.cancelled() => {}
+        error = session.until_replaced() => {
+            progress.send_replace(Progress::new(session.archiver.env.clock.now().latest));
+            return session.archiver.note(Job::Transactions, Some(&error));
+        }
+        _ = join(jobs, session.audit()) => {}
+    }
     let _ = timeout(FLUSH_TIMEOUT, async { while copier.step().await == Ok(true) {} }).await;
 }
 
@@ -173,6 +218,10 @@ impl Session {
     }
 
     async fn copy_transactions(&self, copier: &mut TransactionCopier<'_>) {
+        while let Err(error) = self.compare_history().await {
+            self.archiver.note(Job::Transactions, Some(&error));
+            sleep(self.retry_pause() / 2).await;
+        }
         loop {
             let began = Instant::now();
             let step = copier.step().await;
@@ -261,7 +310,7 @@ impl Session {
         });
         self.archiver
             .progress
-            .send_modify(|progress| progress.restorable = restorable);
+            .send_modify(|progress| (progress.restorable, progress.is_survey_due) = (restorable, false));
         let is_due = restorable
             .is_none_or(|span| span.to < head || head.since(span.from) >= self.settings.checkpoint_interval);
         // After a stall all archivers write one file. Then all but one yield.

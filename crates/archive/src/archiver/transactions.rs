@@ -19,7 +19,7 @@ pub(super) struct TransactionCopier<'a> {
     reader: CommitReader,
 }
 
-fn reader(session: &Session, position: Timestamp) -> CommitReader {
+pub(super) fn reader(session: &Session, position: Timestamp) -> CommitReader {
     let archiver = &session.archiver;
     CommitReader::new(
         archiver.env.clone(),

@@ -27,6 +27,8 @@ pub enum ArchiveAction {
     Verify(Source),
     /// Write what changed, when, and in which transaction, to a Parquet file.
     Export(Export),
+    /// Accept that the moments in the archive's gaps are lost, which ends the alarm about them.
+    AcceptGaps(Source),
     /// Let the files expire that a deleted fork has kept.
     Unpin {
         /// The id of the fork, as `archive list` shows it.

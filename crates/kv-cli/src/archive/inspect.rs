@@ -1,4 +1,4 @@
-//! `archive list` and `archive verify`.
+//! `archive list`, `archive verify` and `archive accept-gaps`.
 
 use meridian::archive::{Archive, Kind, Span, time};
 use meridian_types::Timestamp;
@@ -80,4 +80,15 @@ pub(super) async fn verify(archive: &Archive, printer: &mut Printer) -> Result<(
         0 => Ok(printer.text(&format!("all files of {archive:?} are intact"))?),
         count => Err(failed(format!("problems in {archive:?}: {count}"))),
     }
+}
+
+pub(super) async fn accept_gaps(archive: &Archive, printer: &mut Printer) -> Result<(), Failure> {
+    let gaps = archive.accept_gaps().await?;
+    if gaps.is_empty() {
+        remark("the archive has no gap");
+    }
+    for gap in gaps {
+        printer.text(&format!("accepted: the moments {gap} cannot be restored"))?;
+    }
+    Ok(())
 }

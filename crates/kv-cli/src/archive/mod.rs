@@ -32,6 +32,9 @@ pub(crate) async fn run(action: ArchiveAction, global: &Global) -> Result<(), Fa
         ArchiveAction::Stop => control::stop(cluster.client().await?).await,
         ArchiveAction::List(source) => inspect::list(&cluster.open(&source).await?, printer).await,
         ArchiveAction::Verify(source) => inspect::verify(&cluster.open(&source).await?, printer).await,
+        ArchiveAction::AcceptGaps(source) => {
+            inspect::accept_gaps(&cluster.open(&source).await?, printer).await
+        }
         ArchiveAction::Restore(args) => restore::restore(cluster, &args).await,
         ArchiveAction::Check(args) => check::check(cluster, &args, printer).await,
         ArchiveAction::Export(args) => parquet::export(&cluster.open(&args.source).await?, &args).await,

@@ -1,17 +1,49 @@
-//! Checks how much would be lost if the whole cluster burned now.
+//! Checks that the cluster has a usable archive, and how much would be lost if it burned now.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use meridian_client::proto::{NodeStatus, ServiceStatus};
 
-use super::{Findings, Severity};
+use super::{Findings, Severity, answering};
 use crate::status::services;
 use crate::text::utc;
 
 /// By how much the loss may exceed the archive's interval before it is a warning, and a problem.
 const BEHIND: Duration = Duration::from_secs(30);
 const FAR_BEHIND: Duration = Duration::from_secs(300);
+/// A shorter retention is over before most mistakes are noticed.
+const SHORT_RETENTION: Duration = Duration::from_secs(3_600);
+/// Of two archivers that see each other's files, one yields before it has written so many.
+const FILES_UNTIL_YIELD: u64 = 10;
+
+fn archivers(nodes: &[NodeStatus]) -> impl Iterator<Item = (&NodeStatus, &ServiceStatus)> {
+    services(nodes).filter(|(_, service)| service.role == "archive")
+}
+
+/// The lines of `status`: the data loss, and the notes. Its alarms show the other findings.
+pub(crate) fn summary(nodes: &[NodeStatus]) -> String {
+    let Some(archive) = ArchiveStatus::of(nodes) else {
+        return format!("data loss if everything burned now: {}", without_archive(nodes));
+    };
+    let mut found = Findings(Vec::new());
+    examine(&mut found, nodes);
+    let notes = found
+        .0
+        .iter()
+        .filter(|finding| finding.severity == Severity::Note);
+    notes.fold(archive.to_string(), |lines, note| {
+        format!("{lines}\nnote: {}", note.what)
+    })
+}
+
+fn without_archive(nodes: &[NodeStatus]) -> &'static str {
+    match answering(nodes).count() == nodes.len() {
+        true => "all (the cluster writes no archive)",
+        false => "perhaps all (no node that answers writes an archive)",
+    }
+}
 
 /// What the best informed archiver reports.
 pub(crate) struct ArchiveStatus<'a> {
@@ -21,6 +53,8 @@ pub(crate) struct ArchiveStatus<'a> {
     pub restorable_to: u64,
     loss: Duration,
     interval: Duration,
+    /// Whether the last moment may need a damaged file.
+    is_damaged: bool,
 }
 
 fn figure(service: &ServiceStatus, name: &str) -> u64 {
@@ -30,8 +64,7 @@ fn figure(service: &ServiceStatus, name: &str) -> u64 {
 impl<'a> ArchiveStatus<'a> {
     /// `None` if no node that answers archives.
     pub fn of(nodes: &'a [NodeStatus]) -> Option<Self> {
-        let archivers = services(nodes).filter(|(_, service)| service.role == "archive");
-        let (node, service) = archivers
+        let (node, service) = archivers(nodes)
             .max_by_key(|(_, service)| ["restorable_to", "writing"].map(|name| figure(service, name)))?;
         Some(Self {
             node: &node.node,
@@ -39,6 +72,7 @@ impl<'a> ArchiveStatus<'a> {
             restorable_to: figure(service, "restorable_to"),
             loss: Duration::from_millis(figure(service, "data_loss_ms")),
             interval: Duration::from_millis(figure(service, "interval_ms")),
+            is_damaged: archivers(nodes).any(|(_, service)| figure(service, "latest_damaged") > 0),
         })
     }
 }
@@ -48,6 +82,7 @@ impl fmt::Display for ArchiveStatus<'_> {
         f.write_str("data loss if everything burned now: ")?;
         match self.restorable_to {
             0 => write!(f, "perhaps all ({} has seen no checkpoint)", self.node),
+            _ if self.is_damaged => f.write_str("perhaps all (the last moment needs a damaged file)"),
             to => write!(
                 f,
                 "{:.1} s (archived up to {}, says {})",
@@ -61,8 +96,114 @@ impl fmt::Display for ArchiveStatus<'_> {
 
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     let Some(archive) = ArchiveStatus::of(nodes) else {
+        return absent(found, nodes);
+    };
+    behind(found, nodes, &archive);
+    split(found, nodes);
+    audited(found, nodes);
+    weak(found, nodes);
+}
+
+fn absent(found: &mut Findings, nodes: &[NodeStatus]) {
+    match answering(nodes).find(|node| node.archive_configured) {
+        Some(node) => found.add(
+            Severity::Problem,
+            "archive-not-running",
+            format!("the configuration of {} names an archive, but no node that answers writes it", node.node),
+            "start or restart the archivers with that configuration, and without leaving their role out of --roles",
+        ),
+        None => found.add(
+            Severity::Note,
+            "no-archive",
+            format!("data loss if everything burned now: {}", without_archive(nodes)),
+            "replicas repeat a mistake at once; to be able to go back, run: kv-cli archive start URL",
+        ),
+    }
+}
+
+/// Archivers that write to different places. The journal trims what any of them has archived, so
+/// the other places get gaps.
+fn split(found: &mut Findings, nodes: &[NodeStatus]) {
+    let with = |name, least| archivers(nodes).filter(move |(_, service)| figure(service, name) >= least);
+    let places: BTreeSet<u64> = with("began", 1)
+        .map(|(_, service)| figure(service, "began"))
+        .collect();
+    if places.len() > 1 || with("written", FILES_UNTIL_YIELD).count() > 1 {
+        let names: Vec<&str> = with("began", 1).map(|(node, _)| node.node.as_str()).collect();
+        found.add(
+            Severity::Problem,
+            "archive-split",
+            format!(
+                "the archivers {} do not all see the same archive",
+                names.join(", ")
+            ),
+            "give all the same configuration, and an object store or a directory that they share",
+        );
+    }
+}
+
+/// What the audit has found. After a takeover, two archivers may report for a moment.
+fn audited(found: &mut Findings, nodes: &[NodeStatus]) {
+    let Some((node, service)) = archivers(nodes).max_by_key(|(_, service)| figure(service, "faults")) else {
         return;
     };
+    let figure = |name| figure(service, name);
+    if figure("damaged") > 0 {
+        found.add(
+            Severity::Problem,
+            "archive-damaged",
+            format!("files of the archive are damaged or missing: {} has found {}", node.node, figure("damaged")),
+            "`kv-cli archive verify` names them; put them back from a copy, or delete them, and for a part its checkpoint or delta",
+        );
+    }
+    if figure("gaps") > 0 {
+        let (from, to) = (utc(figure("last_gap_from")), utc(figure("last_gap_to")));
+        found.add(
+            Severity::Warning,
+            "archive-gap",
+            format!("the archive cannot restore the moments from {from} to {to} (gaps within its retention: {})", figure("gaps")),
+            "files were deleted, or the archive was off for too long; put the files back, or run: kv-cli archive accept-gaps",
+        );
+    }
+    if figure("diverged_at") > 0 {
+        found.add(
+            Severity::Problem,
+            "archive-diverged",
+            format!("the archive has a transaction of {} that the cluster lacks", utc(figure("diverged_at"))),
+            "the cluster's disks were put back to older copies, so a restore mixes two histories; keep this archive, and begin \
+             another: kv-cli archive start URL",
+        );
+    }
+}
+
+/// Choices that may be deliberate, but make the archive guard against less.
+fn weak(found: &mut Findings, nodes: &[NodeStatus]) {
+    if let Some((node, _)) = archivers(nodes).find(|(_, service)| figure(service, "shares_disk") > 0) {
+        found.add(
+            Severity::Note,
+            "archive-same-disk",
+            format!(
+                "the archive is on the disk of {}, and would be lost with it",
+                node.node
+            ),
+            "to survive the loss of that machine, archive to an object store or a network file system",
+        );
+    }
+    let keeps = archivers(nodes).map(|(_, service)| Duration::from_millis(figure(service, "keep_ms")));
+    if let Some(keep) = keeps
+        .filter(|keep| !keep.is_zero() && *keep < SHORT_RETENTION)
+        .min()
+    {
+        found.add(
+            Severity::Note,
+            "archive-short",
+            format!("the archive keeps only the last {keep:?}"),
+            "a mistake that is noticed later cannot be undone; raise `keep`",
+        );
+    }
+}
+
+fn behind(found: &mut Findings, nodes: &[NodeStatus], archive: &ArchiveStatus<'_>) {
     let severity = match archive.loss.saturating_sub(archive.interval) {
         late if late > FAR_BEHIND => Severity::Problem,
         late if late > BEHIND => Severity::Warning,
@@ -93,6 +234,39 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The findings for one archiver with each list of figures.
+    fn kinds(archivers: &[&[(&str, u64)]]) -> Vec<&'static str> {
+        let node = |figures: &&[(&str, u64)]| NodeStatus {
+            services: vec![ServiceStatus {
+                role: "archive".to_owned(),
+                figures: figures
+                    .iter()
+                    .map(|(name, value)| ((*name).to_owned(), *value))
+                    .collect(),
+                ..ServiceStatus::default()
+            }],
+            ..NodeStatus::default()
+        };
+        let mut found = Findings(Vec::new());
+        examine(&mut found, &archivers.iter().map(node).collect::<Vec<_>>());
+        found.0.iter().map(|finding| finding.kind).collect()
+    }
+
+    #[test]
+    fn archivers_must_see_the_same_archive() {
+        let writer: &[_] = &[("began", 1), ("written", 50)];
+        // A standby, one of an older version, and one that is about to yield.
+        assert!(kinds(&[writer, &[("began", 1)], &[], &[("began", 1), ("written", 1)]]).is_empty());
+        assert_eq!(kinds(&[writer, &[("began", 2)]]), ["archive-split"]);
+        assert_eq!(kinds(&[writer, writer]), ["archive-split"], "a copied directory");
+    }
+
+    #[test]
+    fn a_standby_does_not_hide_what_the_writer_has_found() {
+        let writer: &[_] = &[("faults", 1), ("damaged", 1), ("restorable_to", 1)];
+        assert_eq!(kinds(&[writer, &[("restorable_to", 2)]]), ["archive-damaged"]);
+    }
 
     #[test]
     fn the_archiver_that_knows_most_decides_the_alarms() {

@@ -65,6 +65,7 @@ fn healthy() -> Vec<NodeStatus> {
             storage,
             service("query"),
             service("router"),
+            service("archive"),
         ];
         nodes.push(node(region, region, all));
     }
@@ -198,6 +199,15 @@ fn open_connections_and_ending_certificates_are_reported() {
     assert_eq!(valid_for(40), []);
     assert_eq!(valid_for(20), [(Warning, "certificate-expires")]);
     assert_eq!(valid_for(2), [(Problem, "certificate-expires")]);
+}
+
+#[test]
+fn an_authority_that_ends_is_reported_once_for_all_nodes() {
+    let ends_at =
+        |seconds: u64| found(|nodes| nodes.iter_mut().for_each(|node| node.authority_expires = seconds));
+    assert_eq!(ends_at(40 * 86_400), []);
+    assert_eq!(ends_at(20 * 86_400), [(Severity::Warning, "authority-expires")]);
+    assert_eq!(ends_at(2 * 86_400), [(Severity::Problem, "authority-expires")]);
 }
 
 #[test]

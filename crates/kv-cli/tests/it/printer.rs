@@ -32,6 +32,8 @@ storage
 stream  node  applied  behind  closed to
 1       n1    117      1       2023-11-14 22:13:20.499
 
+data loss if everything burned now: perhaps all (no node that answers writes an archive)
+
 alarms (run doctor for advice)
 severity  what
 problem   n2 (127.0.0.1:7402) does not answer: connection refused
@@ -95,7 +97,10 @@ async fn doctor_prints_findings_with_advice() {
         .lines()
         .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()["kind"].clone())
         .collect();
-    assert_eq!(kinds, ["unreachable", "no-quorum", "one-adjudicator"]);
+    assert_eq!(
+        kinds,
+        ["unreachable", "no-quorum", "one-adjudicator", "no-archive"]
+    );
 }
 
 /// After a clock was an hour ahead and was corrected, writes fail for up to an hour.

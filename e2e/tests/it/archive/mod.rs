@@ -1,6 +1,7 @@
 //! The archive, restores and forks, through `kv-cli` and real processes.
 
 mod accidents;
+mod alarms;
 mod cluster;
 mod past;
 

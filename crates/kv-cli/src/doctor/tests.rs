@@ -64,8 +64,8 @@ fn healthy() -> Vec<NodeStatus> {
             adjudicator,
             storage,
             service("query"),
-            service("router"),
             service("archive"),
+            service("router"),
         ];
         nodes.push(node(region, region, all));
     }

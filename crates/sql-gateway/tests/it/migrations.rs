@@ -3,7 +3,7 @@
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::server::{Server, code, error, rows};
+use super::server::{Server, code, error, rows};
 
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 10);
     CREATE TABLE kept (id int, a int); CREATE VIEW v AS SELECT a FROM t";

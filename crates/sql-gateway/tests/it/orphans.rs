@@ -2,7 +2,7 @@
 
 use tokio_postgres::error::SqlState;
 
-use crate::server::{Server, code, rows};
+use super::server::{Server, code, rows};
 
 const PARENT: &str = "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1), (2)";
 

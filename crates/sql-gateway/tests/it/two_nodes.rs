@@ -7,6 +7,12 @@ mod dsql;
 mod explain;
 #[path = "locks.rs"]
 mod locks;
+#[path = "migrations.rs"]
+mod migrations;
+#[path = "orphans.rs"]
+mod orphans;
+#[path = "row_locks.rs"]
+mod row_locks;
 #[path = "../secured/mod.rs"]
 mod secured;
 #[path = "sessions.rs"]

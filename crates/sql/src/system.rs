@@ -33,7 +33,7 @@ pub(crate) type Record = Vec<(&'static str, Datum)>;
 
 /// The function that reads arrays, by which pg_type tells them from other types.
 pub(crate) const ARRAY_IN: Oid = Oid(750);
-/// The number of the only role that the catalogue knows. Who owns what is kept by name.
+/// The number of the bootstrap superuser, who owns what is built in. Other owners are kept by name.
 const OWNER: Oid = Oid(10);
 /// The role that owns the schema public. It does not depend on the owner of the database.
 const DATABASE_OWNER: Oid = Oid(6171);

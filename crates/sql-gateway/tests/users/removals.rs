@@ -201,3 +201,16 @@ async fn a_new_user_has_no_database_of_a_removed_one() {
     cluster.connect(1, "dan").await;
     expect(&[(&admin, "COMMIT", "40001")]).await;
 }
+
+#[tokio::test]
+async fn pg_roles_lists_every_owner_as_pg_dump_requires() {
+    let cluster = Secured::open(&["dan", "bob"]).await;
+    expect(&[(&cluster.connect(0, "dan").await, "CREATE TABLE t (n int)", "")]).await;
+    cluster.change(AccessChange::RemoveUser("dan".to_owned()));
+    let owners = "SELECT DISTINCT rolname FROM (SELECT nspowner FROM pg_namespace
+            UNION SELECT relowner FROM pg_class UNION SELECT typowner FROM pg_type
+            UNION SELECT datdba FROM pg_database) o (owner)
+        LEFT JOIN pg_roles r ON r.oid = owner ORDER BY 1";
+    let bob = cluster.connect(1, "bob").await;
+    expect(&[(&bob, owners, "admin dan (removed) pg_database_owner")]).await;
+}

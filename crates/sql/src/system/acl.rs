@@ -49,7 +49,7 @@ pub(super) fn of_object(env: &Env, object: &Object) -> Datum {
 pub(super) fn of_database(env: &Env, database: &Database) -> Datum {
     let found = Protected::database(database);
     let shown = match found.owner {
-        DATABASE_OWNER => &env.context.user,
+        DATABASE_OWNER => super::roles::bootstrap_user(env),
         owner => shown_owner(env, owner),
     };
     match found.is_default() {

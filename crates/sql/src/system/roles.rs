@@ -16,13 +16,24 @@ use crate::privileges::{DATABASE_OWNER as DATABASE_OWNER_NAME, Privilege, Protec
 use crate::value::Array;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
+/// The first administrator of a cluster with users.
+const ADMINISTRATOR: &str = "admin";
+
+/// The name of the bootstrap superuser; without users, that of the session.
+pub(super) fn bootstrap_user(env: &Env) -> &str {
+    match env.context.roles.is_open() {
+        true => &env.context.user,
+        false => ADMINISTRATOR,
+    }
+}
+
 /// The number of a user or role. The cluster knows them by their names, so it is computed from the
 /// name. Without users, there is one role for everyone.
 pub(super) fn number(env: &Env, name: &str) -> Oid {
     if name == DATABASE_OWNER_NAME {
         return DATABASE_OWNER;
     }
-    if env.context.roles.is_open() {
+    if env.context.roles.is_open() || name == ADMINISTRATOR {
         return OWNER;
     }
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
@@ -33,7 +44,7 @@ pub(super) fn number(env: &Env, name: &str) -> Oid {
 pub(super) fn name(env: &Env, number_: Oid) -> Option<&str> {
     match number_ {
         DATABASE_OWNER => Some(DATABASE_OWNER_NAME),
-        OWNER => Some(&env.context.user),
+        OWNER => Some(bootstrap_user(env)),
         _ => {
             let roles = env.context.roles.all().map(|role| role.name.as_str());
             let mut all = roles.chain(env.catalog.owners());
@@ -83,7 +94,8 @@ pub(super) fn roles(env: &Env) -> Vec<Record> {
     // pg_dump refuses an owner that is not listed.
     let roles = &env.context.roles;
     let is_left = |name: &&str| !roles.is_open() && roles.get(name).is_none() && *name != DATABASE_OWNER_NAME;
-    let left: std::collections::BTreeSet<&str> = env.catalog.owners().filter(is_left).collect();
+    let owners = env.catalog.owners().chain([ADMINISTRATOR]);
+    let left: std::collections::BTreeSet<&str> = owners.filter(is_left).collect();
     all.extend(left.into_iter().map(|name| record(env, name, false, false)));
     all.push(record(env, DATABASE_OWNER_NAME, false, false));
     all

@@ -44,6 +44,10 @@ impl Tables {
         if !is_table_key(record.key.as_ref()) {
             return Ok(Some(record));
         }
+        // It refers to the users of the exported cluster. Here it would apply a removal again.
+        if record.key.0 == meridian_sql::catalog::keys::applied_removal() {
+            return Ok(None);
+        }
         if self.is_occupied.is_none() {
             let catalog = client.get(Key::from_static(TABLES_CATALOG)).await?;
             let databases = client.get(Key::from_static(NEXT_DATABASE)).await?;

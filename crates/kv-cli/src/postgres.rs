@@ -21,7 +21,11 @@ pub async fn serve(client: Client, address: SocketAddr) -> Result<(), Failure> {
         "PostgreSQL clients: psql postgres://{}/meridian",
         socket.local_addr()?
     ));
-    meridian_sql_gateway::serve(socket, client, None, None, CancellationToken::new()).await?;
+    #[cfg(feature = "embedded")]
+    let budget = meridian_sql_gateway::budget(meridian::memory::available());
+    #[cfg(not(feature = "embedded"))]
+    let budget = meridian_sql_gateway::budget(None);
+    meridian_sql_gateway::serve_within(budget, socket, client, None, None, CancellationToken::new()).await?;
     Ok(())
 }
 

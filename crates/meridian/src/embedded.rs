@@ -118,7 +118,7 @@ impl Cluster {
         let clock = serve::clock(CLOCK, &options.settings)?;
         let (mut file, cluster) = cluster_file::open(&options, None, &clock, &mut seeds)?;
         fork::attach(&options, &mut file).await?;
-        fit_memory(&mut file);
+        fit_memory(&mut file, options.postgres.is_some());
         let regions: Vec<String> = file.regions().into_iter().map(str::to_owned).collect();
         let links = Links::new(&regions, &options.delays)?;
         file.cluster.settings = options.settings_for(regions.len(), links.longest());
@@ -451,11 +451,12 @@ fn active_regions(file: &File) -> Vec<String> {
         .collect()
 }
 
-/// Divides the memory among all nodes, because they share the process.
-fn fit_memory(file: &mut File) {
+/// Divides the memory among all nodes, because they share the process, also with SQL.
+fn fit_memory(file: &mut File, serves_sql: bool) {
     let Some(memory_bytes) = memory::available() else {
         return;
     };
+    let memory_bytes = memory_bytes - memory::sql_bytes(memory_bytes, serves_sql);
     let (ranges, nodes) = (file.cluster.ranges.len() as u64, file.nodes.len() as u64);
     for node in &mut file.nodes {
         let process = memory::Process {

@@ -166,9 +166,18 @@ fn budget(process: &Process<'_>) -> u64 {
         0
     };
     let unbounded = process.memory_bytes / UNBOUNDED_PART;
+    let sql = sql_bytes(process.memory_bytes, process.roles.contains(&Role::Sql));
     process
         .memory_bytes
-        .saturating_sub(IDLE_BYTES + storage + unbounded)
+        .saturating_sub(IDLE_BYTES + storage + unbounded + sql)
+}
+
+/// The part of a process's memory that its SQL sessions may use.
+pub(crate) fn sql_bytes(memory_bytes: u64, serves_sql: bool) -> u64 {
+    match serves_sql {
+        true => meridian_sql_gateway::budget_bytes(memory_bytes),
+        false => 0,
+    }
 }
 
 /// The memory that the process uses when every limit is reached.
@@ -222,12 +231,20 @@ mod tests {
 
     #[test]
     fn a_large_machine_gets_the_defaults() {
-        let (settings, fitted) = fitted(8_192, &Role::ALL, 1);
+        let (settings, fitted) = fitted(8_192, &Role::NEEDED, 1);
         assert_eq!(fitted.lowered, []);
         let defaults = ServiceSettings::default();
         assert_eq!(settings.query, defaults.query);
         assert_eq!(settings.adjudicator, defaults.adjudicator);
         assert_eq!(settings.journal, defaults.journal);
+    }
+
+    #[test]
+    fn sql_leaves_less_for_the_others() {
+        let (without, _) = fitted(1_024, &Role::NEEDED, 1);
+        let (with, fitted) = fitted(1_024, &Role::ALL, 1);
+        assert!(with.storage.cache_bytes < without.storage.cache_bytes);
+        assert!(fitted.max_bytes <= 1_024 * MIB, "{fitted:?}");
     }
 
     #[test]

@@ -195,7 +195,16 @@ async fn sql(
         near,
     };
     let tls = node.tls.as_ref().map(|status| status.tls.clone());
-    let started = meridian_sql_gateway::start(config, common.env.clone(), node.access.clone(), tls, shutdown);
+    let budget =
+        meridian_sql_gateway::budget(node.node.settings.memory_bytes.or_else(crate::memory::available));
+    let started = meridian_sql_gateway::start_within(
+        budget,
+        config,
+        common.env.clone(),
+        node.access.clone(),
+        tls,
+        shutdown,
+    );
     Ok(started.await?)
 }
 

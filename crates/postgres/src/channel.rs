@@ -30,7 +30,8 @@ pub(crate) struct Sent {
 }
 
 impl Channel {
-    pub(crate) fn new(io: Io, session: Box<dyn Session>) -> Self {
+    pub(crate) fn new(mut io: Io, session: Box<dyn Session>) -> Self {
+        io.count_in(session.context().memory.clone());
         Self {
             io,
             session,

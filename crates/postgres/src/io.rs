@@ -7,11 +7,13 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
+use meridian_sql::memory::{Budget, Held};
 use tokio::io::{AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
@@ -32,6 +34,10 @@ const READ_BYTES: usize = 16 << 10;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// Beyond this size, results go to the socket before more rows are read.
 const WRITE_BYTES: usize = 64 << 10;
+/// Longer messages count against the memory of the process, so many times: their buffer grows by
+/// doubling, and their values are copied.
+const LONG_BYTES: usize = 256 << 10;
+const LONG_COPIES: usize = 4;
 /// How often the state of the connection is checked while nothing can be read ahead.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,6 +48,22 @@ pub(crate) struct Io {
     input: BytesMut,
     pub(crate) responses: Responses,
     check: Option<Interval>,
+    budget: Option<Arc<Budget>>,
+    long: Long,
+}
+
+/// A long message of the client, and its memory.
+#[derive(Default)]
+enum Long {
+    #[default]
+    None,
+    Arriving(Held),
+    /// It counts until the next one is asked for.
+    Taken {
+        _held: Held,
+    },
+    /// So many bytes of it are still to be dropped.
+    Skipped(usize),
 }
 
 impl Io {
@@ -51,6 +73,8 @@ impl Io {
             input: BytesMut::new(),
             responses: Responses::default(),
             check: None,
+            budget: None,
+            long: Long::None,
         }
     }
 
@@ -87,7 +111,7 @@ impl Io {
     /// The next message of a session. Nothing is lost if the future is dropped.
     pub(crate) async fn request(&mut self) -> Result<Request, Stop> {
         loop {
-            if let Some(request) = request::next(&mut self.input).map_err(Stop::Fatal)? {
+            if let Some(request) = self.next_request()? {
                 return Ok(request);
             }
             self.read().await?;
@@ -99,7 +123,49 @@ impl Io {
         if self.responses.bytes.len() >= WRITE_BYTES {
             return Ok(None);
         }
-        request::next(&mut self.input).map_err(Stop::Fatal)
+        self.next_request()
+    }
+
+    /// Counts long messages against this budget from now on.
+    pub(crate) fn count_in(&mut self, budget: Arc<Budget>) {
+        self.budget = Some(budget);
+    }
+
+    /// The next message if it is complete. A long one for which there is no memory is skipped.
+    fn next_request(&mut self) -> Result<Option<Request>, Stop> {
+        match &mut self.long {
+            Long::Taken { .. } => self.long = Long::None,
+            Long::Skipped(rest) => {
+                let arrived = self.input.len().min(*rest);
+                self.input.advance(arrived);
+                *rest -= arrived;
+                if *rest > 0 {
+                    return Ok(None);
+                }
+                self.long = Long::None;
+            }
+            Long::None | Long::Arriving(_) => {}
+        }
+        if let (Long::None, Some(budget)) = (&self.long, &self.budget)
+            && let Some(length) = request::next_length(&self.input).filter(|length| *length > LONG_BYTES)
+        {
+            match budget.reserve(length.saturating_mul(LONG_COPIES)) {
+                Ok(held) => self.long = Long::Arriving(held),
+                Err(error) => {
+                    self.long = Long::Skipped(length);
+                    return Ok(Some(request::refused(&self.input, error)));
+                }
+            }
+        }
+        let request = request::next(&mut self.input).map_err(Stop::Fatal)?;
+        if request.is_some()
+            && let Long::Arriving(held) = std::mem::take(&mut self.long)
+        {
+            self.long = Long::Taken { _held: held };
+            // What follows would keep the whole buffer.
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        Ok(request)
     }
 
     /// Whether the next message has arrived and is Sync.

@@ -29,13 +29,14 @@ use futures::future::{BoxFuture, Either, select};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_sql::engine::{Clock, Engine, Engines, Options};
+use meridian_sql::memory::Budget;
 use meridian_sql::roles::SharedDirectory;
 use meridian_tls::NodeTls;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use gate::ClusterGate;
-pub use service::{Config, start};
+pub use service::{Config, start, start_within};
 pub use store::ClientStore;
 use tasks::Tasks;
 pub use token::{parse_token, token_text};
@@ -43,6 +44,8 @@ use users::Users;
 
 /// How long open transactions may take to end after a shutdown has begun.
 pub const DRAIN: Duration = Duration::from_secs(10);
+/// The memory for SQL if that of the process is not known.
+const DEFAULT_BUDGET_BYTES: u64 = 1 << 30;
 /// The seconds from 1970 to 2000, where PostgreSQL's timestamps begin.
 const EPOCH: i64 = 946_684_800;
 
@@ -60,21 +63,52 @@ pub fn serve(
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
+    serve_within(budget(None), socket, client, access, tls, shutdown)
+}
+
+/// The memory for SQL in a process that has `process_bytes`, if that is known. The rest is for its
+/// other services, and for what the allocator keeps beyond the bytes in use.
+pub fn budget(process_bytes: Option<u64>) -> Arc<Budget> {
+    let bytes = process_bytes.map_or(DEFAULT_BUDGET_BYTES, budget_bytes);
+    Arc::new(Budget::new(usize::try_from(bytes).unwrap_or(usize::MAX / 2)))
+}
+
+/// The size of [`budget`].
+pub const fn budget_bytes(process_bytes: u64) -> u64 {
+    process_bytes / 3
+}
+
+/// Like [`serve`], within a [`budget`] that all servers of the process share.
+///
+/// # Errors
+/// If connections can no longer be accepted.
+pub fn serve_within(
+    budget: Arc<Budget>,
+    socket: TcpListener,
+    client: Client,
+    access: Option<Access>,
+    tls: Option<Arc<NodeTls>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
-        let engines = engines(client, access.as_ref(), Arc::new(now));
+        let engines = engines(client, access.as_ref(), Arc::new(now), budget);
         let tasks = Tasks::new(engines.clone());
         run(socket, engines, tasks, access, tls, shutdown).await
     })
 }
 
 /// The engines of the databases of a cluster.
-fn engines(client: Client, access: Option<&Access>, clock: Clock) -> Arc<Engines> {
+fn engines(client: Client, access: Option<&Access>, clock: Clock, budget: Arc<Budget>) -> Arc<Engines> {
     let users = access.map(|access| SharedDirectory(Arc::new(Users::new(access.clone()))));
-    Arc::new(Engines::new(Engine::with_users(
+    Arc::new(Engines::new(Engine::with_budget(
         Arc::new(ClientStore::new(client)),
         clock,
-        Options::default(),
+        Options {
+            memory: budget.statement_limit(),
+            ..Options::default()
+        },
         users.unwrap_or_default(),
+        budget,
     )))
 }
 

@@ -10,6 +10,7 @@ use meridian_client::Client;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{Env, Service, ServiceFailure, Started};
 use meridian_sql::engine::Engines;
+use meridian_sql::memory::Budget;
 use meridian_tls::NodeTls;
 use meridian_types::NodeName;
 use tokio::net::TcpListener;
@@ -74,7 +75,19 @@ pub fn start(
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    launch(config, env, access, tls, shutdown).boxed()
+    start_within(super::budget(None), config, env, access, tls, shutdown)
+}
+
+/// Like [`start`], within a [`budget`](super::budget) of memory.
+pub fn start_within(
+    budget: Arc<Budget>,
+    config: Config,
+    env: Env,
+    access: Option<Access>,
+    tls: Option<Arc<NodeTls>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
+    launch(budget, config, env, access, tls, shutdown).boxed()
 }
 
 fn failed(what: String) -> ServiceFailure {
@@ -82,6 +95,7 @@ fn failed(what: String) -> ServiceFailure {
 }
 
 async fn launch(
+    budget: Arc<Budget>,
     config: Config,
     env: Env,
     access: Option<Access>,
@@ -97,7 +111,7 @@ async fn launch(
     let client = client(&config, &env).map_err(|error| failed(error.to_string()))?;
     let clock = env.clock.clone();
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
-    let engines = super::engines(client, access.as_ref(), Arc::new(clock));
+    let engines = super::engines(client, access.as_ref(), Arc::new(clock), budget);
     let tasks = Tasks::new(engines.clone());
     let service = SqlService {
         engines: engines.clone(),

@@ -73,6 +73,8 @@ pub(crate) use windows::check_offset;
 
 /// Nested expressions and queries beyond this depth are refused, because each level needs stack.
 const MAX_DEPTH: usize = 150;
+/// The stack that is left for each level. Without optimisation, 30 levels fill that of a thread.
+const LEVEL_STACK: usize = 512 << 10;
 
 /// Binds the parts of one statement.
 pub struct Binder<'a> {
@@ -303,7 +305,7 @@ impl<'a> Binder<'a> {
             );
         }
         self.depth += 1;
-        let result = work(self);
+        let result = stacker::maybe_grow(LEVEL_STACK, 4 * LEVEL_STACK, || work(self));
         self.depth -= 1;
         result
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::tz::TimeZone;
 
+use crate::memory::Budget;
 use crate::roles::{Roles, SharedDirectory};
 
 /// A setting that a function wants to change: its name, its value, and whether only for the
@@ -43,6 +44,8 @@ pub struct Context {
     pub settings: Arc<BTreeMap<String, String>>,
     /// What `set_config()` was called with. The session applies it after the statement.
     pub requests: Arc<Mutex<Vec<SettingRequest>>>,
+    /// The memory of the process, for large values.
+    pub memory: Arc<Budget>,
 }
 
 impl Context {
@@ -80,6 +83,7 @@ impl Default for Context {
             temporary_schema: None,
             settings: Arc::default(),
             requests: Arc::default(),
+            memory: Arc::default(),
         }
     }
 }

@@ -21,6 +21,7 @@
 //! | `garbage` | deletes the rows of dropped tables |
 //! | `utility` | statements about the session: SET, SHOW, cursors, … |
 //! | `cursor` | cursors |
+//! | `retained` | counts the memory that a session keeps between statements |
 //! | `set` | SET, SHOW, RESET and DISCARD |
 //! | `databases` | an engine for each database |
 //! | `admission` | who may connect to a database, and how many |
@@ -60,6 +61,7 @@ mod plans;
 mod portal;
 mod queues;
 mod removals;
+mod retained;
 mod set;
 mod settings;
 mod statement;
@@ -82,6 +84,7 @@ use futures::future::BoxFuture;
 
 use crate::catalog::{Catalog, Job};
 use crate::execute::{LeftLock, Sequences, SessionLocks, release_left};
+use crate::memory::Budget;
 use crate::roles::SharedDirectory;
 use crate::store::Store;
 use crate::{Oid, SqlResult};
@@ -126,6 +129,7 @@ pub struct Engine {
     store: Arc<dyn Store>,
     clock: Clock,
     options: Options,
+    budget: Arc<Budget>,
     directory: SharedDirectory,
     removals: Arc<Removals>,
     catalog: Mutex<Arc<Catalog>>,
@@ -157,7 +161,25 @@ impl Engine {
         options: Options,
         directory: SharedDirectory,
     ) -> Arc<Self> {
-        Self::sharing(Removals::new(store.clone()), store, clock, options, directory)
+        Self::with_budget(store, clock, options, directory, Arc::default())
+    }
+
+    /// The same, but all sessions together stay within a budget of memory, which engines can share.
+    pub fn with_budget(
+        store: Arc<dyn Store>,
+        clock: Clock,
+        options: Options,
+        directory: SharedDirectory,
+        budget: Arc<Budget>,
+    ) -> Arc<Self> {
+        Self::sharing(
+            Removals::new(store.clone()),
+            store,
+            clock,
+            options,
+            directory,
+            budget,
+        )
     }
 
     fn sharing(
@@ -166,12 +188,14 @@ impl Engine {
         clock: Clock,
         options: Options,
         directory: SharedDirectory,
+        budget: Arc<Budget>,
     ) -> Arc<Self> {
         Arc::new(Self {
             removals,
             store,
             clock,
             options,
+            budget,
             directory,
             catalog: Mutex::new(Arc::new(Catalog::default())),
             sequences: Arc::new(Sequences::default()),

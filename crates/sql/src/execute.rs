@@ -10,13 +10,15 @@
 //! | `point` | single rows, without a transaction |
 //! | `join`, `group`, `window`, `set` | steps with several rows |
 //! | `subquery`, `sequence`, `advisory` | values that expressions need from elsewhere |
-//! | `memory`, `measure` | limits and counts what a statement does |
+//! | `batches` | batches of limited size, and their memory |
+//! | `measure` | counts what a statement does |
 //! | `write`, `foreign_keys` | INSERT, UPDATE, DELETE and their constraints |
 //! | `locks` | the row and table locks of a transaction |
 //! | `claims` | unique indexes while they are built |
 
 mod access;
 mod advisory;
+mod batches;
 mod bulk_checks;
 mod claims;
 mod duplicates;
@@ -25,7 +27,6 @@ mod group;
 mod join;
 mod locks;
 mod measure;
-mod memory;
 pub(crate) mod point;
 mod rows;
 mod scan;
@@ -47,9 +48,11 @@ use futures::channel::mpsc;
 use futures::stream::BoxStream;
 use futures::{SinkExt, StreamExt, TryStreamExt, stream};
 
+pub use crate::memory::Memory;
 pub(crate) use access::{NEXT_IDENTITY, may_read};
 pub use advisory::SessionLocks;
 pub(crate) use advisory::{LeftLock, release_left};
+pub(crate) use batches::BATCH_BYTES;
 pub use bulk_checks::PostponedChecks;
 pub(crate) use duplicates::{not_unique, shown};
 pub use foreign_keys::PendingCheck;
@@ -57,8 +60,6 @@ pub use locks::Locks;
 pub(crate) use locks::TableMode;
 pub(crate) use measure::key as measure_key;
 pub use measure::{Measure, Measures};
-pub use memory::Memory;
-pub(crate) use memory::size;
 pub(crate) use rows::{add_labels, entries, entry, rest_of_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
@@ -66,6 +67,7 @@ pub(crate) use write::Writer;
 
 use crate::catalog::{Database, Job};
 use crate::expr::{Env, Expr, Row};
+use crate::memory::size;
 use crate::plan::{FunctionPointer, FunctionScan, Plan, SortKey};
 use crate::store::{Store, Transaction};
 use crate::system::Relation;
@@ -186,14 +188,11 @@ impl Run {
     fn step<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         match plan {
             Plan::Values(rows) => produce(move |mut out| async move {
-                for chunk in rows.chunks(BATCH) {
-                    let batch = chunk
-                        .iter()
-                        .map(|row| eval_all(row, &[], &env))
-                        .collect::<SqlResult<_>>()?;
-                    out.send(batch).await;
+                let mut batch = self.batch();
+                for row in rows {
+                    batch.add(eval_all(row, &[], &env)?, &mut out).await?;
                 }
-                Ok(())
+                batch.send(&mut out).await
             }),
             Plan::Scan(scan) => self.scan(scan, env, false),
             Plan::System(relation) => produce(move |mut out| async move {
@@ -205,7 +204,7 @@ impl Run {
                 Ok(())
             }),
             Plan::Function(scan) => {
-                produce(move |mut out| async move { functions(scan, &env, &mut out).await })
+                produce(move |mut out| async move { self.functions(scan, &env, &mut out).await })
             }
             Plan::Filter(input, condition) => {
                 let input = self.rows(input, env.clone());
@@ -216,13 +215,12 @@ impl Run {
                     return self.map_scan(scan, env, false, |row, env| eval_all(exprs, row, env));
                 }
                 let input = self.rows(input, env.clone());
-                let project = move |batch: SqlResult<Vec<Row>>| {
-                    batch?
-                        .iter()
-                        .map(|row| eval_all(exprs, row, &env))
-                        .collect::<SqlResult<Vec<Row>>>()
-                };
-                input.map(project).boxed()
+                self.mapped(input, move |row| {
+                    let made = eval_all(exprs, &row, &env)?;
+                    // Values that are only handed on still have two owners, and are not counted.
+                    let bytes = size::owned_row(&made);
+                    Ok(Some((made, bytes)))
+                })
             }
             Plan::Apply(input, subqueries) => self.apply(input, subqueries, env),
             Plan::Join(join) => self.join(join, env),
@@ -242,8 +240,10 @@ impl Run {
                 inputs,
             } => self.set(*operation, *all, inputs, env),
             Plan::With { id, query, body } => produce(move |mut out| async move {
-                let rows = self.all_rows(query, env.clone()).await?;
+                let mut held = self.memory.hold();
+                let rows = self.all_rows(query, env.clone(), &mut held).await?;
                 self.set_cte(*id, rows.into());
+                self.memory.keep_cte(*id, held);
                 let mut body = self.rows(body, env);
                 while let Some(batch) = body.try_next().await? {
                     out.send(batch).await;
@@ -274,8 +274,9 @@ impl Run {
                 Ok(())
             }),
             Plan::Modify(modify) => produce(move |mut out| async move {
-                let rows = self.modify(modify, env).await?;
-                out.send_all(rows).await;
+                let mut held = self.memory.hold();
+                let rows = self.modify(modify, env, &mut held).await?;
+                out.send_held(rows, &mut held).await;
                 Ok(())
             }),
         }
@@ -297,18 +298,6 @@ impl Run {
             catalog: Arc::new(catalog),
             ..env.clone()
         }))
-    }
-
-    /// All rows of a plan.
-    pub(crate) async fn all_rows(&self, plan: &Plan, env: Arc<Env>) -> SqlResult<Vec<Row>> {
-        let mut held = self.memory.hold();
-        let mut all = Vec::new();
-        let mut rows = self.rows(plan, env);
-        while let Some(batch) = rows.try_next().await? {
-            held.add_rows(&batch)?;
-            all.extend(batch);
-        }
-        Ok(all)
     }
 
     pub(crate) fn set_cte(&self, id: usize, rows: Arc<Vec<Row>>) {
@@ -334,10 +323,11 @@ fn keep(batch: Vec<Row>, condition: &Expr, env: &Env) -> SqlResult<Vec<Row>> {
 pub(crate) fn eval_all(exprs: &[Expr], row: &[Datum], env: &Env) -> SqlResult<Row> {
     // `collect` would not know the length.
     let mut values = Vec::with_capacity(exprs.len());
+    let mut scratch = env.context.memory.scratch();
     for expr in exprs {
         match expr.at_hand(row, env) {
             Some(value) => values.push(value.clone()),
-            None => values.push(expr.eval(row, env)?),
+            None => values.push(expr.eval_counted(row, env, &mut scratch)?),
         }
     }
     Ok(values)
@@ -345,46 +335,61 @@ pub(crate) fn eval_all(exprs: &[Expr], row: &[Datum], env: &Env) -> SqlResult<Ro
 
 /// The values to sort a row by.
 pub(crate) fn eval_keys(keys: &[SortKey], row: &[Datum], env: &Env) -> SqlResult<Row> {
-    keys.iter().map(|key| key.expr.eval(row, env)).collect()
+    let mut values = Vec::with_capacity(keys.len());
+    let mut scratch = env.context.memory.scratch();
+    for key in keys {
+        values.push(key.expr.eval_counted(row, env, &mut scratch)?);
+    }
+    Ok(values)
 }
 
-/// The rows of functions that run side by side.
-async fn functions(scan: &FunctionScan, env: &Env, out: &mut Output) -> SqlResult<()> {
-    let mut running = Vec::new();
-    for call in &scan.calls {
-        let args = eval_all(&call.args, &[], env)?;
-        let rows: crate::functions::Rows = match call.function {
-            FunctionPointer::Scalar => Box::new(std::iter::once(Ok(args))),
-            FunctionPointer::Set(_) if args.iter().any(Datum::is_null) => Box::new(std::iter::empty()),
-            FunctionPointer::Set(function) => (function.call)(&env.context, &args)?,
-        };
-        running.push((call.width, rows));
-    }
-    let mut number = 0;
-    let mut batch = Vec::new();
-    loop {
-        let mut row = Vec::new();
-        let mut has_ended = true;
-        for (width, rows) in &mut running {
-            match rows.next() {
-                Some(values) => {
-                    has_ended = false;
-                    row.extend(values?);
+impl Run {
+    /// The rows of functions that run side by side.
+    async fn functions(&self, scan: &FunctionScan, env: &Env, out: &mut Output) -> SqlResult<()> {
+        let mut running = Vec::new();
+        let mut held = self.memory.hold();
+        for call in &scan.calls {
+            let args = eval_all(&call.args, &[], env)?;
+            for arg in &args {
+                held.add_value(arg)?;
+                // Those for JSON and texts compute all their rows at once.
+                if let FunctionPointer::Set(function) = call.function {
+                    held.add(size::rows_of(function.name, arg))?;
                 }
-                None => row.extend(std::iter::repeat_n(Datum::Null, *width)),
             }
+            let rows: crate::functions::Rows = match call.function {
+                FunctionPointer::Scalar => Box::new(std::iter::once(Ok(args))),
+                FunctionPointer::Set(_) if args.iter().any(Datum::is_null) => Box::new(std::iter::empty()),
+                FunctionPointer::Set(function) => (function.call)(&env.context, &args)?,
+            };
+            running.push((call.width, rows));
         }
-        if has_ended {
-            out.send(batch).await;
-            return Ok(());
-        }
-        number += 1;
-        if scan.with_ordinality {
-            row.push(Datum::Int8(number));
-        }
-        batch.push(row);
-        if batch.len() == BATCH {
-            out.send(std::mem::take(&mut batch)).await;
+        let mut number = 0;
+        let mut batch = self.batch();
+        let width =
+            scan.calls.iter().map(|call| call.width).sum::<usize>() + usize::from(scan.with_ordinality);
+        loop {
+            let mut row = Vec::with_capacity(width);
+            let mut has_ended = true;
+            for (width, rows) in &mut running {
+                match rows.next() {
+                    Some(values) => {
+                        has_ended = false;
+                        row.extend(values?);
+                    }
+                    None => row.extend(std::iter::repeat_n(Datum::Null, *width)),
+                }
+            }
+            if has_ended {
+                return batch.send(out).await;
+            }
+            number += 1;
+            if scan.with_ordinality {
+                row.push(Datum::Int8(number));
+            }
+            if batch.push(row)? {
+                batch.send(out).await?;
+            }
         }
     }
 }

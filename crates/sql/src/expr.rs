@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::error::state;
+use crate::execute::eval_all;
 use crate::functions::Call;
+use crate::memory::{Scratch, size};
 use crate::system::SystemFunction;
 use crate::types::{cast, order};
 use crate::value::EnumValue;
@@ -333,7 +335,16 @@ impl Expr {
     }
 
     /// The value for a row.
+    #[inline]
     pub fn eval(&self, row: &[Datum], env: &Env) -> SqlResult<Datum> {
+        // Without optimisation, the frames of 100 levels fill the stack of a thread.
+        match cfg!(debug_assertions) {
+            true => stacker::maybe_grow(256 << 10, 2 << 20, || self.compute(row, env)),
+            false => self.compute(row, env),
+        }
+    }
+
+    fn compute(&self, row: &[Datum], env: &Env) -> SqlResult<Datum> {
         Ok(match &self.kind {
             Kind::Const(value) => value.clone(),
             Kind::Column(index) => row.get(*index).cloned().ok_or_else(missing)?,
@@ -352,35 +363,38 @@ impl Expr {
             })?,
             Kind::Slot(..) => return Err(missing()),
             Kind::Call {
+                name,
                 call,
                 is_strict,
                 args,
-                ..
             } => {
+                let mut scratch = env.context.memory.scratch();
+                let work = |value: &Datum| size::work(name, value, self.ty.oid);
                 // Most calls compare or combine two values that are at hand.
                 if let [a, b] = args.as_slice()
                     && let (Some(a), Some(b)) = (a.at_hand(row, env), b.at_hand(row, env))
                 {
                     return match *is_strict && (a.is_null() || b.is_null()) {
                         true => Ok(Datum::Null),
-                        false => (call.0)(&env.context, &[a.clone(), b.clone()]),
+                        false => {
+                            scratch.add(work(a).saturating_add(work(b)))?;
+                            (call.0)(&env.context, &[a.clone(), b.clone()])
+                        }
                     };
                 }
                 let mut values = Vec::with_capacity(args.len());
                 for arg in args {
-                    let value = arg.eval(row, env)?;
+                    let value = arg.eval_counted(row, env, &mut scratch)?;
                     if *is_strict && value.is_null() {
                         return Ok(Datum::Null);
                     }
                     values.push(value);
                 }
+                scratch.add(values.iter().map(work).fold(0, usize::saturating_add))?;
                 (call.0)(&env.context, &values)?
             }
             Kind::Lookup { function, args } => {
-                let values = args
-                    .iter()
-                    .map(|arg| arg.eval(row, env))
-                    .collect::<SqlResult<Vec<_>>>()?;
+                let values = eval_all(args, row, env)?;
                 if function.is_strict && values.iter().any(Datum::is_null) {
                     return Ok(Datum::Null);
                 }
@@ -392,7 +406,10 @@ impl Expr {
             },
             Kind::Cast { input, is_explicit } => match input.eval(row, env)? {
                 Datum::Null => Datum::Null,
-                value => cast::cast(value, input.ty, self.ty, *is_explicit, &env.context)?,
+                value => {
+                    let _scratch = cast_scratch(&value, input.ty, self.ty, env)?;
+                    cast::cast(value, input.ty, self.ty, *is_explicit, &env.context)?
+                }
             },
             Kind::And(parts) => combine(parts, row, env, false)?,
             Kind::Or(parts) => combine(parts, row, env, true)?,
@@ -442,17 +459,18 @@ impl Expr {
                 best
             }
             Kind::Array(parts) => {
-                let values = parts
-                    .iter()
-                    .map(|part| part.eval(row, env))
-                    .collect::<SqlResult<Vec<_>>>()?;
+                let values = eval_all(parts, row, env)?;
+                // The elements of arrays are copied.
+                let mut scratch = env.context.memory.scratch();
+                for value in &values {
+                    if let Datum::Array(array) = value {
+                        scratch.add(2 * size::buffer(&array.values))?;
+                    }
+                }
                 array_of(values, self.ty.oid)?
             }
             Kind::Row(parts) => {
-                let values = parts
-                    .iter()
-                    .map(|part| part.eval(row, env))
-                    .collect::<SqlResult<Vec<_>>>()?;
+                let values = eval_all(parts, row, env)?;
                 Datum::Record(values.into())
             }
             Kind::Quantified {
@@ -477,6 +495,19 @@ impl Expr {
                 _ => Datum::Null,
             },
         })
+    }
+
+    /// The value for a row, which counts while further values are computed.
+    #[inline]
+    pub(crate) fn eval_counted(
+        &self,
+        row: &[Datum],
+        env: &Env,
+        scratch: &mut Scratch<'_>,
+    ) -> SqlResult<Datum> {
+        let value = self.eval(row, env)?;
+        scratch.add(size::owned(&value))?;
+        Ok(value)
     }
 
     /// The value, if it need not be computed.
@@ -525,6 +556,27 @@ pub(crate) fn enum_value(catalog: &Catalog, oid: Oid, label: &str) -> SqlResult<
 
 fn missing() -> SqlError {
     SqlError::internal("an expression uses a column that its row does not have")
+}
+
+/// Counts the memory that a cast needs.
+#[inline]
+fn cast_scratch<'a>(value: &Datum, from: Type, to: Type, env: &'a Env) -> SqlResult<Scratch<'a>> {
+    let mut scratch = env.context.memory.scratch();
+    if from.oid != to.oid || to.modifier >= 0 {
+        scratch.add(size::owned(value).saturating_add(size::work("", value, to.oid)))?;
+    }
+    if let Datum::Array(array) = value
+        && to.oid.element() == Some(Oid::BPCHAR)
+    {
+        // Each element is padded.
+        scratch.add(
+            array
+                .values
+                .len()
+                .saturating_mul(usize::try_from(to.modifier).unwrap_or(0)),
+        )?;
+    }
+    Ok(scratch)
 }
 
 /// AND or OR. `deciding` is the value that decides, whatever the other parts are.

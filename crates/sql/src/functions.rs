@@ -206,9 +206,9 @@ pub trait Accumulator: Send {
     fn add(&mut self, args: &[Datum]) -> SqlResult<()>;
     /// The result for the rows so far. Window functions go on adding afterwards.
     fn result(&self, context: &Context) -> SqlResult<Datum>;
-    /// An estimate of its memory in bytes.
+    /// Its memory in bytes, with what it needs to grow and to compute its result.
     fn bytes(&self) -> usize {
-        64
+        crate::memory::size::allocated(size_of_val(self))
     }
 }
 

@@ -16,6 +16,7 @@
 //! | [`error`] | errors with PostgreSQL's codes |
 //! | [`encoding`] | values in keys and rows |
 //! | [`session`] | a client's session, as the protocol server sees it |
+//! | [`memory`] | the memory of statements, and of all sessions together |
 //! | [`store`] | what the engine needs of a store |
 //!
 //! Invariant: nothing here knows the network, the clock or the wire format, so that the simulation
@@ -32,6 +33,7 @@ pub mod error;
 pub mod execute;
 pub mod expr;
 pub mod functions;
+pub mod memory;
 pub mod plan;
 pub mod planner;
 pub mod privileges;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sqlparser::ast;
 
+use crate::memory::Held;
 use crate::syntax::Extension;
 use crate::{Context, Datum, Oid, SqlResult, Type};
 
@@ -20,6 +21,8 @@ pub struct Statement {
     pub tree: Option<ast::Statement>,
     /// The statement, or for COPY its options, if the crate sqlparser does not know them.
     pub extension: Option<Extension>,
+    /// Counts the text and the trees of all its statements.
+    pub(crate) memory: Option<Arc<Held>>,
 }
 
 impl Statement {
@@ -30,6 +33,7 @@ impl Statement {
             source: None,
             tree,
             extension: None,
+            memory: None,
         }
     }
 
@@ -145,8 +149,8 @@ pub trait Session: Send {
     /// The next statement is the only one of its transaction, unless a block is open: Sync follows.
     fn expect_sync(&mut self) {}
 
-    /// Reads up to `most` rows of a portal; 0: as many as are at hand, at least one unless they
-    /// have ended.
+    /// Reads up to `most` rows of a portal, fewer if they are large; 0: as many as are at hand. At
+    /// least one, unless they have ended.
     fn fetch(&mut self, portal: Portal, most: usize) -> BoxFuture<'_, SqlResult<Batch>>;
 
     /// The columns of a cursor that DECLARE has opened. Clients may describe it like a portal.

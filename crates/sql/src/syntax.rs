@@ -26,6 +26,7 @@ use crate::{SqlError, SqlResult};
 pub use copy::{CopyArgument, CopyClauses};
 pub use database::DatabaseOptions;
 pub use extension::{Direction, Extension, ReindexTarget, RelationChange, TableChange};
+pub(crate) use limits::count_tokens;
 pub use missing::Missing;
 pub use owned::OwnedChange;
 pub(crate) use redact::redacted;
@@ -59,6 +60,7 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
             text: shared.clone(),
             tree,
             extension,
+            memory: None,
         }));
     }
     Ok(statements)

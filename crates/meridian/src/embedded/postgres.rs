@@ -37,6 +37,7 @@ pub(super) async fn bind_all(
 impl Cluster {
     /// Starts to serve PostgreSQL clients.
     pub(super) fn serve_postgres(&mut self, sockets: Vec<RegionSocket>) -> Result<(), Error> {
+        let budget = meridian_sql_gateway::budget(crate::memory::available());
         for RegionSocket {
             region,
             socket,
@@ -50,7 +51,8 @@ impl Cluster {
                 None => (None, None),
             };
             let stop = CancellationToken::new();
-            let served = meridian_sql_gateway::serve(socket, client, access, tls, stop.clone());
+            let served =
+                meridian_sql_gateway::serve_within(budget.clone(), socket, client, access, tls, stop.clone());
             self.postgres.push(Listening {
                 region,
                 address,

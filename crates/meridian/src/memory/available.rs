@@ -1,4 +1,5 @@
-//! Finds the memory that this process may use: the machine's, or less if a control group limits it.
+//! Finds the memory that this process may use: the machine's, or less if a control group or a
+//! resource limit restricts it.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +16,16 @@ fn lowest(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total(&text));
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let limits = groups.lines().flat_map(|line| limits(line, &read));
-    machine.into_iter().chain(limits).min()
+    let resources = read(Path::new("/proc/self/limits")).unwrap_or_default();
+    let resources = resources.lines().filter_map(resource_limit);
+    machine.into_iter().chain(limits).chain(resources).min()
+}
+
+/// The soft limit in a line of `/proc/self/limits`, if it is that of `ulimit -d` or `ulimit -v`.
+fn resource_limit(line: &str) -> Option<u64> {
+    let names = ["Max data size", "Max address space"];
+    let limits = names.iter().find_map(|name| line.strip_prefix(name))?;
+    limits.split_whitespace().next()?.parse().ok()
 }
 
 fn total(meminfo: &str) -> Option<u64> {
@@ -97,6 +107,19 @@ mod tests {
                     ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "268435456\n"),
                 ],
                 Some(268_435_456),
+            ),
+            (
+                "ulimit -d",
+                vec![
+                    (meminfo, MEMINFO),
+                    (
+                        "/proc/self/limits",
+                        "Max data size      3221225472  unlimited  bytes\n\
+                         Max stack size     8388608     unlimited  bytes\n\
+                         Max address space  unlimited   unlimited  bytes\n",
+                    ),
+                ],
+                Some(3_221_225_472),
             ),
             (
                 "version 1, no limit",

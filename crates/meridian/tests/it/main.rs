@@ -21,5 +21,7 @@ mod regions;
 mod resends;
 #[cfg(target_os = "linux")]
 mod robustness;
+#[cfg(target_os = "linux")]
+mod sql_memory;
 mod sql_node;
 mod stale_reads;

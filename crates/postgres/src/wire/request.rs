@@ -113,6 +113,26 @@ pub(crate) fn next(input: &mut BytesMut) -> SqlResult<Option<Request>> {
     })))
 }
 
+/// The length of the next message, with its header, as soon as that has arrived. `None` also if
+/// [`next`] refuses the header.
+pub(crate) fn next_length(input: &[u8]) -> Option<usize> {
+    let &[kind, a, b, c, d] = input.first_chunk::<HEADER>()?;
+    let length = u32::from_be_bytes([a, b, c, d]) as usize;
+    (KNOWN.contains(&kind) && length <= MAX_LENGTH).then_some(length + 1)
+}
+
+/// What stands for the next message if it is not read.
+pub(crate) fn refused(input: &[u8], error: SqlError) -> Request {
+    match input.first() {
+        // Unlike an error, it is ignored after a COPY that has failed already.
+        Some(b'd') => Request::CopyFail(error.message),
+        kind => Request::Malformed {
+            error,
+            is_extended: kind.is_some_and(|kind| EXTENDED.contains(kind)),
+        },
+    }
+}
+
 /// Whether the input begins with Sync.
 pub(crate) fn is_sync(input: &[u8]) -> bool {
     input.starts_with(b"S\0\0\0\x04")

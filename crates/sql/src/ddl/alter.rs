@@ -585,7 +585,7 @@ impl Ddl<'_> {
                         if let Some(plan) = &fill {
                             let value = self
                                 .run
-                                .all_rows(plan, env.clone())
+                                .all_rows(plan, env.clone(), &mut self.run.memory.hold())
                                 .await?
                                 .pop()
                                 .and_then(|mut row| row.pop());

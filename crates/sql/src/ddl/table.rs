@@ -390,7 +390,8 @@ impl Ddl<'_> {
             self.put(Object::Table(table.clone()));
         }
         let env = self.env();
-        let rows = self.run.all_rows(&plan, env.clone()).await?;
+        let mut held = self.run.memory.hold();
+        let rows = self.run.all_rows(&plan, env.clone(), &mut held).await?;
         let rules = Arc::new(self.binder().rules(&table)?);
         let mut writer = Writer::new(self.run, env, Arc::new(table), rules).await?;
         let mut rows = rows.into_iter();

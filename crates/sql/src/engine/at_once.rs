@@ -114,6 +114,7 @@ impl EngineSession {
             step: None,
             has_ended: true,
             failure: None,
+            held: None,
         }))))
     }
 }

@@ -21,6 +21,7 @@ use super::settings::Settings;
 use super::transaction::{Open, Step};
 use crate::catalog::Catalog;
 use crate::execute::{SequenceState, SessionLocks};
+use crate::memory::Held;
 use crate::roles::Login;
 use crate::session::{
     Batch, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
@@ -58,6 +59,8 @@ pub struct EngineSession {
     pub(super) next_portal: u64,
     /// The portal whose rows are being read. An error or a cancellation ends it.
     pub(super) reading: Option<Portal>,
+    /// The rows that the client got last, and their text.
+    pub(super) sending: Held,
     pub(super) cursors: HashMap<String, Cursor>,
     pub(super) prepared: HashMap<String, Arc<Prepared>>,
     /// A statement that the client has named in the protocol.
@@ -92,6 +95,7 @@ impl EngineSession {
             database: engine.options.database.clone(),
             transaction_time: now,
             statement_time: now,
+            memory: engine.budget.clone(),
             ..Context::default()
         };
         let mut settings = Settings::default();
@@ -106,6 +110,7 @@ impl EngineSession {
         engine.sessions.fetch_add(1, Ordering::Relaxed);
         let mut session = Self {
             locks: engine.session_locks(),
+            sending: engine.memory().hold(),
             engine,
             context: Arc::new(context),
             login: None,
@@ -225,6 +230,7 @@ impl EngineSession {
         self.copy = None;
         self.copies.clear();
         self.is_alone = false;
+        self.sending.clear();
         self.context.take_requests();
         if let Some(portal) = self.reading.take() {
             self.portals.remove(&portal.0);
@@ -334,7 +340,7 @@ impl Drop for EngineSession {
 
 impl Session for EngineSession {
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
-        crate::syntax::parse(text).inspect_err(|_| self.abort())
+        self.engine.parse(text).inspect_err(|_| self.abort())
     }
 
     fn begin_implicit_block(&mut self) {
@@ -377,7 +383,7 @@ impl Session for EngineSession {
 
     fn fetch(&mut self, portal: Portal, most: usize) -> BoxFuture<'_, SqlResult<Batch>> {
         async move {
-            let result = self.read(portal, most).await;
+            let result = self.read_to_send(portal, most).await;
             if result.is_err() {
                 self.fail().await;
             }
@@ -395,6 +401,7 @@ impl Session for EngineSession {
     }
 
     fn close(&mut self, portal: Portal) {
+        self.sending.clear();
         self.copies.remove(&portal.0);
         if let Some(closed) = self.portals.remove(&portal.0)
             && closed.step.is_some()
@@ -440,6 +447,7 @@ impl Session for EngineSession {
     fn sync(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             self.is_implicit_block = false;
+            self.sending.clear();
             if self.status != TransactionStatus::Idle {
                 return Ok(());
             }

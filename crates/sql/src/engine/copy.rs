@@ -154,7 +154,7 @@ impl EngineSession {
         let run = engine.run(open, &sequences, Vec::new());
         if to {
             let rows = produce(move |mut out| async move {
-                let mut rows = run.rows(&plan, env);
+                let mut rows = run.rows_to_write(&plan, env);
                 while let Some(batch) = rows.try_next().await? {
                     out.send(batch).await;
                 }
@@ -185,6 +185,7 @@ impl EngineSession {
             lines: Lines::default(),
             rows: Vec::new(),
             bytes: 0,
+            held: (run.memory.hold(), run.memory.hold()),
             line: 0,
             count: 0,
             has_begun: false,
@@ -247,7 +248,9 @@ impl EngineSession {
     /// Reads data, and writes the rows if there are enough.
     async fn copy_read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
         let copy = self.copy.as_mut().ok_or_else(no_copy)?;
+        let known = copy.rows.len();
         copy.read(data, is_last)?;
+        copy.count_memory(known)?;
         let indexes = copy.target.as_ref().map_or(0, |target| target.indexes);
         let is_large = copy.rows.len() >= self.engine.options.load_rows
             || copy.bytes >= BATCH_BYTES

@@ -12,6 +12,7 @@ use super::statement::Kind;
 use crate::bind::ident;
 use crate::error::state;
 use crate::expr::Row;
+use crate::memory::{Held, size};
 use crate::session::{Execution, Portal, Prepared, ResultColumn, Session, Statement};
 use crate::syntax::Direction;
 use crate::{Datum, SqlError, SqlResult};
@@ -34,7 +35,7 @@ enum Source {
     /// Rows that are read once. Whether there are more of them.
     Portal(Portal, bool),
     /// Rows that are kept.
-    Rows(Vec<Row>),
+    Rows { rows: Vec<Row>, _held: Held },
 }
 
 /// The rows from a place to another one, from 1, and where the cursor stands afterwards.
@@ -118,6 +119,7 @@ impl EngineSession {
         if !is_held {
             self.needs_block("DECLARE CURSOR")?;
         }
+        self.engine.budget.check_room()?;
         let name = ident(name);
         if self.cursors.contains_key(&name) {
             return Err(SqlError::new(
@@ -136,16 +138,17 @@ impl EngineSession {
             ));
         };
         let source = if is_held || declare.scroll == Some(true) {
-            let mut rows = Vec::new();
+            let (mut rows, mut held) = (Vec::new(), self.engine.memory().hold());
             loop {
                 let batch = self.read(portal, 0).await?;
+                held.add_rows(&batch.rows)?;
                 rows.extend(batch.rows);
                 if batch.done.is_some() {
                     break;
                 }
             }
             self.close(portal);
-            Source::Rows(rows)
+            Source::Rows { rows, _held: held }
         } else {
             Source::Portal(portal, true)
         };
@@ -168,12 +171,22 @@ impl EngineSession {
         is_move: bool,
     ) -> SqlResult<Execution> {
         let cursor = self.cursors.get_mut(name).ok_or_else(|| unknown(name))?;
-        let rows: Vec<Row> = match &mut cursor.source {
-            Source::Rows(rows) => {
+        let mut held = self.engine.memory().hold();
+        let (rows, count) = match &mut cursor.source {
+            Source::Rows { rows, .. } => {
                 let step = step(cursor.position, rows.len(), direction);
+                let found = step
+                    .rows
+                    .iter()
+                    .filter_map(|place| rows.get(place.checked_sub(1)?));
+                let mut copies = Vec::new();
+                for row in found.filter(|_| !is_move) {
+                    let copy = row.clone();
+                    held.add(size::slot::<Row>() + size::owned_row(&copy))?;
+                    copies.push(copy);
+                }
                 cursor.position = step.position;
-                let row = |place: usize| rows.get(place.checked_sub(1)?).cloned();
-                step.rows.into_iter().filter_map(row).collect()
+                (copies, step.rows.len())
             }
             Source::Portal(portal, has_more) => {
                 let (portal, has_more, position) = (*portal, *has_more, cursor.position);
@@ -182,17 +195,26 @@ impl EngineSession {
                     return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
                 }
                 let (skipped, wanted) = forward(direction, position)?;
-                let (rows, is_at_end) = self
-                    .read_rows(portal, skipped.saturating_add(wanted), has_more)
-                    .await?;
+                let (mut rows, mut passed) = (Vec::new(), 0);
+                let keep = |row: Row| {
+                    passed += 1;
+                    if passed > skipped && !is_move {
+                        held.add_row(&row, size::slot::<Row>())?;
+                        rows.push(row);
+                    }
+                    Ok(())
+                };
+                let is_at_end = !has_more
+                    || self
+                        .read_rows(portal, skipped.saturating_add(wanted), keep)
+                        .await?;
                 if let Some(cursor) = self.cursors.get_mut(name) {
-                    cursor.position = position + rows.len() + usize::from(is_at_end);
+                    cursor.position = position + passed + usize::from(is_at_end);
                     cursor.source = Source::Portal(portal, !is_at_end);
                 }
-                rows.into_iter().skip(skipped).collect()
+                (rows, passed.saturating_sub(skipped))
             }
         };
-        let count = rows.len();
         if is_move {
             return Ok(Execution::Done(format!("MOVE {count}")));
         }
@@ -201,31 +223,34 @@ impl EngineSession {
             && let Some(open) = self.portals.get_mut(&portal.0)
         {
             open.kind = Kind::Fetch(count);
+            open.held = Some(held);
         }
         Ok(execution)
     }
 
-    /// Reads rows of a portal. Also returns whether it has fewer.
+    /// Gives up to `most` rows of a portal to `keep`. Returns whether the portal has no more.
     async fn read_rows(
         &mut self,
         portal: Portal,
         most: usize,
-        has_more: bool,
-    ) -> SqlResult<(Vec<Row>, bool)> {
-        let mut rows: Vec<Row> = Vec::new();
-        while has_more && rows.len() < most {
-            let wanted = if most == usize::MAX { 0 } else { most - rows.len() };
+        mut keep: impl FnMut(Row) -> SqlResult<()>,
+    ) -> SqlResult<bool> {
+        let mut count = 0;
+        while count < most {
+            let wanted = if most == usize::MAX { 0 } else { most - count };
             let batch = self.read(portal, wanted).await?;
-            rows.extend(batch.rows);
+            count += batch.rows.len();
+            if let Err(error) = batch.rows.into_iter().try_for_each(&mut keep) {
+                // The cursor has lost these rows.
+                self.portals.remove(&portal.0);
+                return Err(error);
+            }
             if batch.done.is_some() {
-                let is_at_end = rows.len() < most;
-                if is_at_end {
-                    self.portals.remove(&portal.0);
-                }
-                return Ok((rows, true));
+                self.portals.remove(&portal.0);
+                return Ok(true);
             }
         }
-        Ok((rows, !has_more && most > 0))
+        Ok(false)
     }
 
     pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<()> {

@@ -122,6 +122,7 @@ impl Engines {
                 clock,
                 options,
                 directory,
+                self.first.budget.clone(),
             );
             engine.learn(&Arc::new(Catalog::unread(database.clone())));
             engine

@@ -8,9 +8,13 @@ use super::client::EngineSession;
 use super::statement::Kind;
 use super::transaction::Checksum;
 use crate::error::state;
-use crate::execute::{Rows, Run, size};
+use crate::execute::{BATCH_BYTES, Rows, Run};
+use crate::memory::{Held, size};
 use crate::session::{Batch, Portal};
 use crate::{Datum, SqlError, SqlResult};
+
+/// The most that a session reads ahead.
+const READ_AHEAD_BYTES: usize = 256 << 20;
 
 /// Rows that the client has not read yet.
 pub(super) struct OpenPortal {
@@ -25,6 +29,8 @@ pub(super) struct OpenPortal {
     /// Whether `rows` is at its end, and the error that it ended with.
     pub(super) has_ended: bool,
     pub(super) failure: Option<SqlError>,
+    /// Counts rows that are kept beyond one batch: those read ahead, and those of FETCH.
+    pub(super) held: Option<Held>,
 }
 
 impl OpenPortal {
@@ -38,11 +44,25 @@ impl OpenPortal {
         }
         let rows = self.rows.try_next().await?;
         match &rows {
-            Some(rows) => self.checksum.add(rows),
+            Some(rows) => {
+                // A row that repeats a large value is small, but takes long to hash.
+                if let (Some(run), bytes @ 1..) = (&self.run, sending_bytes(rows)) {
+                    run.memory.hold().set(bytes)?;
+                }
+                self.checksum.add(rows);
+            }
             None => self.has_ended = true,
         }
         Ok(rows)
     }
+}
+
+/// The memory for sending the longest of these rows; 0 if that is little.
+fn sending_bytes(rows: &[Vec<Datum>]) -> usize {
+    let longest = rows.iter().map(|row| size::written_row(row)).max();
+    longest
+        .filter(|longest| *longest > BATCH_BYTES)
+        .map_or(0, |longest| longest.saturating_mul(size::COPIES))
 }
 
 impl EngineSession {
@@ -58,18 +78,25 @@ impl EngineSession {
     /// something: the rows are those before the change. The part of a result that does not fit into
     /// memory is read later.
     pub(super) async fn read_ahead(&mut self) {
-        let mut bytes = 0;
+        let most = READ_AHEAD_BYTES.min(self.engine.options.memory / 4 * 3);
+        let held = self.portals.values().filter_map(|open| open.held.as_ref());
+        let mut bytes: usize = held.map(Held::bytes).sum();
         for (number, open) in self
             .portals
             .iter_mut()
             .filter(|(_, open)| open.kind == Kind::Select)
         {
             self.reading = Some(Portal(*number));
-            while !open.has_ended && open.failure.is_none() && bytes < self.engine.options.memory {
+            while !open.has_ended && open.failure.is_none() && bytes < most {
                 match open.next().await {
                     Ok(Some(rows)) => {
-                        bytes += rows.iter().map(|row| size(row)).sum::<usize>();
-                        open.ready.extend(rows);
+                        let held = open.held.get_or_insert_with(|| self.engine.memory().hold());
+                        let before = held.bytes();
+                        open.failure = held.add_rows(&rows).err();
+                        bytes += held.bytes() - before;
+                        if open.failure.is_none() {
+                            open.ready.extend(rows);
+                        }
                     }
                     Ok(None) => {}
                     // It belongs to the rows that are asked for later.
@@ -78,6 +105,14 @@ impl EngineSession {
             }
         }
         self.reading = None;
+    }
+
+    /// Reads rows for the client, which gets their text one at a time.
+    pub(super) async fn read_to_send(&mut self, portal: Portal, most: usize) -> SqlResult<Batch> {
+        self.sending.clear();
+        let batch = self.read(portal, most).await?;
+        self.sending.set(sending_bytes(&batch.rows))?;
+        Ok(batch)
     }
 
     pub(super) async fn read(&mut self, portal: Portal, most: usize) -> SqlResult<Batch> {
@@ -89,9 +124,15 @@ impl EngineSession {
         };
         self.reading = Some(portal);
         let mut has_ended = open.has_ended && open.failure.is_none();
-        while !has_ended && (open.ready.is_empty() || most > 0 && open.ready.len() <= most) {
+        let mut bytes = 0;
+        while !has_ended
+            && (open.ready.is_empty() || most > 0 && open.ready.len() <= most && bytes < BATCH_BYTES)
+        {
             match open.next().await? {
                 Some(rows) => {
+                    if most > 0 {
+                        bytes += rows.iter().map(size::owned_row).sum::<usize>();
+                    }
                     if open.ready.is_empty() {
                         open.ready = rows;
                     } else {
@@ -111,6 +152,9 @@ impl EngineSession {
             Vec::new()
         };
         let rows = std::mem::replace(&mut open.ready, rest);
+        if open.ready.is_empty() && open.kind == Kind::Select && rows.len() <= most {
+            open.held = None;
+        }
         if !has_ended || !open.ready.is_empty() {
             return Ok(Batch { rows, done: None });
         }

@@ -115,6 +115,10 @@ impl EngineSession {
                 None => Box::pin(self.run_change(&prepared)).await,
             };
         }
+        if !self.portals.is_empty() {
+            // Many small results that stay open must not use up what is kept for other sessions.
+            self.engine.budget.check_room()?;
+        }
         if is_alone && let Some(execution) = self.run_at_once(&prepared, tree, &params).await? {
             return Ok(execution);
         }
@@ -240,6 +244,7 @@ impl EngineSession {
                     step: place,
                     has_ended: false,
                     failure: None,
+                    held: None,
                 })))
             }
         }
@@ -322,9 +327,7 @@ impl EngineSession {
 
     /// Remembers a statement of the transaction, and returns its place.
     pub(super) fn record(&mut self, step: Step, checksum: u64, run: &Run) -> Option<usize> {
-        let open = self.open.as_mut()?;
-        open.steps.push(step);
-        let place = open.steps.len() - 1;
+        let place = self.open.as_mut()?.add_step(step)?;
         self.complete(place, checksum, run);
         Some(place)
     }
@@ -438,9 +441,9 @@ async fn start_plan(
         Run::drain(run.rows(&plan, env)).await?;
         return Ok(Outcome::Done(kind.tag(0, run)));
     }
-    let run = run.clone();
+    let shared = run.clone();
     let rows = produce(move |mut out| async move {
-        let mut rows = run.rows(&plan, env);
+        let mut rows = shared.rows(&plan, env);
         while let Some(batch) = rows.try_next().await? {
             out.send(batch).await;
         }
@@ -451,12 +454,7 @@ async fn start_plan(
     }
     // RETURNING: all rows are written before the first one is returned, however many the client
     // reads.
-    let all: Vec<_> = rows.try_concat().await?;
-    let rows = produce(move |mut out| async move {
-        out.send_all(all).await;
-        Ok(())
-    });
-    Ok(Outcome::Rows(rows, kind))
+    Ok(Outcome::Rows(run.buffered(rows).await?, kind))
 }
 
 /// Whether a plan ends with a step that writes and returns nothing, below WITH.

@@ -5,6 +5,7 @@
 //! difference, and the transaction commits. Otherwise the client gets the conflict.
 
 use std::collections::BTreeSet;
+use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -17,14 +18,14 @@ use super::block::Savepoint;
 use super::cached::{Cached, Expected};
 use super::discards::Discardable;
 use super::loaded::Loaded;
+use super::retained::StepMemory;
 use super::statement::{Outcome, load_ahead};
 use super::subtransactions::Subtransactions;
 use crate::catalog::keys::AdvisoryLock;
 use crate::catalog::{self, Catalog};
 use crate::error::state;
 use crate::execute::{
-    Locks, Memory, PendingCheck, PendingSequences, Run, SequenceCall, SequenceCalls, SequenceState,
-    SessionLocks,
+    Locks, PendingCheck, PendingSequences, Run, SequenceCall, SequenceCalls, SequenceState, SessionLocks,
 };
 use crate::expr::Env;
 use crate::plan::Plan;
@@ -72,6 +73,7 @@ pub(super) struct Open {
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) steps: Vec<Step>,
+    pub(super) step_memory: StepMemory,
     /// What COPY has loaded between these steps.
     pub(super) loaded: Vec<Loaded>,
     /// Whether the steps are everything that has happened.
@@ -131,6 +133,7 @@ impl Engine {
             held: Arc::default(),
             discardable: None,
             steps: Vec::new(),
+            step_memory: StepMemory::new(&self.memory()),
             loaded: Vec::new(),
             is_replayable: true,
             savepoints: Vec::new(),
@@ -166,7 +169,7 @@ impl Engine {
             written_tables: open.written_tables.clone(),
             kept_tables: open.kept_tables.clone(),
             held: open.held.clone(),
-            memory: Memory::new(self.options.memory),
+            memory: self.memory(),
             affected: AtomicU64::new(0),
             next_row: AtomicU32::new(0),
             written_rows: Mutex::default(),
@@ -317,7 +320,10 @@ impl Checksum {
                     | Datum::TimeTz(..)
                     | Datum::Jsonb(_)
                     | Datum::Array(_)
-                    | Datum::Record(_) => format!("{value:?}").hash(&mut self.hasher),
+                    | Datum::Record(_) => {
+                        // It cannot fail.
+                        let _ = write!(self, "{value:?};");
+                    }
                     value => order::hash(value, &mut self.hasher),
                 }
             }
@@ -328,6 +334,14 @@ impl Checksum {
         let mut hasher = self.hasher.clone();
         tag.hash(&mut hasher);
         hasher.finish()
+    }
+}
+
+/// The text of a large value is hashed piece by piece, because it is many times larger still.
+impl Write for Checksum {
+    fn write_str(&mut self, piece: &str) -> fmt::Result {
+        self.hasher.write(piece.as_bytes());
+        Ok(())
     }
 }
 

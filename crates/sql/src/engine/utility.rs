@@ -109,7 +109,7 @@ impl EngineSession {
                         .map(|ty| binder.data_type(ty).map(|ty| ty.oid))
                         .collect::<SqlResult<Vec<_>>>()?
                 };
-                let statement = Arc::new(Statement::new(text, Some((**statement).clone())));
+                let statement = self.engine.retain(text, statement)?;
                 let prepared = Box::pin(self.prepare(&statement, &types)).await?;
                 self.prepared.insert(name, prepared);
                 done("PREPARE")
@@ -321,6 +321,7 @@ impl EngineSession {
             step: None,
             has_ended: false,
             failure: None,
+            held: None,
         }))
     }
 

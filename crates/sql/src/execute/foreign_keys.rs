@@ -443,18 +443,16 @@ impl Run {
                     .take(key.columns.len())
                     .all(|column| key.columns.contains(&column.column))
         });
-        let mut found = Vec::new();
+        let (mut found, mut held) = (Vec::new(), self.memory.hold());
         let Some(index) = index else {
             // Without an index, all rows are read once.
             let set: HashSet<HashKey> = wanted.iter().cloned().map(HashKey).collect();
             let scan = TableScan::all(table);
             let mut rows = self.scan(&scan, env.clone(), true);
-            while let Some(batch) = rows.try_next().await? {
-                found.extend(
-                    batch
-                        .into_iter()
-                        .filter(|row| set.contains(&HashKey(values(row, &places)))),
-                );
+            while let Some(mut batch) = rows.try_next().await? {
+                batch.retain(|row| set.contains(&HashKey(values(row, &places))));
+                held.add_rows(&batch)?;
+                found.extend(batch);
             }
             return Ok(found);
         };
@@ -473,6 +471,7 @@ impl Run {
             }
             let mut rows = self.scan(&scan, env.clone(), true);
             while let Some(batch) = rows.try_next().await? {
+                held.add_rows(&batch)?;
                 found.extend(batch);
             }
         }

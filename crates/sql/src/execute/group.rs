@@ -1,13 +1,17 @@
 //! GROUP BY and aggregate functions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::memory::Held;
+use indexmap::IndexMap;
+use indexmap::map::Entry;
+
+use super::set::insert_counted;
 use super::sort::{HashKey, compare};
 use super::{Rows, Run, eval_all, eval_keys, produce};
 use crate::expr::{Env, Row};
 use crate::functions::Accumulator;
+use crate::memory::{Held, size};
 use crate::plan::{AggregateCall, Grouping};
 use crate::{Datum, SqlResult};
 
@@ -16,6 +20,12 @@ struct State {
     accumulator: Box<dyn Accumulator>,
     /// The memory of the accumulator after the last row.
     bytes: usize,
+    kept: Option<Box<Kept>>,
+}
+
+/// The arguments that an aggregate with DISTINCT or ORDER BY keeps.
+#[derive(Default)]
+struct Kept {
     /// The arguments so far, for DISTINCT.
     seen: HashSet<HashKey>,
     /// The arguments with their sort keys, for ORDER BY.
@@ -29,13 +39,12 @@ impl State {
         Self {
             bytes: accumulator.bytes(),
             accumulator,
-            seen: HashSet::new(),
-            ordered: Vec::new(),
+            kept: None,
         }
     }
 
     #[inline]
-    fn add(&mut self, call: &AggregateCall, row: &[Datum], env: &Env) -> SqlResult<()> {
+    fn add(&mut self, call: &AggregateCall, row: &[Datum], env: &Env, held: &mut Held) -> SqlResult<()> {
         // Most aggregates take a column as it is, or nothing.
         let is_plain =
             call.grouping.is_none() && call.filter.is_none() && !call.is_distinct && call.order.is_empty();
@@ -43,14 +52,20 @@ impl State {
             [] if is_plain => self.accumulator.add(&[]),
             [arg] if is_plain => match arg.at_hand(row, env) {
                 Some(value) if !value.is_null() => self.accumulator.add(std::slice::from_ref(value)),
-                _ => self.add_evaluated(call, row, env),
+                _ => self.add_evaluated(call, row, env, held),
             },
-            _ => self.add_evaluated(call, row, env),
+            _ => self.add_evaluated(call, row, env, held),
         }
     }
 
     #[inline(never)]
-    fn add_evaluated(&mut self, call: &AggregateCall, row: &[Datum], env: &Env) -> SqlResult<()> {
+    fn add_evaluated(
+        &mut self,
+        call: &AggregateCall,
+        row: &[Datum],
+        env: &Env,
+        held: &mut Held,
+    ) -> SqlResult<()> {
         if call.grouping.is_some() {
             return Ok(());
         }
@@ -74,18 +89,45 @@ impl State {
         if call.function.is_strict && args.iter().any(Datum::is_null) {
             return Ok(());
         }
-        if call.is_distinct && !self.seen.insert(HashKey(args.to_vec())) {
+        if !call.is_distinct && call.order.is_empty() {
+            return self.accumulator.add(args);
+        }
+        if self.kept.is_none() {
+            // With the smallest buffer of a list or hash table.
+            held.add(size_of::<Kept>() + 4 * size_of::<(Row, Row)>())?;
+        }
+        let kept = self.kept.get_or_insert_default();
+        if call.is_distinct && !insert_counted(&mut kept.seen, args.to_vec(), held)? {
             return Ok(());
         }
         if call.order.is_empty() {
             return self.accumulator.add(args);
         }
-        self.ordered
-            .push((eval_keys(&call.order, row, env)?, args.to_vec()));
+        let (keys, args) = (eval_keys(&call.order, row, env)?, args.to_vec());
+        held.add_row(&keys, size::slot::<Row>())?;
+        held.add_row(&args, size::slot::<Row>())?;
+        kept.ordered.push((keys, args));
         Ok(())
     }
 
-    fn result(&mut self, call: &AggregateCall, set: &[usize], env: &Env) -> SqlResult<Datum> {
+    /// Counts what the accumulator has grown.
+    #[inline]
+    fn count(&mut self, held: &mut Held) -> SqlResult<()> {
+        let bytes = self.accumulator.bytes();
+        if bytes > self.bytes {
+            held.add(bytes - self.bytes)?;
+            self.bytes = bytes;
+        }
+        Ok(())
+    }
+
+    fn result(
+        &mut self,
+        call: &AggregateCall,
+        set: &[usize],
+        env: &Env,
+        held: &mut Held,
+    ) -> SqlResult<Datum> {
         if let Some(places) = &call.grouping {
             // One bit for each argument: 1 if the group does not have it.
             let bits = places
@@ -93,10 +135,11 @@ impl State {
                 .fold(0, |bits, place| bits << 1 | i32::from(!set.contains(place)));
             return Ok(Datum::Int4(bits));
         }
-        let mut ordered = std::mem::take(&mut self.ordered);
+        let mut ordered = self.kept.take().map(|kept| kept.ordered).unwrap_or_default();
         ordered.sort_by(|(a, _), (b, _)| compare(a, b, &call.order));
         for (_, args) in ordered {
             self.accumulator.add(&args)?;
+            self.count(held)?;
         }
         self.accumulator.result(&env.context)
     }
@@ -108,38 +151,51 @@ fn add(
     grouping: &Grouping,
     row: &[Datum],
     env: &Env,
-    held: &mut Held<'_>,
+    held: &mut Held,
 ) -> SqlResult<()> {
     for (state, call) in states.iter_mut().zip(&grouping.aggregates) {
-        state.add(call, row, env)?;
-        let before = std::mem::replace(&mut state.bytes, state.accumulator.bytes());
-        let kept = if call.is_distinct || !call.order.is_empty() {
-            64
-        } else {
-            0
-        };
-        let grown = state.bytes.saturating_sub(before) + kept;
-        if grown > 0 {
-            held.add(grown)?;
-        }
+        state.add(call, row, env, held)?;
+        state.count(held)?;
     }
     Ok(())
+}
+
+/// The groups in the order of their first rows, by the number of their grouping set and their keys.
+type Groups = IndexMap<(usize, HashKey), Box<[State]>>;
+
+/// The memory of a group in `Groups`: its entry with the hash, and its place in the hash table.
+const GROUP_SLOT: usize = size::slot::<(usize, (usize, HashKey), Box<[State]>)>() + size::slot::<usize>();
+
+/// The states of a group, which begins if it is new.
+fn group<'a>(
+    groups: &'a mut Groups,
+    key: (usize, HashKey),
+    grouping: &Grouping,
+    held: &mut Held,
+) -> SqlResult<&'a mut [State]> {
+    Ok(match groups.entry(key) {
+        Entry::Occupied(found) => found.into_mut(),
+        Entry::Vacant(new) => {
+            let states: Box<[State]> = grouping.aggregates.iter().map(State::new).collect();
+            held.add_row(&new.key().1.0, GROUP_SLOT + states_bytes(&states))?;
+            new.insert(states)
+        }
+    })
+}
+
+fn states_bytes(states: &[State]) -> usize {
+    size_of_val(states) + states.iter().map(|state| state.bytes).sum::<usize>()
 }
 
 impl Run {
     pub(crate) fn group<'a>(&'a self, grouping: &'a Grouping, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
-            let begin = || grouping.aggregates.iter().map(State::new).collect::<Vec<_>>();
             let mut held = self.memory.hold();
-            let mut places: HashMap<(usize, HashKey), usize> = HashMap::new();
-            let mut groups: Vec<(usize, Row, Vec<State>)> = Vec::new();
+            let mut groups = Groups::new();
             // One group needs no keys.
             let is_single = grouping.keys.is_empty() && grouping.sets.len() == 1;
-            if is_single {
-                groups.push((0, Row::new(), begin()));
-            }
             let add_row = |row: &[Datum]| {
-                if is_single && let Some((_, _, states)) = groups.first_mut() {
+                if is_single && let Some((_, states)) = groups.first_mut() {
                     return add(states, grouping, row, &env, &mut held);
                 }
                 let keys = eval_all(&grouping.keys, row, &env)?;
@@ -151,40 +207,30 @@ impl Run {
                             true => value.clone(),
                             false => Datum::Null,
                         });
-                    let key: Row = key.collect();
-                    let place = match places.get(&(number, HashKey(key.clone()))) {
-                        Some(place) => *place,
-                        None => {
-                            held.add(2 * super::memory::size(&key) + 128 * grouping.aggregates.len())?;
-                            places.insert((number, HashKey(key.clone())), groups.len());
-                            groups.push((number, key, begin()));
-                            groups.len() - 1
-                        }
-                    };
-                    let Some((_, _, states)) = groups.get_mut(place) else {
-                        continue;
-                    };
+                    let states = group(&mut groups, (number, HashKey(key.collect())), grouping, &mut held)?;
                     add(states, grouping, row, &env, &mut held)?;
                 }
                 Ok(())
             };
             self.for_each_row(&grouping.input, env.clone(), add_row).await?;
             // A set without keys has a group even if there are no rows.
-            for (number, set) in grouping.sets.iter().enumerate() {
-                if set.is_empty() && !groups.iter().any(|(other, ..)| *other == number) {
-                    groups.push((number, vec![Datum::Null; grouping.keys.len()], begin()));
-                }
+            for (number, _) in grouping.sets.iter().enumerate().filter(|(_, set)| set.is_empty()) {
+                let key = HashKey(vec![Datum::Null; grouping.keys.len()]);
+                group(&mut groups, (number, key), grouping, &mut held)?;
             }
-            let mut rows = Vec::with_capacity(groups.len());
-            for (number, mut row, mut states) in groups {
+            let mut batch = self.batch();
+            for ((number, HashKey(mut row)), mut states) in groups {
                 let set = grouping.sets.get(number).map(Vec::as_slice).unwrap_or_default();
+                let key_bytes = size::owned_row(&row);
+                row.reserve_exact(states.len());
                 for (state, call) in states.iter_mut().zip(&grouping.aggregates) {
-                    row.push(state.result(call, set, &env)?);
+                    row.push(state.result(call, set, &env, &mut held)?);
                 }
-                rows.push(row);
+                held.release(key_bytes + states_bytes(&states));
+                drop(states);
+                batch.add(row, &mut out).await?;
             }
-            out.send_all(rows).await;
-            Ok(())
+            batch.send(&mut out).await
         })
     }
 }

@@ -1,13 +1,16 @@
 //! Joins.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::batches::{Batch, collect};
 use super::sort::HashKey;
-use super::{BATCH, Output, Rows, Run, pause, produce};
-use crate::expr::{Env, Row};
+use super::{Output, Rows, Run, pause, produce};
+use crate::expr::{Env, Expr, Row};
+use crate::memory::{Held, size};
 use crate::plan::{Join, JoinKind};
 use crate::{Datum, SqlResult};
 
@@ -27,10 +30,12 @@ impl Run {
             }
             let mut left = self.rows(&join.left, env.clone());
             let mut first: Vec<Row> = Vec::new();
+            let (mut held, mut batch) = (self.memory.hold(), self.batch());
             if let Some(lookup) = &join.lookup {
                 let mut has_ended = true;
-                while let Some(batch) = left.try_next().await? {
-                    first.extend(batch);
+                while let Some(rows) = left.try_next().await? {
+                    held.add_rows(&rows)?;
+                    first.extend(rows);
                     if first.len() > LOOKUPS {
                         has_ended = false;
                         break;
@@ -41,51 +46,38 @@ impl Run {
                     for row in &first {
                         let inside = Arc::new(env.inside(Arc::new(row.clone())));
                         let found = self.scan(lookup, inside, false);
-                        lookups.push(self.measured(lookup, found).try_concat());
+                        let (found, mut held) = (self.measured(lookup, found), self.memory.hold());
+                        lookups.push(async move { collect(found, &mut held).await.map(|rows| (rows, held)) });
                     }
                     let mut all = stream::iter(lookups).buffered(CONCURRENT);
                     for row in &first {
-                        let right = all.try_next().await?.unwrap_or_default();
-                        let table = Table::new(join, right, &env)?;
-                        let batch = table.probe(std::slice::from_ref(row), &env, &mut [])?;
-                        out.send(batch).await;
+                        let Some((right, mut held)) = all.try_next().await? else {
+                            break;
+                        };
+                        let mut table = Table::new(join, right, &env, &mut held)?;
+                        table
+                            .probe(std::slice::from_ref(row), &env, &mut batch, &mut out)
+                            .await?;
                     }
                     return Ok(());
                 }
             }
-            let mut held = self.memory.hold();
-            let right = self.all_rows(&join.right, env.clone()).await?;
-            held.add_rows(&right)?;
-            let table = Table::new(join, right, &env)?;
-            let mut matched = vec![false; table.rows.len()];
-            let mut batch = first;
-            loop {
-                // Without keys, each left row meets all right ones, so few at once are enough.
-                let size = if join.keys.is_empty() {
-                    (PAIRS / table.rows.len().max(1)).max(1)
-                } else {
-                    BATCH
-                };
-                for rows in batch.chunks(size) {
-                    out.send_all(table.probe(rows, &env, &mut matched)?).await;
-                    pause().await;
-                }
-                match left.try_next().await? {
-                    Some(next) => batch = next,
-                    None => break,
-                }
+            let right = self.all_rows(&join.right, env.clone(), &mut held).await?;
+            let mut table = Table::new(join, right, &env, &mut held)?;
+            table.probe(&first, &env, &mut batch, &mut out).await?;
+            while let Some(rows) = left.try_next().await? {
+                table.probe(&rows, &env, &mut batch, &mut out).await?;
+                pause().await;
             }
             if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
                 let nulls = vec![Datum::Null; join.left_width];
-                let mut alone = Vec::new();
-                for (row, is_matched) in table.rows.iter().zip(&matched) {
+                for (row, is_matched) in table.rows.iter().zip(&table.matched) {
                     if !is_matched {
-                        alone.push(joined(&nulls, row));
+                        batch.add(joined(&nulls, row), &mut out).await?;
                     }
                 }
-                out.send_all(alone).await;
             }
-            Ok(())
+            batch.send(&mut out).await
         })
     }
 
@@ -127,75 +119,96 @@ struct Table<'a> {
     join: &'a Join,
     rows: Vec<Row>,
     by_key: HashMap<HashKey, Vec<usize>>,
+    /// Which rows a left row has met.
+    matched: Vec<bool>,
+    /// How many pairs were compared.
+    pairs: usize,
 }
 
 impl<'a> Table<'a> {
-    fn new(join: &'a Join, rows: Vec<Row>, env: &Env) -> SqlResult<Self> {
+    fn new(join: &'a Join, rows: Vec<Row>, env: &Env, held: &mut Held) -> SqlResult<Self> {
         let mut by_key: HashMap<HashKey, Vec<usize>> = HashMap::new();
         if !join.keys.is_empty() {
             for (place, row) in rows.iter().enumerate() {
-                let key = join
-                    .keys
-                    .iter()
-                    .map(|(_, right)| right.eval(row, env))
-                    .collect::<SqlResult<Vec<_>>>()?;
+                let key = key_of(join.keys.iter().map(|(_, right)| right), row, env)?;
                 // NULL equals nothing.
                 if !key.iter().any(Datum::is_null) {
-                    by_key.entry(HashKey(key)).or_default().push(place);
+                    held.add(size::slot::<usize>())?;
+                    match by_key.entry(HashKey(key)) {
+                        Entry::Occupied(places) => places.into_mut().push(place),
+                        Entry::Vacant(places) => {
+                            let key = &places.key().0;
+                            held.add(HashKey::SLOT + size::slot::<Row>() + size::owned_row(key))?;
+                            places.insert(vec![place]);
+                        }
+                    }
                 }
             }
         }
-        Ok(Self { join, rows, by_key })
+        let matched = vec![false; rows.len()];
+        Ok(Self {
+            join,
+            rows,
+            by_key,
+            matched,
+            pairs: 0,
+        })
     }
 
-    /// The joined rows for these left rows. Notes which right rows were used.
-    fn probe(&self, left: &[Row], env: &Env, matched: &mut [bool]) -> SqlResult<Vec<Row>> {
-        let mut out = Vec::new();
-        let all: Vec<usize> = if self.join.keys.is_empty() {
-            (0..self.rows.len()).collect()
-        } else {
-            Vec::new()
-        };
+    /// Sends the joined rows for these left rows. Notes which right rows were used.
+    async fn probe(&mut self, left: &[Row], env: &Env, batch: &mut Batch, out: &mut Output) -> SqlResult<()> {
+        let join = self.join;
         for row in left {
-            let candidates = if self.join.keys.is_empty() {
-                &all
-            } else {
-                let key = self
-                    .join
-                    .keys
-                    .iter()
-                    .map(|(left, _)| left.eval(row, env))
-                    .collect::<SqlResult<Vec<_>>>()?;
-                match key.iter().any(Datum::is_null) {
-                    true => &all,
-                    false => self.by_key.get(&HashKey(key)).unwrap_or(&all),
+            // Without keys, each left row meets all right ones.
+            let (all, keyed) = match join.keys.is_empty() {
+                true => (0..self.rows.len(), None),
+                false => {
+                    let key = key_of(join.keys.iter().map(|(left, _)| left), row, env)?;
+                    (0..0, self.by_key.get(&HashKey(key)))
                 }
             };
+            let keyed = keyed.map(Vec::as_slice).unwrap_or_default();
             let mut is_alone = true;
-            for place in candidates {
-                let Some(other) = self.rows.get(*place) else {
+            for place in all.chain(keyed.iter().copied()) {
+                let (Some(other), Some(is_matched)) = (self.rows.get(place), self.matched.get_mut(place))
+                else {
                     continue;
                 };
                 let both = joined(row, other);
-                if self
-                    .join
+                if join
                     .condition
                     .as_ref()
                     .map_or(Ok(true), |condition| condition.holds(&both, env))?
                 {
-                    out.push(both);
-                    is_alone = false;
-                    if let Some(matched) = matched.get_mut(*place) {
-                        *matched = true;
+                    (is_alone, *is_matched) = (false, true);
+                    if batch.push(both)? {
+                        batch.send(out).await?;
                     }
                 }
+                self.pairs += 1;
+                if self.pairs.is_multiple_of(PAIRS) {
+                    // A LIMIT above may be content with what was found so far.
+                    batch.send(out).await?;
+                    pause().await;
+                }
             }
-            if is_alone && matches!(self.join.kind, JoinKind::Left | JoinKind::Full) {
-                out.push(joined(row, &vec![Datum::Null; self.join.right_width]));
+            if is_alone && matches!(join.kind, JoinKind::Left | JoinKind::Full) {
+                batch
+                    .add(joined(row, &vec![Datum::Null; join.right_width]), out)
+                    .await?;
             }
         }
-        Ok(out)
+        batch.send(out).await
     }
+}
+
+fn key_of<'a>(exprs: impl ExactSizeIterator<Item = &'a Expr>, row: &[Datum], env: &Env) -> SqlResult<Row> {
+    let mut key = Vec::with_capacity(exprs.len());
+    let mut scratch = env.context.memory.scratch();
+    for expr in exprs {
+        key.push(expr.eval_counted(row, env, &mut scratch)?);
+    }
+    Ok(key)
 }
 
 fn joined(left: &[Datum], right: &[Datum]) -> Row {

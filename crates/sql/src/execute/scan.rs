@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, future};
+use futures::TryStreamExt;
 
+use super::batches::{Fetch, Made};
 use super::rows::{append, as_stored, decode_into, row_keys_of};
 use super::sort::count;
 use super::{Output, Rows, Run, produce};
@@ -49,7 +50,7 @@ impl Run {
 
     /// What `map` makes of each row that fits. All rows are decoded into the same memory, unless
     /// `map` takes it.
-    pub(super) fn map_scan<'a, R: Send + 'a>(
+    pub(super) fn map_scan<'a, R: Made + Send + 'a>(
         &'a self,
         scan: &'a TableScan,
         env: Arc<Env>,
@@ -60,7 +61,7 @@ impl Run {
         self.decoded(scan, env, for_update, map)
     }
 
-    fn decoded<'a, R: Send + 'a>(
+    fn decoded<'a, R: Made + Send + 'a>(
         &'a self,
         scan: &'a TableScan,
         env: Arc<Env>,
@@ -68,29 +69,23 @@ impl Run {
         mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
         let mut row = Row::new();
-        let mapped = self.stored(scan, env.clone(), for_update).map(move |batch| {
-            let batch = batch?;
-            let mut results = Vec::with_capacity(batch.len());
-            for stored in &batch {
-                decode_into(
-                    &mut row,
-                    &scan.table,
-                    stored,
-                    &env.catalog,
-                    scan.needed.as_deref(),
-                )?;
-                if let Some(filter) = &scan.filter
-                    && !filter.holds(&row, &env)?
-                {
-                    continue;
-                }
-                results.push(map(&mut row, &env)?);
+        self.mapped(self.stored(scan, env.clone(), for_update), move |stored| {
+            decode_into(
+                &mut row,
+                &scan.table,
+                &stored,
+                &env.catalog,
+                scan.needed.as_deref(),
+            )?;
+            if let Some(filter) = &scan.filter
+                && !filter.holds(&row, &env)?
+            {
+                return Ok(None);
             }
-            Ok(results)
-        });
-        mapped
-            .try_filter(|results| future::ready(!results.is_empty()))
-            .boxed()
+            let made = map(&mut row, &env)?;
+            let bytes = made.bytes_beside(&mut row);
+            Ok(Some((made, bytes)))
+        })
     }
 
     /// Calls `visit` for each row of a plan.
@@ -124,10 +119,13 @@ impl Run {
                     }
                 }
             }
-            for keys in keys.chunks(super::BATCH) {
+            let (mut fetch, mut keys) = (Fetch::new(), keys.as_slice());
+            while let Some(keys) = fetch.next(&mut keys) {
                 let found = self.txn.get(keys.to_vec(), for_update).await?;
-                let found = found.into_iter().flatten().collect();
-                self.emit(scan, found, for_update, &mut out).await?;
+                let found: Vec<Bytes> = found.into_iter().flatten().collect();
+                fetch.learn(&found);
+                self.emit(scan, found, for_update, &mut Fetch::new(), &mut out)
+                    .await?;
             }
             Ok(())
         })
@@ -143,7 +141,7 @@ impl Run {
         for_update: bool,
         out: &mut Output<Bytes>,
     ) -> SqlResult<()> {
-        let mut most = 0;
+        let (mut most, mut fetch) = (0, Fetch::new());
         for expr in &scan.most {
             let negative = || SqlError::internal("a negative LIMIT");
             most += count(Some(expr), env, negative).ok().flatten().unwrap_or(0);
@@ -170,7 +168,7 @@ impl Run {
                 last = Some(key.clone());
                 read += u64::try_from(page.len()).unwrap_or_default();
                 let values = page.into_iter().map(|(_, value)| value).collect();
-                self.emit(scan, values, for_update, out).await?;
+                self.emit(scan, values, for_update, &mut fetch, out).await?;
             }
             let (true, Some(last)) = (limit > 0 && read >= limit, last) else {
                 return Ok(());
@@ -188,25 +186,32 @@ impl Run {
     async fn emit(
         &self,
         scan: &TableScan,
-        mut values: Vec<Bytes>,
+        values: Vec<Bytes>,
         for_update: bool,
+        fetch: &mut Fetch,
         out: &mut Output<Bytes>,
     ) -> SqlResult<()> {
-        if scan.index > 0 {
-            let keys = row_keys_of(&scan.table, &values);
-            let rows = self.txn.get(keys, for_update).await?;
+        let mut held = self.memory.hold();
+        if scan.index == 0 {
+            return out.send_stored(values, &mut held).await;
+        }
+        let keys = row_keys_of(&scan.table, &values);
+        let mut keys = keys.as_slice();
+        while let Some(keys) = fetch.next(&mut keys) {
+            let rows = self.txn.get(keys.to_vec(), for_update).await?;
             let missing = || {
                 SqlError::internal(format!(
                     "an index of {} names a row that is missing",
                     scan.table.name
                 ))
             };
-            values = rows
+            let values: Vec<Bytes> = rows
                 .into_iter()
                 .map(|row| row.ok_or_else(missing))
                 .collect::<SqlResult<_>>()?;
+            fetch.learn(&values);
+            out.send_stored(values, &mut held).await?;
         }
-        out.send(values).await;
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! DISTINCT, UNION, INTERSECT, EXCEPT and WITH RECURSIVE.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -7,14 +8,15 @@ use futures::TryStreamExt;
 
 use super::sort::HashKey;
 use super::{Rows, Run, eval_all, produce};
+use crate::SqlResult;
 use crate::expr::{Env, Expr, Row};
+use crate::memory::Held;
 use crate::plan::{Plan, SetOperation};
 
 impl Run {
     pub(crate) fn distinct<'a>(&'a self, input: &'a Plan, on: Option<&'a [Expr]>, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
-            let mut held = self.memory.hold();
-            let mut seen = HashSet::new();
+            let mut seen = Seen::new(self.memory.hold());
             let mut input = self.rows(input, env.clone());
             while let Some(batch) = input.try_next().await? {
                 let mut fresh = Vec::new();
@@ -23,9 +25,7 @@ impl Run {
                         Some(on) => eval_all(on, &row, &env)?,
                         None => row.clone(),
                     };
-                    let size = super::memory::size(&key);
-                    if seen.insert(HashKey(key)) {
-                        held.add(size)?;
+                    if seen.insert(key)? {
                         fresh.push(row);
                     }
                 }
@@ -43,15 +43,13 @@ impl Run {
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
-            let mut held = self.memory.hold();
+            let mut seen = Seen::new(self.memory.hold());
             if operation == SetOperation::Union {
-                let mut seen = HashSet::new();
                 for input in inputs {
                     let mut input = self.rows(input, env.clone());
                     while let Some(mut batch) = input.try_next().await? {
                         if !all {
-                            batch.retain(|row| seen.insert(HashKey(row.clone())));
-                            held.add_rows(&batch)?;
+                            batch = seen.fresh(batch)?;
                         }
                         out.send(batch).await;
                     }
@@ -61,11 +59,20 @@ impl Run {
             let [left, right] = inputs else { return Ok(()) };
             // How often the right side has each row.
             let mut counts: HashMap<HashKey, usize> = HashMap::new();
-            for row in self.all_rows(right, env.clone()).await? {
-                held.add(super::memory::size(&row))?;
-                *counts.entry(HashKey(row)).or_default() += 1;
+            let mut held = self.memory.hold();
+            let mut right = self.rows(right, env.clone());
+            while let Some(batch) = right.try_next().await? {
+                for row in batch {
+                    match counts.entry(HashKey(row)) {
+                        Entry::Occupied(mut count) => *count.get_mut() += 1,
+                        Entry::Vacant(count) => {
+                            held.add_row(&count.key().0, HashKey::SLOT)?;
+                            count.insert(1);
+                        }
+                    }
+                }
             }
-            let mut seen = HashSet::new();
+            drop(right);
             let mut left = self.rows(left, env.clone());
             while let Some(mut batch) = left.try_next().await? {
                 batch.retain(|row| {
@@ -78,8 +85,11 @@ impl Run {
                         }
                         _ => false,
                     };
-                    is_right == (operation == SetOperation::Intersect) && (all || seen.insert(key))
+                    is_right == (operation == SetOperation::Intersect)
                 });
+                if !all {
+                    batch = seen.fresh(batch)?;
+                }
                 out.send(batch).await;
             }
             Ok(())
@@ -95,23 +105,68 @@ impl Run {
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
+            // The rows of all iterations count, which also ends a recursion that never would.
             let mut held = self.memory.hold();
-            let mut seen = HashSet::new();
-            let mut fresh = |mut rows: Vec<Row>| {
-                if !all {
-                    rows.retain(|row| seen.insert(HashKey(row.clone())));
+            let mut seen = Seen::new(self.memory.hold());
+            let mut plan = first;
+            loop {
+                let (mut new, mut rows) = (Vec::new(), self.rows(plan, env.clone()));
+                while let Some(mut batch) = rows.try_next().await? {
+                    match all {
+                        true => held.add_rows(&batch)?,
+                        false => batch = seen.fresh(batch)?,
+                    }
+                    new.extend(batch);
                 }
-                rows
-            };
-            let mut new = fresh(self.all_rows(first, env.clone()).await?);
-            while !new.is_empty() {
-                held.add_rows(&new)?;
-                let new_rows = Arc::new(new);
-                self.set_cte(id, new_rows.clone());
-                out.send_all(new_rows.iter().cloned()).await;
-                new = fresh(self.all_rows(step, env.clone()).await?);
+                if new.is_empty() {
+                    return Ok(());
+                }
+                let new = Arc::new(new);
+                self.set_cte(id, new.clone());
+                out.send_all(new.iter().cloned()).await;
+                plan = step;
             }
-            Ok(())
         })
     }
+}
+
+/// The distinct rows so far.
+struct Seen {
+    rows: HashSet<HashKey>,
+    held: Held,
+}
+
+impl Seen {
+    fn new(held: Held) -> Self {
+        Self {
+            rows: HashSet::new(),
+            held,
+        }
+    }
+
+    /// Returns whether a row is new.
+    fn insert(&mut self, row: Row) -> SqlResult<bool> {
+        insert_counted(&mut self.rows, row, &mut self.held)
+    }
+
+    /// The rows that are new.
+    fn fresh(&mut self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
+        let mut fresh = Vec::new();
+        for row in rows {
+            if self.insert(row.clone())? {
+                fresh.push(row);
+            }
+        }
+        Ok(fresh)
+    }
+}
+
+/// Adds a row to a set, and counts it if it is new. Returns whether it is.
+pub(super) fn insert_counted(set: &mut HashSet<HashKey>, row: Row, held: &mut Held) -> SqlResult<bool> {
+    let key = HashKey(row);
+    if set.contains(&key) {
+        return Ok(false);
+    }
+    held.add_row(&key.0, HashKey::SLOT)?;
+    Ok(set.insert(key))
 }

@@ -9,6 +9,7 @@ use futures::TryStreamExt;
 use super::{Rows, Run, eval_keys, produce};
 use crate::error::state;
 use crate::expr::{Env, Expr, Row};
+use crate::memory::size;
 use crate::plan::{Plan, SortKey};
 use crate::types::order;
 use crate::{Datum, SqlError, SqlResult};
@@ -16,6 +17,11 @@ use crate::{Datum, SqlError, SqlResult};
 /// Values as a key of a hash table. NULLs are equal.
 #[derive(Clone, Debug)]
 pub(crate) struct HashKey(pub(crate) Vec<Datum>);
+
+impl HashKey {
+    /// The memory for a key in a hash table, which has free places and grows by doubling.
+    pub(crate) const SLOT: usize = 3 * size_of::<(Self, usize)>();
+}
 
 impl PartialEq for HashKey {
     fn eq(&self, other: &Self) -> bool {
@@ -71,13 +77,16 @@ impl Run {
             let mut rows = Vec::new();
             let mut input = self.rows(input, env.clone());
             while let Some(batch) = input.try_next().await? {
-                held.add_rows(&batch)?;
                 for row in batch {
-                    rows.push((eval_keys(keys, &row, &env)?, row));
+                    let key = eval_keys(keys, &row, &env)?;
+                    held.add_row(&key, size::slot::<Row>())?;
+                    held.add_row(&row, size::slot::<Row>())?;
+                    rows.push((key, row));
                 }
             }
             rows.sort_by(|(a, _), (b, _)| compare(a, b, keys));
-            out.send_all(rows.into_iter().map(|(_, row)| row)).await;
+            out.send_held(rows.into_iter().map(|(_, row)| row), &mut held)
+                .await;
             Ok(())
         })
     }

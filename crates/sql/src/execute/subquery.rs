@@ -10,6 +10,7 @@ use super::sort::HashKey;
 use super::{Rows, Run, eval_all, produce};
 use crate::error::state;
 use crate::expr::{Env, Row};
+use crate::memory::{Held, size};
 use crate::plan::{Plan, Subquery, SubqueryKind};
 use crate::store::Outcome;
 use crate::value::Array;
@@ -18,13 +19,14 @@ use crate::{Datum, SqlError, SqlResult};
 /// What is kept of a subquery that does not depend on the row.
 pub(super) enum Kept {
     /// Its value.
-    Value(Datum),
+    Value { value: Datum, _held: Held },
     /// Its rows, for a comparison with the row.
     Rows {
         rows: Vec<Row>,
         /// The rows without NULLs, to find equal ones quickly.
         set: HashSet<HashKey>,
         has_nulls: bool,
+        _held: Held,
     },
 }
 
@@ -38,14 +40,24 @@ impl Run {
         produce(move |mut out| async move {
             let mut kept: Vec<Option<Kept>> = subqueries.iter().map(|_| None).collect();
             let mut input = self.rows(input, env.clone());
-            while let Some(mut batch) = input.try_next().await? {
-                for row in &mut batch {
+            let mut batch = self.batch();
+            while let Some(rows) = input.try_next().await? {
+                for mut row in rows {
+                    row.reserve_exact(subqueries.len());
+                    let mut held = self.memory.hold();
                     for (subquery, kept) in subqueries.iter().zip(&mut kept) {
-                        let value = self.subquery(subquery, kept, row, &env).await?;
+                        let value = self.subquery(subquery, kept, &row, &env).await?;
+                        if subquery.is_correlated {
+                            // The next row needs another value.
+                            *kept = None;
+                        }
+                        held.add(size::owned(&value))?;
                         row.push(value);
                     }
+                    drop(held);
+                    batch.add(row, &mut out).await?;
                 }
-                out.send(batch).await;
+                batch.send(&mut out).await?;
             }
             Ok(())
         })
@@ -77,9 +89,13 @@ impl Run {
         }
         if subquery.is_correlated || kept.is_none() {
             let inside = Arc::new(env.inside(Arc::new(row.clone())));
+            let mut held = self.memory.hold();
             let found = match &subquery.kind {
                 SubqueryKind::Quantified { .. } => {
-                    let rows = self.all_rows(&subquery.plan, inside).await?;
+                    let rows = self.all_rows(&subquery.plan, inside, &mut held).await?;
+                    if !subquery.is_correlated {
+                        held.add(rows.iter().map(|row| HashKey::SLOT + size::buffer(row)).sum())?;
+                    }
                     let has_nulls = rows.iter().any(|row| row.iter().any(Datum::is_null));
                     let set = match subquery.is_correlated {
                         true => HashSet::new(),
@@ -90,15 +106,26 @@ impl Run {
                             .map(HashKey)
                             .collect(),
                     };
-                    Kept::Rows { rows, set, has_nulls }
+                    Kept::Rows {
+                        rows,
+                        set,
+                        has_nulls,
+                        _held: held,
+                    }
                 }
-                _ => Kept::Value(self.value(subquery, inside).await?),
+                _ => {
+                    let value = self.value(subquery, inside).await?;
+                    held.add(size::owned(&value))?;
+                    Kept::Value { value, _held: held }
+                }
             };
             *kept = Some(found);
         }
         match kept {
-            Some(Kept::Value(value)) => Ok(value.clone()),
-            Some(Kept::Rows { rows, set, has_nulls }) => {
+            Some(Kept::Value { value, .. }) => Ok(value.clone()),
+            Some(Kept::Rows {
+                rows, set, has_nulls, ..
+            }) => {
                 let SubqueryKind::Quantified {
                     left,
                     is_equality,
@@ -170,9 +197,12 @@ impl Run {
                 Ok(Datum::Bool(false))
             }
             SubqueryKind::Array(element) => {
-                let mut values = Vec::new();
+                let (mut values, mut held) = (Vec::new(), self.memory.hold());
                 while let Some(batch) = rows.try_next().await? {
-                    values.extend(batch.into_iter().filter_map(|mut row| row.drain(..).next()));
+                    for value in batch.into_iter().filter_map(|mut row| row.drain(..).next()) {
+                        held.add_value(&value)?;
+                        values.push(value);
+                    }
                 }
                 Ok(Datum::Array(Arc::new(Array::new(*element, values))))
             }

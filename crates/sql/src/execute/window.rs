@@ -9,6 +9,7 @@ use crate::bind::check_offset;
 use crate::bind::registry::REGISTRY;
 use crate::error::state;
 use crate::expr::{CallPointer, Env, Expr, Row};
+use crate::memory::{Held, size};
 use crate::plan::{Bound, Exclude, FrameUnit, Plan, SortKey, WindowCall, WindowFunction};
 use crate::{Datum, SqlError, SqlResult};
 
@@ -16,12 +17,13 @@ impl Run {
     pub(crate) fn window<'a>(&'a self, input: &'a Plan, calls: &'a [WindowCall], env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut held = self.memory.hold();
-            let rows = self.all_rows(input, env.clone()).await?;
-            held.add_rows(&rows)?;
+            let rows = self.all_rows(input, env.clone(), &mut held).await?;
             let mut results: Vec<Vec<Datum>> = Vec::new();
             let mut order: Vec<usize> = (0..rows.len()).collect();
             for (number, call) in calls.iter().enumerate() {
-                let sorted = Sorted::new(&rows, call, &env)?;
+                let mut sorting = self.memory.hold();
+                let sorted = Sorted::new(&rows, call, &env, &mut sorting)?;
+                held.add(rows.len() * size_of::<Datum>())?;
                 let mut values = vec![Datum::Null; rows.len()];
                 for partition in sorted.partitions() {
                     let window = Window {
@@ -30,7 +32,7 @@ impl Run {
                         rows: &rows,
                         partition,
                     };
-                    for (place, value) in partition.iter().zip(window.values()?) {
+                    for (place, value) in partition.iter().zip(window.values(&mut held)?) {
                         if let Some(slot) = values.get_mut(place.row) {
                             *slot = value;
                         }
@@ -63,7 +65,7 @@ struct Place {
 struct Sorted(Vec<Place>);
 
 impl Sorted {
-    fn new(rows: &[Row], call: &WindowCall, env: &Env) -> SqlResult<Self> {
+    fn new(rows: &[Row], call: &WindowCall, env: &Env, held: &mut Held) -> SqlResult<Self> {
         let by = |expr: &Expr| SortKey {
             expr: expr.clone(),
             is_descending: false,
@@ -72,10 +74,17 @@ impl Sorted {
         let partition_keys: Vec<SortKey> = call.partition.iter().map(by).collect();
         let mut places = Vec::with_capacity(rows.len());
         for (place, row) in rows.iter().enumerate() {
+            let (partition, keys) = (
+                eval_all(&call.partition, row, env)?,
+                eval_keys(&call.order, row, env)?,
+            );
+            // The place, room to sort it, and its peers and value while its partition is computed.
+            held.add_row(&partition, size::slot::<Place>() + size_of::<Datum>())?;
+            held.add_row(&keys, 0)?;
             places.push(Place {
                 row: place,
-                partition: HashKey(eval_all(&call.partition, row, env)?),
-                keys: eval_keys(&call.order, row, env)?,
+                partition: HashKey(partition),
+                keys,
             });
         }
         places.sort_by(|a, b| {
@@ -100,13 +109,14 @@ struct Window<'a> {
 
 impl Window<'_> {
     /// The value for each row of the partition.
-    fn values(&self) -> SqlResult<Vec<Datum>> {
+    fn values(&self, held: &mut Held) -> SqlResult<Vec<Datum>> {
         let count = self.partition.len();
         let peers = self.peers();
         let number = |value: usize| Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX));
         #[allow(clippy::cast_precision_loss)] // as PostgreSQL
         let share = |part: usize, all: usize| Datum::Float8(part as f64 / all as f64);
         let each = peers.iter().enumerate();
+        let mut counted = |value: Datum| held.add(size::owned(&value)).map(|()| value);
         Ok(match &self.call.function {
             WindowFunction::RowNumber => (1..=count).map(number).collect(),
             WindowFunction::Rank => peers.iter().map(|(start, _, _)| number(start + 1)).collect(),
@@ -125,13 +135,13 @@ impl Window<'_> {
             WindowFunction::Ntile => self.ntile()?,
             WindowFunction::Lag | WindowFunction::Lead => {
                 let is_lag = matches!(self.call.function, WindowFunction::Lag);
-                each.map(|(at, _)| self.neighbour(at, is_lag))
+                each.map(|(at, _)| counted(self.neighbour(at, is_lag)?))
                     .collect::<SqlResult<_>>()?
             }
             WindowFunction::FirstValue | WindowFunction::LastValue | WindowFunction::NthValue => each
-                .map(|(at, _)| self.chosen(at, &peers))
+                .map(|(at, _)| counted(self.chosen(at, &peers)?))
                 .collect::<SqlResult<_>>()?,
-            WindowFunction::Aggregate(_) => self.aggregated(&peers)?,
+            WindowFunction::Aggregate(_) => self.aggregated(&peers, held)?,
         })
     }
 
@@ -242,13 +252,14 @@ impl Window<'_> {
         }
     }
 
-    fn aggregated(&self, peers: &[(usize, usize, usize)]) -> SqlResult<Vec<Datum>> {
+    fn aggregated(&self, peers: &[(usize, usize, usize)], held: &mut Held) -> SqlResult<Vec<Datum>> {
         let WindowFunction::Aggregate(function) = &self.call.function else {
             return Ok(Vec::new());
         };
         let types: Vec<_> = self.call.args.iter().map(|arg| arg.ty.oid).collect();
         let mut accumulator = (function.begin)(&types);
         let (mut from, mut to) = (0, 0);
+        let mut state = self.env.context.memory.scratch();
         let mut values: Vec<Datum> = Vec::with_capacity(self.partition.len());
         for at in 0..self.partition.len() {
             let (start, end) = self.frame(at, peers)?;
@@ -273,10 +284,13 @@ impl Window<'_> {
                 let args = eval_all(&self.call.args, row, self.env)?;
                 if !(function.is_strict && args.iter().any(Datum::is_null)) {
                     accumulator.add(&args)?;
+                    state.at_least(accumulator.bytes())?;
                 }
             }
             to = end.max(to);
-            values.push(accumulator.result(&self.env.context)?);
+            let value = accumulator.result(&self.env.context)?;
+            held.add(size::owned(&value))?;
+            values.push(value);
         }
         Ok(values)
     }

@@ -17,6 +17,7 @@ use super::{Run, eval_all};
 use crate::catalog::{Table, keys};
 use crate::error::{ErrorNames, state};
 use crate::expr::{Env, Row};
+use crate::memory::{Held, size};
 use crate::plan::{Modify, OnConflict, Operation, TableRules};
 use crate::{Datum, SqlError, SqlResult};
 
@@ -37,7 +38,12 @@ pub(crate) struct Writer<'r> {
 
 impl Run {
     /// Runs INSERT, UPDATE or DELETE, and returns its rows if the statement uses them.
-    pub(crate) async fn modify(&self, modify: &Modify, env: Arc<Env>) -> SqlResult<Vec<Row>> {
+    pub(crate) async fn modify(
+        &self,
+        modify: &Modify,
+        env: Arc<Env>,
+        held: &mut Held,
+    ) -> SqlResult<Vec<Row>> {
         let mut writer = Writer::new(self, env.clone(), modify.table.clone(), modify.rules.clone()).await?;
         writer.shares_table = modify.shares_table;
         let mut returned = Vec::new();
@@ -47,7 +53,7 @@ impl Run {
             // its own writes.
             Operation::Insert { input, conflict } => {
                 let mut count = 0;
-                let mut rows = self.all_rows(input, env).await?.into_iter();
+                let mut rows = self.all_rows(input, env, held).await?.into_iter();
                 loop {
                     let chunk: Vec<Row> = rows.by_ref().take(CHUNK).collect();
                     if chunk.is_empty() {
@@ -56,6 +62,9 @@ impl Run {
                     let written = writer.insert(chunk, conflict.as_ref()).await?;
                     count += written.len();
                     if modify.returns_rows {
+                        if conflict.is_some() {
+                            held.add_rows(&written)?;
+                        }
                         returned.extend(written);
                     }
                 }
@@ -63,7 +72,7 @@ impl Run {
             Operation::Update { input, set } => {
                 let mut changes = Vec::new();
                 let mut seen = HashSet::new();
-                for row in self.all_rows(input, env.clone()).await? {
+                for row in self.all_rows(input, env.clone(), held).await? {
                     let key = writer.key(&row)?;
                     // A join may find a row several times. The first one counts.
                     if writer.is_written_elsewhere(&key) || !seen.insert(key) {
@@ -77,6 +86,8 @@ impl Run {
                         }
                     }
                     writer.complete(&mut new)?;
+                    // The new row, and later its entries.
+                    held.add(size::owned_row(&new).saturating_add(size::written_row(&new)))?;
                     if modify.returns_rows {
                         let others = row.iter().skip(width).take(modify.others);
                         returned.push(new.iter().chain(others).cloned().collect());
@@ -92,7 +103,7 @@ impl Run {
             Operation::Delete { input } => {
                 let mut rows = Vec::new();
                 let mut seen = HashSet::new();
-                for mut row in self.all_rows(input, env).await? {
+                for mut row in self.all_rows(input, env, held).await? {
                     let key = writer.key(&row)?;
                     if writer.is_written_elsewhere(&key) || !seen.insert(key) {
                         continue;
@@ -234,8 +245,10 @@ impl<'r> Writer<'r> {
         }
         let mut prepared = Vec::with_capacity(rows.len());
         let mut wanted = Vec::new();
+        let mut held = self.run.memory.hold();
         for row in &mut rows {
             self.complete(row)?;
+            held.add(size::written_row(row))?;
             let entries = entries(&self.table, &self.rules, row, &self.env)?;
             wanted.extend(
                 entries
@@ -288,6 +301,7 @@ impl<'r> Writer<'r> {
                     continue;
                 }
                 if let Some(new) = self.update_existing(key, row, set, conflict, &mut known).await? {
+                    held.add(size::written_row(&new))?;
                     written.push(new);
                 }
                 continue;

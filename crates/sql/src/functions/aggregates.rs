@@ -9,6 +9,7 @@ use super::arithmetic::check_float;
 use super::numeric::{self, from_int};
 use super::{Accumulator, Aggregate};
 use crate::error::state;
+use crate::memory::size;
 use crate::types::order::compare;
 use crate::value::{Interval, Numeric};
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
@@ -89,6 +90,10 @@ impl Accumulator for Numerics {
             Wanted::Average => numeric::divide(&self.sum, &from_int(self.count)).map(Datum::Numeric),
             Wanted::Sum | Wanted::ShortSum => Ok(Datum::Numeric(self.sum.clone())),
         }
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + size::numeric(&self.sum)
     }
 }
 
@@ -191,6 +196,8 @@ struct Extreme {
     /// How a value compares to the chosen one if it replaces it.
     wanted: Ordering,
     chosen: Option<Datum>,
+    /// What the chosen value has allocated.
+    bytes: usize,
 }
 
 impl Accumulator for Extreme {
@@ -202,12 +209,17 @@ impl Accumulator for Extreme {
             .is_none_or(|chosen| compare(value, chosen) == self.wanted);
         if is_better {
             self.chosen = Some(value.clone());
+            self.bytes = size::heap(value);
         }
         Ok(())
     }
 
     fn result(&self, _: &Context) -> SqlResult<Datum> {
         Ok(self.chosen.clone().unwrap_or_default())
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.bytes
     }
 }
 
@@ -300,7 +312,7 @@ macro_rules! extremes {
     };
     ($name:literal, $type:ident, $wanted:ident) => {
         strict($name, &[Oid::$type], Oid::$type, |_| {
-            Box::new(Extreme { wanted: Ordering::$wanted, chosen: None })
+            Box::new(Extreme { wanted: Ordering::$wanted, chosen: None, bytes: 0 })
         })
     };
 }

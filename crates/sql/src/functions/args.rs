@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use crate::error::state;
+use crate::memory::{Scratch, size};
 use crate::value::{Array, Inet, Numeric};
-use crate::{Datum, Oid, SqlError, SqlResult};
+use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The most bytes that one value may have, as in PostgreSQL.
 pub const MAX_BYTES: usize = 1 << 30;
@@ -111,9 +112,22 @@ pub fn check_bytes(bytes: usize) -> SqlResult<()> {
     }
 }
 
-/// Refuses an array with so many elements that they alone are too large.
-pub fn check_elements(count: usize) -> SqlResult<()> {
-    check_bytes(count.saturating_mul(size_of::<Datum>()))
+/// Counts a result that may be much larger than the arguments, before it is built.
+pub fn reserve(context: &Context, bytes: usize) -> SqlResult<Scratch<'_>> {
+    let mut scratch = context.memory.scratch();
+    grow(&mut scratch, bytes)?;
+    Ok(scratch)
+}
+
+/// The same for a result that is built piece by piece, and is about to have this size.
+pub fn grow(scratch: &mut Scratch<'_>, bytes: usize) -> SqlResult<()> {
+    check_bytes(bytes)?;
+    scratch.at_least(bytes * size::COPIES)
+}
+
+/// The size of an array with so many elements, without what they own.
+pub fn elements(count: usize) -> usize {
+    count.saturating_mul(size_of::<Datum>())
 }
 
 /// The type of a value. Types that share a representation are shown as their most general one.

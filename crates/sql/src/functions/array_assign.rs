@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::args::{any, check_elements};
+use super::args::{any, elements, reserve};
 use super::arrays::upper;
 use crate::error::state;
 use crate::value::Array;
@@ -35,7 +35,7 @@ fn subscript(value: &Datum) -> Option<i32> {
 }
 
 /// Sets one element.
-pub fn set_element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub fn set_element(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = any(args, 1)?;
     let mut subscripts = Vec::new();
     for given in args.iter().skip(3) {
@@ -55,7 +55,7 @@ pub fn set_element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         return Err(wrong("wrong number of array subscripts"));
     }
     if let [at] = *subscripts {
-        return replace(old, at, std::slice::from_ref(value));
+        return replace(context, old, at, std::slice::from_ref(value));
     }
     let mut place = 0;
     for (at, (lower, length)) in subscripts.iter().zip(&old.dimensions) {
@@ -71,7 +71,7 @@ pub fn set_element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// Sets a slice of an array with one dimension.
-pub fn set_slice(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub fn set_slice(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let Datum::Array(values) = any(args, 1)? else {
         // As in PostgreSQL, nothing changes.
         return any(args, 0).cloned();
@@ -101,7 +101,7 @@ pub fn set_slice(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         .get(..count)
         .ok_or_else(|| wrong("source array too small"))?;
     match old {
-        Some(old) => replace(old, from, values),
+        Some(old) => replace(context, old, from, values),
         None => Ok(Datum::Array(Arc::new(Array {
             element: element(args),
             dimensions: vec![(from, count)],
@@ -111,13 +111,13 @@ pub fn set_slice(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// Replaces the elements from `at` on. The array grows as far as needed, with NULLs between.
-fn replace(old: &Arc<Array>, at: i32, values: &[Datum]) -> SqlResult<Datum> {
+fn replace(context: &Context, old: &Arc<Array>, at: i32, values: &[Datum]) -> SqlResult<Datum> {
     let lower = old.dimensions.first().map_or(1, |(lower, _)| *lower);
     let distance = i64::from(at) - i64::from(lower);
     let size = |count: i64| usize::try_from(count.max(0)).unwrap_or(usize::MAX);
     let (before, offset) = (size(-distance), size(distance));
     let length = (before + old.values.len()).max(offset + values.len());
-    check_elements(length)?;
+    let _scratch = reserve(context, elements(length))?;
     let mut all = vec![Datum::Null; length];
     for (slot, value) in all.iter_mut().skip(before).zip(&old.values) {
         *slot = value.clone();

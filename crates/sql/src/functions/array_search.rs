@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::args::{any, array, check_bytes, check_elements, int4, text};
+use super::args::{any, array, elements, grow, int4, reserve, text};
 use super::arrays::upper;
 use super::strings::size;
 use super::{Function, Operator, Volatility};
@@ -158,7 +158,7 @@ fn width_bucket(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// The parts of a text, as `string_to_array` and `string_to_table` return them. Without a separator
 /// each character is a part. Parts that equal `null` are NULL.
-pub fn split(args: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
+pub fn split(context: &Context, args: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
     if any(args, 0)?.is_null() {
         return Ok(None);
     }
@@ -169,7 +169,7 @@ pub fn split(args: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
         Datum::Text(separator) => value.matches(separator.as_ref()).count() + 1,
         _ => value.len(),
     };
-    check_elements(count)?;
+    let _scratch = reserve(context, elements(count))?;
     let part = |part: &str| {
         if Some(part) == null {
             Datum::Null
@@ -188,8 +188,8 @@ pub fn split(args: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
     }))
 }
 
-fn string_to_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    Ok(split(args)?.map_or(Datum::Null, |parts| {
+fn string_to_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    Ok(split(context, args)?.map_or(Datum::Null, |parts| {
         Datum::Array(Arc::new(Array::new(Oid::TEXT, parts)))
     }))
 }
@@ -201,7 +201,7 @@ fn array_to_string(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
     let (found, separator) = (array(args, 0)?, text(args, 1)?);
     let null = args.get(2).and_then(Datum::as_text);
-    let mut joined = String::new();
+    let (mut joined, mut scratch) = (String::new(), context.memory.scratch());
     let mut separator_due = false;
     for value in &found.values {
         if value.is_null() && null.is_none() {
@@ -216,7 +216,7 @@ fn array_to_string(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             Datum::Text(text) => joined += text,
             other => types::text::write(other, found.element.into(), context, &mut joined),
         }
-        check_bytes(joined.len())?;
+        grow(&mut scratch, joined.len())?;
     }
     Ok(Datum::text(joined))
 }

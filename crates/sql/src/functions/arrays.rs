@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::args::{any, array, check_elements, int4, type_of};
+use super::args::{any, array, check_bytes, elements, int4, reserve, type_of};
 use super::strings::size;
 use super::{Function, Operator};
 use crate::error::state;
@@ -48,7 +48,7 @@ pub fn concatenate(a: &Arc<Array>, b: &Arc<Array>) -> SqlResult<Datum> {
             "Arrays with differing {what}dimensions are not compatible for concatenation."
         )));
     }
-    check_elements(a.values.len() + b.values.len())?;
+    check_bytes(elements(a.values.len() + b.values.len()))?;
     if let Some((_, length)) = dimensions.first_mut() {
         *length += added;
     }
@@ -151,7 +151,7 @@ fn integers(array: &Datum) -> SqlResult<Vec<i32>> {
         .collect()
 }
 
-fn array_fill(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = any(args, 0)?;
     let lengths = integers(any(args, 1)?)?;
     let lower = match args.get(2) {
@@ -185,7 +185,12 @@ fn array_fill(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 format!("array size exceeds the maximum allowed ({MAX_ELEMENTS})"),
             )
         })?;
-    check_elements(count)?;
+    let _scratch = reserve(context, elements(count))?;
+    // Numbers are copied for each element.
+    let _copies = reserve(
+        context,
+        count.saturating_mul(crate::memory::size::heap(value)) / 2,
+    )?;
     let dimensions = if count == 0 || lengths.is_empty() {
         Vec::new()
     } else {

@@ -9,6 +9,7 @@ use super::aggregates::strict;
 use super::args::{any, boolean, check_bytes, int};
 use super::{Accumulator, Aggregate, operators};
 use crate::error::state;
+use crate::memory::size;
 use crate::types::order::compare;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
@@ -52,22 +53,13 @@ impl Accumulator for Joined {
     }
 
     fn bytes(&self) -> usize {
-        64 + self.bytes.as_ref().map_or(0, Vec::capacity)
+        64 + size::COPIES * self.bytes.as_ref().map_or(0, Vec::len)
     }
 }
 
-/// About the memory that a value uses.
+/// The memory of a value in a list, which grows and is copied for the result.
 fn memory(value: &Datum) -> usize {
-    size_of::<Datum>()
-        + match value {
-            Datum::Text(text) | Datum::Json(text) => text.len(),
-            Datum::Bytea(bytes) => bytes.len(),
-            Datum::Array(array) => array.values.iter().map(memory).sum(),
-            Datum::Record(fields) => fields.iter().map(memory).sum(),
-            // Not exact, because that would take longer than adding the value.
-            Datum::Jsonb(_) => 256,
-            _ => 0,
-        }
+    size::heap(value).saturating_add(size::COPIES * size_of::<Datum>())
 }
 
 /// array_agg of values that are no arrays.
@@ -81,7 +73,6 @@ impl Accumulator for Elements {
     fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
         let value = any(args, 0)?;
         self.bytes += memory(value);
-        check_bytes(self.bytes)?;
         self.values.push(value.clone());
         Ok(())
     }
@@ -127,8 +118,7 @@ impl Accumulator for Arrays {
             );
         }
         self.count += 1;
-        self.bytes += array.values.iter().map(memory).sum::<usize>();
-        check_bytes(self.bytes)?;
+        self.bytes += array.values.iter().map(memory).fold(0, usize::saturating_add);
         self.values.extend_from_slice(&array.values);
         Ok(())
     }
@@ -280,7 +270,6 @@ impl Accumulator for Percentile {
         }
         let value = any(args, 1)?;
         self.bytes += memory(value);
-        check_bytes(self.bytes)?;
         self.values.push(value.clone());
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! Writes identifiers and literals as they appear in SQL, and `format`.
 
-use super::args::{any, check_bytes, text};
+use super::args::{any, grow, text};
 use super::strings::write;
 use super::{Function, Volatility};
 use crate::error::state;
+use crate::memory::Scratch;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The words that an identifier may not be without quotes. Sorted.
@@ -193,9 +194,15 @@ fn width_of(value: &Datum, context: &Context) -> SqlResult<i32> {
 }
 
 /// Appends a value, with spaces up to the width. A negative width puts them behind it.
-fn push_padded(result: &mut String, value: &str, width: i32, is_left: bool) -> SqlResult<()> {
+fn push_padded(
+    result: &mut String,
+    value: &str,
+    width: i32,
+    is_left: bool,
+    scratch: &mut Scratch<'_>,
+) -> SqlResult<()> {
     let spaces = (width.unsigned_abs() as usize).saturating_sub(value.chars().count());
-    check_bytes(result.len() + value.len() + spaces)?;
+    grow(scratch, result.len() + value.len() + spaces)?;
     let spaces = " ".repeat(spaces);
     if is_left || width < 0 {
         *result += value;
@@ -216,7 +223,7 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         values: args,
         next: 1,
     };
-    let mut result = String::new();
+    let (mut result, mut scratch) = (String::new(), context.memory.scratch());
     while let Some((before, rest)) = reader.rest.split_once('%') {
         result += before;
         reader.rest = rest;
@@ -250,7 +257,7 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             (value, 'L') => literal(&write(value, context)),
             (value, _) => write(value, context),
         };
-        push_padded(&mut result, &value, width, specifier.is_left)?;
+        push_padded(&mut result, &value, width, specifier.is_left, &mut scratch)?;
     }
     result += reader.rest;
     Ok(Datum::text(result))

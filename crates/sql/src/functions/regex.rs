@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::args::{check_bytes, check_elements, int4, text};
+use super::args::{elements, grow, int4, text};
 pub use super::regex_search::{Compiled, compile};
 use super::regex_search::{Found, Purpose, cached, next_start, whole};
 use super::regex_syntax::Options;
@@ -156,10 +156,18 @@ fn push_replacement(result: &mut String, replacement: &str, value: &str, found: 
 }
 
 /// Replaces the match with this number, from 1, or all with 0.
-fn replace(args: &[Datum], options: Options, from: usize, wanted: usize) -> SqlResult<Datum> {
+fn replace(
+    context: &Context,
+    args: &[Datum],
+    options: Options,
+    from: usize,
+    wanted: usize,
+) -> SqlResult<Datum> {
     let (value, replacement) = (text(args, 0)?, text(args, 2)?);
     let regex = cached(text(args, 1)?, options, Purpose::Find)?;
-    let mut result = String::new();
+    let (mut result, mut scratch) = (String::new(), context.memory.scratch());
+    // Each reference to a group may repeat the whole match.
+    let references = replacement.matches('\\').count();
     let (mut copied, mut from, mut count) = (0, from, 0);
     while let Some(found) = regex.find(value, from) {
         let place = whole(&found);
@@ -169,8 +177,11 @@ fn replace(args: &[Datum], options: Options, from: usize, wanted: usize) -> SqlR
             continue;
         }
         result += value.get(copied..place.start).unwrap_or_default();
+        let most = references
+            .saturating_mul(place.len())
+            .saturating_add(replacement.len());
+        grow(&mut scratch, most.saturating_add(result.len()))?;
         push_replacement(&mut result, replacement, value, &found);
-        check_bytes(result.len())?;
         copied = place.end;
         if wanted > 0 {
             break;
@@ -180,7 +191,7 @@ fn replace(args: &[Datum], options: Options, from: usize, wanted: usize) -> SqlR
     Ok(Datum::text(result))
 }
 
-fn regexp_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     // The fourth argument is the options or the start.
     if matches!(args.get(3), None | Some(Datum::Text(_))) {
         let flags = args.get(3).and_then(Datum::as_text).unwrap_or_default();
@@ -193,23 +204,24 @@ fn regexp_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
             );
         }
         let options = options(args, 3, None)?;
-        return replace(args, options, 0, usize::from(!options.is_global));
+        return replace(context, args, options, 0, usize::from(!options.is_global));
     }
     let from = start(args, 3)?;
     let wanted = number(args, 4, "n", 1, 0)?;
-    replace(args, options(args, 5, None)?, from, wanted)
+    replace(context, args, options(args, 5, None)?, from, wanted)
 }
 
 /// The parts between matches. Empty matches at the ends and beside other matches do not count.
-fn split(args: &[Datum], function: &str) -> SqlResult<Vec<Datum>> {
+fn split(context: &Context, args: &[Datum], function: &str) -> SqlResult<Vec<Datum>> {
     let value = text(args, 0)?;
     let regex = cached(text(args, 1)?, options(args, 2, Some(function))?, Purpose::Find)?;
+    let mut scratch = context.memory.scratch();
     let (mut parts, mut part_start, mut last_end) = (Vec::new(), 0, 0);
     for found in regex.find_all(value, 0) {
         let place = whole(&found);
         if place.start < value.len() && place.end > last_end {
             parts.push(part(value, Some(part_start..place.start)));
-            check_elements(parts.len())?;
+            grow(&mut scratch, elements(parts.len()))?;
             part_start = place.end;
         }
         last_end = place.end;
@@ -311,13 +323,13 @@ pub const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-fn split_to_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let parts = split(args, "regexp_split_to_array")?;
+fn split_to_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let parts = split(context, args, "regexp_split_to_array")?;
     Ok(Datum::Array(Arc::new(Array::new(T, parts))))
 }
 
-fn split_to_table(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let parts = split(args, "regexp_split_to_table")?;
+fn split_to_table(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    let parts = split(context, args, "regexp_split_to_table")?;
     Ok(Box::new(parts.into_iter().map(|part| Ok(vec![part]))))
 }
 

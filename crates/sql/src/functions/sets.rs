@@ -121,8 +121,12 @@ fn expand(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     })))
 }
 
-fn string_to_table(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    Ok(rows(array_search::split(args)?.unwrap_or_default().into_iter()))
+fn string_to_table(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    Ok(rows(
+        array_search::split(context, args)?
+            .unwrap_or_default()
+            .into_iter(),
+    ))
 }
 
 macro_rules! series {

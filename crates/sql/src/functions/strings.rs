@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::args::{any, bytea, check_bytes, int, int4, text, type_of};
+use super::args::{any, bytea, check_bytes, grow, int, int4, reserve, text, type_of};
 use super::{Function, Operator, Volatility};
 use crate::error::state;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, types};
@@ -169,7 +169,7 @@ fn trim(args: &[Datum], ends: Ends) -> SqlResult<Datum> {
 }
 
 /// Fills a text up to a length, or cuts it.
-fn pad(args: &[Datum], at_start: bool) -> SqlResult<Datum> {
+fn pad(context: &Context, args: &[Datum], at_start: bool) -> SqlResult<Datum> {
     let value = text(args, 0)?;
     let wanted = usize::try_from(int4(args, 1)?).unwrap_or(0);
     let fill = if args.len() > 2 { text(args, 2)? } else { " " };
@@ -180,7 +180,10 @@ fn pad(args: &[Datum], at_start: bool) -> SqlResult<Datum> {
     }
     let fill_length = fill.chars().count();
     let (times, rest) = (missing / fill_length, slice(fill, 0, missing % fill_length));
-    check_bytes(fill.len().saturating_mul(times) + rest.len() + value.len())?;
+    let _scratch = reserve(
+        context,
+        fill.len().saturating_mul(times) + rest.len() + value.len(),
+    )?;
     let filled = fill.repeat(times) + rest;
     Ok(Datum::text(if at_start {
         filled + value
@@ -189,10 +192,10 @@ fn pad(args: &[Datum], at_start: bool) -> SqlResult<Datum> {
     }))
 }
 
-fn repeat(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn repeat(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = text(args, 0)?;
     let times = usize::try_from(int4(args, 1)?).unwrap_or(0);
-    check_bytes(value.len().saturating_mul(times))?;
+    let _scratch = reserve(context, value.len().saturating_mul(times))?;
     Ok(Datum::text(value.repeat(times)))
 }
 
@@ -218,15 +221,17 @@ fn right(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::text(slice(value, skipped, usize::MAX)))
 }
 
-fn replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (value, old, new) = (text(args, 0)?, text(args, 1)?, text(args, 2)?);
     if old.is_empty() {
         return Ok(Datum::text(value));
     }
-    if new.len() > old.len() {
-        let added = value.matches(old).count().saturating_mul(new.len() - old.len());
-        check_bytes(value.len().saturating_add(added))?;
-    }
+    let added = match new.len() > old.len() {
+        true => value.matches(old).count().saturating_mul(new.len() - old.len()),
+        false => 0,
+    };
+    let _scratch = reserve(context, added)?;
+    check_bytes(value.len().saturating_add(added))?;
     Ok(Datum::text(value.replace(old, new)))
 }
 
@@ -330,7 +335,7 @@ fn starts_with(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// Joins the text forms of all values that are not NULL.
 fn concat_with(context: &Context, separator: &str, values: &[Datum]) -> SqlResult<Datum> {
-    let mut joined = String::new();
+    let (mut joined, mut scratch) = (String::new(), context.memory.scratch());
     let mut separator_due = false;
     for value in values.iter().filter(|value| !value.is_null()) {
         if separator_due {
@@ -338,7 +343,7 @@ fn concat_with(context: &Context, separator: &str, values: &[Datum]) -> SqlResul
         }
         separator_due = true;
         joined += &write(value, context);
-        check_bytes(joined.len())?;
+        grow(&mut scratch, joined.len())?;
     }
     Ok(Datum::text(joined))
 }
@@ -398,10 +403,18 @@ pub const FUNCTIONS: &[Function] = &[
     Function::new("ltrim", TEXTS, Oid::TEXT, |_, args| trim(args, Ends::Start)),
     Function::new("rtrim", TEXT, Oid::TEXT, |_, args| trim(args, Ends::End)),
     Function::new("rtrim", TEXTS, Oid::TEXT, |_, args| trim(args, Ends::End)),
-    Function::new("lpad", TEXT_INT, Oid::TEXT, |_, args| pad(args, true)),
-    Function::new("lpad", TEXT_INT_TEXT, Oid::TEXT, |_, args| pad(args, true)),
-    Function::new("rpad", TEXT_INT, Oid::TEXT, |_, args| pad(args, false)),
-    Function::new("rpad", TEXT_INT_TEXT, Oid::TEXT, |_, args| pad(args, false)),
+    Function::new("lpad", TEXT_INT, Oid::TEXT, |context, args| {
+        pad(context, args, true)
+    }),
+    Function::new("lpad", TEXT_INT_TEXT, Oid::TEXT, |context, args| {
+        pad(context, args, true)
+    }),
+    Function::new("rpad", TEXT_INT, Oid::TEXT, |context, args| {
+        pad(context, args, false)
+    }),
+    Function::new("rpad", TEXT_INT_TEXT, Oid::TEXT, |context, args| {
+        pad(context, args, false)
+    }),
     Function::new("left", TEXT_INT, Oid::TEXT, left),
     Function::new("right", TEXT_INT, Oid::TEXT, right),
     Function::new("repeat", TEXT_INT, Oid::TEXT, repeat),

@@ -30,6 +30,11 @@ pub(super) fn check_text(text: &str) -> SqlResult<()> {
     Ok(())
 }
 
+/// About how many tokens a text has, unless it is too long.
+pub(crate) fn count_tokens(text: &str) -> SqlResult<usize> {
+    check_text(text).map(|()| tokens(text))
+}
+
 /// About how many tokens a text has. Four blanks count as one, because nothing is made of them.
 fn tokens(text: &str) -> usize {
     let bytes = text.as_bytes();

@@ -12,6 +12,7 @@ use crate::catalog::Table;
 use crate::error::state;
 use crate::execute::Run;
 use crate::expr::{Env, Row};
+use crate::memory::Held;
 use crate::plan::Plan;
 use crate::{Datum, SqlError, SqlResult, Type};
 
@@ -43,6 +44,8 @@ pub(in crate::engine) struct CopyIn {
     /// The rows that are not written yet, and the size of their data.
     pub(super) rows: Vec<Row>,
     pub(super) bytes: usize,
+    /// The memory of `buffer`, and that of `rows`.
+    pub(super) held: (Held, Held),
     pub(super) line: u64,
     pub(super) count: u64,
     /// Whether the header of the binary format was read.
@@ -58,6 +61,16 @@ pub(in crate::engine) struct CopyIn {
 }
 
 impl CopyIn {
+    /// Counts the buffer, and the rows after the first `known` ones.
+    pub(super) fn count_memory(&mut self, known: usize) -> SqlResult<()> {
+        let (buffer, rows) = &mut self.held;
+        if known == 0 {
+            rows.clear();
+        }
+        buffer.set(self.buffer.capacity())?;
+        rows.add_rows(self.rows.get(known..).unwrap_or_default())
+    }
+
     /// Writes the rows that were read.
     pub(super) async fn write(&mut self) -> SqlResult<()> {
         let rows = std::mem::take(&mut self.rows);

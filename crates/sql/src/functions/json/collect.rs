@@ -5,34 +5,14 @@ use super::build::{check_key, json_of, key_of, write_json};
 use super::invalid;
 use crate::functions::Accumulator;
 use crate::functions::args::any;
+use crate::memory::size::{slot, work};
 use crate::types::json::{datum, object, write_string};
 use crate::value::Json;
 use crate::{Context, Datum, Oid, SqlResult};
 
-/// An estimate of the memory of a value.
+/// The memory of a value in a list, and of the JSON that is made of it.
 fn size(value: &Datum) -> usize {
-    size_of::<Datum>()
-        + match value {
-            Datum::Text(text) | Datum::Json(text) => text.len(),
-            Datum::Bytea(bytes) => bytes.len(),
-            Datum::Jsonb(value) => json_size(value),
-            Datum::Array(array) => array.values.iter().map(size).sum(),
-            Datum::Record(values) => values.iter().map(size).sum(),
-            _ => 0,
-        }
-}
-
-fn json_size(value: &Json) -> usize {
-    size_of::<Json>()
-        + match value {
-            Json::String(text) => text.len(),
-            Json::Array(values) => values.iter().map(json_size).sum(),
-            Json::Object(pairs) => pairs
-                .iter()
-                .map(|(key, value)| key.len() + json_size(value))
-                .sum(),
-            _ => 0,
-        }
+    (slot::<Datum>() + slot::<Json>()).saturating_add(work("", value, Oid::JSONB))
 }
 
 /// The values of a group, with their type.

@@ -1,0 +1,260 @@
+//! No SQL ends a process whose memory is limited: a statement gets its answer or 53200, and other
+//! sessions go on.
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+
+use crate::process::{PATIENCE, Process};
+
+/// A node with all roles under `ulimit -d`.
+struct Capped {
+    process: Process,
+    port: u16,
+}
+
+impl Capped {
+    async fn start(mib: u64) -> Self {
+        let free = || TcpListener::bind("127.0.0.1:0").unwrap();
+        let [address, postgres] = [free(), free()].map(|socket| socket.local_addr().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let config = format!(
+            "[cluster]\n\n[[node]]\nname = \"all\"\naddress = \"{address}\"\ndata_dir = \"all\"\n\
+             roles = [\"journal\", \"adjudicator\", \"storage\", \"query\", \"router\", \"sql\"]\n\
+             postgres = \"{postgres}\"\nclock = {{ source = \"fixed\", bound_us = 50 }}\n"
+        );
+        fs::write(dir.path().join("cluster.toml"), config).unwrap();
+        let mut process = Process {
+            dir,
+            address: address.to_string(),
+            child: None,
+        };
+        assert!(process.command("init").status().unwrap().success());
+        let mut serve = Command::new("sh");
+        serve.args([
+            "-c",
+            &format!("ulimit -d {} && exec \"$0\" serve --node all", mib << 10),
+        ]);
+        serve
+            .arg(env!("CARGO_BIN_EXE_meridian"))
+            .current_dir(process.dir.path());
+        // The stacks of threads count too, and their number would depend on the machine.
+        serve
+            .env("TOKIO_WORKER_THREADS", "4")
+            .stdin(Stdio::null())
+            .stdout(Stdio::null());
+        let log = fs::File::create(process.log()).unwrap();
+        process.child = Some(serve.stderr(log).spawn().unwrap());
+        let mut server = Self {
+            process,
+            port: postgres.port(),
+        };
+        let began = Instant::now();
+        loop {
+            if let Some(client) = server.try_connect().await
+                && client.simple_query("SELECT 1").await.is_ok()
+            {
+                return server;
+            }
+            let ended = server.process.child.as_mut().unwrap().try_wait().unwrap();
+            let log = fs::read_to_string(server.process.log()).unwrap();
+            assert!(
+                ended.is_none() && began.elapsed() < 4 * PATIENCE,
+                "{ended:?}: {log}"
+            );
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn try_connect(&self) -> Option<Client> {
+        let config = format!("host=127.0.0.1 port={} user=me dbname=meridian", self.port);
+        let (client, connection) = tokio_postgres::connect(&config, NoTls).await.ok()?;
+        tokio::spawn(connection);
+        Some(client)
+    }
+
+    async fn connect(&self) -> Client {
+        self.try_connect().await.unwrap()
+    }
+}
+
+/// The first value of the last row, or the code of the error.
+async fn answer(client: &Client, text: &str) -> String {
+    let shown: String = text.chars().take(200).collect();
+    match client.simple_query(text).await {
+        Ok(messages) => {
+            let mut values = messages.iter().filter_map(|message| match message {
+                SimpleQueryMessage::Row(row) => row.get(0),
+                _ => None,
+            });
+            values.next_back().unwrap_or_default().to_owned()
+        }
+        Err(error) => {
+            let error = error
+                .as_db_error()
+                .unwrap_or_else(|| panic!("{shown}: {error:?}"));
+            assert!(error.hint().is_some(), "{shown}: {error:?}");
+            error.code().code().to_owned()
+        }
+    }
+}
+
+/// Rows of 1 MB each, 4 GB in all.
+const WIDE: &str = "(SELECT g, repeat('x', 1000000 + g) v FROM generate_series(1, 4000) g OFFSET 0) w";
+/// The same as `jsonb`.
+const DOCUMENTS: &str = "(SELECT g, doc || to_jsonb(g) v FROM item, generate_series(1, 60000) g OFFSET 0) w";
+
+const TOO_LARGE: &[&str] = &[
+    "SELECT count(v) FROM (SELECT v FROM DOCUMENTS ORDER BY -g OFFSET 0) x",
+    "SELECT cardinality(array_agg(v)) FROM DOCUMENTS",
+    "SELECT jsonb_array_length(jsonb_agg(doc)) FROM item, generate_series(1, 60000)",
+    "SELECT count(*) FROM (SELECT g FROM generate_series(1, 4000) g ORDER BY repeat('x', 1000000 + g)) x",
+    "SELECT count(DISTINCT v) FROM WIDE",
+    "SELECT count(*) FROM (SELECT v FROM WIDE GROUP BY v) x",
+    "SELECT count(*) FROM (SELECT DISTINCT v FROM WIDE) x",
+    "SELECT count(*) FROM (SELECT v FROM WIDE EXCEPT SELECT 'x') x",
+    "SELECT length(string_agg(v, '')) FROM WIDE",
+    "SELECT cardinality(array_agg(v ORDER BY g)) FROM WIDE",
+    "SELECT count(m) FROM (SELECT max(v) m FROM WIDE GROUP BY g) x",
+    "SELECT count(a.v) FROM generate_series(1, 2) n FULL JOIN (SELECT * FROM WIDE) a ON a.g = n",
+    "SELECT count(l) FROM (SELECT lag(repeat('x', 1000000 + g)) OVER () l FROM generate_series(1, 4000) g) x",
+    "SELECT count(a) FROM (SELECT array_agg(g) OVER (ORDER BY g) a FROM generate_series(1, 20000) g) x",
+    "WITH c AS (SELECT * FROM WIDE) SELECT count(*) FROM c, c d",
+    "WITH RECURSIVE r (v) AS (SELECT 'x' UNION ALL SELECT v || v FROM r) SELECT count(*) FROM r",
+    "SELECT cardinality(ARRAY(SELECT v FROM WIDE))",
+    "SELECT 'x' > ALL (SELECT v FROM WIDE)",
+    "SELECT length(repeat('x', 1000000000))",
+    "SELECT length(lpad('x', 1000000000))",
+    "SELECT length(format('%1000000000s', 'x'))",
+    "SELECT length(replace(repeat('x', 30000), 'x', repeat('y', 30000)))",
+    "SELECT length(regexp_replace(repeat('x', 100000), '.+', repeat('\\&', 9000)))",
+    "SELECT cardinality(array_fill(1, ARRAY[20000000]))",
+    "SELECT length(array_fill(repeat('x', 100000), ARRAY[9000])::text)",
+    "SELECT length(array_to_string(array_fill(1, ARRAY[1000]), repeat('x', 1000000)))",
+    "SELECT cardinality(string_to_array(repeat('x', 8000000), NULL))",
+    "SELECT jsonb_array_length(('[' || repeat('1,', 5000000) || '1]')::jsonb)",
+    "SELECT length(array_fill('x'::text, ARRAY[1000])::char(10000000)[]::text)",
+    "INSERT INTO sink SELECT * FROM WIDE",
+    "INSERT INTO sink SELECT g, (SELECT repeat('x', 5000000)) FROM generate_series(1, 1000) g",
+    "UPDATE sink SET v = repeat('x', 5000000 + g)",
+    "CREATE TABLE copied AS SELECT * FROM WIDE",
+    "DECLARE held CURSOR WITH HOLD FOR SELECT * FROM WIDE",
+    "DECLARE lazy CURSOR FOR SELECT * FROM WIDE; FETCH ALL lazy",
+];
+
+fn expanded(text: &str) -> String {
+    text.replace("WIDE", WIDE).replace("DOCUMENTS", DOCUMENTS)
+}
+
+#[tokio::test]
+async fn statements_that_need_too_much_are_refused() {
+    let server = Capped::start(768).await;
+    let client = server.connect().await;
+    let setup = "CREATE TABLE item AS SELECT jsonb_agg(jsonb_build_object('size', g, 'sku', 'a-' || g)) doc
+        FROM generate_series(1, 300) g;
+        CREATE TABLE sink AS SELECT g, '' v FROM generate_series(1, 1000) g";
+    assert_eq!(answer(&client, setup).await, "");
+    // With most of the budget in use, the statements reach its end sooner.
+    let other = server.connect().await;
+    let keep = expanded("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM WIDE LIMIT 155");
+    assert_eq!(answer(&other, &keep).await, "");
+    let generated = [
+        format!("SELECT {}v FROM repeat('x', 5000000) v", "v, ".repeat(500)),
+        format!(
+            "SELECT length(concat({}v)) FROM repeat('x', 5000000) v",
+            "v, ".repeat(98)
+        ),
+        format!("SELECT {}1", "repeat('x', 5000000), ".repeat(500)),
+        format!("SELECT length({}'\"'{}::text)", "ROW(".repeat(33), ")".repeat(33)),
+        format!("SELECT length('{}')", "x".repeat(60 << 20)),
+    ];
+    for text in TOO_LARGE.iter().map(|text| expanded(text)).chain(generated) {
+        assert_eq!(answer(&client, &text).await, "53200", "{text:.200}");
+    }
+    assert_eq!(answer(&other, "CLOSE c").await, "");
+    // All their memory is free again, and rows that are not kept need none.
+    let answered = [
+        (
+            "SELECT count(v) FROM (SELECT v FROM WIDE WHERE g <= 100 ORDER BY -g OFFSET 0) x",
+            "100",
+        ),
+        ("SELECT count(v) FROM WIDE", "4000"),
+        (
+            "DECLARE lazy CURSOR FOR SELECT g, v FROM WIDE; MOVE 20 lazy; FETCH lazy",
+            "21",
+        ),
+        (
+            "SELECT count(a) FROM (SELECT a FROM array_fill(1, ARRAY[20000]) a, unnest(a) n ORDER BY n OFFSET 0) x",
+            "20000",
+        ),
+    ];
+    for (text, expected) in answered {
+        assert_eq!(answer(&client, &expanded(text)).await, expected, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn sessions_together_stay_within_the_memory_of_the_process() {
+    let server = Capped::start(768).await;
+    let other = server.connect().await;
+    let keep = expanded("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM WIDE LIMIT 60");
+    let mut sessions = JoinSet::new();
+    for _ in 0..24 {
+        let (client, keep) = (server.connect().await, keep.clone());
+        sessions.spawn(async move { (answer(&client, &keep).await, client) });
+    }
+    let sessions = sessions.join_all().await;
+    assert!(
+        sessions
+            .iter()
+            .all(|(answer, _)| ["", "53200"].contains(&answer.as_str()))
+    );
+    // One after another, until the budget is used up.
+    let mut refused = Vec::new();
+    for (_, client) in sessions.iter().filter(|(answer, _)| !answer.is_empty()) {
+        if answer(client, &keep).await == "53200" {
+            refused.push(client);
+        }
+    }
+    assert!((15..24).contains(&refused.len()), "{}", refused.len());
+    let small = "CREATE TABLE t (a int); INSERT INTO t VALUES (2), (1); SELECT a FROM t ORDER BY a";
+    assert_eq!(answer(&other, small).await, "2");
+    // As the hint says.
+    for (_, client) in &sessions {
+        assert_eq!(answer(client, "CLOSE ALL").await, "");
+    }
+    assert_eq!(answer(refused[0], &keep).await, "");
+}
+
+#[tokio::test]
+async fn nested_expressions_do_not_overflow_the_stack() {
+    let server = Capped::start(768).await;
+    let client = server.connect().await;
+    for (open, close) in [
+        ("abs(", ")"),
+        ("ROW(", ")"),
+        ("CASE WHEN true THEN ", " END"),
+        ("(1 + ", ")"),
+    ] {
+        for depth in [35, 55, 110] {
+            let text = format!("SELECT {}1{} IS NULL", open.repeat(depth), close.repeat(depth));
+            let found = answer(&client, &text).await;
+            assert!(
+                found == "f" || depth > 35 && found == "54001",
+                "{open} {depth}: {found}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_report_with_many_groups_is_answered() {
+    let server = Capped::start(3_072).await;
+    let report = "SELECT count(s) FROM
+        (SELECT g, count(*), sum(g) s FROM generate_series(1, 1200000) g GROUP BY g) x";
+    assert_eq!(answer(&server.connect().await, report).await, "1200000");
+}

@@ -1,0 +1,344 @@
+//! Limits the memory of SQL, for each statement and for the process, so that no client can take
+//! that of the others.
+//!
+//! ```text
+//! Budget         of the process
+//! ├─ Memory      of a statement, or of what a session keeps between statements
+//! │  └─ Held     by an operator, a cursor or a prepared statement, until it is dropped
+//! └─ Scratch     while one function computes a large value
+//! ```
+//!
+//! Whatever keeps rows counts them, by the functions of `size`. Rows on their way between operators
+//! travel in batches of limited size, which their producer counts. Memory is counted before it is
+//! allocated where a small input can lead to a large result, and otherwise right afterwards.
+
+pub(crate) mod size;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::error::state;
+use crate::{Datum, SqlError, SqlResult};
+
+/// Statements up to this size may use the last part of the budget, so that they go on when large
+/// ones have taken the rest.
+const SMALL: usize = 1 << 20;
+/// One in so many bytes is that last part.
+const RESERVED_PART: usize = 8;
+/// Smaller values are not worth counting while they are computed.
+const LARGE_VALUE: usize = 64 << 10;
+/// Smaller values are counted for each of their owners.
+const SHARED_VALUE: usize = 256;
+
+/// The memory that all sessions of a process may use together.
+#[derive(Debug)]
+pub struct Budget {
+    limit: usize,
+    used: AtomicUsize,
+}
+
+impl Default for Budget {
+    /// No limit.
+    fn default() -> Self {
+        Self::new(usize::MAX / 2)
+    }
+}
+
+impl Budget {
+    /// At most this many bytes.
+    pub fn new(limit: usize) -> Self {
+        Self {
+            limit,
+            used: AtomicUsize::new(0),
+        }
+    }
+
+    /// The most that one statement should get of it.
+    pub fn statement_limit(&self) -> usize {
+        self.limit / 4 * 3
+    }
+
+    /// How many bytes are in use.
+    pub fn used(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+
+    /// Counts bytes for an owner that has `total` with them.
+    fn take(&self, bytes: usize, total: usize) -> SqlResult<()> {
+        let limit = match total <= SMALL {
+            true => self.limit,
+            false => self.limit - self.limit / RESERVED_PART,
+        };
+        if add_within(&self.used, bytes, limit).is_some() {
+            return Ok(());
+        }
+        let what = format!(
+            "out of memory: the {} MiB that this server has for SQL are in use",
+            self.limit >> 20
+        );
+        Err(SqlError::new(state::OUT_OF_MEMORY, what).hint(
+            "Run the statement again when others have ended, close cursors and prepared statements, \
+             or give the server more memory.",
+        ))
+    }
+
+    /// Counts memory that a session uses outside of the engine, such as that of a long message.
+    pub fn reserve(self: &Arc<Self>, bytes: usize) -> SqlResult<Held> {
+        let mut held = Memory::within(self.clone(), self.statement_limit()).hold();
+        held.set(bytes).map(|()| held)
+    }
+
+    /// Fails if only the part for small statements is left.
+    pub(crate) fn check_room(&self) -> SqlResult<()> {
+        self.take(0, usize::MAX)
+    }
+
+    pub(crate) fn scratch(&self) -> Scratch<'_> {
+        Scratch {
+            budget: self,
+            bytes: 0,
+            taken: 0,
+        }
+    }
+}
+
+/// Adds to a counter unless it would exceed a limit. Returns the sum.
+fn add_within(counter: &AtomicUsize, bytes: usize, limit: usize) -> Option<usize> {
+    let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= limit);
+    counter
+        .fetch_update(Relaxed, Relaxed, add)
+        .ok()
+        .map(|before| before + bytes)
+}
+
+fn too_large(limit: usize) -> SqlError {
+    let what = format!("the statement needs more than {} MiB of memory", limit >> 20);
+    SqlError::new(state::OUT_OF_MEMORY, what).hint(
+        "Select fewer rows or smaller values, add an index for the order or the join, or give the \
+         server more memory.",
+    )
+}
+
+/// The memory that a statement may use.
+#[derive(Debug)]
+pub struct Memory {
+    account: Arc<Account>,
+    /// For the rows of each WITH query.
+    ctes: Mutex<HashMap<usize, Held>>,
+}
+
+#[derive(Debug)]
+struct Account {
+    used: AtomicUsize,
+    limit: usize,
+    budget: Arc<Budget>,
+}
+
+impl Memory {
+    /// At most this many bytes.
+    pub fn new(limit: usize) -> Self {
+        Self::within(Arc::default(), limit)
+    }
+
+    /// At most this many bytes, as far as a budget has them.
+    pub fn within(budget: Arc<Budget>, limit: usize) -> Self {
+        let used = AtomicUsize::new(0);
+        Self {
+            account: Arc::new(Account { used, limit, budget }),
+            ctes: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn hold(&self) -> Held {
+        Held {
+            account: self.account.clone(),
+            bytes: 0,
+            taken: 0,
+            shared: HashSet::new(),
+        }
+    }
+
+    /// Keeps the memory of a WITH query until the query runs again, or the statement ends.
+    pub(crate) fn keep_cte(&self, id: usize, held: Held) {
+        self.ctes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(id, held);
+    }
+}
+
+/// Memory that is in use until this is dropped.
+#[derive(Debug)]
+pub struct Held {
+    account: Arc<Account>,
+    /// Invariant: `bytes <= taken`, which the account and the budget have counted.
+    bytes: usize,
+    taken: usize,
+    /// The addresses of the counted values that have several owners. A join or `unnest` repeats one
+    /// large value in many rows.
+    shared: HashSet<usize>,
+}
+
+impl Held {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn add(&mut self, bytes: usize) -> SqlResult<()> {
+        self.set(self.bytes.saturating_add(bytes))
+    }
+
+    pub(crate) fn release(&mut self, bytes: usize) {
+        self.shrink(self.bytes.saturating_sub(bytes));
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.shared.clear();
+        self.shrink(0);
+    }
+
+    /// Counts this many bytes instead. If that fails, nothing changes.
+    #[inline]
+    pub(crate) fn set(&mut self, bytes: usize) -> SqlResult<()> {
+        if bytes < self.bytes {
+            self.shrink(bytes);
+        } else if bytes > self.taken {
+            // A little more, so that the shared counters are not touched for every row.
+            let more = (bytes - self.taken).saturating_add((bytes / 32).min(SMALL));
+            let Account { used, limit, budget } = &*self.account;
+            let total = add_within(used, more, *limit).ok_or_else(|| too_large(*limit))?;
+            if let Err(error) = budget.take(more, total) {
+                used.fetch_sub(more, Relaxed);
+                return Err(error);
+            }
+            self.taken += more;
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+
+    fn shrink(&mut self, bytes: usize) {
+        let spare = self.taken - bytes;
+        if spare > 0 {
+            self.account.used.fetch_sub(spare, Relaxed);
+            self.account.budget.used.fetch_sub(spare, Relaxed);
+        }
+        (self.bytes, self.taken) = (bytes, bytes);
+    }
+
+    /// Counts a row that is kept, with `slot` bytes for its place in a list or a hash table.
+    pub(crate) fn add_row(&mut self, row: &Vec<Datum>, slot: usize) -> SqlResult<()> {
+        let values = row.iter().map(|value| self.uncounted(value));
+        let bytes = values.fold(slot + size::buffer(row), usize::saturating_add);
+        self.add(bytes)
+    }
+
+    /// Counts the rows of a list.
+    pub(crate) fn add_rows(&mut self, rows: &[Vec<Datum>]) -> SqlResult<()> {
+        rows.iter()
+            .try_for_each(|row| self.add_row(row, size::slot::<Vec<Datum>>()))
+    }
+
+    /// Counts a value of a list.
+    pub(crate) fn add_value(&mut self, value: &Datum) -> SqlResult<()> {
+        let bytes = self.uncounted(value);
+        self.add(bytes.saturating_add(size::slot::<Datum>()))
+    }
+
+    fn uncounted(&mut self, value: &Datum) -> usize {
+        let Some(address) = size::shared_address(value) else {
+            return size::heap(value);
+        };
+        if self.shared.contains(&address) {
+            return 0;
+        }
+        let bytes = size::heap(value);
+        if bytes >= SHARED_VALUE {
+            self.shared.insert(address);
+        }
+        bytes
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.shrink(0);
+    }
+}
+
+/// The memory of arguments and intermediate results, while an expression is evaluated.
+pub(crate) struct Scratch<'a> {
+    budget: &'a Budget,
+    bytes: usize,
+    taken: usize,
+}
+
+impl Scratch<'_> {
+    #[inline]
+    pub(crate) fn add(&mut self, bytes: usize) -> SqlResult<()> {
+        self.at_least(self.bytes.saturating_add(bytes))
+    }
+
+    /// Counts this many bytes, unless it has more already.
+    #[inline]
+    pub(crate) fn at_least(&mut self, bytes: usize) -> SqlResult<()> {
+        self.bytes = self.bytes.max(bytes);
+        match self.bytes > self.taken + LARGE_VALUE {
+            true => self.take(),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn take(&mut self) -> SqlResult<()> {
+        let limit = self.budget.statement_limit();
+        if self.bytes > limit {
+            return Err(too_large(limit));
+        }
+        self.budget.take(self.bytes - self.taken, self.bytes)?;
+        self.taken = self.bytes;
+        Ok(())
+    }
+}
+
+impl Drop for Scratch<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.taken > 0 {
+            self.budget.used.fetch_sub(self.taken, Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn statements_share_the_budget_and_small_ones_go_on() {
+        let budget = Arc::new(Budget::new(80 * MIB));
+        let statement = || Memory::within(budget.clone(), budget.statement_limit()).hold();
+        let (mut first, mut second) = (statement(), statement());
+        assert!(first.add(61 * MIB).unwrap_err().message.contains("statement"));
+        first.add(50 * MIB).unwrap();
+        while second.add(1_000).is_ok() {}
+        assert!(second.bytes() < 20 * MIB);
+        assert!(budget.scratch().add(2 * MIB).is_err());
+        statement().add(MIB / 2).unwrap();
+        drop(first);
+        second.add(30 * MIB).unwrap();
+        drop(second);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_value_in_many_rows_counts_once() {
+        let value = Datum::text("x".repeat(MIB));
+        let mut held = Memory::new(2 * MIB).hold();
+        held.add_rows(&vec![vec![value]; 1_000]).unwrap();
+        assert!(held.bytes() > MIB);
+    }
+}

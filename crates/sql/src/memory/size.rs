@@ -1,0 +1,342 @@
+//! The memory of values: what they have allocated, and what converting them allocates.
+
+use std::sync::Arc;
+
+use bigdecimal::BigDecimal;
+
+use crate::value::{Json, Numeric};
+use crate::{Datum, Oid};
+
+/// The two counters of an `Arc`.
+const COUNTERS: usize = 2 * size_of::<usize>();
+/// Parts of a value may be shared, so a walk through all of them could take for ever. It ends at
+/// this size, and the value counts as larger than any budget.
+const MAX_WALKED: usize = u32::MAX as usize / 4 * 3;
+const TOO_LARGE: usize = usize::MAX / 64;
+/// A result is built in a buffer that grows by doubling, and is then copied.
+pub(crate) const COPIES: usize = 3;
+/// What one element takes when the text of an array or of JSON is parsed.
+const PARSED_ELEMENT: usize = 2 * size_of::<Json>() + 32;
+
+/// What the allocator takes for a request: it rounds up to classes of sizes.
+#[inline]
+pub(crate) fn allocated(bytes: usize) -> usize {
+    match bytes {
+        0..=128 => bytes.next_multiple_of(16),
+        _ => bytes + bytes / 8,
+    }
+}
+
+/// The memory for one element of a list or hash table, which grows by doubling.
+pub(crate) const fn slot<T>() -> usize {
+    2 * size_of::<T>()
+}
+
+/// The memory of a list without what its elements own.
+#[inline]
+pub(crate) fn buffer<T>(list: &Vec<T>) -> usize {
+    allocated(list.capacity() * size_of::<T>())
+}
+
+/// The address of a value's memory, if it has other owners and is worth looking up.
+#[inline]
+pub(crate) fn shared_address(value: &Datum) -> Option<usize> {
+    fn shared<T: ?Sized>(value: &Arc<T>) -> Option<usize> {
+        (Arc::strong_count(value) > 1).then(|| Arc::as_ptr(value).cast::<u8>().addr())
+    }
+    match value {
+        Datum::Text(text) | Datum::Json(text) if text.len() >= super::SHARED_VALUE => shared(text),
+        Datum::Bytea(bytes) if bytes.len() >= super::SHARED_VALUE && !bytes.is_unique() => {
+            Some(bytes.as_ptr().addr())
+        }
+        Datum::Jsonb(json) => shared(json),
+        Datum::Array(array) => shared(array),
+        Datum::Record(fields) => shared(fields),
+        _ => None,
+    }
+}
+
+/// What a value has allocated. Parts that occur several times in it count each time.
+#[inline]
+pub(crate) fn heap(value: &Datum) -> usize {
+    match value {
+        Datum::Text(text) | Datum::Json(text) => text_heap(text),
+        Datum::Bytea(bytes) => allocated(bytes.len()),
+        Datum::Numeric(number) => numeric(number),
+        Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) => Walk::of(value, None),
+        _ => 0,
+    }
+}
+
+/// The same, but nothing for a value that has another owner, which has counted it.
+#[inline]
+pub(crate) fn owned(value: &Datum) -> usize {
+    match shared_address(value) {
+        Some(_) => 0,
+        None => heap(value),
+    }
+}
+
+/// The memory that is freed with a row.
+pub(crate) fn owned_row(row: &Vec<Datum>) -> usize {
+    row.iter().map(owned).fold(buffer(row), usize::saturating_add)
+}
+
+/// About the most that a value takes as text, as bytes or as a copy. `quotings`: how often it is
+/// quoted.
+#[inline]
+pub(crate) fn written(value: &Datum, quotings: u32) -> usize {
+    match value {
+        Datum::Text(text) | Datum::Json(text) if quotings == 0 => text.len(),
+        Datum::Text(_)
+        | Datum::Json(_)
+        | Datum::Bytea(_)
+        | Datum::Numeric(_)
+        | Datum::Jsonb(_)
+        | Datum::Array(_)
+        | Datum::Record(_) => Walk::of(value, Some(quotings)),
+        _ => size_of::<Datum>(),
+    }
+}
+
+/// The same for a row that is sent or stored.
+pub(crate) fn written_row(row: &[Datum]) -> usize {
+    row.iter()
+        .map(|value| written(value, 0))
+        .fold(0, usize::saturating_add)
+}
+
+/// What a function with a result of this type may allocate for an argument. Functions whose results
+/// can be much larger than their arguments, such as `repeat`, count more themselves.
+#[inline]
+pub(crate) fn work(name: &str, argument: &Datum, result: Oid) -> usize {
+    match argument {
+        Datum::Text(_)
+        | Datum::Json(_)
+        | Datum::Bytea(_)
+        | Datum::Numeric(_)
+        | Datum::Jsonb(_)
+        | Datum::Array(_)
+        | Datum::Record(_) => work_of_long(name, argument, result),
+        _ => 0,
+    }
+}
+
+fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
+    let is_scalar = matches!(result, Oid::BOOL | Oid::INT4 | Oid::INT8 | Oid::FLOAT8);
+    let is_json = matches!(result, Oid::JSON | Oid::JSONB);
+    let bytes = match argument {
+        // Too short to matter, whatever is made of it.
+        Datum::Text(text) | Datum::Json(text) if text.len() < 1 << 10 => return text.len(),
+        Datum::Json(text) => return parsed(text),
+        Datum::Text(text) if is_json || result.element().is_some() => {
+            parsed(text).max(written(argument, 1)) / 2
+        }
+        Datum::Text(text) if is_scalar => return text.len(),
+        _ if is_scalar => return 0,
+        // They copy a part. To walk through a large document for each of them would be slow.
+        Datum::Jsonb(_) if is_lookup(name) => return 0,
+        _ => written(argument, u32::from(is_json)),
+    };
+    bytes.saturating_mul(COPIES)
+}
+
+/// What a set-returning function may keep of an argument while it returns its rows.
+pub(crate) fn rows_of(name: &str, argument: &Datum) -> usize {
+    match argument {
+        Datum::Json(text) => parsed(text),
+        Datum::Jsonb(_) => written(argument, 0).saturating_mul(2),
+        // At most a row for each character, but mostly one for each word.
+        Datum::Text(text) if name.ends_with("_to_table") => {
+            let words = text.bytes().filter(|byte| !byte.is_ascii_alphanumeric()).count();
+            words.saturating_mul(PARSED_ELEMENT).saturating_add(text.len())
+        }
+        Datum::Text(text) => text.len(),
+        _ => 0,
+    }
+}
+
+fn is_lookup(name: &str) -> bool {
+    matches!(
+        name,
+        "->" | "->>" | "#>" | "#>>" | "jsonb_typeof" | "jsonb_extract_path" | "jsonb_extract_path_text"
+    )
+}
+
+/// What a text takes if it is parsed as JSON or as an array.
+fn parsed(text: &str) -> usize {
+    let elements = text
+        .bytes()
+        .filter(|byte| matches!(byte, b',' | b'[' | b'{'))
+        .count();
+    elements
+        .saturating_mul(PARSED_ELEMENT)
+        .saturating_add(2 * text.len())
+}
+
+#[inline]
+fn text_heap(text: &str) -> usize {
+    allocated(COUNTERS + text.len())
+}
+
+/// What a number has allocated.
+pub(crate) fn numeric(number: &Numeric) -> usize {
+    match number {
+        Numeric::Finite(number) => number_heap(number),
+        _ => 0,
+    }
+}
+
+fn number_heap(number: &BigDecimal) -> usize {
+    let bits = number.as_bigint_and_scale().0.bits();
+    allocated(usize::try_from(bits / 8).unwrap_or(MAX_WALKED) + 8)
+}
+
+/// Adds up the parts of a value.
+struct Walk {
+    bytes: usize,
+    /// Whether it also counts what the text of the value is longer than the value.
+    is_written: bool,
+}
+
+impl Walk {
+    fn of(value: &Datum, quotings: Option<u32>) -> usize {
+        let mut walk = Self {
+            bytes: 0,
+            is_written: quotings.is_some(),
+        };
+        walk.value(value, quotings.unwrap_or(0));
+        if walk.bytes > MAX_WALKED {
+            TOO_LARGE
+        } else {
+            walk.bytes
+        }
+    }
+
+    fn add(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+
+    /// Each quoting doubles the quotes and backslashes within.
+    fn add_quotes(&mut self, count: usize, quotings: u32) {
+        if self.is_written {
+            self.add(count.saturating_mul(2_usize.saturating_pow(quotings)));
+        }
+    }
+
+    fn text(&mut self, text: &str, quotings: u32) {
+        self.add(text_heap(text));
+        if self.is_written && quotings > 0 {
+            let escapes = text.bytes().map(|byte| match byte {
+                b'"' | b'\\' | b'\n' => 1,
+                ..b' ' => 3,
+                _ => 0,
+            });
+            self.add_quotes(escapes.sum(), quotings);
+        }
+    }
+
+    fn number(&mut self, number: &BigDecimal) {
+        let bytes = number_heap(number);
+        self.add(bytes);
+        if self.is_written {
+            let zeros = number.fractional_digit_count().unsigned_abs();
+            self.add(
+                usize::try_from(zeros)
+                    .unwrap_or(MAX_WALKED)
+                    .saturating_add(2 * bytes),
+            );
+        }
+    }
+
+    fn value(&mut self, value: &Datum, quotings: u32) {
+        match value {
+            Datum::Text(text) | Datum::Json(text) => self.text(text, quotings),
+            Datum::Bytea(bytes) => self.add(allocated(bytes.len()) * (1 + usize::from(self.is_written))),
+            Datum::Numeric(Numeric::Finite(number)) => self.number(number),
+            Datum::Jsonb(json) => {
+                self.add(allocated(COUNTERS + size_of::<Json>()));
+                self.json(json, quotings + 1, 0);
+            }
+            Datum::Array(array) => {
+                self.add(
+                    allocated(COUNTERS + size_of_val(&**array))
+                        + buffer(&array.dimensions)
+                        + buffer(&array.values),
+                );
+                self.values(&array.values, quotings);
+            }
+            Datum::Record(fields) => {
+                self.add(allocated(COUNTERS + size_of_val(&**fields)));
+                self.values(fields, quotings);
+            }
+            _ => {}
+        }
+    }
+
+    fn values(&mut self, values: &[Datum], quotings: u32) {
+        self.add_quotes(2 * values.len(), quotings);
+        for value in values {
+            if self.bytes > MAX_WALKED {
+                return;
+            }
+            self.value(value, quotings + 1);
+        }
+    }
+
+    fn json(&mut self, json: &Json, quotings: u32, depth: usize) {
+        if self.is_written {
+            // `jsonb_pretty` indents.
+            self.add(4 * depth);
+            self.add_quotes(2, quotings);
+        }
+        match json {
+            Json::Null | Json::Bool(_) => {}
+            Json::Number(number) => self.number(number),
+            Json::String(text) => self.text(text, quotings),
+            Json::Array(values) => {
+                self.add(buffer(values));
+                values
+                    .iter()
+                    .for_each(|value| self.json(value, quotings, depth + 1));
+            }
+            Json::Object(pairs) => {
+                self.add(buffer(pairs));
+                for (key, value) in pairs {
+                    self.text(key, quotings);
+                    self.json(value, quotings, depth + 1);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Context;
+    use crate::types::text;
+
+    #[test]
+    fn no_text_is_longer_than_was_counted() {
+        let context = Context::default();
+        let parse = |shown: &str, ty: Oid| text::parse(shown, ty.into(), &context).unwrap();
+        let values = [
+            parse("1e5000", Oid::NUMERIC),
+            parse(
+                &format!("[{}1e900]", r#"{"a\"": "\u0001"}, "#.repeat(100)),
+                Oid::JSONB,
+            ),
+            parse(&"ab".repeat(500), Oid::BYTEA),
+            Datum::text("\"\\".repeat(500)),
+        ];
+        for mut value in values {
+            for depth in 0..10 {
+                let mut shown = String::new();
+                text::write(&value, value.type_of().into(), &context, &mut shown);
+                assert!(shown.len() <= written(&value, 0), "{depth}: {}", &shown[..50]);
+                value = Datum::Record([value].into());
+            }
+        }
+    }
+}

@@ -214,3 +214,26 @@ async fn pg_roles_lists_every_owner_as_pg_dump_requires() {
     let bob = cluster.connect(1, "bob").await;
     expect(&[(&bob, owners, "admin dan (removed) pg_database_owner")]).await;
 }
+
+#[tokio::test]
+async fn two_removed_holders_of_a_name_leave_different_owners() {
+    let cluster = Secured::open(&["dan", "eve"]).await;
+    expect(&[(&cluster.connect(0, "dan").await, "CREATE TABLE pay (n int)", "")]).await;
+    replace_user(&cluster, "dan");
+    let admin = cluster.connect(0, "admin").await;
+    let dan = cluster.connect(0, "dan").await;
+    let views = "CREATE VIEW leak AS SELECT * FROM pay; CREATE TABLE own (n int);
+        CREATE VIEW fine AS SELECT * FROM own; GRANT SELECT ON leak, fine TO eve";
+    expect(&[
+        (&admin, "GRANT CREATE ON SCHEMA public TO dan", ""),
+        (&dan, views, ""),
+    ])
+    .await;
+    replace_user(&cluster, "dan");
+    let eve = cluster.connect(0, "eve").await;
+    expect(&[
+        (&eve, "SELECT count(*) FROM leak", "42501"),
+        (&eve, "SELECT count(*) FROM fine", "0"),
+    ])
+    .await;
+}

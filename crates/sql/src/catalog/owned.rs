@@ -1,7 +1,7 @@
 //! What an object or a database has to do with a role: for DROP OWNED, REASSIGN OWNED, and the
 //! removal of users and roles.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Catalog, Database, Object};
 use crate::privileges::{Acl, DefaultGrant, Protected};
@@ -58,12 +58,13 @@ pub(crate) trait Owned: Clone + PartialEq {
     }
 
     /// Takes it and all privileges away from removed roles. Returns whether it has changed.
-    fn forget(&mut self, removed: &BTreeSet<&str>) -> bool {
-        let named = self.roles().filter_map(|role| removed.get(role).copied());
-        let named: BTreeSet<&str> = named.collect();
-        for role in &named {
+    /// `heirs`: the new owner for each of them.
+    fn forget(&mut self, heirs: &BTreeMap<&str, String>) -> bool {
+        let named = self.roles().filter_map(|role| heirs.get_key_value(role));
+        let named: BTreeSet<(&str, &String)> = named.map(|(role, heir)| (*role, heir)).collect();
+        for (role, heir) in &named {
             if self.protected().owner == *role {
-                self.reassign(format!("{role}{REMOVED_SUFFIX}"));
+                self.reassign((*heir).clone());
             }
             self.revoke_all(role, |_| true);
         }

@@ -13,7 +13,7 @@
 //! the snapshot has applied. Sessions keep it by [`Roles::as_of`], and commits by
 //! [`Removals::check`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures::lock::Mutex;
 
 use crate::catalog::databases::FIRST;
-use crate::catalog::owned::Owned;
+use crate::catalog::owned::{Owned, REMOVED_SUFFIX};
 use crate::catalog::{self, Database, Object, keys};
 use crate::error::state;
 use crate::roles::Roles;
@@ -115,8 +115,13 @@ impl Removals {
         let mut room = BATCH;
         txn.check_at_commit(keys::next_database()).await?;
         let first = Database::named(&*txn, FIRST, false).await?;
+        let mut all = Vec::new();
         for database in first.into_iter().chain(Database::load_all(&*txn).await?) {
-            forget_in(&*txn, database, &names, &mut room).await?;
+            all.push(Stored::read(&*txn, database).await?);
+        }
+        let heirs = heirs(&names, &all, applied);
+        for stored in all {
+            forget_in(&*txn, stored, &heirs, &mut room).await?;
         }
         if room == 0 {
             return txn.commit().await;
@@ -172,32 +177,78 @@ async fn stored_time(txn: &dyn Transaction) -> SqlResult<u64> {
     }
 }
 
+/// The record of a database, and its descriptors with their keys.
+struct Stored {
+    database: Database,
+    objects: Vec<(Bytes, Object)>,
+}
+
+impl Stored {
+    async fn read(txn: &dyn Transaction, database: Database) -> SqlResult<Self> {
+        let number = database.number;
+        // Every change of the schema or of the record writes it, and may have stored a name.
+        txn.check_at_commit(keys::across(0, number, &keys::catalog_version()))
+            .await?;
+        let (start, end) = keys::descriptors();
+        let range = match number {
+            0 => (start, end),
+            _ => keys::outer_range(number, &start, &end),
+        };
+        let mut objects = Vec::new();
+        for (key, value) in read_range(txn, range).await? {
+            objects.push((key, serde_json::from_slice(&value).map_err(damaged)?));
+        }
+        Ok(Self { database, objects })
+    }
+}
+
+/// The owner of what each removed name leaves. Two holders of a name must not share one, or the
+/// views of one would read the tables of the other. So unless the plain name is free and one
+/// transaction does all, it includes `applied`, which stays the same until the last batch.
+fn heirs<'a>(names: &BTreeSet<&'a str>, all: &[Stored], applied: u64) -> BTreeMap<&'a str, String> {
+    let objects = || {
+        all.iter()
+            .flat_map(|stored| &stored.objects)
+            .map(|(_, object)| object)
+    };
+    let is_used = |name: &str| {
+        objects().any(|object| object.names(name)) || all.iter().any(|stored| stored.database.names(name))
+    };
+    let affected = objects().filter(|object| object.roles().any(|role| names.contains(role)));
+    let is_one_batch = affected.count() < BATCH;
+    let heir = |name: &str| {
+        let plain = format!("{name}{REMOVED_SUFFIX}");
+        let numbered = format!("{name} {applied}{REMOVED_SUFFIX}");
+        match is_one_batch && !is_used(&plain) && !is_used(&numbered) {
+            true => plain,
+            false => numbered,
+        }
+    };
+    names.iter().map(|name| (*name, heir(name))).collect()
+}
+
 /// Removes names from the record and the descriptors of a database. `room`: how many descriptors
 /// may still be written.
 async fn forget_in(
     txn: &dyn Transaction,
-    mut database: Database,
-    names: &BTreeSet<&str>,
+    stored: Stored,
+    heirs: &BTreeMap<&str, String>,
     room: &mut usize,
 ) -> SqlResult<()> {
+    let Stored {
+        mut database,
+        objects,
+    } = stored;
     let (number, before) = (database.number, *room);
     let outer = |key: Bytes| keys::across(0, number, &key);
-    // Every change of the schema or of the record writes it, and may have stored one of the names.
-    txn.check_at_commit(outer(keys::catalog_version())).await?;
-    let (start, end) = keys::descriptors();
-    let range = match number {
-        0 => (start, end),
-        _ => keys::outer_range(number, &start, &end),
-    };
-    for (key, value) in read_range(txn, range).await? {
-        let mut object: Object = serde_json::from_slice(&value).map_err(damaged)?;
-        if *room > 0 && object.forget(names) {
+    for (key, mut object) in objects {
+        if *room > 0 && object.forget(heirs) {
             *room -= 1;
             txn.put(key, serde_json::to_vec(&object).map_err(damaged)?.into())
                 .await?;
         }
     }
-    if database.forget(names) {
+    if database.forget(heirs) {
         database.store(txn, 0).await?;
     } else if *room < before {
         catalog::touch_at(txn, 0, outer(keys::catalog_version()), outer(keys::next_oid())).await?;

@@ -73,11 +73,16 @@ async fn each_refusal_has_one_line() {
     expect(&[
         (&admin, objects, ""),
         (&admin, "create database other", ""),
-        (&bob, "create table own (n int)", ""),
+        (
+            &bob,
+            "create table own (n int primary key, up int references own)",
+            "",
+        ),
     ])
     .await;
     cluster.take_audit().await;
     for statement in [
+        "alter table own disable trigger all",
         "insert into t (s) values ('secret')",
         "select * from s.t",
         "select nextval('t_id_seq')",

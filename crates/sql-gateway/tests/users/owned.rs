@@ -74,3 +74,20 @@ async fn reassign_owned_moves_objects_and_leaves_privileges() {
     ])
     .await;
 }
+
+/// Here Meridian differs from PostgreSQL.
+#[tokio::test]
+async fn reassign_owned_leaves_temporary_tables_and_needs_a_superuser_for_databases() {
+    let cluster = Secured::open(&["dan", "bob"]).await;
+    cluster.change(AccessChange::AddRole("team".to_owned()));
+    cluster.change(add_member("dan", "team"));
+    let (admin, dan) = (cluster.connect(0, "admin").await, cluster.connect(0, "dan").await);
+    expect(&[
+        (&admin, "CREATE DATABASE own OWNER dan", ""),
+        (&dan, "CREATE TEMP TABLE t (id serial)", ""),
+        (&dan, "REASSIGN OWNED BY dan TO team", "42501"),
+        (&admin, "REASSIGN OWNED BY dan TO bob", ""),
+        (&dan, "INSERT INTO t DEFAULT VALUES; SELECT id FROM t", "1"),
+    ])
+    .await;
+}

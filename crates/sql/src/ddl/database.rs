@@ -36,6 +36,15 @@ impl Ddl<'_> {
         Ok(())
     }
 
+    /// Only superusers give a database another owner.
+    pub(super) fn check_database_owner(&self, old: &str, new: &str) -> SqlResult<()> {
+        if old == new || self.context.roles.is_superuser(&self.context.user) {
+            return Ok(());
+        }
+        let what = "permission denied to change owner of database".to_owned();
+        Err(refusal(self.context, what).hint("Administrators of the cluster may do that."))
+    }
+
     pub(super) async fn alter_database(
         &mut self,
         name: &str,
@@ -44,10 +53,7 @@ impl Ddl<'_> {
         let mut database = self.owned_database(name).await?;
         let owner = database.owner.clone();
         apply_options(&mut database, options, self.context)?;
-        if database.owner != owner && !self.context.roles.is_superuser(&self.context.user) {
-            let what = "permission denied to change owner of database".to_owned();
-            return Err(refusal(self.context, what).hint("Administrators of the cluster may do that."));
-        }
+        self.check_database_owner(&owner, &database.owner)?;
         if options.allows_connections == Some(false) && database.number == self.catalog.database.number {
             let what = "cannot disallow connections for current database";
             return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));

@@ -46,13 +46,20 @@ impl Ddl<'_> {
                 Some(heir)
             }
         };
+        // A session would lose the use of its temporary schema.
+        let is_temporary = |oid| heir.is_some() && self.catalog.is_temporary_schema(oid);
         let objects = self.catalog.objects();
+        let objects = objects.filter(|object| match &***object {
+            Object::Schema(schema) => !is_temporary(schema.oid),
+            other => !is_temporary(other.schema()),
+        });
         let changed = objects.filter_map(|object| self.given_up(&**object, &roles, heir.as_deref()));
         for object in changed.collect::<Vec<_>>() {
             self.put(object);
         }
         for database in &databases {
             if let Some(changed) = self.given_up(database, &roles, heir.as_deref()) {
+                self.check_database_owner(&database.owner, &changed.owner)?;
                 // The commit fails if others change the record meanwhile.
                 self.database(&changed.name).await?;
                 self.put_database(changed).await?;

@@ -9,6 +9,7 @@ use super::Ddl;
 use crate::bind::ident;
 use crate::catalog::Table;
 use crate::error::state;
+use crate::privileges::refusal;
 use crate::{SqlError, SqlResult};
 
 impl Ddl<'_> {
@@ -30,7 +31,7 @@ impl Ddl<'_> {
                 "permission denied: the triggers of \"{}\" are system triggers",
                 key.name
             );
-            return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
+            return Err(refusal(self.context, what)
                 .hint("Administrators of the cluster may switch off foreign keys."));
         }
         let disabled = keys.iter().filter(|_| !is_enabled).map(|key| key.oid);

@@ -100,7 +100,7 @@ pub struct Binder<'a> {
     pub uses: Vec<Oid>,
     /// Whether a function was bound that is not immutable.
     pub(crate) calls_mutable: bool,
-    /// If the query of a view is bound, the user whose privileges it needs.
+    /// If the query of a view or a default is bound, the user whose privileges it needs.
     view_owner: Option<String>,
     checks: Checks,
     /// What the names mean, if that is remembered.

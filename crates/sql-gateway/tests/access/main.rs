@@ -19,6 +19,7 @@
 mod cluster;
 mod scenarios;
 mod session;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::path::Path;

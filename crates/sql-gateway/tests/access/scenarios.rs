@@ -210,3 +210,20 @@ async fn privileges_that_earlier_versions_have_stored_hold() {
     );
     assert_eq!(owner.run("create schema c").await, "42501");
 }
+
+#[tokio::test]
+async fn a_transaction_that_lets_a_sequence_cycle_repeats_no_value_of_others() {
+    let cluster = Cluster::new();
+    let node = cluster.node().await;
+    let (a, b) = (open(&node, "admin").await, open(&node, "admin").await);
+    let next = "select nextval('s')";
+    assert_eq!(a.run("create sequence s maxvalue 5").await, "ok");
+    assert_eq!(a.run(next).await, "[1]");
+    assert_eq!(a.run("begin; alter sequence s cycle").await, "ok");
+    assert_eq!(a.run(next).await, "[2]");
+    assert_eq!(b.run(next).await, "[3]");
+    assert_eq!(b.run(next).await, "[4]");
+    assert_eq!(a.run("commit").await, "ok");
+    assert_eq!(b.run(next).await, "[5]");
+    assert_eq!(b.run(next).await, "[1]");
+}

@@ -93,7 +93,7 @@ impl Binder<'_> {
                 }
                 let value = match (bound.next(), given.get(at)) {
                     (Some(value), _) => self.value_for(value, column)?,
-                    (None, Some(expr)) if is_default(expr) => self.default(column, clause)?,
+                    (None, Some(expr)) if is_default(expr) => self.default(table, column, clause)?,
                     (None, Some(expr)) => {
                         if column.generated.is_some() || column.identity == Some(Identity::Always) {
                             let what = format!("column \"{}\" can only be updated to DEFAULT", column.name);

@@ -202,7 +202,7 @@ impl Binder<'_> {
                         let value = self.expr(expr, &Scope::default(), &mut clause)?;
                         self.value_for(value, column)?
                     }
-                    _ => self.default(column, &mut clause)?,
+                    _ => self.default(table, column, &mut clause)?,
                 });
             }
             let input = clause.apply(Plan::one_row(), &mut 0, &mut exprs);
@@ -251,7 +251,7 @@ impl Binder<'_> {
         for (place, column) in table.columns.iter().enumerate() {
             exprs.push(match given.iter().position(|found| *found == place) {
                 Some(at) => Expr::column(at, column.ty),
-                None => self.default(column, &mut clause)?,
+                None => self.default(table, column, &mut clause)?,
             });
         }
         let mut width = input.width();

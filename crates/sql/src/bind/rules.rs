@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::from::table_scope;
 use super::{Binder, Clause, Scope};
-use crate::catalog::{Catalog, Column, Index, PUBLIC, Table};
+use crate::catalog::{Catalog, Column, Index, Object, PUBLIC, Table};
 use crate::execute::NEXT_IDENTITY;
-use crate::expr::Expr;
+use crate::expr::{Expr, Kind};
 use crate::plan::{SubqueryKind, TableRules};
 use crate::types::cast::CastContext;
-use crate::{Context, SqlError, SqlResult};
+use crate::{Context, Datum, SqlError, SqlResult};
 
 /// The expressions that belong to a table.
 pub fn rules(catalog: &Catalog, context: &Arc<Context>, table: &Table) -> SqlResult<TableRules> {
@@ -21,7 +21,7 @@ pub fn rules(catalog: &Catalog, context: &Arc<Context>, table: &Table) -> SqlRes
 pub fn constant_default(catalog: &Catalog, context: &Arc<Context>, column: &Column) -> SqlResult<Expr> {
     let mut binder = Binder::new(catalog, context, &[PUBLIC], "", Vec::new());
     let mut clause = Clause::plain("DEFAULT");
-    let value = binder.default(column, &mut clause)?;
+    let value = binder.default_value(column, &mut clause)?;
     match clause.subqueries.is_empty() {
         true => Ok(value),
         false => Err(SqlError::unsupported("a sequence as the default of this column")),
@@ -113,19 +113,33 @@ impl Binder<'_> {
     }
 
     /// The value of a column for rows that do not give one.
-    pub(crate) fn default(&mut self, column: &Column, clause: &mut Clause) -> SqlResult<Expr> {
+    pub(crate) fn default(&mut self, table: &Table, column: &Column, clause: &mut Clause) -> SqlResult<Expr> {
+        if column.default.is_none() {
+            return Ok(Expr::null(column.ty));
+        }
+        let known = clause.subqueries.len();
+        // A stored default may hold a subquery. Like a view, it reads as its owner.
+        let outer = self.view_owner.replace(table.owner.clone());
+        let value = self.default_value(column, clause);
+        self.view_owner = outer;
+        for call in clause.subqueries.iter_mut().skip(known) {
+            if let SubqueryKind::Sequence(name @ "nextval", args) = &mut call.kind
+                && let Some(Kind::Const(Datum::Oid(oid))) = args.first().map(|arg| &arg.kind)
+                && let Some(Object::Sequence(sequence)) = self.catalog.object(*oid).map(|object| &**object)
+                && sequence.owned_by == Some((table.oid, column.id))
+            {
+                *name = NEXT_IDENTITY;
+            }
+        }
+        value
+    }
+
+    fn default_value(&mut self, column: &Column, clause: &mut Clause) -> SqlResult<Expr> {
         let Some(text) = &column.default else {
             return Ok(Expr::null(column.ty));
         };
         let parsed = crate::syntax::expression(text)?;
-        let known = clause.subqueries.len();
         let value = self.expr(&parsed, &Scope::default(), clause)?;
-        if column.identity.is_some()
-            && let Some(SubqueryKind::Sequence(name @ "nextval", _)) =
-                clause.subqueries.get_mut(known).map(|call| &mut call.kind)
-        {
-            *name = NEXT_IDENTITY;
-        }
         self.coerce(value, column.ty, CastContext::Assignment)
     }
 }

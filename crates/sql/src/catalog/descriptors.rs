@@ -329,6 +329,10 @@ pub struct Sequence {
     /// The table and column with which it is dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owned_by: Option<(Oid, u32)>,
+    /// Whether the default of that column needs USAGE on it. For sequences that were stored without
+    /// this field, INSERT on the table is enough.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub needs_usage: bool,
     /// What was granted to others.
     #[serde(default, skip_serializing_if = "Acl::is_empty")]
     pub acl: Acl,

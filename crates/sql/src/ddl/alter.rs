@@ -144,7 +144,7 @@ impl Ddl<'_> {
         let (value, is_constant) = {
             let mut binder = self.binder();
             let mut clause = Clause::plain("DEFAULT expressions");
-            let value = binder.default(&column, &mut clause)?;
+            let value = binder.default(&table, &column, &mut clause)?;
             (value, clause.is_empty())
         };
         let mut is_volatile = !is_constant || column.generated.is_some();
@@ -449,6 +449,16 @@ impl Ddl<'_> {
                     return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
                 }
             }
+            AlterColumnOperation::SetDefault { .. } | AlterColumnOperation::DropDefault
+                if column.identity.is_some() =>
+            {
+                let what = format!(
+                    "column \"{}\" of relation \"{}\" is an identity column",
+                    column.name, old.name
+                );
+                return Err(SqlError::new(state::SYNTAX_ERROR, what)
+                    .hint("Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY first."));
+            }
             AlterColumnOperation::SetDefault { value } => {
                 let column = column.clone();
                 self.check_default(value, &column)?;
@@ -549,7 +559,7 @@ impl Ddl<'_> {
                 let column = new.columns.get(*place).cloned();
                 match column {
                     Some(column) => {
-                        let mut value = [binder.default(&column, &mut clause)?];
+                        let mut value = [binder.default(&new, &column, &mut clause)?];
                         let plan = clause.apply(crate::plan::Plan::one_row(), &mut 0, &mut value);
                         Some(crate::plan::Plan::Project(Box::new(plan), value.to_vec()))
                     }

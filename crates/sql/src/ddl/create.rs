@@ -108,6 +108,7 @@ impl Ddl<'_> {
             cache,
             generation: 0,
             owned_by,
+            needs_usage: true,
             acl: Acl::default(),
             comment: None,
         })?;

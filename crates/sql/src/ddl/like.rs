@@ -56,6 +56,10 @@ impl Ddl<'_> {
             copy.comment = column.comment.clone().filter(|_| like.includes("COMMENTS"));
             if column.identity.is_none() {
                 copy.default = column.default.clone().filter(|_| like.includes("DEFAULTS"));
+                // A stored subquery would get the privileges of another owner.
+                if let Some(text) = copy.default.as_ref().filter(|_| source.owner != table.owner) {
+                    self.check_default(&crate::syntax::expression(text)?, &copy)?;
+                }
             } else if like.includes("IDENTITY") {
                 self.copy_identity(table, &mut copy, &source, column).await?;
             }

@@ -164,7 +164,7 @@ impl Ddl<'_> {
         let mut binder = self.binder();
         binder.rules(table)?;
         for column in &table.columns {
-            binder.default(column, &mut Clause::plain("DEFAULT expressions"))?;
+            binder.default(table, column, &mut Clause::plain("DEFAULT expressions"))?;
         }
         Ok(())
     }

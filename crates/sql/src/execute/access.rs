@@ -7,7 +7,7 @@ use crate::expr::{Env, Row};
 use crate::privileges::{Privilege, context_may, denied, may};
 use crate::{Datum, SqlResult};
 
-/// `nextval` as the default of an identity column. No statement can name it.
+/// `nextval` as the default of the column that owns the sequence. No statement can name it.
 pub(crate) const NEXT_IDENTITY: &str = "next identity";
 
 /// Refuses users without a privilege for the sequence. An identity column needs none for its own.
@@ -18,6 +18,7 @@ pub(super) fn check_privilege(function: &str, sequence: Option<&Object>, env: &E
     };
     let any_of = match function {
         NEXT_IDENTITY if fills_identity(object, env) => return Ok(()),
+        NEXT_IDENTITY | "lastval" if is_covered_by_insert(object, env) => return Ok(()),
         "nextval" | NEXT_IDENTITY => [Privilege::Usage, Privilege::Update],
         "setval" => [Privilege::Update; 2],
         _ => [Privilege::Usage, Privilege::Select],
@@ -50,6 +51,12 @@ fn fills_identity(sequence: &Object, env: &Env) -> bool {
         column.is_some_and(|column| column.identity.is_some())
             && (may(Privilege::Insert) || may(Privilege::Update))
     })
+}
+
+/// Whether the sequence needs no USAGE, and the user may insert into its table.
+fn is_covered_by_insert(sequence: &Object, env: &Env) -> bool {
+    let may_insert = |(table, _)| context_may(&env.context, &env.catalog, table, Privilege::Insert);
+    matches!(sequence, Object::Sequence(it) if !it.needs_usage && it.owned_by.is_some_and(may_insert))
 }
 
 /// Whether errors may show the user values of this table.

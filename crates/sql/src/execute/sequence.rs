@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{MutexGuard, PoisonError};
 
 pub use self::blocks::Sequences;
-use self::blocks::Version;
+use self::blocks::{Next, Version};
 use self::pending::Pending;
 pub use self::pending::PendingSequences;
 use self::position::Position;
@@ -127,26 +127,26 @@ impl Run {
 
     async fn nextval(&self, sequence: &Sequence) -> SqlResult<i64> {
         let callee = Callee::new(sequence, false);
-        let value = match self.pending_sequences.get(sequence) {
-            Some(Pending::Private(_) | Pending::Altered { may_go_back: true }) => {
-                let position = self.sequence_position(sequence).await?;
-                let value = position.ok_or_else(|| dropped(sequence))?.next(sequence)?;
+        let pending = self.pending_sequences.get(sequence);
+        let earlier = match pending {
+            // An earlier value may have come from a private position, which this run must reach.
+            Some(Pending::Private(_) | Pending::Altered { may_go_back: true }) => None,
+            _ => self.sequence_calls().repeat(callee),
+        };
+        let next = match (earlier, pending) {
+            (Some(value), _) => Next::Shared(value),
+            (None, Some(Pending::Private(position))) => Next::Private(position.next(sequence)?),
+            (None, _) => {
+                let seen = self.sequence_version(sequence).await?;
+                self.sequences.next(&*self.store, sequence, seen, pending).await?
+            }
+        };
+        let value = match next {
+            Next::Shared(value) => value,
+            Next::Private(value) => {
                 let pending = Pending::Private(Position::after(value));
                 self.pending_sequences.insert(sequence, pending);
                 value
-            }
-            pending => {
-                let earlier = self.sequence_calls().repeat(callee);
-                match earlier {
-                    Some(value) => value,
-                    None => {
-                        let seen = self.sequence_version(sequence).await?;
-                        let next = self
-                            .sequences
-                            .next(&*self.store, sequence, seen, pending.is_some());
-                        next.await?
-                    }
-                }
             }
         };
         self.sequence_calls().made.push(SequenceCall(callee, value));
@@ -195,7 +195,14 @@ impl Run {
             change(&mut self.sequence_state.lock().unwrap_or_else(PoisonError::into_inner))
         };
         if name == "lastval" {
-            let last = state(&|state| state.last.and_then(|oid| state.current.get(&oid).copied()));
+            let oid = self
+                .sequence_state
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .last;
+            let object = oid.and_then(|oid| env.catalog.object(oid));
+            check_privilege(name, object.map(|object| &**object), env)?;
+            let last = state(&|state| state.current.get(&oid?).copied());
             return last.map(Datum::Int8).ok_or_else(|| {
                 let what = "lastval is not yet defined in this session";
                 SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::pending::Pending;
 use super::position::{Position, end_of_block};
 use super::record::Record;
 use crate::catalog::Sequence;
@@ -38,6 +39,14 @@ struct Block {
     altered: Option<Options>,
 }
 
+/// A result of `nextval`.
+pub(super) enum Next {
+    /// The position that all transactions use has moved past it.
+    Shared(i64),
+    /// That position has not moved, so the transaction must keep its own.
+    Private(i64),
+}
+
 /// Increment, minimum, maximum, and CYCLE.
 type Options = (i64, i64, i64, bool);
 
@@ -61,6 +70,14 @@ impl Record {
             self.position = Position::after(block.last);
             self.reached = block.last;
         }
+    }
+
+    /// The next value with these options, if it wraps around or reverses the committed direction.
+    fn step_back(&self, altered: &Sequence) -> SqlResult<Option<i64>> {
+        let next = self.position.next(altered)?;
+        let is_reversed = (altered.increment > 0) != (self.sequence.increment > 0);
+        let is_ahead = next.cmp(&self.position.value) == altered.increment.cmp(&0);
+        Ok((is_reversed || self.position.is_called && !is_ahead).then_some(next))
     }
 
     /// Reserves a block, and hands out its first value.
@@ -93,15 +110,15 @@ impl Sequences {
         blocks.remove(&oid);
     }
 
-    /// `nextval`. `is_altered`: the options of `sequence` count instead of the committed ones.
+    /// `nextval`. If the sequence is `pending`, its options count instead of the committed ones.
     pub(super) async fn next(
         &self,
         store: &dyn Store,
         sequence: &Sequence,
         seen: Version,
-        is_altered: bool,
-    ) -> SqlResult<i64> {
-        let altered = is_altered.then_some(sequence);
+        pending: Option<Pending>,
+    ) -> SqlResult<Next> {
+        let altered = pending.map(|_| sequence);
         let slot = self.slot(sequence.oid);
         let mut slot = slot.lock().await;
         if let Some(block) = &mut *slot
@@ -111,15 +128,23 @@ impl Sequences {
             && block.altered == altered.map(options)
         {
             block.last += block.increment;
-            return Ok(block.last);
+            return Ok(Next::Shared(block.last));
         }
         // Taken out first: a commit that fails or is cancelled may still have released it.
         let old = slot.take();
         let reserve = |record: &mut Record| {
             record.release(old);
-            record.reserve(altered)
+            if pending == Some(Pending::Altered { may_go_back: true })
+                && let Some(value) = record.step_back(sequence)?
+            {
+                return Ok((Next::Private(value), None));
+            }
+            let block = record.reserve(altered)?;
+            Ok((Next::Shared(block.last), Some(block)))
         };
-        Ok(slot.insert(Record::change(store, sequence, reserve).await?).last)
+        let (next, block) = Record::change(store, sequence, reserve).await?;
+        *slot = block;
+        Ok(next)
     }
 
     /// `setval`

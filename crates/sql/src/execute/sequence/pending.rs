@@ -22,8 +22,8 @@ pub(super) enum Pending {
     /// Only this transaction sees the position, which its commit stores.
     Private(Position),
     /// The options are new, and the position is still the one that others use. `may_go_back`: with
-    /// these options `nextval` can return to values that were handed out, so it must not move that
-    /// position before the commit.
+    /// these options `nextval` can return to values that were handed out, and such a step must not
+    /// move that position before the commit.
     Altered { may_go_back: bool },
 }
 

@@ -136,7 +136,12 @@ mod tests {
         client.put(damaged.clone(), "no record").await.unwrap();
         client.put(row.clone(), "of a dropped table").await.unwrap();
         client.put(Key(keys::garbage(7)), "").await.unwrap();
-        let tasks = Tasks::new(crate::engines(client.clone(), None, Arc::new(|| 0)));
+        let tasks = Tasks::new(crate::engines(
+            client.clone(),
+            None,
+            Arc::new(|| 0),
+            Arc::default(),
+        ));
         let running = tasks.clone();
         tokio::spawn(async move { running.run().await });
         let figure = |name: &str| BTreeMap::from_iter(tasks.figures())[name];

@@ -12,7 +12,8 @@
 //! | `subquery`, `sequence`, `advisory` | values that expressions need from elsewhere |
 //! | `batches` | batches of limited size, and their memory |
 //! | `measure` | counts what a statement does |
-//! | `write`, `foreign_keys` | INSERT, UPDATE, DELETE and their constraints |
+//! | `write` | INSERT, UPDATE, DELETE and their constraints |
+//! | `foreign_keys`, `referring`, `key_types` | foreign keys |
 //! | `locks` | the row and table locks of a transaction |
 //! | `claims` | unique indexes while they are built |
 
@@ -25,9 +26,11 @@ mod duplicates;
 mod foreign_keys;
 mod group;
 mod join;
+mod key_types;
 mod locks;
 mod measure;
 pub(crate) mod point;
+mod referring;
 mod rows;
 mod scan;
 mod sequence;

@@ -196,7 +196,10 @@ impl Ddl<'_> {
                 }
             }
             locks = locks && self.run.held.admit_parents(wanted.len());
-            let orphan = self.run.first_orphan(parent, key, &wanted, locks).await?;
+            let orphan = self
+                .run
+                .first_orphan((table, parent), key, &wanted, locks, self.context)
+                .await?;
             if let Some((values, row)) = orphan.and_then(|place| wanted.get(place).zip(from.get(place))) {
                 let check = PendingCheck::Parent {
                     table: table.oid,

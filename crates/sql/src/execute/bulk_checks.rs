@@ -75,14 +75,20 @@ impl Run {
         let most = MOST_LOCKS / wanted.len().max(1);
         wanted.retain(|_, values| open.len() > MOST_LOCKS && values.len() > most);
         for ((table, oid), values) in wanted {
-            let keys = env.catalog.table(table).map(|table| &table.foreign_keys);
-            let key = keys.and_then(|keys| keys.iter().find(|key| key.oid == oid));
+            let Some(child) = env.catalog.table(table) else {
+                continue;
+            };
+            let key = child.foreign_keys.iter().find(|key| key.oid == oid);
             let Some((key, parent)) = key.and_then(|key| Some((key, env.catalog.table(key.to)?))) else {
                 continue;
             };
             self.lock_parents(parent, key).await?;
             for chunk in values.chunks(CHUNK) {
-                if self.first_orphan(parent, key, chunk, false).await?.is_none() {
+                if self
+                    .first_orphan((child, parent), key, chunk, false, &env.context)
+                    .await?
+                    .is_none()
+                {
                     for values in chunk {
                         open.remove(&(oid, HashKey(values.clone())));
                     }

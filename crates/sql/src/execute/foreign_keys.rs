@@ -8,20 +8,20 @@ use std::collections::HashSet;
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use futures::TryStreamExt;
 use futures::future::BoxFuture;
 
 use super::Run;
 use super::duplicates::shown;
+use super::key_types::KeyTypes;
+use super::referring::referring_index;
 use super::rows::{append, decode, row_key};
 use super::sort::HashKey;
 use super::write::Writer;
 use crate::bind::rules;
 use crate::catalog::{Action, ForeignKey, Table, keys};
 use crate::error::state;
-use crate::expr::{Env, Expr, Row};
-use crate::plan::TableScan;
-use crate::{Datum, Oid, SqlError, SqlResult};
+use crate::expr::{Env, Row};
+use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// A check that waits for the end of the statement or the transaction.
 #[derive(Clone, Debug)]
@@ -58,13 +58,13 @@ impl PendingCheck {
 }
 
 /// The places of columns in the rows of a table.
-fn places(table: &Table, ids: &[u32]) -> Vec<usize> {
+pub(super) fn places(table: &Table, ids: &[u32]) -> Vec<usize> {
     ids.iter()
         .filter_map(|id| table.columns.iter().position(|column| column.id == *id))
         .collect()
 }
 
-fn values(row: &Row, places: &[usize]) -> Row {
+pub(super) fn values(row: &Row, places: &[usize]) -> Row {
     places
         .iter()
         .map(|place| row.get(*place).cloned().unwrap_or_default())
@@ -157,7 +157,8 @@ impl Writer<'_> {
             }
             return Ok(());
         }
-        let found = self.run.referring(child, key, &gone, &self.env).await?;
+        let types = KeyTypes::new(child, &self.table, key);
+        let found = self.run.referring(child, key, &types, &gone, &self.env).await?;
         if found.is_empty() {
             return Ok(());
         }
@@ -179,16 +180,18 @@ impl Writer<'_> {
         } else {
             let mut changes = Vec::new();
             for old in found {
-                let before = values(&old, &places);
+                let before = types.referenced(&values(&old, &places), &self.env.context);
                 let replacement = gone.iter().position(|values| is_same(values, &before));
-                let replacement = replacement.and_then(|at| new.as_ref()?.get(at));
+                let replacement = match replacement.and_then(|at| new.as_ref()?.get(at)) {
+                    Some(values) if action == Action::Cascade => {
+                        types.referring(values, &self.env.context)?
+                    }
+                    _ => Row::new(),
+                };
                 let mut changed = old.clone();
                 for (at, place) in places.iter().enumerate() {
                     let value = match action {
-                        Action::Cascade => replacement
-                            .and_then(|values| values.get(at))
-                            .cloned()
-                            .unwrap_or_default(),
+                        Action::Cascade => replacement.get(at).cloned().unwrap_or_default(),
                         Action::SetDefault => self.default_value(child, *place)?,
                         _ => Datum::Null,
                     };
@@ -274,12 +277,15 @@ impl Run {
             let Some(parent) = env.catalog.table(key.to) else {
                 continue;
             };
+            let types = KeyTypes::new(child, parent, key);
             match check {
                 PendingCheck::Parent {
                     values: wanted, row, ..
                 } => {
                     if seen.contains(&(oid, HashKey(wanted.clone())))
-                        || self.has_parent(parent, key, &wanted).await?
+                        || self
+                            .has_parent(parent, key, &types.referenced(&wanted, &env.context))
+                            .await?
                     {
                         seen.insert((oid, HashKey(wanted)));
                         continue;
@@ -304,7 +310,7 @@ impl Run {
                 }
                 PendingCheck::Children { values: gone, .. } => {
                     let children = self
-                        .referring(child, key, std::slice::from_ref(&gone), env)
+                        .referring(child, key, &types, std::slice::from_ref(&gone), env)
                         .await?;
                     if children.is_empty() || self.has_parent(parent, key, &gone).await? {
                         continue;
@@ -342,8 +348,14 @@ impl Run {
                 return Ok(true);
             }
         }
-        let others = self.referring(child, key, std::slice::from_ref(wanted), env);
-        Ok(!others.await?.is_empty())
+        let others = match referring_index(child, key).filter(|_| !wanted.iter().any(Datum::is_null)) {
+            Some(index) => self.through_index(child, key, index, vec![wanted], env).await?,
+            None => {
+                let is_wanted = |values: Row| is_same(&values, wanted);
+                self.through_table(child, key, &is_wanted, env).await?
+            }
+        };
+        Ok(!others.is_empty())
     }
 
     /// Whether the row that a foreign key means exists.
@@ -360,14 +372,16 @@ impl Run {
     /// one of the others is deleted meanwhile.
     pub(crate) async fn first_orphan(
         &self,
-        parent: &Table,
+        (child, parent): (&Table, &Table),
         key: &ForeignKey,
         wanted: &[Row],
         for_update: bool,
+        context: &Context,
     ) -> SqlResult<Option<usize>> {
+        let types = KeyTypes::new(child, parent, key);
         let mut keys = Vec::with_capacity(wanted.len());
         for (place, wanted) in wanted.iter().enumerate() {
-            match parent_key(parent, key, wanted)? {
+            match parent_key(parent, key, &types.referenced(wanted, context))? {
                 Some(key) => keys.push(key),
                 None => return Ok(Some(place)),
             }
@@ -420,63 +434,6 @@ fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Optio
     let mut out = keys::index(parent.storage, index.id);
     append(&mut out, parent, place, &ordered);
     Ok(Some(out.into()))
-}
-
-impl Run {
-    /// The rows of `child` that refer to one of these values.
-    async fn referring(
-        &self,
-        child: &Table,
-        key: &ForeignKey,
-        wanted: &[Row],
-        env: &Arc<Env>,
-    ) -> SqlResult<Vec<Row>> {
-        self.keep_definition(child).await?;
-        let table = Arc::new(child.clone());
-        let places = places(child, &key.columns);
-        let index = child.indexes.iter().position(|index| {
-            index.has_all_rows()
-                && index.columns.len() >= key.columns.len()
-                && index
-                    .columns
-                    .iter()
-                    .take(key.columns.len())
-                    .all(|column| key.columns.contains(&column.column))
-        });
-        let (mut found, mut held) = (Vec::new(), self.memory.hold());
-        let Some(index) = index else {
-            // Without an index, all rows are read once.
-            let set: HashSet<HashKey> = wanted.iter().cloned().map(HashKey).collect();
-            let scan = TableScan::all(table);
-            let mut rows = self.scan(&scan, env.clone(), true);
-            while let Some(mut batch) = rows.try_next().await? {
-                batch.retain(|row| set.contains(&HashKey(values(row, &places))));
-                held.add_rows(&batch)?;
-                found.extend(batch);
-            }
-            return Ok(found);
-        };
-        let columns = child
-            .indexes
-            .get(index)
-            .map(|index| index.columns.as_slice())
-            .unwrap_or_default();
-        for wanted in wanted {
-            let mut scan = TableScan::all(table.clone());
-            scan.index = index;
-            for part in columns.iter().take(key.columns.len()) {
-                let at = key.columns.iter().position(|id| *id == part.column);
-                let value = at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default();
-                scan.equal.push(Expr::constant(value, Oid::TEXT));
-            }
-            let mut rows = self.scan(&scan, env.clone(), true);
-            while let Some(batch) = rows.try_next().await? {
-                held.add_rows(&batch)?;
-                found.extend(batch);
-            }
-        }
-        Ok(found)
-    }
 }
 
 fn named(table: &Table, ids: &[u32], values: &Row, env: &Env) -> String {

@@ -50,6 +50,8 @@ impl Binder<'_> {
                         self.mention_literal(literal, Literal::Relation(*oid));
                     }
                     Datum::TimestampTz(at) => self.mention_literal(literal, Literal::Instant(*at)),
+                    Datum::Timestamp(at) => self.mention_literal(literal, Literal::Timestamp(*at)),
+                    Datum::Date(day) => self.mention_literal(literal, Literal::Date(*day)),
                     Datum::Enum(_) => self.mention_label(literal, to.oid),
                     _ => {}
                 }

@@ -13,6 +13,15 @@ use crate::types::cast::CastContext;
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
 impl Binder<'_> {
+    /// A literal or parameter. The place of a text is kept until it gets its type.
+    fn placed_value(&mut self, value: &ast::ValueWithSpan) -> SqlResult<Expr> {
+        let bound = self.value(&value.value)?;
+        if let Kind::Const(Datum::Text(text)) = &bound.kind {
+            self.literals.push((text.clone(), value.span));
+        }
+        Ok(bound)
+    }
+
     /// Binds an expression over the columns of `scope`.
     pub(crate) fn expr(&mut self, expr: &ast::Expr, scope: &Scope, clause: &mut Clause) -> SqlResult<Expr> {
         let bound = self.nested(|binder| binder.expr_inner(expr, scope, clause));
@@ -74,18 +83,12 @@ impl Binder<'_> {
                 let root = self.expr(root, scope, clause)?;
                 self.access(root, access_chain, scope, clause)?
             }
-            E::Value(value) => {
-                let bound = self.value(&value.value)?;
-                if let Kind::Const(Datum::Text(text)) = &bound.kind {
-                    self.literals.push((text.clone(), value.span));
-                }
-                bound
-            }
+            E::Value(value) => self.placed_value(value)?,
             E::Nested(inner) => self.expr(inner, scope, clause)?,
             E::Collate { expr, .. } => self.expr(expr, scope, clause)?,
             E::TypedString(typed) => {
                 let ty = self.data_type(&typed.data_type)?;
-                let text = self.value(&typed.value.value)?;
+                let text = self.placed_value(&typed.value)?;
                 self.coerce(text, ty, CastContext::Explicit)?
             }
             E::Interval(interval) => {

@@ -73,6 +73,10 @@ pub(crate) enum Literal {
     Label(Oid, i64),
     /// A timestamptz, whose text may depend on the time zone of the session.
     Instant(i64),
+    /// A timestamp, whose text may depend on the session's DateStyle.
+    Timestamp(i64),
+    /// The same for a date.
+    Date(i32),
 }
 
 impl From<&ScopeColumn> for Column {

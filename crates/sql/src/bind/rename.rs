@@ -19,9 +19,9 @@ use sqlparser::tokenizer::Location;
 
 use super::mentions::{Column, Literal, place_of};
 use super::{Mentions, ident, output_name};
-use crate::Oid;
 use crate::catalog::{Catalog, Object};
 use crate::syntax::{quoted, text_of};
+use crate::{Context, Datum, Oid};
 
 /// Gives names to what SQL mentions.
 pub(crate) struct Names<'a> {
@@ -373,13 +373,15 @@ impl VisitorMut for Names<'_> {
     }
 
     fn pre_visit_value(&mut self, value: &mut ValueWithSpan) -> ControlFlow<()> {
-        if let Some(Literal::Instant(at)) = self.mentions.literals.get(&value.span.start) {
+        let moment = match self.mentions.literals.get(&value.span.start) {
+            Some(Literal::Instant(at)) => Some(Datum::TimestampTz(*at)),
+            Some(Literal::Timestamp(at)) => Some(Datum::Timestamp(*at)),
+            Some(Literal::Date(day)) => Some(Datum::Date(*day)),
+            _ => None,
+        };
+        if let Some(moment) = moment {
             let mut text = String::new();
-            crate::types::datetime::write(
-                &crate::Datum::TimestampTz(*at),
-                &crate::Context::default(),
-                &mut text,
-            );
+            crate::types::datetime::write(&moment, &Context::default(), &mut text);
             value.value = Value::SingleQuotedString(text);
         }
         if let Some(Literal::Label(oid, place)) = self.mentions.literals.get(&value.span.start)

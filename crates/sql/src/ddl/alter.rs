@@ -462,7 +462,7 @@ impl Ddl<'_> {
             AlterColumnOperation::SetDefault { value } => {
                 let column = column.clone();
                 self.check_default(value, &column)?;
-                let value = self.stored(value, None)?;
+                let value = self.stored_default(value, column.ty)?;
                 if let Some(column) = table.columns.get_mut(place) {
                     column.default = Some(value);
                 }

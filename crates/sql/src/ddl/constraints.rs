@@ -64,7 +64,7 @@ impl Ddl<'_> {
                 table.checks.push(Check {
                     oid: self.oid().await?,
                     name,
-                    condition: self.stored(&check.expr, Some(table))?,
+                    condition: self.stored(&check.expr, table)?,
                     is_unchecked: false,
                 });
             }

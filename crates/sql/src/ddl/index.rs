@@ -78,7 +78,7 @@ impl Ddl<'_> {
                         .table_expression(expr, &scope, "index expressions")?;
                     columns.push(IndexColumn {
                         column: 0,
-                        expression: Some(self.stored(expr, Some(&table))?),
+                        expression: Some(self.stored(expr, &table)?),
                         is_descending,
                     });
                     names.push(output_name(expr).unwrap_or_else(|| "expr".to_owned()));
@@ -103,7 +103,7 @@ impl Ddl<'_> {
             None => self.free_name(&table, &names, "idx"),
         };
         let predicate = create.predicate.as_ref();
-        let predicate = predicate.map(|predicate| self.stored(predicate, Some(&table)));
+        let predicate = predicate.map(|predicate| self.stored(predicate, &table));
         let id = table.next_index;
         table.next_index += 1;
         table.indexes.push(Index {

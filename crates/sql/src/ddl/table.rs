@@ -231,7 +231,7 @@ impl Ddl<'_> {
                 ColumnOption::NotNull => column.not_null = true,
                 ColumnOption::Default(expr) => {
                     self.check_default(expr, &column)?;
-                    column.default = Some(self.stored(expr, None)?);
+                    column.default = Some(self.stored_default(expr, column.ty)?);
                 }
                 ColumnOption::PrimaryKey(constraint) => {
                     let mut constraint = constraint.clone();

@@ -13,11 +13,15 @@ use crate::types::cast::CastContext;
 use crate::{Oid, SqlResult, Type};
 
 impl Ddl<'_> {
-    /// The text of an expression over the columns of a table, or over none. It finds its types and
-    /// sequences from everywhere.
-    pub(super) fn stored(&self, expr: &ast::Expr, table: Option<&Table>) -> SqlResult<String> {
-        let scope = table.map_or_else(Scope::default, expression_scope);
-        renamed(self.binder(), expr, &scope, None, &self.catalog)
+    /// The text of an expression over the columns of a table. It finds its types and sequences from
+    /// everywhere, and its dates mean the same in every session.
+    pub(super) fn stored(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
+        renamed(self.binder(), expr, &expression_scope(table), None, &self.catalog)
+    }
+
+    /// The same for the default of a column of this type.
+    pub(super) fn stored_default(&self, expr: &ast::Expr, ty: Type) -> SqlResult<String> {
+        renamed(self.binder(), expr, &Scope::default(), Some(ty), &self.catalog)
     }
 
     /// Writes what the catalogue stores with the names that this statement has given.

@@ -7,6 +7,7 @@ use jiff::tz::TimeZone;
 
 use super::limits;
 use crate::error::state;
+use crate::types::datetime::field_order::FieldOrder;
 use crate::types::datetime::zone;
 use crate::{Context, SqlError, SqlResult};
 
@@ -250,14 +251,7 @@ impl Settings {
                 "UTF8".to_owned()
             }
             (value, "datestyle") => {
-                let value = value.unwrap_or("ISO, MDY");
-                if !value.to_uppercase().contains("ISO")
-                    && !["MDY", "DEFAULT"].contains(&value.to_uppercase().as_str())
-                {
-                    return Err(SqlError::unsupported(format!("the date style {value}"))
-                        .hint("Dates are always in ISO format."));
-                }
-                "ISO, MDY".to_owned()
+                date_style(value.unwrap_or("ISO, MDY"), FieldOrder::of(context))?.to_owned()
             }
             (value, "intervalstyle") => {
                 let value = value.unwrap_or("postgres");
@@ -333,6 +327,28 @@ impl Settings {
 fn unrecognized(name: &str) -> SqlError {
     let what = format!("unrecognized configuration parameter \"{name}\"");
     SqlError::new(state::UNDEFINED_OBJECT, what)
+}
+
+/// The value of DateStyle after SET. The order of fields stays unless `value` names one.
+fn date_style(value: &str, present: FieldOrder) -> SqlResult<&'static str> {
+    let mut named = None;
+    let mut otherwise = present;
+    for word in value.split(',').map(|word| word.trim().trim_matches('"')) {
+        match (word.to_uppercase().as_str(), FieldOrder::named(word)) {
+            ("ISO", _) => {}
+            ("DEFAULT", _) => otherwise = FieldOrder::Mdy,
+            ("SQL" | "POSTGRES" | "GERMAN", _) => {
+                return Err(SqlError::unsupported(format!("the date style {word}"))
+                    .hint("Dates are always written in ISO format."));
+            }
+            (_, Some(order)) if named.is_none_or(|named| named == order) => named = Some(order),
+            (_, Some(_)) => {
+                return Err(invalid("DateStyle", value).detail("Conflicting \"datestyle\" specifications."));
+            }
+            _ => return Err(invalid("DateStyle", value).hint("Use ISO, and one of MDY, DMY and YMD.")),
+        }
+    }
+    Ok(named.unwrap_or(otherwise).date_style())
 }
 
 /// The value of a text that means true or false.

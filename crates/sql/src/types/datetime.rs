@@ -6,6 +6,7 @@
 //! | [`zone`], [`abbreviations`] | offsets and names of time zones |
 //! | [`tokens`], [`words`] | what texts consist of |
 //! | [`read`], [`interval`] | the text of dates and times, and of intervals |
+//! | [`field_order`] | whether day, month or year comes first |
 //! | [`fields`] | `interval day to second` and the like as modifiers |
 //! | [`write`](mod@write) | the other direction |
 //! | [`convert`] | conversions between the types, rounding |
@@ -13,6 +14,7 @@
 pub mod abbreviations;
 pub mod calendar;
 pub mod convert;
+pub mod field_order;
 pub mod fields;
 pub mod interval;
 pub mod read;

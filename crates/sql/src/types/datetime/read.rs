@@ -1,8 +1,8 @@
 //! Reads the text of dates and times.
 //!
 //! The text is split into tokens. Each token gives some fields (year, minute, zone), and what a
-//! number means depends on the fields known so far: numbers are month, day and year in this order,
-//! unless a year of three or more digits comes first.
+//! number means depends on the fields known so far: numbers are in the order that DateStyle
+//! names, unless a year of three or more digits comes first.
 
 mod numbers;
 

@@ -5,6 +5,7 @@ use super::{
     ZONE,
 };
 use crate::types::datetime::calendar::DAY;
+use crate::types::datetime::field_order::FieldOrder;
 use crate::types::datetime::tokens::{Fault, fraction, fraction_micros, integer, small_integer};
 use crate::types::datetime::words::{self, Label, Word};
 
@@ -131,10 +132,13 @@ impl Reader<'_> {
         const NAMED_MONTH: Fields = MONTH;
         const YEAR_MONTH: Fields = YEAR | MONTH;
         const MONTH_DAY: Fields = MONTH | DAY_OF_MONTH;
+        let order = || FieldOrder::of(self.context);
+        let may_be_year = || text.len() >= 3 || order() == FieldOrder::Ymd;
         let field = match date {
-            0 if text.len() >= 3 => YEAR,
+            0 if may_be_year() => YEAR,
+            0 if order() == FieldOrder::Dmy => DAY_OF_MONTH,
             0 | YEAR | DAY_OF_MONTH => MONTH,
-            NAMED_MONTH if self.has_month_name && text.len() >= 3 => YEAR,
+            NAMED_MONTH if self.has_month_name && may_be_year() => YEAR,
             YEAR_MONTH if self.has_month_name && text.len() >= 3 && self.has_short_year => {
                 // The first number was the day.
                 self.day = self.year;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::v1::hop::Kind;
 use meridian_rpc::v1::precondition::Test;
 use meridian_rpc::v1::{
     BeginRequest, ExecuteRequest, ExecuteResponse, GetResponse, Mutation, Precondition, Trace,
 };
-use meridian_types::{CommitToken, Key, KeyRange};
+use meridian_types::{CommitToken, Key, KeyRange, Timestamp};
 use prost::{Message, length_delimiter_len};
 use tokio::time::Instant;
 
@@ -18,6 +19,7 @@ use crate::client::Client;
 use crate::copies::Found;
 use crate::processor::Processor;
 use crate::registry::IdPurpose;
+use crate::trace::Span;
 use crate::txn::{Committed, Ending, Txn};
 
 /// The largest answer that gRPC clients accept by default.
@@ -82,13 +84,13 @@ impl Processor {
                 trace,
             } = run.await?;
             let min_start = match ending {
-                // An earlier copy has committed, and what it read is not known here.
-                Ok(Committed { commit, token })
-                    if commit <= token.start && !request.mutations.is_empty() && !values.is_empty() =>
-                {
-                    return Err(KvError::OutcomeUnknown { token });
+                Ok(committed) => {
+                    if !self.are_reads_of(&committed, &request, &values, deadline).await {
+                        let token = committed.token;
+                        return Err(KvError::OutcomeUnknown { token });
+                    }
+                    return Ok(executed(values, committed, trace));
                 }
-                Ok(committed) => return Ok(executed(values, committed, trace)),
                 Err(KvError::SnapshotTooOld { min_start }) => min_start,
                 Err(error) => return Err(error),
             };
@@ -146,6 +148,44 @@ impl Processor {
             ending,
             trace: txn.trace(),
         })
+    }
+
+    /// Whether the commit can have read these values. It may be that of another copy (R22), which
+    /// has read another snapshot.
+    async fn are_reads_of(
+        &self,
+        committed: &Committed,
+        request: &ExecuteRequest,
+        values: &[GetResponse],
+        deadline: Instant,
+    ) -> bool {
+        if request.mutations.is_empty() || values.is_empty() {
+            return true;
+        }
+        if committed.commit <= committed.token.start {
+            return false;
+        }
+        // A client sends a copy only after it has given up on the first one's answer.
+        if request.txn_id.is_empty() || request.is_first_copy {
+            return true;
+        }
+        // A commit of this copy has replaced exactly the versions that it has read (I2, I2s).
+        let written = request.mutations.iter().map(|mutation| &mutation.key);
+        let checked: BTreeSet<_> = written
+            .chain(request.preconditions.iter().map(|condition| &condition.key))
+            .collect();
+        let read = request.reads.iter().zip(values);
+        let (keys, seen): (Vec<Bytes>, Vec<_>) = read
+            .filter(|(key, _)| checked.contains(key))
+            .map(|(key, value)| (key.clone(), &value.value))
+            .unzip();
+        if keys.is_empty() {
+            return true;
+        }
+        let before = Timestamp(committed.commit.0 - 1);
+        let span = Span::new(None, Kind::Get);
+        let found = Box::pin(self.storage.get(before, keys, deadline, &span)).await;
+        found.is_ok_and(|found| found.iter().map(|found| &found.value).eq(seen))
     }
 
     /// A precondition may fail only because an earlier copy of the request has committed (R22). The

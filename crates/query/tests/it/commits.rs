@@ -11,7 +11,7 @@ use meridian_rpc::v1::{ExecuteRequest, Mutation};
 use meridian_types::{Attempt, Epoch, Timestamp, TxnId};
 
 use crate::cluster::{Cluster, Txn, execute, outcome, test_config};
-use crate::world::{HOME, Script};
+use crate::world::{HOME, Script, request};
 
 async fn writer(cluster: &Cluster) -> Txn {
     let mut txn = cluster.begin().await;
@@ -361,6 +361,37 @@ fn blind_write(id: u8) -> ExecuteRequest {
         }],
         ..ExecuteRequest::default()
     }
+}
+
+/// Another copy overtakes this one, and replaces a value that this one has not seen (R22).
+#[tokio::test]
+async fn a_copy_does_not_report_its_reads_for_the_commit_of_another() {
+    let cluster = Cluster::start().await;
+    cluster.world.put("a", "seen");
+    cluster.world.script([Script::Slow(Duration::from_millis(100))]);
+    let swap = ExecuteRequest {
+        reads: vec!["a".into()],
+        ..blind_write(7)
+    };
+    let mut client = cluster.client();
+    let delayed = tokio::spawn(async move { execute(&mut client, swap).await });
+    while !cluster.world.core().scripts.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let unseen = cluster.world.put("a", "unseen");
+    {
+        let mut core = cluster.world.core();
+        let other = Attempt {
+            txn: TxnId::from_slice(&[7; 16]).unwrap(),
+            number: 1,
+            home: HOME,
+            home_epoch: core.epoch,
+        };
+        core.decide(&request(other, unseen, &["a"], "1"), &cluster.world.clock);
+    }
+    let error = delayed.await.unwrap().unwrap_err();
+    assert!(matches!(error, KvError::OutcomeUnknown { .. }), "{error}");
+    assert_eq!(cluster.world.core().records, 3);
 }
 
 /// A new owner refuses all starts before the end of its predecessor's lease (R18).

@@ -59,6 +59,7 @@ use crate::catalog::Catalog;
 use crate::error::state;
 use crate::expr::{Expr, Kind, Slot};
 use crate::plan::{AggregateCall, FunctionCall, Plan, QueryColumn, Subquery, WindowCall};
+use crate::stack::with_stack;
 use crate::{Context, Oid, SqlError, SqlResult, Type};
 
 pub(crate) use access::Checks;
@@ -73,8 +74,6 @@ pub(crate) use windows::check_offset;
 
 /// Nested expressions and queries beyond this depth are refused, because each level needs stack.
 const MAX_DEPTH: usize = 150;
-/// The stack that is left for each level. Without optimisation, 30 levels fill that of a thread.
-const LEVEL_STACK: usize = 512 << 10;
 
 /// Binds the parts of one statement.
 pub struct Binder<'a> {
@@ -305,7 +304,7 @@ impl<'a> Binder<'a> {
             );
         }
         self.depth += 1;
-        let result = stacker::maybe_grow(LEVEL_STACK, 4 * LEVEL_STACK, || work(self));
+        let result = with_stack(|| work(self));
         self.depth -= 1;
         result
     }

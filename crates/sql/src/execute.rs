@@ -72,6 +72,7 @@ use crate::catalog::{Database, Job};
 use crate::expr::{Env, Expr, Row};
 use crate::memory::size;
 use crate::plan::{FunctionPointer, FunctionScan, Plan, SortKey};
+use crate::stack::with_stack;
 use crate::store::{Store, Transaction};
 use crate::system::Relation;
 use crate::{Datum, SqlResult};
@@ -185,7 +186,16 @@ where
 impl Run {
     /// The rows of a plan.
     pub(crate) fn rows<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
-        self.measured(plan, self.step(plan, env))
+        let is_shallow = match plan {
+            Plan::Project(input, _) => matches!(**input, Plan::Scan(_)),
+            plan => matches!(plan, Plan::Scan(_) | Plan::Values(_)),
+        };
+        if is_shallow {
+            return self.measured(plan, self.step(plan, env));
+        }
+        // Each step polls its inputs, so the stack grows with the depth of the plan.
+        let mut rows = with_stack(|| self.measured(plan, self.step(plan, env)));
+        stream::poll_fn(move |context| with_stack(|| rows.poll_next_unpin(context))).boxed()
     }
 
     fn step<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {

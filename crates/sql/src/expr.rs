@@ -339,7 +339,7 @@ impl Expr {
     pub fn eval(&self, row: &[Datum], env: &Env) -> SqlResult<Datum> {
         // Without optimisation, the frames of 100 levels fill the stack of a thread.
         match cfg!(debug_assertions) {
-            true => stacker::maybe_grow(256 << 10, 2 << 20, || self.compute(row, env)),
+            true => crate::stack::with_stack(|| self.compute(row, env)),
             false => self.compute(row, env),
         }
     }

@@ -39,6 +39,7 @@ pub mod planner;
 pub mod privileges;
 pub mod roles;
 pub mod session;
+mod stack;
 pub mod store;
 pub mod syntax;
 pub mod system;

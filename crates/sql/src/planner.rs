@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::catalog::Table;
 use crate::expr::{Expr, Kind};
 use crate::plan::{Join, JoinKind, Operation, Plan, SortKey, TableScan, lift, shift_outer};
+use crate::stack::with_stack;
 use crate::{Datum, Oid};
 
 /// A plan with the same rows that does less work.
@@ -19,7 +20,11 @@ pub fn optimize(plan: Plan) -> Plan {
 }
 
 /// Moves conditions into a plan.
-fn push(plan: Plan, mut conditions: Vec<Expr>) -> Plan {
+fn push(plan: Plan, conditions: Vec<Expr>) -> Plan {
+    with_stack(|| push_into(plan, conditions))
+}
+
+fn push_into(plan: Plan, mut conditions: Vec<Expr>) -> Plan {
     match plan {
         Plan::Filter(input, condition) => {
             let mut all = condition.conjuncts();

@@ -239,6 +239,7 @@ async fn nested_expressions_do_not_overflow_the_stack() {
         ("ROW(", ")"),
         ("CASE WHEN true THEN ", " END"),
         ("(1 + ", ")"),
+        ("(SELECT ", ")"),
     ] {
         for depth in [35, 55, 110] {
             let text = format!("SELECT {}1{} IS NULL", open.repeat(depth), close.repeat(depth));

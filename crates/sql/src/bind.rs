@@ -59,7 +59,7 @@ use crate::catalog::Catalog;
 use crate::error::state;
 use crate::expr::{Expr, Kind, Slot};
 use crate::plan::{AggregateCall, FunctionCall, Plan, QueryColumn, Subquery, WindowCall};
-use crate::stack::with_stack;
+use crate::stack::{span_of, with_stack};
 use crate::{Context, Oid, SqlError, SqlResult, Type};
 
 pub(crate) use access::Checks;
@@ -274,7 +274,7 @@ impl<'a> Binder<'a> {
 
     /// The character at which `symbol` stands after a part of the statement.
     fn after(&self, part: &impl Spanned, symbol: &str) -> Option<u32> {
-        let span = part.span();
+        let span = span_of(part);
         let end = self.position(Span {
             start: span.end,
             end: span.end,
@@ -291,7 +291,7 @@ impl<'a> Binder<'a> {
         if error.code == state::STRING_DATA_RIGHT_TRUNCATION {
             return error;
         }
-        let position = self.position(part.span());
+        let position = self.position(span_of(part));
         error.at(position)
     }
 

@@ -250,6 +250,8 @@ async fn nested_expressions_do_not_overflow_the_stack() {
             );
         }
     }
+    let chain = format!("SELECT 1{}", " + 1".repeat(4_900));
+    assert_eq!(answer(&client, &chain).await, "54001");
 }
 
 #[tokio::test]

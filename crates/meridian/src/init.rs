@@ -75,6 +75,7 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
         copy_template(template, &options.config, &mut report)?;
     }
     let loaded = read(options)?;
+    voters::require_disks(&loaded.file)?;
     voters::check_directories(&loaded.file)?;
     let mut ids = IdFile::open(&loaded)?;
     if let Some(name) = &options.replace_lost_disk {

@@ -43,6 +43,35 @@ pub(crate) fn is_new(file: &File) -> bool {
     cluster.id.is_none() || !(is_recorded || file.nodes.iter().any(|node| node.disk_id.is_some()))
 }
 
+/// The journal nodes of an existing cluster that the file gives no disk, with their places.
+pub(crate) fn without_disk(file: &File) -> impl Iterator<Item = (usize, &NodeSection)> {
+    file.nodes.iter().enumerate().filter(|(_, node)| {
+        let is_awaited = is_new(file) || file.cluster.unregistered.contains(&node.name);
+        node.has(Role::Journal) && node.disk_id.is_none() && !is_awaited
+    })
+}
+
+/// What to say about the `disk_id` of such a node.
+pub(crate) fn missing_disk(node: &NodeSection) -> String {
+    format!(
+        "is missing, but the cluster exists already. If {0} is one of its journal nodes, take the file that \
+         `meridian init` wrote last; if its disk is lost, then run `meridian init --replace-lost-disk {0}`. {ADVICE}",
+        node.name
+    )
+}
+
+/// Refuses a file with such a node: an empty disk would get its vote.
+pub(crate) fn require_disks(file: &File) -> Result<(), Error> {
+    match without_disk(file).next() {
+        Some((_, node)) => Err(Error::Usage(format!(
+            "{}: disk_id {}",
+            node.name,
+            missing_disk(node)
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Refuses a file whose journal nodes are not the recorded ones.
 pub(crate) fn compare(recorded: &[String], file: &File) -> Result<(), String> {
     let mut recorded = recorded.to_vec();
@@ -59,10 +88,13 @@ pub(crate) fn compare(recorded: &[String], file: &File) -> Result<(), String> {
 }
 
 /// Refuses a file whose journal nodes differ from those recorded in a journal directory on this
-/// machine.
+/// machine, or may differ from those that such a directory has voted with.
 pub fn check_directories(file: &File) -> Result<(), Error> {
     if file.cluster.id.is_none() {
         return Ok(());
+    }
+    if file.nodes.iter().any(|node| is_registered(node, file)) {
+        require_disks(file)?;
     }
     for node in &file.nodes {
         // The directory may be another user's, or about to be replaced. Its node checks it.
@@ -76,13 +108,8 @@ pub fn check_directories(file: &File) -> Result<(), Error> {
 /// Refuses to create a cluster under the id of an existing one: the file has lost the disk ids, and
 /// would give empty disks a vote beside a registered one.
 pub(crate) fn check_all_or_none_registered(file: &File) -> Result<(), Error> {
-    let is_registered = |node: &&NodeSection| {
-        let dir = service_dir(node, Role::Journal).filter(|dir| dir.is_dir());
-        let found = dir.and_then(|dir| disk::load(&dir).ok());
-        found.is_some_and(|found| Some(found.cluster) == file.cluster.id)
-    };
     let journals = file.nodes.iter().filter(|node| node.has(Role::Journal));
-    let (old, new): (Vec<_>, Vec<_>) = journals.partition(is_registered);
+    let (old, new): (Vec<_>, Vec<_>) = journals.partition(|node| is_registered(node, file));
     match (old.first(), new.first()) {
         (Some(old), Some(new)) => Err(Error::Usage(format!(
             "{} already has a disk of this cluster, and {} has none: take the file that `meridian init` wrote last. {ADVICE}",
@@ -92,11 +119,20 @@ pub(crate) fn check_all_or_none_registered(file: &File) -> Result<(), Error> {
     }
 }
 
+/// Whether this machine has the node's journal disk of this cluster.
+fn is_registered(node: &NodeSection, file: &File) -> bool {
+    let dir = service_dir(node, Role::Journal).filter(|dir| dir.is_dir());
+    let found = dir.and_then(|dir| disk::load(&dir).ok());
+    found.is_some_and(|found| Some(found.cluster) == file.cluster.id)
+}
+
 /// Compares the voters in a journal node's directory with the file, or records them if they are not
 /// there yet.
 pub(crate) fn check_or_record(node: &NodeSection, file: &File) -> Result<(), Error> {
     match read(node)? {
         Some(recorded) => check(node, &recorded, file),
+        // The nodes without a disk may have been added, which the operator must be able to undo.
+        None if without_disk(file).next().is_some() => Ok(()),
         None => record(node, file),
     }
 }

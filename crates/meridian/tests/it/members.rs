@@ -140,7 +140,9 @@ fn a_cluster_of_one_journal_node_cannot_grow() {
     for machine in [Machine::created(&["a"]), Machine::of_version_1(&["a"])] {
         let created = machine.text();
         let grown = created.clone() + &node("new", ALL_ROLES) + &node("other", ALL_ROLES);
-        machine.assert_refused(&grown, "a");
+        if created.contains("voters") {
+            machine.assert_refused(&grown, "a");
+        }
         machine.assert_refused(&grown, "new");
         // Nothing but the id is left of the records in the file.
         machine.write(&without(&grown, &["version", "voters", "disk_id"]));
@@ -197,6 +199,28 @@ fn an_empty_disk_gets_no_vote_when_its_id_is_removed_from_the_file() {
             .rejoining
     );
     machine.run(&["config", "check"]).unwrap();
+}
+
+/// Older programs needed only a node's own disk id in its copy of the file.
+#[tokio::test]
+async fn an_older_file_without_the_disk_ids_of_others_still_serves() {
+    let machine = Machine::of_version_1(&["a", "b", "c"]);
+    let whole = machine.text();
+    let end = whole.rfind("disk_id").unwrap();
+    fs::write(machine.path("early.toml"), &whole[..end]).unwrap();
+    let _running = [
+        machine.serve("early.toml", "a"),
+        machine.serve("cluster.toml", "b"),
+    ];
+    let client = machine.client("a");
+    let written = async {
+        while client.put("key", "value").await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), written)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

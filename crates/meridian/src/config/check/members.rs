@@ -4,7 +4,6 @@
 use meridian_types::ClusterVersion;
 
 use super::Checker;
-use crate::config::Role;
 use crate::{cluster_version, voters};
 
 pub(super) fn check(checker: &mut Checker<'_>) {
@@ -24,18 +23,8 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     {
         return checker.cluster_problem(true, &["voters"], what);
     }
-    if voters::is_new(file) {
-        return;
-    }
-    for (index, node) in file.nodes.iter().enumerate() {
-        if node.has(Role::Journal) && node.disk_id.is_none() && !cluster.unregistered.contains(&node.name) {
-            let what = format!(
-                "is missing, but the cluster exists already. If {0} is one of its journal nodes, take the file that \
-                 `meridian init` wrote last; if its disk is lost, then run `meridian init --replace-lost-disk {0}`. {1}",
-                node.name,
-                voters::ADVICE
-            );
-            checker.node_problem(true, index, &["disk_id"], what);
-        }
+    // Older programs needed only a node's own disk id, so its copy of the file may lack the others.
+    for (index, node) in voters::without_disk(file) {
+        checker.node_problem(false, index, &["disk_id"], voters::missing_disk(node));
     }
 }

@@ -39,8 +39,9 @@ async fn every_process_publishes_the_metrics_of_its_roles() {
         }
         only_metrics_are_served(cluster.metrics_address(&node)).await;
     }
-    let is_expected =
-        |family: &&&Family| family.name != names::CERTIFICATE.name && family.roles != ["archive"];
+    let is_expected = |family: &&&Family| {
+        family.name != names::CERTIFICATE.name && !matches!(family.roles, ["archive" | "sql"])
+    };
     let all: BTreeSet<&str> = names::ALL
         .iter()
         .filter(is_expected)

@@ -5,7 +5,8 @@
 //! must be committed when the owner reports it, and so must T's `Barred` record when a question
 //! about the outcome is answered with *aborted*. A `Barred` record counts for its own stream only:
 //! a question goes to all streams, and only the home's answer matters. If query processors run a
-//! transaction again under the same id (R22), each run is identified by its start.
+//! transaction again under the same id (R22), each run is identified by its start and
+//! its node: two copies of a request that wait for the same snapshot have the same start.
 
 use std::collections::BTreeMap;
 
@@ -67,6 +68,11 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
                 ),
                 None,
             )),
+            Event::Ended {
+                txn,
+                start,
+                outcome: Outcome::Aborted,
+            } if commits.contains_key(txn) && has_unaborted_run(log, *txn, *start) => None,
             event => told_wrongly(log, &commits, event),
         };
         if let Some((what, against)) = wrong {
@@ -93,6 +99,24 @@ fn bars(log: &Log<'_>) -> BTreeMap<TxnId, usize> {
         }
     }
     bars
+}
+
+/// Whether some node began more runs of `txn` at `start` than it reported as aborted. Then the commit
+/// may be that of the remaining run.
+fn has_unaborted_run(log: &Log<'_>, txn: TxnId, start: Timestamp) -> bool {
+    let mut runs: BTreeMap<&str, i32> = BTreeMap::new();
+    for (_, logged) in log.all().filter(|(_, logged)| logged.event.txn() == Some(txn)) {
+        match &logged.event {
+            Event::Started { start: at, .. } if *at == start => *runs.entry(&logged.node).or_default() += 1,
+            Event::Ended {
+                start: at,
+                outcome: Outcome::Aborted,
+                ..
+            } if *at == start => *runs.entry(&logged.node).or_default() -= 1,
+            _ => {}
+        }
+    }
+    runs.values().any(|open| *open > 0)
 }
 
 /// Why the reported outcome is wrong, and the decision that it contradicts.
@@ -162,7 +186,8 @@ fn told_wrongly(log: &Log<'_>, commits: &Commits<'_>, event: &Event) -> Option<(
 mod tests {
     use super::*;
     use crate::invariants::testing::{
-        answered, barred, committed, counted, decided, ended, given_up, in_stream, judge, opening, told,
+        answered, barred, committed, counted, decided, ended, given_up, in_stream, judge, opening, started,
+        told,
     };
 
     /// T1 commits at 10; T2 is decided and not committed.
@@ -201,6 +226,20 @@ mod tests {
         assert_eq!(history([("a-2", given_up(2, 1, 1))]).len(), 1);
         let bar = [("a-2", barred(2, 4, 1)), ("a-2", counted(2, 2, 4))];
         assert_eq!(history(bar).len(), 1);
+    }
+
+    #[test]
+    fn of_two_runs_with_one_start_only_one_may_be_reported_as_aborted() {
+        let mut events = vec![
+            ("q-1", started(1, 5)),
+            ("q-2", started(1, 5)),
+            ("q-2", ended(1, 5, Outcome::Aborted)),
+        ];
+        assert_eq!(history(events.clone()), [""; 0]);
+        events.push(("q-1", ended(1, 5, Outcome::Aborted)));
+        assert_eq!(history(events).len(), 2);
+        let alone = [("q-1", started(1, 5)), ("q-1", ended(1, 5, Outcome::Aborted))];
+        assert_eq!(history(alone).len(), 1);
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub(crate) fn with_stack<T>(level: impl FnOnce() -> T) -> T {
 /// The place of a part of a statement. The parser finds it by a recursion as deep as the longest
 /// chain of operators, which it does not guard.
 pub(crate) fn span_of(part: &impl Spanned) -> Span {
-    const CHAIN_BYTES: usize = 16 << 20;
+    // Without optimisation a level takes 6 KB, and `MAX_CHAIN` allows 10,000 levels.
+    const CHAIN_BYTES: usize = 64 << 20;
     stacker::maybe_grow(CHAIN_BYTES, CHAIN_BYTES, || part.span())
 }

@@ -1,6 +1,6 @@
 //! Subqueries in expressions.
 
-use sqlparser::ast::{self, BinaryOperator, Spanned};
+use sqlparser::ast::{self, BinaryOperator};
 
 use super::operators::symbol;
 use super::registry;
@@ -8,6 +8,7 @@ use super::{BOOL, Binder, Clause, Scope};
 use crate::error::state;
 use crate::expr::{CallPointer, Expr, Kind};
 use crate::plan::{Plan, Subquery, SubqueryKind};
+use crate::stack::span_of;
 use crate::types::cast::CastContext;
 use crate::{Oid, SqlError, SqlResult, Type};
 
@@ -98,7 +99,9 @@ impl Binder<'_> {
         let (bound, is_correlated) = self.inner_query(query, scope)?;
         let [column] = bound.columns.as_slice() else {
             // At the parenthesis before it.
-            let place = self.position(query.span()).and_then(|place| place.checked_sub(1));
+            let place = self
+                .position(span_of(query))
+                .and_then(|place| place.checked_sub(1));
             let what = "subquery must return only one column";
             return Err(SqlError::new(state::SYNTAX_ERROR, what).at(place));
         };

@@ -66,6 +66,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
             path.display()
         ))
     })?;
+    crate::voters::require_own_disk(&section, file)?;
     let _lock = lock_directory(&section)?;
     new_identity::check_directory(&section, &file.cluster)?;
     fit_memory(&mut section, &loaded);

@@ -62,7 +62,17 @@ pub(crate) fn missing_disk(node: &NodeSection) -> String {
 
 /// Refuses a file with such a node: an empty disk would get its vote.
 pub(crate) fn require_disks(file: &File) -> Result<(), Error> {
-    match without_disk(file).next() {
+    refuse_missing_disk(without_disk(file).next())
+}
+
+/// Refuses to start the journal of such a node.
+pub(crate) fn require_own_disk(own: &NodeSection, file: &File) -> Result<(), Error> {
+    let is_own = |node: &NodeSection| node.name == own.name && own.has(Role::Journal);
+    refuse_missing_disk(without_disk(file).find(|(_, node)| is_own(node)))
+}
+
+fn refuse_missing_disk(found: Option<(usize, &NodeSection)>) -> Result<(), Error> {
+    match found {
         Some((_, node)) => Err(Error::Usage(format!(
             "{}: disk_id {}",
             node.name,

@@ -101,8 +101,8 @@ fn bars(log: &Log<'_>) -> BTreeMap<TxnId, usize> {
     bars
 }
 
-/// Whether some node began more runs of `txn` at `start` than it reported as aborted. Then the commit
-/// may be that of the remaining run.
+/// Whether some node began more runs of `txn` at `start` than it reported as aborted. Then the
+/// commit may be that of the remaining run.
 fn has_unaborted_run(log: &Log<'_>, txn: TxnId, start: Timestamp) -> bool {
     let mut runs: BTreeMap<&str, i32> = BTreeMap::new();
     for (_, logged) in log.all().filter(|(_, logged)| logged.event.txn() == Some(txn)) {

@@ -234,8 +234,10 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     let refused = client.raise_cluster_version().await.unwrap_err().to_string();
     assert!(refused.contains("no answer from b"), "{refused}");
 
-    // A node that counts other voters is refused by the journal node.
+    // A node that counts other voters is refused by the others. It knows only its own query
+    // processor and router: those of `a` would serve it like any client, in the one history.
     let other = older
+        .replace(r#""storage", "query", "router""#, r#""storage""#)
         .replace("\"journal\", ", "")
         .replace("[\"query\"", "[\"journal\", \"query\"");
     let other = without(&other, &["disk_id"]).replace("data_dir = \"", "data_dir = \"other-");

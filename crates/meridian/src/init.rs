@@ -3,7 +3,7 @@
 //!
 //! It writes in this order, so that an interrupted run can be repeated:
 //!
-//! 1. the cluster id, its version and its [voters](crate::voters) into the configuration file,
+//! 1. the cluster id, its version and its [voters] into the configuration file,
 //! 2. `IDENTITY` and `VOTERS` into the directory of each journal node,
 //! 3. the disk ids into the configuration file.
 //!

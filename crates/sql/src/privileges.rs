@@ -1,6 +1,6 @@
 //! Privileges: what GRANT has given for tables, views, sequences, types, schemas and databases.
 //!
-//! Superusers need none. Each object keeps its own list ([`Acl`]), which [`Protected`] interprets.
+//! Superusers need none. Each object keeps its own list ([`Acl`]), which `Protected` interprets.
 
 mod protected;
 

@@ -37,6 +37,7 @@ pub mod memory;
 pub mod plan;
 pub mod planner;
 pub mod privileges;
+mod random;
 pub mod roles;
 pub mod session;
 mod stack;

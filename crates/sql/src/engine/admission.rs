@@ -36,9 +36,8 @@ impl Published {
     /// Stores a count, and commits.
     async fn store(&mut self, txn: &dyn Transaction, count: u64, now: i64) -> SqlResult<()> {
         let new_key = || {
-            [&keys::sessions()[..], &rand::random::<[u8; 16]>()]
-                .concat()
-                .into()
+            let [high, low] = [(); 2].map(|()| crate::random::identifier().to_be_bytes());
+            [&keys::sessions()[..], &high, &low].concat().into()
         };
         let key = self.key.get_or_insert_with(new_key).clone();
         let until = now.saturating_add(LEASE_MICROS);

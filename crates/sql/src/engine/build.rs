@@ -83,7 +83,7 @@ impl Pace {
 impl Engine {
     /// Builds an index until it is complete, or waits while another builder does.
     async fn build(&self, index: Oid, takes_over: bool) -> SqlResult<()> {
-        let builder = rand::random::<u64>().max(1);
+        let builder = crate::random::identifier().max(1);
         let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
         let (mut takes_over, mut looks, mut seen) = (takes_over, 0, None);
         let mut total = None;

@@ -55,7 +55,7 @@ impl Open {
                     continue;
                 }
                 TableMode::ShareUpdateExclusive => 0,
-                TableMode::RowExclusive => rand::random::<u64>().max(1),
+                TableMode::RowExclusive => crate::random::identifier().max(1),
             };
             self.cached.delete(keys::lock_marker(storage, marker)).await?;
             self.cached.check_at_commit(keys::table_version(storage)).await?;

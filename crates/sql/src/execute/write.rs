@@ -527,7 +527,7 @@ impl Run {
         let number = self.next_row.fetch_add(1, Ordering::Relaxed);
         let mut id = [0; 16];
         let time = env.context.statement_time.to_be_bytes();
-        let random = rand::random::<u32>().to_be_bytes();
+        let random = crate::random::identifier().to_be_bytes();
         for (slot, byte) in id
             .iter_mut()
             .zip(time.into_iter().chain(number.to_be_bytes()).chain(random))

@@ -189,7 +189,7 @@ async fn apply(client: &Client, change: AccessChange) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the grant lets somebody read keys of SQL, itself or through a role.
+/// Whether the grant lets its grantee read keys of SQL, directly or through a role.
 async fn opens_tables(client: &Client, grant: &Grant) -> Result<bool, Failure> {
     Ok(match &grant.what {
         Some(grant::What::Permission(permission)) => reads_tables(permission),

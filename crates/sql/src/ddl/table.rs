@@ -305,7 +305,7 @@ impl Ddl<'_> {
                 ),
                 _ => error,
             })?;
-        // It would run with the privileges of whoever inserts a row.
+        // It would run with the privileges of the role that inserts a row.
         let is_query = |subquery: &Subquery| {
             use SubqueryKind::{Array, Exists, Quantified, Row, Scalar};
             matches!(

@@ -9,7 +9,7 @@
 //! any SQL process    revokes all from dan, gives its objects to "dan (removed)", and stores 7
 //! ```
 //!
-//! Invariant: where a name stands in a snapshot, it means whoever held it after the removals that
+//! Invariant: a name in a snapshot means the role that held it after the removals that
 //! the snapshot has applied. Sessions keep it by [`Roles::as_of`], and commits by
 //! [`Removals::check`].
 

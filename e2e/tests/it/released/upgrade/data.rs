@@ -72,6 +72,19 @@ impl Server {
         assert!(said.contains(code), "{statement}: {said}");
     }
 
+    /// The released program learns of a new user in the background, and refuses grants until then.
+    async fn wait_for_user(&self, user: &str) {
+        let query = format!("select count(*) from pg_roles where rolname = '{user}'");
+        let known = async {
+            while self.run("admin", &query) != "1" {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, known)
+            .await
+            .expect("the SQL node learns of the user");
+    }
+
     /// Adds three orders of 1, 2 and 3, and returns a value of the sequence.
     fn order(&self, stage: &str) -> u64 {
         let values = format!("select 1 + n / 3, n, '{stage}' from generate_series(1, 3) n");
@@ -160,6 +173,7 @@ async fn tables_privileges_and_the_archive_of_a_released_version_survive_an_upgr
     let server = add_sql_node(&mut cluster, "sql-1", &program).await;
     let archive = cluster.directory().join("archive").display().to_string();
     cluster.kv_cli("", &["user", "add", "clerk", "--no-password"]);
+    server.wait_for_user("clerk").await;
     server.run("admin", SCHEMA);
     // The first checkpoint holds the definitions, and the log holds the orders.
     cluster.kv_cli("", &["--timeout", "60", "archive", "start", &archive]);

@@ -2,7 +2,7 @@
 //!
 //! To record the results of new records, name a PostgreSQL server. It gets a schema `queries` for
 //! the time of the recording: `RECORD='host=/run/postgresql user=postgres' cargo test --test
-//! queries`.
+//! queries`. `SCRIPT=FILE` runs or records only that script.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -148,6 +148,9 @@ impl AsyncDB for TwoNodes {
 }
 
 fn scripts() -> Vec<PathBuf> {
+    if let Some(script) = std::env::var_os("SCRIPT") {
+        return vec![script.into()];
+    }
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/queries");
     let entries = std::fs::read_dir(folder).unwrap();
     let mut scripts: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();

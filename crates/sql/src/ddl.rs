@@ -36,13 +36,13 @@ use std::sync::Arc;
 
 use sqlparser::ast::{CommentObject, Expr, ObjectName, Statement, UnaryOperator, Value};
 
-use crate::bind::{Binder, object_name};
-use crate::catalog::{self, Catalog, Object, PUBLIC, Table, keys};
-use crate::error::state;
-use crate::execute::Run;
-use crate::expr::Env;
+use meridian_sql_binder::{Binder, object_name};
+use meridian_sql_ir::catalog::{self, Catalog, Object, PUBLIC, Table, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::Run;
+use meridian_sql_ir::expr::Env;
 use crate::session::Notice;
-use crate::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 pub(crate) use database::apply_options;
 

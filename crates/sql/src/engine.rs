@@ -82,12 +82,12 @@ pub use settings::SETTINGS;
 
 use futures::future::BoxFuture;
 
-use crate::catalog::{Catalog, Job};
-use crate::execute::{LeftLock, Sequences, SessionLocks, release_left};
-use crate::memory::Budget;
-use crate::roles::SharedDirectory;
-use crate::store::Store;
-use crate::{Oid, SqlResult};
+use meridian_sql_ir::catalog::{Catalog, Job};
+use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, release_left};
+use meridian_sql_types::memory::Budget;
+use meridian_sql_types::roles::SharedDirectory;
+use meridian_sql_ir::store::Store;
+use meridian_sql_types::{Oid, SqlResult};
 use queues::Queues;
 use removals::Removals;
 use turns::Turns;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sqlparser::ast;
 
-use crate::memory::Held;
+use meridian_sql_types::memory::Held;
 use crate::syntax::Extension;
-use crate::{Context, Datum, Oid, SqlResult, Type};
+use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
 
 /// A parsed statement.
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ pub struct Notice {
     /// NOTICE, WARNING, INFO, …
     pub severity: &'static str,
     /// The message, with its code.
-    pub error: crate::SqlError,
+    pub error: meridian_sql_types::SqlError,
 }
 
 /// A session. Statements run one after another. If a future is dropped before it is ready, the
@@ -183,7 +183,7 @@ pub trait Session: Send {
 
     /// Resolves when the login no longer holds, for example because the user was removed. The
     /// server then closes the connection with this error.
-    fn revoked(&self) -> BoxFuture<'static, crate::SqlError> {
+    fn revoked(&self) -> BoxFuture<'static, meridian_sql_types::SqlError> {
         Box::pin(std::future::pending())
     }
 

@@ -19,9 +19,9 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-use crate::error::state;
+use meridian_sql_types::error::state;
 use crate::session::Statement;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 pub use copy::{CopyArgument, CopyClauses};
 pub use database::DatabaseOptions;
@@ -204,5 +204,5 @@ fn near(text: &str, parser: &Parser<'_>) -> SqlError {
 
 /// A name as it must be written: in quotes if it is a keyword or has other characters than usual.
 pub(crate) fn quoted(name: &str) -> String {
-    crate::functions::quote::identifier(name)
+    meridian_sql_functions::quote::identifier(name)
 }

@@ -19,9 +19,9 @@ pub(crate) use roles::has_database_privilege;
 
 use std::sync::LazyLock;
 
-use crate::catalog::{Catalog, PUBLIC};
-use crate::expr::{Env, Row};
-use crate::{Datum, Oid, SqlResult};
+use meridian_sql_ir::catalog::{Catalog, PUBLIC};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 /// All functions that look into the catalogue or the session.
 pub fn functions() -> impl Iterator<Item = &'static SystemFunction> {
@@ -207,7 +207,7 @@ fn relation_name(env: &Env, oid: Oid) -> Option<String> {
 fn vector(values: impl IntoIterator<Item = i16>) -> Datum {
     let values: Vec<Datum> = values.into_iter().map(Datum::Int2).collect();
     let dimensions = vec![(0, values.len())];
-    Datum::Array(std::sync::Arc::new(crate::value::Array {
+    Datum::Array(std::sync::Arc::new(meridian_sql_types::value::Array {
         element: Oid::INT2,
         dimensions,
         values,
@@ -219,7 +219,7 @@ fn int2_array(values: impl IntoIterator<Item = u32>) -> Datum {
         .into_iter()
         .map(|value| Datum::Int2(i16::try_from(value).unwrap_or_default()))
         .collect();
-    Datum::Array(std::sync::Arc::new(crate::value::Array::new(Oid::INT2, values)))
+    Datum::Array(std::sync::Arc::new(meridian_sql_types::value::Array::new(Oid::INT2, values)))
 }
 
 /// Whether the search path finds an object by its name alone.

@@ -9,16 +9,16 @@ use sqlparser::ast::{
 
 use super::validate::Place;
 use super::{Ddl, shortened};
-use crate::bind::{Clause, ident, table_scope};
-use crate::catalog::{Identity, Object, Table, View, keys};
-use crate::error::state;
-use crate::execute::{Writer, encode_value, entries, not_unique};
-use crate::expr::{Expr, Kind};
-use crate::plan::TableScan;
+use meridian_sql_binder::{Clause, ident, table_scope};
+use meridian_sql_ir::catalog::{Identity, Object, Table, View, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{Writer, encode_value, entries, not_unique};
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::plan::TableScan;
 use crate::system::views;
-use crate::types::cast::CastContext;
-use crate::types::order;
-use crate::{Datum, SqlError, SqlResult};
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) async fn alter_table(&mut self, alter: &ast::AlterTable) -> SqlResult<&'static str> {
@@ -234,7 +234,7 @@ impl Ddl<'_> {
         self.drop_generated_from(table, name, cascade).await?;
         let place = table.position(id).unwrap_or(place);
         let reading = self.indexes_reading(table, place)?;
-        let uses = |index: &crate::catalog::Index| {
+        let uses = |index: &meridian_sql_ir::catalog::Index| {
             index.columns.iter().any(|column| column.column == id)
                 || index.included.contains(&id)
                 || reading.contains(&index.oid)
@@ -560,8 +560,8 @@ impl Ddl<'_> {
                 match column {
                     Some(column) => {
                         let mut value = [binder.default(&new, &column, &mut clause)?];
-                        let plan = clause.apply(crate::plan::Plan::one_row(), &mut 0, &mut value);
-                        Some(crate::plan::Plan::Project(Box::new(plan), value.to_vec()))
+                        let plan = clause.apply(meridian_sql_ir::plan::Plan::one_row(), &mut 0, &mut value);
+                        Some(meridian_sql_ir::plan::Plan::Project(Box::new(plan), value.to_vec()))
                     }
                     None => None,
                 }

@@ -4,11 +4,11 @@ use sqlparser::ast::{AlterTableOperation, GeneratedAs, Ident, ObjectName, Sequen
 
 use super::create::{bounds, check_sequence};
 use super::{Ddl, integer};
-use crate::bind::ident;
-use crate::catalog::{Identity, Job, JobState, Object, PartComment, Sequence, Table};
-use crate::error::state;
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::{Identity, Job, JobState, Object, PartComment, Sequence, Table};
+use meridian_sql_types::error::state;
 use crate::syntax::{Extension, TableChange};
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// Runs a statement, and returns its tag. `None`: it does not change the catalogue.
@@ -203,7 +203,7 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         let place = self.binder().place(&table, &ident(column))?;
         let owner = table.columns.get(place).map(|column| (table.oid, column.id));
-        let name = super::shortened(&crate::bind::object_name(name).1);
+        let name = super::shortened(&meridian_sql_binder::object_name(name).1);
         self.exists(table.schema, &name, false)?;
         self.alter(table, operation).await?;
         let added = self.catalog.objects().find_map(|object| match &**object {

@@ -7,11 +7,11 @@ use sqlparser::ast::{
 };
 
 use super::{Ddl, shortened};
-use crate::bind::{ident, object_name, table_scope};
-use crate::catalog::{Action, Check, ForeignKey, Index, IndexColumn, Table};
-use crate::error::state;
-use crate::privileges::Privilege;
-use crate::{SqlError, SqlResult};
+use meridian_sql_binder::{ident, object_name, table_scope};
+use meridian_sql_ir::catalog::{Action, Check, ForeignKey, Index, IndexColumn, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_types::{SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// Adds a constraint to the descriptor of a table. Existing rows are not checked here.
@@ -159,7 +159,7 @@ impl Ddl<'_> {
         let Some(column) = table.columns.get(place) else {
             return Ok(());
         };
-        if crate::encoding::key::is_indexable(column.ty.oid) {
+        if meridian_sql_types::encoding::key::is_indexable(column.ty.oid) {
             return Ok(());
         }
         let ty = self.binder().type_name(column.ty.oid);

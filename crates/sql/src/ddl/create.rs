@@ -3,12 +3,12 @@
 use sqlparser::ast::{self, ObjectName, SchemaName, SequenceOptions};
 
 use super::{Ddl, integer, shortened};
-use crate::bind::{Checks, Names, ident, object_name};
-use crate::catalog::{Column, Object, Schema, Sequence, View};
-use crate::error::state;
-use crate::privileges::{Acl, Privilege, require_member};
+use meridian_sql_binder::{Checks, Names, ident, object_name};
+use meridian_sql_ir::catalog::{Column, Object, Schema, Sequence, View};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{Acl, Privilege, require_member};
 use crate::system::views;
-use crate::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 impl Ddl<'_> {
     pub(super) async fn create_schema(

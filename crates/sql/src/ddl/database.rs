@@ -1,13 +1,13 @@
 //! Changes of the record of a database, which may be another one than the current.
 
 use super::Ddl;
-use crate::bind::ident;
-use crate::catalog::Database;
-use crate::catalog::databases::unknown;
-use crate::error::state;
-use crate::privileges::{Protected, refusal};
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::Database;
+use meridian_sql_ir::catalog::databases::unknown;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{Protected, refusal};
 use crate::syntax::DatabaseOptions;
-use crate::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// The database with this name. The commit fails if others change it meanwhile.

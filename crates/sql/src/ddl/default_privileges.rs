@@ -10,10 +10,10 @@ use sqlparser::ast::{
 
 use super::Ddl;
 use super::grant::{Change, invalid, privileges};
-use crate::bind::{ident, object_name};
-use crate::catalog::{Object, PG_CATALOG};
-use crate::privileges::{Class, DefaultGrant, require_member};
-use crate::{SqlError, SqlResult};
+use meridian_sql_binder::{ident, object_name};
+use meridian_sql_ir::catalog::{Object, PG_CATALOG};
+use meridian_sql_ir::privileges::{Class, DefaultGrant, require_member};
+use meridian_sql_types::{SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) fn alter_default_privileges(

@@ -3,12 +3,12 @@
 use sqlparser::ast::{self, CascadeOption, ObjectName, ObjectType, Statement, TruncateIdentityOption};
 
 use super::Ddl;
-use crate::bind::object_name;
-use crate::catalog::{Catalog, Column, Object, PUBLIC, Table, keys};
-use crate::error::state;
-use crate::privileges::Privilege;
+use meridian_sql_binder::object_name;
+use meridian_sql_ir::catalog::{Catalog, Column, Object, PUBLIC, Table, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::Privilege;
 use crate::system::describe::named_relations;
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) async fn drop(&mut self, statement: &Statement) -> SqlResult<&'static str> {

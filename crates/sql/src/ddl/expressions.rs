@@ -1,11 +1,11 @@
 //! The expressions whose results a table stores: those of indexes and generated columns.
 
 use super::Ddl;
-use crate::bind::table_scope;
-use crate::catalog::{Index, Table};
-use crate::error::state;
-use crate::expr::{Expr, Kind};
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_binder::table_scope;
+use meridian_sql_ir::catalog::{Index, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// Refuses new expressions that are not immutable: their stored results could not be computed

@@ -5,13 +5,13 @@ use sqlparser::ast::{
 };
 
 use super::Ddl;
-use crate::bind::{Found, ident, object_name};
-use crate::catalog::Object;
-use crate::catalog::owned::REMOVED_SUFFIX;
-use crate::error::state;
-use crate::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected};
+use meridian_sql_binder::{Found, ident, object_name};
+use meridian_sql_ir::catalog::Object;
+use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected};
 use crate::session::Notice;
-use crate::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 /// What a statement gives or takes.
 pub(super) struct Change {

@@ -7,12 +7,12 @@ use futures::TryStreamExt;
 use sqlparser::ast::{self, OrderBySort};
 
 use super::Ddl;
-use crate::bind::{output_name, table_scope};
-use crate::catalog::{Index, IndexColumn, Job, Object, Table};
-use crate::error::state;
-use crate::execute::{entries, not_unique};
-use crate::plan::TableScan;
-use crate::{SqlError, SqlResult};
+use meridian_sql_binder::{output_name, table_scope};
+use meridian_sql_ir::catalog::{Index, IndexColumn, Job, Object, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{entries, not_unique};
+use meridian_sql_ir::plan::TableScan;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// Entries for more rows might not fit into the transaction.
 const MANY_ROWS: usize = 2_000;
@@ -34,7 +34,7 @@ impl Ddl<'_> {
             }
             Some(other) => {
                 let name = create.name.as_ref().map_or_else(String::new, |name| {
-                    format!(" \"{}\"", crate::bind::object_name(name).1)
+                    format!(" \"{}\"", meridian_sql_binder::object_name(name).1)
                 });
                 let method = other.to_string().to_lowercase();
                 return Err(
@@ -53,7 +53,7 @@ impl Ddl<'_> {
                 expr = inner;
             }
             let named = match expr {
-                ast::Expr::Identifier(name) => Some(crate::bind::ident(name)),
+                ast::Expr::Identifier(name) => Some(meridian_sql_binder::ident(name)),
                 _ => None,
             };
             match named {
@@ -87,14 +87,14 @@ impl Ddl<'_> {
         }
         let mut included = Vec::new();
         for name in &create.include {
-            let name = crate::bind::ident(name);
+            let name = meridian_sql_binder::ident(name);
             let place = self.binder().place(&table, &name)?;
             names.push(name);
             included.extend(table.columns.get(place).map(|column| column.id));
         }
         let name = match &create.name {
             Some(name) => {
-                let name = super::shortened(&crate::bind::object_name(name).1);
+                let name = super::shortened(&meridian_sql_binder::object_name(name).1);
                 if self.exists(table.schema, &name, create.if_not_exists)? {
                     return Ok("CREATE INDEX");
                 }

@@ -3,11 +3,11 @@
 use sqlparser::ast::{ColumnDef, ColumnOption, ObjectName};
 
 use super::Ddl;
-use crate::catalog::{Check, Column, Index, Object, Sequence, Table};
-use crate::error::state;
-use crate::privileges::Privilege;
+use meridian_sql_ir::catalog::{Check, Column, Index, Object, Sequence, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::Privilege;
 use crate::syntax::adapt::LIKE;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// A LIKE clause.
 pub(super) struct Like<'a> {
@@ -138,7 +138,7 @@ impl Ddl<'_> {
         let mut names = Vec::new();
         for part in &copy.columns {
             names.push(match &part.expression {
-                Some(text) => crate::bind::output_name(&crate::syntax::expression(text)?),
+                Some(text) => meridian_sql_binder::output_name(&crate::syntax::expression(text)?),
                 None => source.column(part.column).map(|column| column.name.clone()),
             });
         }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use sqlparser::ast::Ident;
 
 use super::Ddl;
-use crate::bind::ident;
-use crate::catalog::owned::Owned;
-use crate::catalog::{Database, Object};
-use crate::error::state;
-use crate::privileges::{DATABASE_OWNER, refusal};
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::owned::Owned;
+use meridian_sql_ir::catalog::{Database, Object};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use crate::syntax::OwnedChange;
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) async fn change_owned(

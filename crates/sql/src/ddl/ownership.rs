@@ -8,11 +8,11 @@ use std::sync::Arc;
 use sqlparser::ast::ObjectName;
 
 use super::Ddl;
-use crate::bind::{Found, object_name};
-use crate::catalog::{Catalog, INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
-use crate::error::state;
-use crate::privileges::{Privilege, Protected, owns, refusal, require, require_owner};
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_binder::{Found, object_name};
+use meridian_sql_ir::catalog::{Catalog, INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{Privilege, Protected, owns, refusal, require, require_owner};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// Refuses users without this privilege.

@@ -2,9 +2,9 @@
 
 use super::Ddl;
 use super::validate::Place;
-use crate::catalog::{ForeignKey, Object, Table};
-use crate::error::state;
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_ir::catalog::{ForeignKey, Object, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// Refuses a foreign key whose columns cannot be compared with the referenced ones.

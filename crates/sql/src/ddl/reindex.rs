@@ -7,12 +7,12 @@
 use sqlparser::ast::ObjectName;
 
 use super::{Ddl, MAX_NAME};
-use crate::bind::object_name;
-use crate::catalog::{Object, Table};
-use crate::error::state;
-use crate::privileges::Protected;
+use meridian_sql_binder::object_name;
+use meridian_sql_ir::catalog::{Object, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::Protected;
 use crate::syntax::ReindexTarget;
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) async fn reindex(

@@ -3,12 +3,12 @@
 use sqlparser::ast::{Ident, Owner};
 
 use super::{Ddl, shortened};
-use crate::bind::ident;
-use crate::catalog::Object;
-use crate::error::state;
-use crate::privileges::{DATABASE_OWNER, Privilege, require, require_member};
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::Object;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, require, require_member};
 use crate::syntax::RelationChange;
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) fn alter_relation(&mut self, object: &Object, change: &RelationChange) -> SqlResult<()> {

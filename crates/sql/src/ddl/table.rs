@@ -6,14 +6,14 @@ use sqlparser::ast::{self, ColumnOption, DataType, GeneratedAs, TableConstraint}
 
 use super::like::Like;
 use super::{Ddl, shortened};
-use crate::bind::{Checks, Clause, ident, object_name};
-use crate::catalog::{Column, Identity, Index, IndexColumn, Object, Schema, Table};
-use crate::error::state;
-use crate::execute::Writer;
-use crate::plan::{Subquery, SubqueryKind};
-use crate::privileges::{Acl, Privilege};
-use crate::types::cast::CastContext;
-use crate::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_binder::{Checks, Clause, ident, object_name};
+use meridian_sql_ir::catalog::{Column, Identity, Index, IndexColumn, Object, Schema, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::Writer;
+use meridian_sql_ir::plan::{Subquery, SubqueryKind};
+use meridian_sql_ir::privileges::{Acl, Privilege};
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 /// The name of the column that a table without a primary key has for one.
 const HIDDEN_KEY: &str = "row id";
@@ -297,7 +297,7 @@ impl Ddl<'_> {
         let mut binder = self.binder();
         let mut clause = Clause::plain("DEFAULT expressions");
         let bound = binder
-            .expr(expr, &crate::bind::Scope::default(), &mut clause)
+            .expr(expr, &meridian_sql_binder::Scope::default(), &mut clause)
             .map_err(|error| match error.code {
                 state::UNDEFINED_COLUMN => SqlError::new(
                     state::FEATURE_NOT_SUPPORTED,
@@ -384,7 +384,7 @@ impl Ddl<'_> {
         if !has_data {
             return Ok("CREATE TABLE AS");
         }
-        let plan = crate::planner::optimize(bound.plan);
+        let plan = meridian_sql_optimizer::optimize(bound.plan);
         if let Some(number) = self.run.txn.write_ahead().await? {
             table.storage = number;
             self.put(Object::Table(table.clone()));
@@ -401,7 +401,7 @@ impl Ddl<'_> {
                 .by_ref()
                 .take(1_000)
                 .map(|mut row| {
-                    row.push(crate::Datum::Null);
+                    row.push(meridian_sql_types::Datum::Null);
                     row
                 })
                 .collect();

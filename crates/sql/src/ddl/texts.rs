@@ -6,11 +6,11 @@
 use sqlparser::ast;
 
 use super::Ddl;
-use crate::bind::{Binder, Clause, Names, Scope, expression_scope};
-use crate::catalog::{Catalog, Object, PUBLIC, Table};
+use meridian_sql_binder::{Binder, Clause, Names, Scope, expression_scope};
+use meridian_sql_ir::catalog::{Catalog, Object, PUBLIC, Table};
 use crate::system::views;
-use crate::types::cast::CastContext;
-use crate::{Oid, SqlResult, Type};
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Oid, SqlResult, Type};
 
 impl Ddl<'_> {
     /// The text of an expression over the columns of a table. It finds its types and sequences from

@@ -6,11 +6,11 @@
 use sqlparser::ast::Ident;
 
 use super::Ddl;
-use crate::bind::ident;
-use crate::catalog::Table;
-use crate::error::state;
-use crate::privileges::refusal;
-use crate::{SqlError, SqlResult};
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::refusal;
+use meridian_sql_types::{SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) fn switch_triggers(&self, table: &mut Table, name: &Ident, is_enabled: bool) -> SqlResult<()> {

@@ -6,11 +6,11 @@ use sqlparser::ast::{
 };
 
 use super::{Ddl, shortened};
-use crate::bind::{ident, object_name};
-use crate::catalog::{EnumType, Object};
-use crate::error::state;
-use crate::privileges::Acl;
-use crate::{Oid, SqlError, SqlResult};
+use meridian_sql_binder::{ident, object_name};
+use meridian_sql_ir::catalog::{EnumType, Object};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::Acl;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 /// The distance of the places of labels, so that others fit between them.
 const GAP: i64 = 1 << 32;
@@ -214,7 +214,7 @@ impl Ddl<'_> {
             }
             CommentObject::Type => {
                 // Dumps also comment on kinds of types that do not exist here.
-                if let Some(oid) = self.in_path(name, crate::catalog::Catalog::type_in)? {
+                if let Some(oid) = self.in_path(name, meridian_sql_ir::catalog::Catalog::type_in)? {
                     self.require_owner(oid)?;
                 }
             }

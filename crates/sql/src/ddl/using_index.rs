@@ -4,10 +4,10 @@ use sqlparser::ast::ConstraintUsingIndex;
 
 use super::constraints::refuse_deferred;
 use super::{Ddl, shortened};
-use crate::bind::ident;
-use crate::catalog::{Index, Table};
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::{Index, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 impl Ddl<'_> {
     /// ADD CONSTRAINT … USING INDEX. The rows stay where they are, also for a primary key.

@@ -10,14 +10,14 @@ use futures::TryStreamExt;
 use sqlparser::ast;
 
 use super::Ddl;
-use crate::bind::ident;
-use crate::catalog::{ForeignKey, Object, Table, keys};
-use crate::error::state;
-use crate::execute::{PendingCheck, Rows};
-use crate::expr::Row;
-use crate::plan::TableScan;
-use crate::store::Begin;
-use crate::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::{ForeignKey, Object, Table, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{PendingCheck, Rows};
+use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::plan::TableScan;
+use meridian_sql_ir::store::Begin;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// The place of a constraint that rows can break, in its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use sqlparser::ast::{self, AlterTableOperation, AlterViewOperation, Expr, SqlOption};
 
 use super::Ddl;
-use crate::bind::{Found, ident, object_name};
-use crate::catalog::{Object, View};
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_binder::{Found, ident, object_name};
+use meridian_sql_ir::catalog::{Object, View};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 impl Ddl<'_> {
     pub(super) fn alter_view(&mut self, alter: &ast::AlterView) -> SqlResult<&'static str> {

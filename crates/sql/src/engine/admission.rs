@@ -8,12 +8,12 @@ use bytes::{Buf, BufMut, Bytes};
 use futures::lock::Mutex;
 
 use super::{Engine, EngineSession};
-use crate::catalog::databases::unknown;
-use crate::catalog::{Database, keys};
-use crate::error::state;
-use crate::privileges::{Privilege, Protected};
-use crate::store::{Begin, Scan, Transaction};
-use crate::{SqlError, SqlResult};
+use meridian_sql_ir::catalog::databases::unknown;
+use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{Privilege, Protected};
+use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// How long a count holds. It is renewed after a third of that.
 const LEASE_MICROS: i64 = 30_000_000;
@@ -36,7 +36,7 @@ impl Published {
     /// Stores a count, and commits.
     async fn store(&mut self, txn: &dyn Transaction, count: u64, now: i64) -> SqlResult<()> {
         let new_key = || {
-            let [high, low] = [(); 2].map(|()| crate::random::identifier().to_be_bytes());
+            let [high, low] = [(); 2].map(|()| meridian_sql_types::random::identifier().to_be_bytes());
             [&keys::sessions()[..], &high, &low].concat().into()
         };
         let key = self.key.get_or_insert_with(new_key).clone();

@@ -25,10 +25,10 @@ use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::Clock;
-use crate::catalog::keys;
-use crate::error::state;
-use crate::store::{Begin, Hop, Pages, Scan, Store, Transaction};
-use crate::{SqlError, SqlResult};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::{Begin, Hop, Pages, Scan, Store, Transaction};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// Rows are committed when they have so many keys or bytes. With one more, they must still fit into
 /// a transaction.
@@ -407,7 +407,7 @@ struct HeldPages {
 }
 
 impl Pages for HeldPages {
-    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<crate::store::KeyValue>>> {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<meridian_sql_ir::store::KeyValue>>> {
         self.pages.next()
     }
 }

@@ -18,14 +18,14 @@ use super::client::EngineSession;
 use super::portal::OpenPortal;
 use super::statement::Kind;
 use super::transaction::Checksum;
-use crate::bind::Binder;
-use crate::catalog::{Catalog, is_current, keys};
-use crate::execute::point;
-use crate::expr::Env;
-use crate::plan::Plan;
+use meridian_sql_binder::Binder;
+use meridian_sql_ir::catalog::{Catalog, is_current, keys};
+use meridian_sql_executor::point;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::Plan;
 use crate::session::{Execution, Prepared};
 use crate::system::describe::named_relations;
-use crate::{Datum, SqlResult};
+use meridian_sql_types::{Datum, SqlResult};
 
 impl EngineSession {
     /// What a statement needs first, if the catalogue is still the one that this process knows.

@@ -3,8 +3,8 @@
 //! A transaction collects them while its statements run, so a run that is repeated or rolled back
 //! leaves none. They are written at the commit.
 
-use crate::error::state;
-use crate::{Context, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, SqlResult};
 
 /// Awaits a commit, and records these statements unless it has certainly failed.
 pub(super) async fn recorded(

@@ -9,11 +9,11 @@ use sqlparser::ast::{Statement as Tree, TransactionMode};
 
 use super::client::EngineSession;
 use super::set::Saved;
-use crate::bind::ident;
-use crate::catalog::Catalog;
-use crate::error::state;
+use meridian_sql_binder::ident;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_types::error::state;
 use crate::session::TransactionStatus;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// What a savepoint remembers besides the writes.
 pub(super) struct Savepoint {

@@ -32,10 +32,10 @@ use futures::future::BoxFuture;
 use self::step::Step;
 use super::Engine;
 use super::turns::PATIENCE;
-use crate::catalog::{Job, JobState, keys};
-use crate::error::state;
-use crate::store::Begin;
-use crate::{Oid, SqlResult};
+use meridian_sql_ir::catalog::{Job, JobState, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::Begin;
+use meridian_sql_types::{Oid, SqlResult};
 
 /// How many rows the first step reads at most.
 const FIRST_ROWS: u64 = 500;
@@ -83,7 +83,7 @@ impl Pace {
 impl Engine {
     /// Builds an index until it is complete, or waits while another builder does.
     async fn build(&self, index: Oid, takes_over: bool) -> SqlResult<()> {
-        let builder = crate::random::identifier().max(1);
+        let builder = meridian_sql_types::random::identifier().max(1);
         let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
         let (mut takes_over, mut looks, mut seen) = (takes_over, 0, None);
         let mut total = None;

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
 
-use crate::SqlResult;
-use crate::error::state;
-use crate::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
 
 /// A transaction that touches more keys, or more bytes, asks the store for everything. So the store
 /// can report with the next read that the writes are beyond its limits.

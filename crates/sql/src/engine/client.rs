@@ -19,16 +19,16 @@ use super::portal::OpenPortal;
 use super::set::Saved;
 use super::settings::Settings;
 use super::transaction::{Open, Step};
-use crate::catalog::Catalog;
-use crate::execute::{SequenceState, SessionLocks};
-use crate::memory::Held;
-use crate::roles::Login;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_executor::{SequenceState, SessionLocks};
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::roles::Login;
 use crate::session::{
     Batch, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
 };
-use crate::store::Begin;
+use meridian_sql_ir::store::Begin;
 use crate::syntax::quoted;
-use crate::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// A session of a client.
 pub struct EngineSession {

@@ -12,10 +12,10 @@ use super::conflict::explained;
 use super::queues::Place;
 use super::transaction::Open;
 use super::turns::{self, Turn};
-use crate::catalog::keys;
-use crate::error::state;
-use crate::execute::SequenceState;
-use crate::{Context, SqlResult};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::error::state;
+use meridian_sql_executor::SequenceState;
+use meridian_sql_types::{Context, SqlResult};
 
 /// How often a transaction is run again.
 const REPLAYS: usize = 100;

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use super::transaction::Open;
-use crate::catalog::{Table, keys};
-use crate::encoding::key::take;
-use crate::error::ErrorNames;
-use crate::execute::{add_labels, may_read, shown};
-use crate::expr::Env;
-use crate::{Context, SqlError};
+use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_types::encoding::key::take;
+use meridian_sql_types::error::ErrorNames;
+use meridian_sql_executor::{add_labels, may_read, shown};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::{Context, SqlError};
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
 pub(super) fn explained(mut error: SqlError, open: &Open, context: &Arc<Context>) -> SqlError {

@@ -20,17 +20,17 @@ use self::lines::Lines;
 pub(super) use self::output::CopyOut;
 use super::client::EngineSession;
 use super::loaded::Loaded;
-use crate::bind::{Binder, ident};
-use crate::catalog::Table;
-use crate::error::state;
-use crate::execute::produce;
-use crate::expr::Env;
-use crate::plan::Plan;
-use crate::privileges::Privilege;
+use meridian_sql_binder::{Binder, ident};
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_types::error::state;
+use meridian_sql_executor::produce;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::privileges::Privilege;
 use crate::session::{CopyFormat, Execution, Portal};
 use crate::syntax::CopyClauses;
-use crate::types::{binary, text};
-use crate::{SqlError, SqlResult, Type};
+use meridian_sql_types::types::{binary, text};
+use meridian_sql_types::{SqlError, SqlResult, Type};
 
 /// Rows are written when their data has so many bytes, however few they are.
 const BATCH_BYTES: usize = 2 << 20;
@@ -108,7 +108,7 @@ impl EngineSession {
                     .iter()
                     .map(|column| (column.name.clone(), column.ty))
                     .collect();
-                (crate::planner::optimize(bound.plan), columns, String::new())
+                (meridian_sql_optimizer::optimize(bound.plan), columns, String::new())
             }
             CopySource::Table { table_name, columns } => {
                 let table = binder.table(table_name)?;
@@ -122,9 +122,9 @@ impl EngineSession {
                     true => {
                         let exprs = places.iter().zip(&described);
                         let exprs = exprs
-                            .map(|(place, (_, ty))| crate::expr::Expr::column(*place, *ty))
+                            .map(|(place, (_, ty))| meridian_sql_ir::expr::Expr::column(*place, *ty))
                             .collect();
-                        let scan = Plan::Scan(crate::plan::TableScan::all(table.clone()));
+                        let scan = Plan::Scan(meridian_sql_ir::plan::TableScan::all(table.clone()));
                         Plan::Project(Box::new(scan), exprs)
                     }
                     false => binder.copy_into(&table, &places, clauses.filter.as_deref())?,

@@ -9,13 +9,13 @@ use sqlparser::ast::{self, CloseCursor, Statement as Tree};
 
 use super::client::EngineSession;
 use super::statement::Kind;
-use crate::bind::ident;
-use crate::error::state;
-use crate::expr::Row;
-use crate::memory::{Held, size};
+use meridian_sql_binder::ident;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::expr::Row;
+use meridian_sql_types::memory::{Held, size};
 use crate::session::{Execution, Portal, Prepared, ResultColumn, Session, Statement};
 use crate::syntax::Direction;
-use crate::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// An open cursor.
 pub(super) struct Cursor {
@@ -128,7 +128,7 @@ impl EngineSession {
             ));
         }
         let statement = Arc::new(Statement::new(text, Some(Tree::Query(query.clone()))));
-        let types: Vec<_> = params.iter().map(|_| crate::Oid(0)).collect();
+        let types: Vec<_> = params.iter().map(|_| meridian_sql_types::Oid(0)).collect();
         let prepared: Arc<Prepared> = Box::pin(self.prepare(&statement, &types)).await?;
         let columns = prepared.columns.clone().unwrap_or_default();
         let Execution::Rows(portal) = Box::pin(self.run_statement(prepared, params.to_vec())).await? else {

@@ -15,15 +15,15 @@ use super::audit::recorded;
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::{Engine, Options};
-use crate::catalog::databases::{FIRST, MAINTENANCE, unknown};
-use crate::catalog::{Catalog, Database, keys};
+use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
+use meridian_sql_ir::catalog::{Catalog, Database, keys};
 use crate::ddl::apply_options;
-use crate::error::state;
-use crate::privileges::{Protected, refusal};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::{Protected, refusal};
 use crate::session::{Statement, TransactionStatus};
-use crate::store::{Begin, Hop, KeyValue, Outcome, Pages, Scan, Store, Transaction};
+use meridian_sql_ir::store::{Begin, Hop, KeyValue, Outcome, Pages, Scan, Store, Transaction};
 use crate::syntax::{DatabaseOptions, redacted};
-use crate::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// How often a change is tried while others change databases, too.
 const ATTEMPTS: usize = 100;

@@ -9,11 +9,11 @@ use super::plans::bind;
 use super::statement::{Kind, ends_transaction};
 use super::transaction::failed;
 use super::utility::text_column;
-use crate::bind::{Binder, Checks, ident};
-use crate::plan::QueryColumn;
+use meridian_sql_binder::{Binder, Checks, ident};
+use meridian_sql_ir::plan::QueryColumn;
 use crate::session::{Prepared, ResultColumn, Statement, TransactionStatus};
 use crate::syntax::Extension;
-use crate::{Oid, SqlResult};
+use meridian_sql_types::{Oid, SqlResult};
 
 impl EngineSession {
     pub(super) async fn describe(

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use super::Engine;
 use super::locks::{changed_tables, rows_of};
 use super::transaction::Open;
-use crate::catalog::{Catalog, Table, keys};
-use crate::error::state;
-use crate::store::{Begin, Scan, Transaction};
-use crate::{SqlError, SqlResult};
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The rows that a transaction block may discard: those from before its first such statement.
 pub(super) struct Discardable {

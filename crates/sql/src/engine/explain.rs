@@ -13,12 +13,12 @@ use self::tree::Shown;
 use super::client::EngineSession;
 use super::plans::bind;
 use super::statement::is_planned;
-use crate::bind::Binder;
-use crate::error::state;
-use crate::execute::{Measures, Run};
-use crate::expr::Env;
-use crate::planner::optimize;
-use crate::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_binder::Binder;
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{Measures, Run};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_optimizer::optimize;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// The options of EXPLAIN that change its result. The others are accepted, because programs send
 /// them.
@@ -125,7 +125,7 @@ impl EngineSession {
             ..
         } = statement
         {
-            let prepared = self.prepared_named(&crate::bind::object_name(name).1)?;
+            let prepared = self.prepared_named(&meridian_sql_binder::object_name(name).1)?;
             let values = self
                 .values(parameters, &prepared.parameters, text, params)
                 .await?;

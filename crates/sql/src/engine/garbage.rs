@@ -7,10 +7,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::Engine;
-use crate::catalog::keys;
-use crate::error::state;
-use crate::store::{Begin, KeyValue, Scan, Transaction};
-use crate::{Oid, SqlResult};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_types::{Oid, SqlResult};
 
 /// How many entries one transaction deletes, and how many marks are read at once.
 const CHUNK: u64 = 1_000;

@@ -17,11 +17,11 @@ use sqlparser::ast::{
 use super::client::EngineSession;
 use super::statement::{is_change, is_planned};
 use super::transaction::Open;
-use crate::catalog::{Catalog, keys};
-use crate::error::state;
-use crate::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
 use crate::syntax::Extension;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The setting, and its only value besides `default`.
 pub(super) const SETTING: &str = "meridian.limits";

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::transaction::Open;
-use crate::SqlResult;
-use crate::catalog::{self, Object, Table, keys};
-use crate::store::Scan;
+use meridian_sql_types::SqlResult;
+use meridian_sql_ir::catalog::{self, Object, Table, keys};
+use meridian_sql_ir::store::Scan;
 
 /// The rows that a COPY has committed ahead.
 #[derive(Clone)]

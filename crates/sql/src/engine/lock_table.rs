@@ -6,8 +6,8 @@ use sqlparser::ast::{Lock, Statement};
 
 use super::client::EngineSession;
 use super::transaction::{Open, Step, checksum_of};
-use crate::SqlResult;
-use crate::bind::Binder;
+use meridian_sql_types::SqlResult;
+use meridian_sql_binder::Binder;
 use crate::session::{Execution, Prepared};
 
 pub(super) const TAG: &str = "LOCK TABLE";

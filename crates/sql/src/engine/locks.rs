@@ -22,10 +22,10 @@ use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::transaction::Open;
-use crate::SqlResult;
-use crate::catalog::{Catalog, Table, keys};
-use crate::execute::TableMode;
-use crate::store::Transaction;
+use meridian_sql_types::SqlResult;
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_executor::TableMode;
+use meridian_sql_ir::store::Transaction;
 
 /// How many locked rows are read at once.
 const CHUNK: usize = 64;
@@ -55,7 +55,7 @@ impl Open {
                     continue;
                 }
                 TableMode::ShareUpdateExclusive => 0,
-                TableMode::RowExclusive => crate::random::identifier().max(1),
+                TableMode::RowExclusive => meridian_sql_types::random::identifier().max(1),
             };
             self.cached.delete(keys::lock_marker(storage, marker)).await?;
             self.cached.check_at_commit(keys::table_version(storage)).await?;

@@ -6,9 +6,9 @@ use sqlparser::ast::{Statement as Tree, TransactionAccessMode, TransactionIsolat
 
 use super::client::EngineSession;
 use super::lock_table::lock_of;
-use crate::error::state;
-use crate::store::Begin;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::Begin;
+use meridian_sql_types::{SqlError, SqlResult};
 
 const LEVEL_AFTER_QUERY: &str = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::client::EngineSession;
-use crate::bind::Binder;
-use crate::catalog::Catalog;
-use crate::error::{ErrorNames, state};
-use crate::plan::Plan;
-use crate::planner::optimize;
-use crate::roles::Roles;
+use meridian_sql_binder::Binder;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_optimizer::optimize;
+use meridian_sql_types::roles::Roles;
 use crate::session::Prepared;
-use crate::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 /// A plan that is kept for the next execution.
 pub(super) struct Planned {
@@ -72,7 +72,7 @@ impl EngineSession {
     }
 }
 
-pub(super) fn bind(binder: &mut Binder<'_>, tree: &ast::Statement) -> SqlResult<crate::plan::Query> {
+pub(super) fn bind(binder: &mut Binder<'_>, tree: &ast::Statement) -> SqlResult<meridian_sql_ir::plan::Query> {
     match tree {
         ast::Statement::Query(query) => binder.query(query),
         other => binder.modify(other),
@@ -111,9 +111,9 @@ pub(super) fn plan(
     let mut exprs = Vec::new();
     let mut has_names = false;
     for (place, column) in query.columns.iter().enumerate() {
-        let expr = crate::expr::Expr::column(place, column.ty);
+        let expr = meridian_sql_ir::expr::Expr::column(place, column.ty);
         let shown = binder.shown(expr)?;
-        has_names |= !matches!(shown.kind, crate::expr::Kind::Column(_));
+        has_names |= !matches!(shown.kind, meridian_sql_ir::expr::Kind::Column(_));
         exprs.push(shown);
     }
     if has_names {

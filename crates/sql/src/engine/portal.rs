@@ -7,11 +7,11 @@ use futures::TryStreamExt;
 use super::client::EngineSession;
 use super::statement::Kind;
 use super::transaction::Checksum;
-use crate::error::state;
-use crate::execute::{BATCH_BYTES, Rows, Run};
-use crate::memory::{Held, size};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{BATCH_BYTES, Rows, Run};
+use meridian_sql_types::memory::{Held, size};
 use crate::session::{Batch, Portal};
-use crate::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// The most that a session reads ahead.
 const READ_AHEAD_BYTES: usize = 256 << 20;

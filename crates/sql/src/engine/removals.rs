@@ -20,13 +20,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::lock::Mutex;
 
-use crate::catalog::databases::FIRST;
-use crate::catalog::owned::{Owned, REMOVED_SUFFIX};
-use crate::catalog::{self, Database, Object, keys};
-use crate::error::state;
-use crate::roles::Roles;
-use crate::store::{Begin, Store, Transaction, read_range};
-use crate::{Context, SqlError, SqlResult};
+use meridian_sql_ir::catalog::databases::FIRST;
+use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
+use meridian_sql_ir::catalog::{self, Database, Object, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_types::roles::Roles;
+use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// How many descriptors one transaction changes.
 const BATCH: usize = 2_000;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::Engine;
 use super::lock_table::lock_of;
 use super::transaction::{Open, Step};
-use crate::memory::{Held, Memory, size};
+use meridian_sql_types::memory::{Held, Memory, size};
 use crate::session::Statement;
-use crate::{SqlResult, syntax};
+use meridian_sql_types::{SqlResult, syntax};
 
 /// Shorter texts are not counted. A session has a limited number of them.
 const COUNTED_TEXT: usize = 512;
@@ -74,7 +74,7 @@ impl Open {
     pub(super) fn add_step(&mut self, step: Step) -> Option<usize> {
         let statement = &step.prepared.statement;
         let last = self.steps.last().map(|last| &last.prepared.statement);
-        let mut bytes = size::slot::<Step>() + size_of::<crate::Context>();
+        let mut bytes = size::slot::<Step>() + size_of::<meridian_sql_types::Context>();
         if last.is_none_or(|last| !Arc::ptr_eq(&last.text, &statement.text)) {
             match &statement.memory {
                 Some(held) => self.step_memory.trees += held.bytes(),

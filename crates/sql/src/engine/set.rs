@@ -7,9 +7,9 @@ use sqlparser::ast::{self, DiscardObject, Ident, Reset, Set, TransactionAccessMo
 use super::client::EngineSession;
 use super::modes::isolation_level;
 use super::settings::{Settings, boolean};
-use crate::error::state;
+use meridian_sql_types::error::state;
 use crate::session::Execution;
-use crate::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The settings of a session at some time, to which a rollback returns.
 #[derive(Clone)]
@@ -176,7 +176,7 @@ impl EngineSession {
                 if match &set.kind {
                     ast::SetSessionAuthorizationParamKind::Default => true,
                     ast::SetSessionAuthorizationParamKind::User(name) => {
-                        crate::bind::ident(name) == self.context.user
+                        meridian_sql_binder::ident(name) == self.context.user
                     }
                 } =>
             {

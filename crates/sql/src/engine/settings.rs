@@ -6,10 +6,10 @@ use std::sync::Arc;
 use jiff::tz::TimeZone;
 
 use super::limits;
-use crate::error::state;
-use crate::types::datetime::field_order::FieldOrder;
-use crate::types::datetime::zone;
-use crate::{Context, SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::datetime::field_order::FieldOrder;
+use meridian_sql_types::types::datetime::zone;
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// A setting: its name as it is shown, its default, and whether clients are told about changes.
 pub struct Setting {

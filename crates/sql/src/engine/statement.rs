@@ -12,16 +12,16 @@ use super::modes::takes_snapshot;
 use super::plans::plan;
 use super::portal::OpenPortal;
 use super::transaction::{Checksum, Open, Step, checksum_of, failed};
-use crate::bind::Binder;
-use crate::catalog::{Catalog, keys};
+use meridian_sql_binder::Binder;
+use meridian_sql_ir::catalog::{Catalog, keys};
 use crate::ddl::{Ddl, Done};
-use crate::error::state;
-use crate::execute::{Rows, Run, SequenceCall, produce};
-use crate::expr::Env;
-use crate::plan::Plan;
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{Rows, Run, SequenceCall, produce};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::Plan;
 use crate::session::{Execution, Prepared, Statement, TransactionStatus};
 use crate::syntax::Extension;
-use crate::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// What a statement returns.
 pub(crate) enum Outcome {

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::error::state;
-use crate::store::{Hop, Pages, Scan, Transaction};
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// With so many marks, or so many bytes written under them, the store is relieved of them. Both are
 /// well below its limits.

@@ -21,18 +21,18 @@ use super::loaded::Loaded;
 use super::retained::StepMemory;
 use super::statement::{Outcome, load_ahead};
 use super::subtransactions::Subtransactions;
-use crate::catalog::keys::AdvisoryLock;
-use crate::catalog::{self, Catalog};
-use crate::error::state;
-use crate::execute::{
+use meridian_sql_ir::catalog::keys::AdvisoryLock;
+use meridian_sql_ir::catalog::{self, Catalog};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{
     Locks, PendingCheck, PendingSequences, Run, SequenceCall, SequenceCalls, SequenceState, SessionLocks,
 };
-use crate::expr::Env;
-use crate::plan::Plan;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::Plan;
 use crate::session::Prepared;
-use crate::store::{Begin, Transaction};
-use crate::types::order;
-use crate::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// A statement of a transaction, with what the client has seen of its result.
 #[derive(Clone)]
@@ -354,7 +354,7 @@ pub(super) fn failed() -> SqlError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::text;
+    use meridian_sql_types::types::text;
 
     #[test]
     fn values_that_look_different_have_different_checksums() {

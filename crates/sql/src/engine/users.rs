@@ -6,10 +6,10 @@ use super::client::EngineSession;
 use super::removals::Removals;
 use super::transaction::Open;
 use super::{Engine, Engines};
-use crate::catalog::owned::Owned;
-use crate::error::state;
-use crate::roles::{Login, Roles, SharedDirectory};
-use crate::{Context, SqlError, SqlResult};
+use meridian_sql_ir::catalog::owned::Owned;
+use meridian_sql_types::error::state;
+use meridian_sql_types::roles::{Login, Roles, SharedDirectory};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 impl EngineSession {
     /// Lets the session work only while this login holds.

@@ -10,13 +10,13 @@ use super::portal::OpenPortal;
 use super::set::show_name;
 use super::statement::Kind;
 use super::transaction::Checksum;
-use crate::bind::{ident, object_name};
-use crate::error::state;
-use crate::execute::produce;
-use crate::privileges::refusal;
+use meridian_sql_binder::{ident, object_name};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::produce;
+use meridian_sql_ir::privileges::refusal;
 use crate::session::{Execution, Notice, Prepared, ResultColumn, Session, Statement};
 use crate::syntax::Extension;
-use crate::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// Whether a utility statement returns rows: `None` if the statement is none.
 type UtilityColumns = Option<Option<Vec<ResultColumn>>>;
@@ -103,7 +103,7 @@ impl EngineSession {
                 let types = {
                     let catalog = self.transaction().await?.catalog.clone();
                     let path = self.search_path(&catalog);
-                    let binder = crate::bind::Binder::new(&catalog, &self.context, &path, text, Vec::new());
+                    let binder = meridian_sql_binder::Binder::new(&catalog, &self.context, &path, text, Vec::new());
                     data_types
                         .iter()
                         .map(|ty| binder.data_type(ty).map(|ty| ty.oid))
@@ -360,8 +360,8 @@ impl EngineSession {
     ) -> SqlResult<Vec<Datum>> {
         let catalog = self.transaction().await?.catalog.clone();
         let path = self.search_path(&catalog);
-        let mut binder = crate::bind::Binder::new(&catalog, &self.context, &path, text, Vec::new());
-        let env = crate::expr::Env {
+        let mut binder = meridian_sql_binder::Binder::new(&catalog, &self.context, &path, text, Vec::new());
+        let env = meridian_sql_ir::expr::Env {
             context: self.context.clone(),
             catalog: catalog.clone(),
             params: params.to_vec().into(),
@@ -369,8 +369,8 @@ impl EngineSession {
         };
         let mut values = Vec::new();
         for (expr, ty) in exprs.iter().zip(types) {
-            let bound = binder.table_expression(expr, &crate::bind::Scope::default(), "EXECUTE")?;
-            let bound = binder.coerce(bound, (*ty).into(), crate::types::cast::CastContext::Assignment)?;
+            let bound = binder.table_expression(expr, &meridian_sql_binder::Scope::default(), "EXECUTE")?;
+            let bound = binder.coerce(bound, (*ty).into(), meridian_sql_types::types::cast::CastContext::Assignment)?;
             values.push(bound.eval(&[], &env)?);
         }
         Ok(values)

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::Engine;
-use crate::bind::rules;
-use crate::catalog::{self, Catalog, Table, keys};
-use crate::execute::{decode, entries};
-use crate::expr::Env;
-use crate::store::{Begin, read_range};
-use crate::{Context, SqlResult};
+use meridian_sql_binder::rules;
+use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
+use meridian_sql_executor::{decode, entries};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::store::{Begin, read_range};
+use meridian_sql_types::{Context, SqlResult};
 
 impl Engine {
     /// Describes each entry of an index that has no row, and each row that lacks an entry in a

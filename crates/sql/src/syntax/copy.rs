@@ -5,7 +5,7 @@ use sqlparser::parser::{IsOptional, Parser};
 use sqlparser::tokenizer::Token;
 
 use super::extension::{Parsed, accept, is_end, skip, word};
-use crate::bind::ident;
+use meridian_sql_binder::ident;
 
 /// What follows the source and the target of COPY.
 #[derive(Clone, Debug, Default, PartialEq)]

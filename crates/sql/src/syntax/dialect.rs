@@ -15,9 +15,9 @@ use sqlparser::ast::{
     TableFactor, TableObject, TableWithJoins, UpdateTableFromKind, Visit, Visitor,
 };
 
-use crate::bind::{ident, object_name};
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_binder::{ident, object_name};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// Fails if a statement has a clause that PostgreSQL does not have.
 pub(super) fn check(statement: &Statement) -> SqlResult<()> {

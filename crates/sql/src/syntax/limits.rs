@@ -2,8 +2,8 @@
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The longest text of statements. Data of this size belongs into COPY.
 const MAX_TEXT: usize = 16 << 20;
@@ -142,7 +142,7 @@ pub(super) fn check_chains(tokens: &[TokenWithSpan]) -> SqlResult<()> {
 
 #[cfg(test)]
 mod tests {
-    use crate::error::state;
+    use meridian_sql_types::error::state;
 
     fn code(text: &str) -> Option<&'static str> {
         crate::syntax::parse(text).err().map(|error| error.code)

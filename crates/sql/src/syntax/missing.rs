@@ -6,8 +6,8 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
 use super::extension::{Parsed, accept, is_end, skip, word};
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// A statement about an object of a kind that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::Record;
 use super::relations::{oid, text};
 use super::roles::{number, shown_owner};
-use crate::catalog::{self, Database, Object, PG_CATALOG};
-use crate::expr::Env;
-use crate::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Protected};
-use crate::value::Array;
-use crate::{Datum, Oid};
+use meridian_sql_ir::catalog::{self, Database, Object, PG_CATALOG};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Protected};
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, Oid};
 
 /// The entries of a list, with the name under which its owner is shown.
 fn entries(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {

@@ -1,7 +1,7 @@
 //! The columns of the system relations, as PostgreSQL 15 has them. Columns of types that the engine
 //! does not have are texts.
 
-use crate::Oid;
+use meridian_sql_types::Oid;
 
 /// The name, the number and the columns of a relation, and whether it is in `information_schema`.
 pub(super) type Described = (&'static str, u32, bool, &'static [(&'static str, Oid)]);

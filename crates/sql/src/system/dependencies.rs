@@ -3,9 +3,9 @@
 
 use super::relations::{PG_CLASS, PG_CONSTRAINT, default_number, oid, referenced_index, shown_indexes, text};
 use super::{Record, describe};
-use crate::catalog::{Object, Table};
-use crate::expr::Env;
-use crate::{Datum, Oid};
+use meridian_sql_ir::catalog::{Object, Table};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::{Datum, Oid};
 
 const PG_ATTRDEF: Oid = Oid(2604);
 

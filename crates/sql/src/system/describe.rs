@@ -1,10 +1,10 @@
 //! Objects as SQL: what `\d` and dumps show.
 
 use super::expressions;
-use crate::catalog::{Action, Catalog, ForeignKey, Index, Table};
-use crate::expr::Env;
+use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table};
+use meridian_sql_ir::expr::Env;
 use crate::syntax::quoted;
-use crate::{Oid, Type};
+use meridian_sql_types::{Oid, Type};
 
 /// The name of a type as `format_type` shows it.
 pub(crate) fn type_name(catalog: &Catalog, ty: Type) -> String {
@@ -13,14 +13,14 @@ pub(crate) fn type_name(catalog: &Catalog, ty: Type) -> String {
         return match ty.oid {
             Oid::VARCHAR | Oid::BPCHAR if modifier > 4 => format!("{}({})", found.sql_name, modifier - 4),
             Oid::BPCHAR if modifier == -1 => "bpchar".to_owned(),
-            Oid::NUMERIC => match crate::types::numeric::precision_and_scale(modifier) {
+            Oid::NUMERIC => match meridian_sql_types::types::numeric::precision_and_scale(modifier) {
                 Some((precision, scale)) => format!("numeric({precision},{scale})"),
                 None => "numeric".to_owned(),
             },
             Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ if modifier >= 0 => {
                 found.sql_name.replacen(' ', &format!("({modifier}) "), 1)
             }
-            Oid::INTERVAL => crate::types::datetime::fields::type_name(modifier),
+            Oid::INTERVAL => meridian_sql_types::types::datetime::fields::type_name(modifier),
             _ => found.sql_name.to_owned(),
         };
     }
@@ -32,7 +32,7 @@ pub(crate) fn type_name(catalog: &Catalog, ty: Type) -> String {
         return format!("{}[]", type_name(catalog, element));
     }
     let enums = catalog.objects().filter_map(|object| match &**object {
-        crate::catalog::Object::Enum(found) => Some(found),
+        meridian_sql_ir::catalog::Object::Enum(found) => Some(found),
         _ => None,
     });
     for found in enums {
@@ -75,7 +75,7 @@ pub(crate) fn expression(env: &Env, text: &str) -> String {
         shown += before;
         match named {
             Some((name, after)) => {
-                shown += &format!("{}{CLASS}", crate::functions::quote::literal(&name));
+                shown += &format!("{}{CLASS}", meridian_sql_functions::quote::literal(&name));
                 rest = after;
             }
             None => {
@@ -108,7 +108,7 @@ fn names(table: &Table, ids: &[u32]) -> String {
 
 /// The columns of an index.
 pub(crate) fn index_columns(env: &Env, table: &Table, index: &Index, is_short: bool) -> Vec<String> {
-    let column = |part: &crate::catalog::IndexColumn| {
+    let column = |part: &meridian_sql_ir::catalog::IndexColumn| {
         let name = match &part.expression {
             Some(text) => {
                 let text = expressions::shown(env, Some(table), text, None, is_short);

@@ -9,14 +9,14 @@ use sqlparser::ast;
 
 use super::functions::find_relation;
 use super::{describe, relation_name};
-use crate::bind::{Binder, Clause, Scope, expression_scope, same};
-use crate::catalog::{PUBLIC, Table};
-use crate::expr::{Env, Expr, Kind, Slot, Subscript};
-use crate::functions::extensions;
-use crate::plan::SubqueryKind;
+use meridian_sql_binder::{Binder, Clause, Scope, expression_scope, same};
+use meridian_sql_ir::catalog::{PUBLIC, Table};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Slot, Subscript};
+use meridian_sql_functions::extensions;
+use meridian_sql_ir::plan::SubqueryKind;
 use crate::syntax::quoted;
-use crate::types::cast::CastContext;
-use crate::{Datum, Oid, Type};
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Datum, Oid, Type};
 
 /// Words that are functions without parentheses.
 const CLOCKS: [&str; 5] = [
@@ -278,8 +278,8 @@ impl Writer<'_> {
 
     fn literal(&self, value: &Datum, ty: Type) -> String {
         let mut text = String::new();
-        crate::types::text::write(value, ty, &self.env.context, &mut text);
-        crate::functions::quote::literal(&text)
+        meridian_sql_types::types::text::write(value, ty, &self.env.context, &mut text);
+        meridian_sql_functions::quote::literal(&text)
     }
 
     fn constant(&self, value: &Datum, ty: Type) -> Option<String> {
@@ -297,7 +297,7 @@ impl Writer<'_> {
             Datum::Int4(value) if *value >= 0 && ty.oid == Oid::INT4 => value.to_string(),
             Datum::Oid(oid) if ty.oid == Oid::REGCLASS => {
                 let relation = relation_name(self.env, *oid)?;
-                format!("{}::regclass", crate::functions::quote::literal(&relation))
+                format!("{}::regclass", meridian_sql_functions::quote::literal(&relation))
             }
             value => {
                 let literal = self.literal(value, ty);

@@ -3,12 +3,12 @@
 use super::{
     RELATIONS, SystemFunction, describe, expressions, is_visible, relation_name, roles, search_path,
 };
-use crate::catalog::{INFORMATION_SCHEMA, Object};
-use crate::error::state;
-use crate::expr::Env;
+use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::expr::Env;
 use crate::syntax::quoted;
-use crate::value::Array;
-use crate::{Datum, Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 const NAMES: Oid = Oid(1003);
 
@@ -354,7 +354,7 @@ fn number(name: &str) -> Option<Oid> {
 
 fn find_type(env: &Env, name: &str) -> Option<Oid> {
     let bare = name.rsplit('.').next().unwrap_or_default().trim_matches('"');
-    let built_in = crate::types::BUILT_IN
+    let built_in = meridian_sql_types::types::BUILT_IN
         .iter()
         .find(|found| found.name == bare || found.sql_name == bare);
     built_in.map(|found| found.oid).or_else(|| {

@@ -1,11 +1,11 @@
 //! The rows of `information_schema`. A user sees only what it owns or has privileges for.
 
 use super::{Record, describe, expressions};
-use crate::catalog::{Action, Column, Identity, Object, Table};
-use crate::expr::Env;
-use crate::privileges::{Privilege, held, owns};
-use crate::types::Category;
-use crate::{Datum, Oid, Type};
+use meridian_sql_ir::catalog::{Action, Column, Identity, Object, Table};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::{Privilege, held, owns};
+use meridian_sql_types::types::Category;
+use meridian_sql_types::{Datum, Oid, Type};
 
 /// What computes the rows of a relation. Those that no feature fills are empty.
 pub(super) fn records(name: &str) -> fn(&Env) -> Vec<Record> {
@@ -185,7 +185,7 @@ fn column(env: &Env, schema: Oid, table: &str, column: &Column, place: usize, is
         }
         Oid::NUMERIC => {
             record.push(("numeric_precision_radix", int(10)));
-            if let Some((precision, scale)) = crate::types::numeric::precision_and_scale(ty.modifier) {
+            if let Some((precision, scale)) = meridian_sql_types::types::numeric::precision_and_scale(ty.modifier) {
                 record.push(("numeric_precision", int(precision)));
                 record.push(("numeric_scale", int(scale)));
             }

@@ -17,9 +17,9 @@ use sqlparser::ast::{
 };
 
 use super::expressions::{Class, Part, Writer};
-use crate::Oid;
-use crate::bind::{Bound, Mentions, address_of, ident, object_name, output_name, place_of};
-use crate::expr::{Env, Kind, Slot};
+use meridian_sql_types::Oid;
+use meridian_sql_binder::{Bound, Mentions, address_of, ident, object_name, output_name, place_of};
+use meridian_sql_ir::expr::{Env, Kind, Slot};
 use crate::syntax::{quoted, text_of};
 
 /// How far each level of subqueries is moved to the right.

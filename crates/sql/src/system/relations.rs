@@ -1,15 +1,15 @@
 //! The rows of `pg_catalog`.
 
 use super::{ARRAY_IN, OWNER, RELATIONS, Record, acl, describe, expressions, int2_array, roles, vector};
-use crate::catalog::{
+use meridian_sql_ir::catalog::{
     Action, Column, Database, FIRST_OID, ForeignKey, INFORMATION_SCHEMA, Identity, Index, Job, JobState,
     Object, PG_CATALOG, PUBLIC, Table,
 };
-use crate::expr::Env;
-use crate::types::datetime::zone;
-use crate::types::{BUILT_IN, Category};
-use crate::value::Interval;
-use crate::{Datum, Oid, Type};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::types::datetime::zone;
+use meridian_sql_types::types::{BUILT_IN, Category};
+use meridian_sql_types::value::Interval;
+use meridian_sql_types::{Datum, Oid, Type};
 
 /// The number of pg_class, where comments on relations belong.
 pub(super) const PG_CLASS: Oid = Oid(1259);
@@ -169,7 +169,7 @@ fn classes(env: &Env) -> Vec<Record> {
                         .options
                         .iter()
                         .map(|(name, value)| text(format!("{name}={value}")));
-                    let options = crate::value::Array::new(Oid::TEXT, options.collect());
+                    let options = meridian_sql_types::value::Array::new(Oid::TEXT, options.collect());
                     record.push(("reloptions", Datum::Array(options.into())));
                 }
                 all.push(record);
@@ -611,7 +611,7 @@ pub(super) fn database_number(database: &Database) -> Oid {
 fn databases(env: &Env) -> Vec<Record> {
     let record = |database: &Database| {
         let owner = match database.owner.as_str() {
-            crate::privileges::DATABASE_OWNER => OWNER,
+            meridian_sql_ir::privileges::DATABASE_OWNER => OWNER,
             owner => roles::number(env, owner),
         };
         let limit = database.connection_limit.and_then(|limit| limit.try_into().ok());

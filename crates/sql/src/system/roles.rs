@@ -6,15 +6,15 @@ use sqlparser::parser::Parser;
 
 use super::functions::find_relation;
 use super::{DATABASE_OWNER, OWNER, Record, SystemFunction};
-use crate::bind::Binder;
-use crate::bind::registry::REGISTRY;
-use crate::catalog::Database;
-use crate::catalog::databases::{FIRST, MAINTENANCE, unknown};
-use crate::error::state;
-use crate::expr::Env;
-use crate::privileges::{DATABASE_OWNER as DATABASE_OWNER_NAME, Privilege, Protected};
-use crate::value::Array;
-use crate::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_binder::Binder;
+use meridian_sql_binder::registry::REGISTRY;
+use meridian_sql_ir::catalog::Database;
+use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::{DATABASE_OWNER as DATABASE_OWNER_NAME, Privilege, Protected};
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// The first administrator of a cluster with users.
 const ADMINISTRATOR: &str = "admin";

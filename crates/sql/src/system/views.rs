@@ -8,11 +8,11 @@ use sqlparser::ast::{Expr, Query, SelectItem, SetExpr, Visit, Visitor};
 
 use super::queries::Printer;
 use super::search_path;
-use crate::bind::{Binder, Checks, Mentions, Names, ident, output_name, written};
-use crate::catalog::{Catalog, View};
-use crate::expr::Env;
+use meridian_sql_binder::{Binder, Checks, Mentions, Names, ident, output_name, written};
+use meridian_sql_ir::catalog::{Catalog, View};
+use meridian_sql_ir::expr::Env;
 use crate::syntax::{self, quoted};
-use crate::{Context, Oid, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlResult};
 
 /// The query of a view as PostgreSQL shows it. Objects that the session would not find by their
 /// names alone have their schemas: `pg_dump` looks up nothing without one.

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use sqlparser::ast::{AlterTableOperation, FunctionArguments, Statement as Tree, TableConstraint};
 
 use super::super::client::EngineSession;
-use crate::error::state;
-use crate::privileges::refusal;
+use meridian_sql_types::error::state;
+use meridian_sql_ir::privileges::refusal;
 use crate::session::{Execution, Prepared, Statement, TransactionStatus};
 use crate::syntax::Extension;
-use crate::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 impl EngineSession {
     /// Whether a statement may commit before its index is complete: only alone, because what comes

@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use super::super::Engine;
 use super::super::transaction::Open;
-use crate::bind::rules;
-use crate::catalog::{self, Job, JobState, Object, Table, keys};
-use crate::error::state;
-use crate::execute::{decode, entry, not_unique, rest_of_key};
-use crate::expr::Env;
-use crate::store::{Begin, KeyValue, Scan, Transaction};
-use crate::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_binder::rules;
+use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_executor::{decode, entry, not_unique, rest_of_key};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 /// A step ends with the page that brings its rows to so many bytes.
 const STEP_BYTES: usize = 4 << 20;
@@ -165,7 +165,7 @@ struct Wanted {
     key: Bytes,
     value: Bytes,
     is_unique: bool,
-    row: crate::expr::Row,
+    row: meridian_sql_ir::expr::Row,
 }
 
 /// The entries of an index for these rows.
@@ -187,7 +187,7 @@ fn entries_of(table: &Table, index: Oid, rows: &[KeyValue], env: &Env) -> SqlRes
     Ok(all)
 }
 
-fn duplicate(table: &Table, index: Oid, row: &crate::expr::Row, env: &Env) -> SqlResult<SqlError> {
+fn duplicate(table: &Table, index: Oid, row: &meridian_sql_ir::expr::Row, env: &Env) -> SqlResult<SqlError> {
     let rules = rules(&env.catalog, &env.context, table)?;
     Ok(not_unique(table, &rules, place_of(table, index), row, env))
 }

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use encoding_rs::Encoding;
 
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// Those that PostgreSQL knows and that need several bytes for a character.
 const MULTIBYTE: [&str; 15] = [

@@ -1,8 +1,8 @@
 //! Splits a line of text or CSV into its fields.
 
 use super::format::{Format, FormatKind, malformed};
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The fields of a line. `None` is NULL.
 pub(super) fn split(line: &[u8], format: &Format) -> SqlResult<Vec<Option<String>>> {

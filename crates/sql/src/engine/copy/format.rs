@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::charset::Charset;
-use crate::error::state;
+use meridian_sql_types::error::state;
 use crate::syntax::CopyArgument;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The beginning of the binary format.
 pub(super) const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";

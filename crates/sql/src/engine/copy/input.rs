@@ -8,13 +8,13 @@ use sqlparser::ast::{Expr, ObjectName};
 use super::fields;
 use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
 use super::lines::{Found, Lines};
-use crate::catalog::Table;
-use crate::error::state;
-use crate::execute::Run;
-use crate::expr::{Env, Row};
-use crate::memory::Held;
-use crate::plan::Plan;
-use crate::{Datum, SqlError, SqlResult, Type};
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_types::error::state;
+use meridian_sql_executor::Run;
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::memory::Held;
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
 /// The longest row.
 const MAX_ROW: usize = 64 << 20;

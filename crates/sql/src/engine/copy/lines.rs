@@ -1,7 +1,7 @@
 //! Finds the lines of text and CSV in data that arrives in parts of any size.
 
 use super::format::{Format, FormatKind, malformed};
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The search for the end of a line.
 #[derive(Default)]

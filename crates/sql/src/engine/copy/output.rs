@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::format::{Format, FormatKind};
-use crate::execute::Rows;
-use crate::{SqlResult, Type};
+use meridian_sql_executor::Rows;
+use meridian_sql_types::{SqlResult, Type};
 
 /// COPY … TO STDOUT.
 pub(in crate::engine) struct CopyOut {

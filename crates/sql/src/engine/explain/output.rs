@@ -4,8 +4,8 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Options;
 use super::tree::Node;
-use crate::execute::Measure;
-use crate::store::Hop;
+use meridian_sql_executor::Measure;
+use meridian_sql_ir::store::Hop;
 
 /// Everything that EXPLAIN has found out.
 #[derive(Clone, Debug, Default)]

@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use crate::execute::{Measure, Measures, measure_key};
-use crate::expr::{Env, Expr};
-use crate::plan::{Join, JoinKind, Operation, Plan, SetOperation, TableScan};
+use meridian_sql_executor::{Measure, Measures, measure_key};
+use meridian_sql_ir::expr::{Env, Expr};
+use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, SetOperation, TableScan};
 use crate::syntax::quoted;
 use crate::system::bound_text;
 

@@ -35,7 +35,7 @@ impl Store {
     fn change<'a>(&'a self, change: impl FnOnce(&mut Copies) + Send + 'a) -> BoxFuture<'a, SqlResult<()>> {
         async move {
             change(&mut self.0.lock().unwrap());
-            crate::execute::pause().await;
+            meridian_sql_executor::pause().await;
             Ok(())
         }
         .boxed()

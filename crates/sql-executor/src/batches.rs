@@ -1,0 +1,196 @@
+//! Batches of rows that are limited in bytes too, and counted while they are on their way.
+
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::{BATCH, Output, Rows, Run, produce};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_types::{Datum, SqlResult};
+
+/// A batch ends with the row that brings it to this size.
+pub(crate) const BATCH_BYTES: usize = 512 << 10;
+/// How many rows are read by their keys at once: at first, at most, and about how many bytes.
+const FIRST_KEYS: usize = 32;
+const MAX_KEYS: usize = 512;
+const FETCH_BYTES: usize = 4 << 20;
+
+/// What a step makes of a stored row.
+pub(super) trait Made {
+    /// The memory that it keeps of the decoded row, and beside it.
+    fn bytes_beside(&self, decoded: &mut Row) -> usize;
+}
+
+impl Made for Row {
+    fn bytes_beside(&self, decoded: &mut Row) -> usize {
+        // So that this row is the only owner of the values that it shares with the other.
+        decoded.fill(Datum::Null);
+        size::owned_row(self)
+    }
+}
+
+impl Made for () {
+    fn bytes_beside(&self, _: &mut Row) -> usize {
+        0
+    }
+}
+
+/// Collects the rows that a step computes, and sends them batch by batch.
+pub(super) struct Batch {
+    rows: Vec<Row>,
+    bytes: usize,
+    /// These rows, or those that were sent last if they are larger: the reader may still have them.
+    held: Held,
+}
+
+impl Batch {
+    /// Adds a row. Returns whether the batch must be sent now.
+    pub(super) fn push(&mut self, row: Row) -> SqlResult<bool> {
+        self.bytes = self.bytes.saturating_add(size::owned_row(&row));
+        self.rows.push(row);
+        let is_full = self.rows.len() >= BATCH || self.bytes >= BATCH_BYTES;
+        if is_full {
+            self.held.set(self.bytes)?;
+        }
+        Ok(is_full)
+    }
+
+    pub(super) async fn send(&mut self, out: &mut Output) -> SqlResult<()> {
+        self.held.set(std::mem::take(&mut self.bytes))?;
+        out.send(std::mem::take(&mut self.rows)).await;
+        Ok(())
+    }
+
+    /// Adds a row, and sends the batch if it is full.
+    pub(super) async fn add(&mut self, row: Row, out: &mut Output) -> SqlResult<()> {
+        match self.push(row)? {
+            true => self.send(out).await,
+            false => Ok(()),
+        }
+    }
+}
+
+impl Output {
+    /// Hands on the rows that a step has kept, and counts them no longer.
+    pub(crate) async fn send_held(&mut self, rows: impl IntoIterator<Item = Row>, held: &mut Held) {
+        let (mut batch, mut bytes, mut sent) = (Vec::new(), 0, 0);
+        for row in rows {
+            bytes += size::owned_row(&row);
+            batch.push(row);
+            if batch.len() >= BATCH || bytes >= BATCH_BYTES {
+                self.send(std::mem::take(&mut batch)).await;
+                // The reader is done with the batch before this one.
+                held.release(std::mem::replace(&mut sent, std::mem::take(&mut bytes)));
+            }
+        }
+        self.send(batch).await;
+    }
+}
+
+impl Output<Bytes> {
+    /// Hands on rows as they are stored.
+    pub(super) async fn send_stored(&mut self, rows: Vec<Bytes>, held: &mut Held) -> SqlResult<()> {
+        held.set(rows.iter().map(Bytes::len).sum())?;
+        self.send(rows).await;
+        Ok(())
+    }
+}
+
+/// How many rows to read by their keys next. Their size is known only afterwards.
+pub(super) struct Fetch(usize);
+
+impl Fetch {
+    pub(super) fn new() -> Self {
+        Self(FIRST_KEYS)
+    }
+
+    /// Takes the next keys from the front.
+    pub(super) fn next<'a>(&self, keys: &mut &'a [Bytes]) -> Option<&'a [Bytes]> {
+        keys.split_off(..self.0.min(keys.len()))
+            .filter(|keys| !keys.is_empty())
+    }
+
+    pub(super) fn learn(&mut self, rows: &[Bytes]) {
+        let largest = rows.iter().map(Bytes::len).max().unwrap_or(0);
+        self.0 = (FETCH_BYTES / largest.max(1)).clamp(1, MAX_KEYS);
+    }
+}
+
+impl Run {
+    pub(super) fn batch(&self) -> Batch {
+        Batch {
+            rows: Vec::new(),
+            bytes: 0,
+            held: self.memory.hold(),
+        }
+    }
+
+    /// What `map` makes of each row, with its size.
+    pub(super) fn mapped<'a, I: Send + 'a, R: Send + 'a>(
+        &self,
+        mut input: Rows<'a, I>,
+        mut map: impl FnMut(I) -> SqlResult<Option<(R, usize)>> + Send + 'a,
+    ) -> Rows<'a, R> {
+        let mut held = self.memory.hold();
+        let mut rest = Vec::new().into_iter();
+        let batches = stream::poll_fn(move |context| {
+            loop {
+                let (mut results, mut bytes) = (Vec::with_capacity(rest.len().min(BATCH)), 0_usize);
+                while bytes < BATCH_BYTES
+                    && let Some(row) = rest.next()
+                {
+                    if let Some((result, size)) = map(row)? {
+                        bytes = bytes.saturating_add(size);
+                        results.push(result);
+                    }
+                }
+                if !results.is_empty() {
+                    held.set(bytes)?;
+                    return Poll::Ready(Some(Ok(results)));
+                }
+                match ready!(input.poll_next_unpin(context)) {
+                    Some(batch) => rest = batch?.into_iter(),
+                    None => return Poll::Ready(None),
+                }
+            }
+        });
+        batches.boxed()
+    }
+
+    /// The rows of a plan, in batches that stay small when they are written as text.
+    pub(crate) fn rows_to_write<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
+        self.mapped(self.rows(plan, env), |row| {
+            let bytes = size::written_row(&row).saturating_mul(size::COPIES);
+            Ok(Some((row, bytes)))
+        })
+    }
+
+    /// All rows of a plan, which count as long as `held` does.
+    pub(crate) async fn all_rows(&self, plan: &Plan, env: Arc<Env>, held: &mut Held) -> SqlResult<Vec<Row>> {
+        collect(self.rows(plan, env), held).await
+    }
+
+    /// All rows of a statement now, to be read later.
+    pub(crate) async fn buffered(&self, rows: Rows<'_>) -> SqlResult<Rows<'static>> {
+        let mut held = self.memory.hold();
+        let all = collect(rows, &mut held).await?;
+        Ok(produce(move |mut out| async move {
+            out.send_held(all, &mut held).await;
+            Ok(())
+        }))
+    }
+}
+
+/// All rows of a stream, which count as long as `held` does.
+pub(super) async fn collect(mut rows: Rows<'_>, held: &mut Held) -> SqlResult<Vec<Row>> {
+    let mut all = Vec::new();
+    while let Some(batch) = rows.try_next().await? {
+        held.add_rows(&batch)?;
+        all.extend(batch);
+    }
+    Ok(all)
+}

@@ -1,0 +1,104 @@
+//! Checks of foreign keys for statements that write many rows.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::PoisonError;
+
+use meridian_types::limits::MAX_TXN_READS;
+
+use super::sort::HashKey;
+use super::{PendingCheck, Run};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::{Oid, SqlResult};
+
+/// How many referenced rows are locked one by one. A transaction has a limited number of locks.
+const MOST_LOCKS: usize = MAX_TXN_READS * 4 / 5;
+/// How many of them are read at once.
+const CHUNK: usize = 1_000;
+
+/// The checks of a COPY. They wait for its end, because a row may refer to a later one.
+#[derive(Default)]
+pub struct PostponedChecks {
+    checks: Vec<PendingCheck>,
+    /// COPY changes no row that it has written, so one check for each value is enough.
+    seen: HashSet<(Oid, HashKey)>,
+}
+
+impl Run {
+    /// From now on, [`Self::postpone`] keeps checks.
+    pub(crate) fn begin_postponing(&self) {
+        *self.postponed.lock().unwrap_or_else(PoisonError::into_inner) = Some(PostponedChecks::default());
+    }
+
+    /// Returns the checks that are due now.
+    pub(super) fn postpone(&self, checks: Vec<PendingCheck>) -> Vec<PendingCheck> {
+        let mut postponed = self.postponed.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(PostponedChecks { checks: kept, seen }) = &mut *postponed else {
+            return checks;
+        };
+        kept.extend(checks.into_iter().filter(|check| match check {
+            PendingCheck::Parent { key, values, .. } => seen.insert((*key, HashKey(values.clone()))),
+            PendingCheck::Children { .. } => true,
+        }));
+        Vec::new()
+    }
+
+    /// Returns the checks that were postponed.
+    pub(crate) fn end_postponing(&self) -> Vec<PendingCheck> {
+        let postponed = self
+            .postponed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        postponed.map(|postponed| postponed.checks).unwrap_or_default()
+    }
+
+    /// If the checks refer to more rows than can be locked, reads them in batches and locks their
+    /// whole index. Returns the checks that are left.
+    pub(super) async fn check_in_bulk(
+        &self,
+        checks: Vec<PendingCheck>,
+        env: &Env,
+    ) -> SqlResult<Vec<PendingCheck>> {
+        if checks.len() <= MOST_LOCKS {
+            return Ok(checks);
+        }
+        let mut wanted: BTreeMap<(Oid, Oid), Vec<Row>> = BTreeMap::new();
+        let mut open = HashSet::new();
+        for check in &checks {
+            if let PendingCheck::Parent { key, values, .. } = check
+                && open.insert((*key, HashKey(values.clone())))
+            {
+                wanted.entry(check.key()).or_default().push(values.clone());
+            }
+        }
+        // Small tables, which many rows refer to, keep their row locks.
+        let most = MOST_LOCKS / wanted.len().max(1);
+        wanted.retain(|_, values| open.len() > MOST_LOCKS && values.len() > most);
+        for ((table, oid), values) in wanted {
+            let Some(child) = env.catalog.table(table) else {
+                continue;
+            };
+            let key = child.foreign_keys.iter().find(|key| key.oid == oid);
+            let Some((key, parent)) = key.and_then(|key| Some((key, env.catalog.table(key.to)?))) else {
+                continue;
+            };
+            self.lock_parents(parent, key).await?;
+            for chunk in values.chunks(CHUNK) {
+                if self
+                    .first_orphan((child, parent), key, chunk, false, &env.context)
+                    .await?
+                    .is_none()
+                {
+                    for values in chunk {
+                        open.remove(&(oid, HashKey(values.clone())));
+                    }
+                }
+            }
+        }
+        let is_left = |check: &PendingCheck| match check {
+            PendingCheck::Parent { key, values, .. } => open.contains(&(*key, HashKey(values.clone()))),
+            PendingCheck::Children { .. } => true,
+        };
+        Ok(checks.into_iter().filter(is_left).collect())
+    }
+}

@@ -1,0 +1,219 @@
+//! Joins.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::batches::{Batch, collect};
+use super::sort::HashKey;
+use super::{Output, Rows, Run, pause, produce};
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_ir::plan::{Join, JoinKind};
+use meridian_sql_types::{Datum, SqlResult};
+
+/// Up to this many left rows, the right rows are looked up through an index. Beyond, reading all of
+/// them once is cheaper.
+const LOOKUPS: usize = 256;
+/// How many pairs of rows are compared before other tasks may run.
+const PAIRS: usize = 1_000;
+/// How many lookups run at the same time.
+const CONCURRENT: usize = 16;
+
+impl Run {
+    pub(crate) fn join<'a>(&'a self, join: &'a Join, env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            if join.is_lateral {
+                return self.lateral(join, env, &mut out).await;
+            }
+            let mut left = self.rows(&join.left, env.clone());
+            let mut first: Vec<Row> = Vec::new();
+            let (mut held, mut batch) = (self.memory.hold(), self.batch());
+            if let Some(lookup) = &join.lookup {
+                let mut has_ended = true;
+                while let Some(rows) = left.try_next().await? {
+                    held.add_rows(&rows)?;
+                    first.extend(rows);
+                    if first.len() > LOOKUPS {
+                        has_ended = false;
+                        break;
+                    }
+                }
+                if has_ended {
+                    let mut lookups = Vec::new();
+                    for row in &first {
+                        let inside = Arc::new(env.inside(Arc::new(row.clone())));
+                        let found = self.scan(lookup, inside, false);
+                        let (found, mut held) = (self.measured(lookup, found), self.memory.hold());
+                        lookups.push(async move { collect(found, &mut held).await.map(|rows| (rows, held)) });
+                    }
+                    let mut all = stream::iter(lookups).buffered(CONCURRENT);
+                    for row in &first {
+                        let Some((right, mut held)) = all.try_next().await? else {
+                            break;
+                        };
+                        let mut table = Table::new(join, right, &env, &mut held)?;
+                        table
+                            .probe(std::slice::from_ref(row), &env, &mut batch, &mut out)
+                            .await?;
+                    }
+                    return Ok(());
+                }
+            }
+            let right = self.all_rows(&join.right, env.clone(), &mut held).await?;
+            let mut table = Table::new(join, right, &env, &mut held)?;
+            table.probe(&first, &env, &mut batch, &mut out).await?;
+            while let Some(rows) = left.try_next().await? {
+                table.probe(&rows, &env, &mut batch, &mut out).await?;
+                pause().await;
+            }
+            if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
+                let nulls = vec![Datum::Null; join.left_width];
+                for (row, is_matched) in table.rows.iter().zip(&table.matched) {
+                    if !is_matched {
+                        batch.add(joined(&nulls, row), &mut out).await?;
+                    }
+                }
+            }
+            batch.send(&mut out).await
+        })
+    }
+
+    /// Runs the right input for each left row.
+    async fn lateral(&self, join: &Join, env: Arc<Env>, out: &mut Output) -> SqlResult<()> {
+        let mut left = self.rows(&join.left, env.clone());
+        while let Some(batch) = left.try_next().await? {
+            for row in batch {
+                let inside = Arc::new(env.inside(Arc::new(row.clone())));
+                let mut right = self.rows(&join.right, inside);
+                let mut is_alone = true;
+                while let Some(batch) = right.try_next().await? {
+                    let mut both = Vec::new();
+                    for other in batch {
+                        let candidate = joined(&row, &other);
+                        if join
+                            .condition
+                            .as_ref()
+                            .map_or(Ok(true), |condition| condition.holds(&candidate, &env))?
+                        {
+                            both.push(candidate);
+                        }
+                    }
+                    is_alone &= both.is_empty();
+                    out.send(both).await;
+                }
+                if is_alone && join.kind == JoinKind::Left {
+                    out.send(vec![joined(&row, &vec![Datum::Null; join.right_width])])
+                        .await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The right rows of a join, by their keys.
+struct Table<'a> {
+    join: &'a Join,
+    rows: Vec<Row>,
+    by_key: HashMap<HashKey, Vec<usize>>,
+    /// Which rows a left row has met.
+    matched: Vec<bool>,
+    /// How many pairs were compared.
+    pairs: usize,
+}
+
+impl<'a> Table<'a> {
+    fn new(join: &'a Join, rows: Vec<Row>, env: &Env, held: &mut Held) -> SqlResult<Self> {
+        let mut by_key: HashMap<HashKey, Vec<usize>> = HashMap::new();
+        if !join.keys.is_empty() {
+            for (place, row) in rows.iter().enumerate() {
+                let key = key_of(join.keys.iter().map(|(_, right)| right), row, env)?;
+                // NULL equals nothing.
+                if !key.iter().any(Datum::is_null) {
+                    held.add(size::slot::<usize>())?;
+                    match by_key.entry(HashKey(key)) {
+                        Entry::Occupied(places) => places.into_mut().push(place),
+                        Entry::Vacant(places) => {
+                            let key = &places.key().0;
+                            held.add(HashKey::SLOT + size::slot::<Row>() + size::owned_row(key))?;
+                            places.insert(vec![place]);
+                        }
+                    }
+                }
+            }
+        }
+        let matched = vec![false; rows.len()];
+        Ok(Self {
+            join,
+            rows,
+            by_key,
+            matched,
+            pairs: 0,
+        })
+    }
+
+    /// Sends the joined rows for these left rows. Notes which right rows were used.
+    async fn probe(&mut self, left: &[Row], env: &Env, batch: &mut Batch, out: &mut Output) -> SqlResult<()> {
+        let join = self.join;
+        for row in left {
+            // Without keys, each left row meets all right ones.
+            let (all, keyed) = match join.keys.is_empty() {
+                true => (0..self.rows.len(), None),
+                false => {
+                    let key = key_of(join.keys.iter().map(|(left, _)| left), row, env)?;
+                    (0..0, self.by_key.get(&HashKey(key)))
+                }
+            };
+            let keyed = keyed.map(Vec::as_slice).unwrap_or_default();
+            let mut is_alone = true;
+            for place in all.chain(keyed.iter().copied()) {
+                let (Some(other), Some(is_matched)) = (self.rows.get(place), self.matched.get_mut(place))
+                else {
+                    continue;
+                };
+                let both = joined(row, other);
+                if join
+                    .condition
+                    .as_ref()
+                    .map_or(Ok(true), |condition| condition.holds(&both, env))?
+                {
+                    (is_alone, *is_matched) = (false, true);
+                    if batch.push(both)? {
+                        batch.send(out).await?;
+                    }
+                }
+                self.pairs += 1;
+                if self.pairs.is_multiple_of(PAIRS) {
+                    // A LIMIT above may be content with what was found so far.
+                    batch.send(out).await?;
+                    pause().await;
+                }
+            }
+            if is_alone && matches!(join.kind, JoinKind::Left | JoinKind::Full) {
+                batch
+                    .add(joined(row, &vec![Datum::Null; join.right_width]), out)
+                    .await?;
+            }
+        }
+        batch.send(out).await
+    }
+}
+
+fn key_of<'a>(exprs: impl ExactSizeIterator<Item = &'a Expr>, row: &[Datum], env: &Env) -> SqlResult<Row> {
+    let mut key = Vec::with_capacity(exprs.len());
+    let mut scratch = env.context.memory.scratch();
+    for expr in exprs {
+        key.push(expr.eval_counted(row, env, &mut scratch)?);
+    }
+    Ok(key)
+}
+
+fn joined(left: &[Datum], right: &[Datum]) -> Row {
+    let mut row = Vec::with_capacity(left.len() + right.len());
+    row.extend_from_slice(left);
+    row.extend_from_slice(right);
+    row
+}

@@ -1,0 +1,61 @@
+//! The two sides of a foreign key may have different types. Values are compared in those of the
+//! referenced columns.
+
+use super::rows::as_stored;
+use meridian_sql_ir::catalog::{ForeignKey, Table};
+use meridian_sql_ir::expr::Row;
+use meridian_sql_types::types::cast::cast;
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
+
+/// For each column of a foreign key, the referring type and the referenced one.
+pub(super) struct KeyTypes(Vec<(Type, Type)>);
+
+impl KeyTypes {
+    pub(super) fn new(child: &Table, parent: &Table, key: &ForeignKey) -> Self {
+        let pairs = key.columns.iter().zip(&key.to_columns);
+        let types = pairs.filter_map(|(from, to)| Some((child.column(*from)?.ty, parent.column(*to)?.ty)));
+        Self(types.collect())
+    }
+
+    /// Whether values of the two sides can be compared as they are.
+    pub(super) fn are_alike(&self) -> bool {
+        self.0.iter().all(|(from, to)| are_alike(*from, *to))
+    }
+
+    /// The referenced values that equal these referring ones. NULL where none can.
+    pub(super) fn referenced(&self, values: &[Datum], context: &Context) -> Row {
+        let convert = |(value, (from, to)): (&Datum, &(Type, Type))| match are_alike(*from, *to) {
+            true => value.clone(),
+            false => equal_value(value, *from, *to, context).unwrap_or_default(),
+        };
+        values.iter().zip(&self.0).map(convert).collect()
+    }
+
+    /// What ON UPDATE CASCADE assigns to the referring columns.
+    pub(super) fn referring(&self, values: &[Datum], context: &Context) -> SqlResult<Row> {
+        let pairs = values.iter().zip(&self.0);
+        pairs
+            .map(|(value, (to, from))| cast(value.clone(), *from, *to, false, context))
+            .collect()
+    }
+}
+
+fn are_alike(a: Type, b: Type) -> bool {
+    let both = |types: &[Oid]| types.contains(&a.oid) && types.contains(&b.oid);
+    // Values of `character` are padded to the length of their column.
+    a == b
+        || a.oid == b.oid && a.oid != Oid::BPCHAR
+        || both(&[Oid::INT2, Oid::INT4, Oid::INT8])
+        || both(&[Oid::TEXT, Oid::VARCHAR])
+}
+
+fn equal_value(value: &Datum, from: Type, to: Type, context: &Context) -> Option<Datum> {
+    let converted = cast(value.clone(), from, to.oid.into(), true, context).ok()?;
+    if !to.oid.is_text() {
+        // A conversion that rounds would find a row with another value.
+        let back = cast(converted.clone(), to, from.oid.into(), true, context).ok()?;
+        order::compare(value, &back).is_eq().then_some(())?;
+    }
+    as_stored(converted, to).ok()?
+}

@@ -1,0 +1,255 @@
+//! Rows as keys and values of the store.
+//!
+//! The first index of a table holds its rows: all values that are not NULL, each with the id of its
+//! column. An entry of another index holds the rest of the row's key after the prefix of the first
+//! index. That rest is also the end of the entry's key, unless the index is unique and no value is
+//! NULL.
+
+use bytes::Bytes;
+
+use super::eval_all;
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Table, keys};
+use meridian_sql_types::encoding::{key, row};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::plan::TableRules;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+
+/// An entry of an index.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    /// The place of the index in the table's list.
+    pub(crate) index: usize,
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    /// Whether another row with this key would break a rule.
+    pub(crate) is_unique: bool,
+}
+
+/// Appends values to the beginning of a key.
+pub(crate) fn append(out: &mut Vec<u8>, table: &Table, index: usize, values: &[Datum]) {
+    let columns = table
+        .indexes
+        .get(index)
+        .map(|index| index.columns.as_slice())
+        .unwrap_or_default();
+    for (value, column) in values.iter().zip(columns) {
+        key::append(value, column.is_descending, out);
+    }
+}
+
+/// The key of the row whose primary key has these values.
+pub(crate) fn row_key(table: &Table, values: &[Datum]) -> Bytes {
+    let mut out = keys::index(table.storage, table.indexes.first().map_or(0, |index| index.id));
+    append(&mut out, table, 0, values);
+    out.into()
+}
+
+/// The key of the row that an entry of another index names.
+pub(crate) fn row_key_of(table: &Table, rest: &[u8]) -> Bytes {
+    let mut out = keys::index(table.storage, table.indexes.first().map_or(0, |index| index.id));
+    out.extend_from_slice(rest);
+    out.into()
+}
+
+/// The same for many entries, in one buffer.
+pub(super) fn row_keys_of(table: &Table, rests: &[Bytes]) -> Vec<Bytes> {
+    let prefix = row_key_of(table, &[]);
+    let mut all = Vec::with_capacity(rests.iter().map(|rest| prefix.len() + rest.len()).sum());
+    for rest in rests {
+        all.extend_from_slice(&prefix);
+        all.extend_from_slice(rest);
+    }
+    let mut all = Bytes::from(all);
+    rests
+        .iter()
+        .map(|rest| all.split_to(prefix.len() + rest.len()))
+        .collect()
+}
+
+/// All entries for a row.
+pub(crate) fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> SqlResult<Vec<Entry>> {
+    let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
+    let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
+    let key = row_key(table, &eval_all(primary.unwrap_or_default(), values, env)?);
+    let rest = rest_of_key(&key);
+    entries.push(Entry {
+        index: 0,
+        key,
+        value: encode(table, values),
+        // A hidden key is new each time.
+        is_unique: !table.columns.iter().any(|column| column.is_hidden),
+    });
+    for place in 1..table.indexes.len() {
+        entries.extend(entry(table, rules, place, &rest, values, env)?);
+    }
+    Ok(entries)
+}
+
+/// The part of a row's key that entries of other indexes hold.
+pub(crate) fn rest_of_key(key: &Bytes) -> Bytes {
+    key.slice(keys::index(0, 0).len().min(key.len())..)
+}
+
+/// The entry for a row in an index that does not hold the rows. `None`: it lacks this row. `rest`:
+/// the end of the row's key.
+pub(crate) fn entry(
+    table: &Table,
+    rules: &TableRules,
+    place: usize,
+    rest: &Bytes,
+    values: &Row,
+    env: &Env,
+) -> SqlResult<Option<Entry>> {
+    let (Some(index), Some((columns, predicate))) = (table.indexes.get(place), rules.indexes.get(place))
+    else {
+        return Ok(None);
+    };
+    if let Some(predicate) = predicate
+        && !predicate.holds(values, env)?
+    {
+        return Ok(None);
+    }
+    let indexed = eval_all(columns, values, env)?;
+    let mut key = keys::index(table.storage, index.id);
+    append(&mut key, table, place, &indexed);
+    // NULLs differ from each other, unless the index says otherwise.
+    let is_unique = index.is_unique && (index.nulls_not_distinct || !indexed.iter().any(Datum::is_null));
+    if !is_unique {
+        key.extend_from_slice(rest);
+    }
+    Ok(Some(Entry {
+        index: place,
+        key: key.into(),
+        value: rest.clone(),
+        is_unique,
+    }))
+}
+
+/// The stored form of a row.
+fn encode(table: &Table, values: &Row) -> Bytes {
+    let next = Datum::Int8(table.next_column.into());
+    // NULLs are not stored. So a row says which columns it knows, if there are some that older rows
+    // lack.
+    let known = table
+        .columns
+        .iter()
+        .any(|column| column.missing.is_some())
+        .then_some((0, &next));
+    let columns = table.columns.iter().map(|column| column.id).zip(values);
+    let columns: Vec<(u32, &Datum)> = known.into_iter().chain(columns).collect();
+    let mut out = Vec::new();
+    row::encode(&columns, &mut out);
+    out.into()
+}
+
+/// A stored row, with the columns that the table has today.
+pub fn decode(table: &Table, bytes: &[u8], catalog: &Catalog) -> SqlResult<Row> {
+    decode_some(table, bytes, catalog, None)
+}
+
+/// The same, but the columns that are not needed are NULL. `None`: all are needed.
+pub(crate) fn decode_some(
+    table: &Table,
+    bytes: &[u8],
+    catalog: &Catalog,
+    needed: Option<&[bool]>,
+) -> SqlResult<Row> {
+    let mut values = Row::new();
+    decode_into(&mut values, table, bytes, catalog, needed)?;
+    Ok(values)
+}
+
+/// The same into a row that is empty, or that holds an earlier result for the same columns.
+pub(super) fn decode_into(
+    values: &mut Row,
+    table: &Table,
+    bytes: &[u8],
+    catalog: &Catalog,
+    needed: Option<&[bool]>,
+) -> SqlResult<()> {
+    let mut reader = row::Reader::new(bytes)?;
+    let known = match reader.column() {
+        Some(0) => reader.take()?.as_int().unwrap_or(0),
+        _ => 0,
+    };
+    values.reserve_exact(table.columns.len() - values.len());
+    values.resize_with(table.columns.len(), Datum::default);
+    for (place, (column, value)) in table.columns.iter().zip(values).enumerate() {
+        if needed.is_some_and(|needed| needed.get(place) != Some(&true)) {
+            continue;
+        }
+        // Columns are stored and listed in the order of their ids. Those between were dropped, or
+        // are not needed.
+        while reader.column().is_some_and(|id| id < column.id) {
+            reader.skip()?;
+        }
+        match &column.missing {
+            _ if reader.column() == Some(column.id) => reader.take_into(value)?,
+            // The row is older than the column.
+            Some(missing) if i64::from(column.id) >= known => *value = decode_value(missing)?,
+            _ => *value = Datum::Null,
+        }
+        if column.ty.oid.0 >= FIRST_OID {
+            add_labels(value, catalog);
+        }
+    }
+    Ok(())
+}
+
+/// Labels are not stored with values, because they can be renamed.
+pub(crate) fn add_labels(value: &mut Datum, catalog: &Catalog) {
+    match value {
+        Datum::Enum(value) => {
+            let labels = catalog
+                .enum_type(value.oid)
+                .map(|found| found.labels.as_slice())
+                .unwrap_or_default();
+            if let Some((_, label)) = labels.iter().find(|(place, _)| *place == value.ordinal) {
+                value.label = label.as_str().into();
+            }
+        }
+        Datum::Array(array) => {
+            let array = std::sync::Arc::make_mut(array);
+            array
+                .values
+                .iter_mut()
+                .for_each(|value| add_labels(value, catalog));
+        }
+        _ => {}
+    }
+}
+
+/// The stored form of a single value.
+pub fn encode_value(value: &Datum) -> Vec<u8> {
+    let mut out = Vec::new();
+    row::encode(&[(0, value)], &mut out);
+    out
+}
+
+fn decode_value(bytes: &[u8]) -> SqlResult<Datum> {
+    Ok(row::decode(bytes)?.pop().map_or(Datum::Null, |(_, value)| value))
+}
+
+/// A value as a column stores it, to compare it with keys. `None`: no value of the column equals
+/// it.
+pub(crate) fn as_stored(value: Datum, ty: Type) -> SqlResult<Option<Datum>> {
+    let integer = match (&value, ty.oid) {
+        (Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_), Oid::INT2 | Oid::INT4 | Oid::INT8) => {
+            value.as_int()
+        }
+        // Trailing spaces do not count, and are stored up to the length of the column.
+        (Datum::Text(text), Oid::BPCHAR) if ty.modifier > 4 => {
+            let text = text.trim_end_matches(' ');
+            let length = usize::try_from(ty.modifier - 4).unwrap_or_default();
+            let missing = length.checked_sub(text.chars().count());
+            return Ok(missing.map(|missing| Datum::text(format!("{text}{}", " ".repeat(missing)))));
+        }
+        _ => return Ok(Some(value)),
+    };
+    let integer = integer.ok_or_else(|| SqlError::internal("an integer without a value"))?;
+    Ok(match ty.oid {
+        Oid::INT2 => i16::try_from(integer).ok().map(Datum::Int2),
+        Oid::INT4 => i32::try_from(integer).ok().map(Datum::Int4),
+        _ => Some(Datum::Int8(integer)),
+    })
+}

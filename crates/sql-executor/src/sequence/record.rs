@@ -1,0 +1,181 @@
+//! The stored state of a committed sequence, and the transactions that change it.
+//!
+//! | key | value | written by |
+//! |---|---|---|
+//! | position | the last reserved value | `nextval`, `setval` |
+//! | epoch | how often the position was set, the last applied restart, the last block's start | the same |
+//! | restart | a generation of the descriptor, and its first position | `RESTART`, at its commit |
+//!
+//! Invariant: a client's transaction does not write the first two keys of a committed sequence. It
+//! would conflict with its own calls of `nextval`.
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::position::{Position, damaged};
+use meridian_sql_ir::catalog::{Object, Sequence, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+/// How often a change is tried if other processes do the same.
+const ATTEMPTS: usize = 100;
+
+/// A sequence as one snapshot has it.
+pub(super) struct Record {
+    pub(super) sequence: Sequence,
+    pub(super) position: Position,
+    /// Grows with every `setval` and restart. Blocks of earlier epochs are void.
+    pub(super) epoch: u64,
+    /// The generation of the last restart that `position` includes.
+    restart: u32,
+    /// The sequence has certainly come this far. The values from here to `position` may be unused.
+    pub(super) reached: i64,
+}
+
+impl Record {
+    fn keys(oid: Oid) -> Vec<Bytes> {
+        vec![
+            keys::descriptor(oid),
+            keys::sequence(oid),
+            keys::sequence_epoch(oid),
+            keys::sequence_restart(oid),
+        ]
+    }
+
+    /// `None`: the sequence was dropped.
+    fn decode(values: &[Option<Bytes>]) -> SqlResult<Option<Self>> {
+        let [Some(descriptor), position, epoch, restart] = values else {
+            return Ok(None);
+        };
+        let Object::Sequence(sequence) = serde_json::from_slice(descriptor).map_err(damaged)? else {
+            return Ok(None);
+        };
+        let position = match position.as_deref() {
+            Some(mut bytes) => Position::decode(&mut bytes)?,
+            None => Position::before(sequence.start),
+        };
+        let mut record = Self {
+            sequence,
+            position,
+            epoch: 0,
+            restart: 0,
+            reached: position.value,
+        };
+        if let Some(mut bytes) = epoch.as_deref() {
+            record.epoch = bytes.try_get_u64().map_err(damaged)?;
+            record.restart = bytes.try_get_u32().map_err(damaged)?;
+            record.reached = bytes.try_get_i64().map_err(damaged)?;
+        }
+        if let Some(mut bytes) = restart.as_deref() {
+            let generation = bytes.try_get_u32().map_err(damaged)?;
+            if generation != record.restart {
+                record.restart = generation;
+                record.set(Position::decode(&mut bytes)?);
+            }
+        }
+        Ok(Some(record))
+    }
+
+    /// The latest state.
+    pub(super) async fn read(store: &dyn Store, oid: Oid) -> SqlResult<Option<Self>> {
+        if let Some(values) = store.read(Self::keys(oid)).await? {
+            return Self::decode(&values);
+        }
+        let txn = store.begin(Begin::default()).await?;
+        let values = txn.get(Self::keys(oid), false).await?;
+        txn.rollback().await;
+        Self::decode(&values)
+    }
+
+    /// Changes the latest state in a transaction of its own.
+    pub(super) async fn change<T: Send>(
+        store: &dyn Store,
+        sequence: &Sequence,
+        change: impl Fn(&mut Self) -> SqlResult<T> + Send + Sync,
+    ) -> SqlResult<T> {
+        let mut begin = Begin::default();
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            let txn = store.begin(begin).await?;
+            let values = txn.get(Self::keys(sequence.oid), true).await?;
+            let mut record = Self::decode(&values)?.ok_or_else(|| dropped(sequence))?;
+            let result = change(&mut record)?;
+            record.write(&*txn).await?;
+            match txn.commit().await {
+                Ok(()) => return Ok(result),
+                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempt < ATTEMPTS => {
+                    begin.min_start = error.names.and_then(|names| names.written_at);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn write(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        let oid = self.sequence.oid;
+        let mut epoch = Vec::with_capacity(20);
+        epoch.put_u64(self.epoch);
+        epoch.put_u32(self.restart);
+        epoch.put_i64(self.reached);
+        txn.put(keys::sequence(oid), self.position.encode().into())
+            .await?;
+        txn.put(keys::sequence_epoch(oid), epoch.into()).await
+    }
+
+    /// Begins a new epoch at this position.
+    pub(super) fn set(&mut self, position: Position) {
+        self.position = position;
+        self.reached = position.value;
+        self.epoch += 1;
+    }
+}
+
+/// The epoch in the snapshot of a transaction. A restart that is not applied yet shows in the
+/// generation of the descriptor instead.
+pub(super) async fn epoch(txn: &dyn Transaction, oid: Oid) -> SqlResult<u64> {
+    let found = txn.get(vec![keys::sequence_epoch(oid)], false).await?;
+    match found.into_iter().next().flatten() {
+        Some(mut bytes) => bytes.try_get_u64().map_err(damaged),
+        None => Ok(0),
+    }
+}
+
+/// Stores the position of a sequence that this transaction has created or restarted.
+pub(super) async fn publish(
+    txn: &dyn Transaction,
+    sequence: &Sequence,
+    position: Position,
+    is_new: bool,
+) -> SqlResult<()> {
+    if is_new {
+        return txn
+            .put(keys::sequence(sequence.oid), position.encode().into())
+            .await;
+    }
+    let restart = [sequence.generation.to_be_bytes().to_vec(), position.encode()].concat();
+    txn.put(keys::sequence_restart(sequence.oid), restart.into())
+        .await
+}
+
+/// Deletes the state of sequences whose descriptors are gone.
+pub(super) async fn delete(store: &dyn Store, dropped: &[Oid]) -> SqlResult<()> {
+    let txn = store.begin(Begin::default()).await?;
+    for oid in dropped {
+        txn.delete(keys::sequence(*oid)).await?;
+        txn.delete(keys::sequence_epoch(*oid)).await?;
+        txn.delete(keys::sequence_restart(*oid)).await?;
+    }
+    txn.commit().await
+}
+
+/// The error for a sequence that only an older snapshot still has.
+pub(super) fn dropped(sequence: &Sequence) -> SqlError {
+    let what = "could not serialize access due to concurrent update";
+    SqlError::new(state::SERIALIZATION_FAILURE, what)
+        .detail(format!(
+            "Another transaction has dropped the sequence \"{}\".",
+            sequence.name
+        ))
+        .hint("Run the transaction again.")
+}

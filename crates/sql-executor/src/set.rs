@@ -1,0 +1,172 @@
+//! DISTINCT, UNION, INTERSECT, EXCEPT and WITH RECURSIVE.
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+
+use super::sort::HashKey;
+use super::{Rows, Run, eval_all, produce};
+use meridian_sql_types::SqlResult;
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_types::memory::Held;
+use meridian_sql_ir::plan::{Plan, SetOperation};
+
+impl Run {
+    pub(crate) fn distinct<'a>(&'a self, input: &'a Plan, on: Option<&'a [Expr]>, env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let mut seen = Seen::new(self.memory.hold());
+            let mut input = self.rows(input, env.clone());
+            while let Some(batch) = input.try_next().await? {
+                let mut fresh = Vec::new();
+                for row in batch {
+                    let key = match on {
+                        Some(on) => eval_all(on, &row, &env)?,
+                        None => row.clone(),
+                    };
+                    if seen.insert(key)? {
+                        fresh.push(row);
+                    }
+                }
+                out.send(fresh).await;
+            }
+            Ok(())
+        })
+    }
+
+    pub(crate) fn set<'a>(
+        &'a self,
+        operation: SetOperation,
+        all: bool,
+        inputs: &'a [Plan],
+        env: Arc<Env>,
+    ) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let mut seen = Seen::new(self.memory.hold());
+            if operation == SetOperation::Union {
+                for input in inputs {
+                    let mut input = self.rows(input, env.clone());
+                    while let Some(mut batch) = input.try_next().await? {
+                        if !all {
+                            batch = seen.fresh(batch)?;
+                        }
+                        out.send(batch).await;
+                    }
+                }
+                return Ok(());
+            }
+            let [left, right] = inputs else { return Ok(()) };
+            // How often the right side has each row.
+            let mut counts: HashMap<HashKey, usize> = HashMap::new();
+            let mut held = self.memory.hold();
+            let mut right = self.rows(right, env.clone());
+            while let Some(batch) = right.try_next().await? {
+                for row in batch {
+                    match counts.entry(HashKey(row)) {
+                        Entry::Occupied(mut count) => *count.get_mut() += 1,
+                        Entry::Vacant(count) => {
+                            held.add_row(&count.key().0, HashKey::SLOT)?;
+                            count.insert(1);
+                        }
+                    }
+                }
+            }
+            drop(right);
+            let mut left = self.rows(left, env.clone());
+            while let Some(mut batch) = left.try_next().await? {
+                batch.retain(|row| {
+                    let key = HashKey(row.clone());
+                    let is_right = match counts.get_mut(&key) {
+                        Some(count) if !all => *count > 0,
+                        Some(count) if *count > 0 => {
+                            *count -= 1;
+                            true
+                        }
+                        _ => false,
+                    };
+                    is_right == (operation == SetOperation::Intersect)
+                });
+                if !all {
+                    batch = seen.fresh(batch)?;
+                }
+                out.send(batch).await;
+            }
+            Ok(())
+        })
+    }
+
+    pub(crate) fn recursive<'a>(
+        &'a self,
+        id: usize,
+        first: &'a Plan,
+        step: &'a Plan,
+        all: bool,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
+        produce(move |mut out| async move {
+            // The rows of all iterations count, which also ends a recursion that never would.
+            let mut held = self.memory.hold();
+            let mut seen = Seen::new(self.memory.hold());
+            let mut plan = first;
+            loop {
+                let (mut new, mut rows) = (Vec::new(), self.rows(plan, env.clone()));
+                while let Some(mut batch) = rows.try_next().await? {
+                    match all {
+                        true => held.add_rows(&batch)?,
+                        false => batch = seen.fresh(batch)?,
+                    }
+                    new.extend(batch);
+                }
+                if new.is_empty() {
+                    return Ok(());
+                }
+                let new = Arc::new(new);
+                self.set_cte(id, new.clone());
+                out.send_all(new.iter().cloned()).await;
+                plan = step;
+            }
+        })
+    }
+}
+
+/// The distinct rows so far.
+struct Seen {
+    rows: HashSet<HashKey>,
+    held: Held,
+}
+
+impl Seen {
+    fn new(held: Held) -> Self {
+        Self {
+            rows: HashSet::new(),
+            held,
+        }
+    }
+
+    /// Returns whether a row is new.
+    fn insert(&mut self, row: Row) -> SqlResult<bool> {
+        insert_counted(&mut self.rows, row, &mut self.held)
+    }
+
+    /// The rows that are new.
+    fn fresh(&mut self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
+        let mut fresh = Vec::new();
+        for row in rows {
+            if self.insert(row.clone())? {
+                fresh.push(row);
+            }
+        }
+        Ok(fresh)
+    }
+}
+
+/// Adds a row to a set, and counts it if it is new. Returns whether it is.
+pub(super) fn insert_counted(set: &mut HashSet<HashKey>, row: Row, held: &mut Held) -> SqlResult<bool> {
+    let key = HashKey(row);
+    if set.contains(&key) {
+        return Ok(false);
+    }
+    held.add_row(&key.0, HashKey::SLOT)?;
+    Ok(set.insert(key))
+}

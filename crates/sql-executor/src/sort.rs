@@ -1,0 +1,166 @@
+//! ORDER BY, LIMIT, and rows as keys of hash tables.
+
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+
+use super::{Rows, Run, eval_keys, produce};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_types::memory::size;
+use meridian_sql_ir::plan::{Plan, SortKey};
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+/// Values as a key of a hash table. NULLs are equal.
+#[derive(Clone, Debug)]
+pub(crate) struct HashKey(pub(crate) Vec<Datum>);
+
+impl HashKey {
+    /// The memory for a key in a hash table, which has free places and grows by doubling.
+    pub(crate) const SLOT: usize = 3 * size_of::<(Self, usize)>();
+}
+
+impl PartialEq for HashKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.len() == other.0.len()
+            && self
+                .0
+                .iter()
+                .zip(&other.0)
+                .all(|(a, b)| match (a.is_null(), b.is_null()) {
+                    (true, true) => true,
+                    (false, false) => order::compare(a, b) == Ordering::Equal,
+                    _ => false,
+                })
+    }
+}
+
+impl Eq for HashKey {}
+
+impl Hash for HashKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        for value in &self.0 {
+            match value {
+                Datum::Null => state.write_u8(0),
+                value => order::hash(value, state),
+            }
+        }
+    }
+}
+
+/// Compares the values of sort keys.
+pub(crate) fn compare(a: &[Datum], b: &[Datum], keys: &[SortKey]) -> Ordering {
+    for ((a, b), key) in a.iter().zip(b).zip(keys) {
+        let found = match (a.is_null(), b.is_null()) {
+            (true, true) => Ordering::Equal,
+            (true, false) if key.nulls_first => Ordering::Less,
+            (true, false) => Ordering::Greater,
+            (false, true) if key.nulls_first => Ordering::Greater,
+            (false, true) => Ordering::Less,
+            (false, false) if key.is_descending => order::compare(b, a),
+            (false, false) => order::compare(a, b),
+        };
+        if found != Ordering::Equal {
+            return found;
+        }
+    }
+    Ordering::Equal
+}
+
+impl Run {
+    pub(crate) fn sort<'a>(&'a self, input: &'a Plan, keys: &'a [SortKey], env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let mut held = self.memory.hold();
+            let mut rows = Vec::new();
+            let mut input = self.rows(input, env.clone());
+            while let Some(batch) = input.try_next().await? {
+                for row in batch {
+                    let key = eval_keys(keys, &row, &env)?;
+                    held.add_row(&key, size::slot::<Row>())?;
+                    held.add_row(&row, size::slot::<Row>())?;
+                    rows.push((key, row));
+                }
+            }
+            rows.sort_by(|(a, _), (b, _)| compare(a, b, keys));
+            out.send_held(rows.into_iter().map(|(_, row)| row), &mut held)
+                .await;
+            Ok(())
+        })
+    }
+
+    pub(crate) fn limit<'a>(
+        &'a self,
+        input: &'a Plan,
+        offset: Option<&'a Expr>,
+        limit: Option<&'a Expr>,
+        with_ties: Option<&'a [SortKey]>,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let negative = |name: &str, code| SqlError::new(code, format!("{name} must not be negative"));
+            let mut skip = count(offset, &env, || {
+                negative("OFFSET", state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE)
+            })?
+            .unwrap_or(0);
+            let left = count(limit, &env, || {
+                negative("LIMIT", state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE)
+            })?;
+            let mut left = left.unwrap_or(u64::MAX);
+            let mut last: Option<Row> = None;
+            if left == 0 {
+                return Ok(());
+            }
+            let mut input = self.rows(input, env.clone());
+            while let Some(mut batch) = input.try_next().await? {
+                let skipped = batch.len().min(usize::try_from(skip).unwrap_or(usize::MAX));
+                skip -= u64::try_from(skipped).unwrap_or_default();
+                batch.drain(..skipped);
+                let taken = batch.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+                left -= u64::try_from(taken).unwrap_or_default();
+                let rest = batch.split_off(taken);
+                if let Some(keys) = with_ties {
+                    if left == 0 && taken > 0 {
+                        last = batch.last().map(|row| eval_keys(keys, row, &env)).transpose()?;
+                    }
+                    if let Some(last) = &last {
+                        let mut ended = false;
+                        for row in rest {
+                            let key = eval_keys(keys, &row, &env)?;
+                            if compare(&key, last, keys) != Ordering::Equal {
+                                ended = true;
+                                break;
+                            }
+                            batch.push(row);
+                        }
+                        out.send(batch).await;
+                        if ended {
+                            return Ok(());
+                        }
+                        continue;
+                    }
+                }
+                out.send(batch).await;
+                if left == 0 {
+                    return Ok(());
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// The value of LIMIT or OFFSET; NULL means none.
+pub(crate) fn count(
+    expr: Option<&Expr>,
+    env: &Env,
+    negative: impl Fn() -> SqlError,
+) -> SqlResult<Option<u64>> {
+    let Some(expr) = expr else { return Ok(None) };
+    match expr.eval(&[], env)?.as_int() {
+        None => Ok(None),
+        Some(value) => u64::try_from(value).map(Some).map_err(|_| negative()),
+    }
+}

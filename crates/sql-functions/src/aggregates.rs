@@ -1,0 +1,324 @@
+//! Aggregate functions that count, add and choose.
+
+use std::cmp::Ordering;
+
+use num_bigint::BigInt;
+
+use super::args::{any, float, float4, int, numeric};
+use super::arithmetic::check_float;
+use super::numeric::{self, from_int};
+use super::{Accumulator, Aggregate};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::size;
+use meridian_sql_types::types::order::compare;
+use meridian_sql_types::value::{Interval, Numeric};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+/// count
+#[derive(Default)]
+struct Count(i64);
+
+impl Accumulator for Count {
+    fn add(&mut self, _: &[Datum]) -> SqlResult<()> {
+        self.0 += 1;
+        Ok(())
+    }
+
+    fn result(&self, _: &Context) -> SqlResult<Datum> {
+        Ok(Datum::Int8(self.0))
+    }
+}
+
+/// Whether an accumulator returns the sum or the average.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    /// The sum.
+    Sum,
+    /// The sum, as bigint.
+    ShortSum,
+    /// The average.
+    Average,
+}
+
+/// The sum or average of integers.
+struct Integers {
+    wanted: Wanted,
+    count: i64,
+    sum: i128,
+}
+
+impl Accumulator for Integers {
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
+        self.count += 1;
+        self.sum += i128::from(int(args, 0)?);
+        Ok(())
+    }
+
+    fn result(&self, _: &Context) -> SqlResult<Datum> {
+        if self.count == 0 {
+            return Ok(Datum::Null);
+        }
+        match self.wanted {
+            Wanted::Sum => Ok(Datum::Numeric(from_int(self.sum))),
+            Wanted::ShortSum => super::arithmetic::to_int8(i64::try_from(self.sum).ok()),
+            Wanted::Average => {
+                numeric::divide(&from_int(self.sum), &from_int(self.count)).map(Datum::Numeric)
+            }
+        }
+    }
+}
+
+/// The sum or average of numerics.
+struct Numerics {
+    wanted: Wanted,
+    count: i64,
+    sum: Numeric,
+}
+
+impl Accumulator for Numerics {
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
+        self.count += 1;
+        self.sum = numeric::add(&self.sum, numeric(args, 0)?)?;
+        Ok(())
+    }
+
+    fn result(&self, _: &Context) -> SqlResult<Datum> {
+        if self.count == 0 {
+            return Ok(Datum::Null);
+        }
+        match self.wanted {
+            Wanted::Average => numeric::divide(&self.sum, &from_int(self.count)).map(Datum::Numeric),
+            Wanted::Sum | Wanted::ShortSum => Ok(Datum::Numeric(self.sum.clone())),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + size::numeric(&self.sum)
+    }
+}
+
+/// The sum or average of double precision.
+struct Floats {
+    wanted: Wanted,
+    count: i64,
+    sum: f64,
+}
+
+impl Accumulator for Floats {
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
+        let value = float(args, 0)?;
+        self.count += 1;
+        self.sum = check_float(
+            self.sum + value,
+            self.sum.is_infinite() || value.is_infinite(),
+            true,
+        )?;
+        Ok(())
+    }
+
+    fn result(&self, _: &Context) -> SqlResult<Datum> {
+        Ok(match self.wanted {
+            _ if self.count == 0 => Datum::Null,
+            Wanted::Average => Datum::Float8(self.sum / self.count as f64),
+            Wanted::Sum | Wanted::ShortSum => Datum::Float8(self.sum),
+        })
+    }
+}
+
+/// The sum of real, which is real, too.
+#[derive(Default)]
+struct ShortFloats(Option<f32>);
+
+impl Accumulator for ShortFloats {
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
+        let value = float4(args, 0)?;
+        let sum = match self.0 {
+            None => value,
+            Some(sum) => {
+                let is_infinite = sum.is_infinite() || value.is_infinite();
+                check_float((sum + value).into(), is_infinite, true)?;
+                sum + value
+            }
+        };
+        self.0 = Some(sum);
+        Ok(())
+    }
+
+    fn result(&self, _: &Context) -> SqlResult<Datum> {
+        Ok(self.0.map_or(Datum::Null, Datum::Float4))
+    }
+}
+
+/// The sum or average of intervals.
+struct Intervals {
+    wanted: Wanted,
+    count: i64,
+    sum: Interval,
+}
+
+impl Accumulator for Intervals {
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
+        let Datum::Interval(value) = any(args, 0)? else {
+            return Err(SqlError::internal("sum of another type than interval"));
+        };
+        let sum = || {
+            Some(Interval {
+                months: self.sum.months.checked_add(value.months)?,
+                days: self.sum.days.checked_add(value.days)?,
+                micros: self.sum.micros.checked_add(value.micros)?,
+            })
+        };
+        self.sum =
+            sum().ok_or_else(|| SqlError::new(state::DATETIME_FIELD_OVERFLOW, "interval out of range"))?;
+        self.count += 1;
+        Ok(())
+    }
+
+    fn result(&self, context: &Context) -> SqlResult<Datum> {
+        let sum = Datum::Interval(self.sum);
+        match self.wanted {
+            _ if self.count == 0 => Ok(Datum::Null),
+            Wanted::Average => {
+                let divide = super::operators()
+                    .find(|found| {
+                        found.symbol == "/" && found.left == Some(Oid::INTERVAL) && found.right == Oid::FLOAT8
+                    })
+                    .ok_or_else(|| SqlError::unsupported("the average of intervals"))?;
+                (divide.call)(context, &[sum, Datum::Float8(self.count as f64)])
+            }
+            Wanted::Sum | Wanted::ShortSum => Ok(sum),
+        }
+    }
+}
+
+/// min and max.
+struct Extreme {
+    /// How a value compares to the chosen one if it replaces it.
+    wanted: Ordering,
+    chosen: Option<Datum>,
+    /// What the chosen value has allocated.
+    bytes: usize,
+}
+
+impl Accumulator for Extreme {
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
+        let value = any(args, 0)?;
+        let is_better = self
+            .chosen
+            .as_ref()
+            .is_none_or(|chosen| compare(value, chosen) == self.wanted);
+        if is_better {
+            self.chosen = Some(value.clone());
+            self.bytes = size::heap(value);
+        }
+        Ok(())
+    }
+
+    fn result(&self, _: &Context) -> SqlResult<Datum> {
+        Ok(self.chosen.clone().unwrap_or_default())
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.bytes
+    }
+}
+
+/// An aggregate of one argument that leaves NULLs out.
+pub const fn strict(
+    name: &'static str,
+    args: &'static [Oid],
+    result: Oid,
+    begin: fn(&[Oid]) -> Box<dyn Accumulator>,
+) -> Aggregate {
+    Aggregate {
+        name,
+        args,
+        result,
+        is_strict: true,
+        begin,
+    }
+}
+
+macro_rules! begin {
+    ($type:ident, $wanted:ident, $sum:expr) => {
+        |_| {
+            Box::new($type {
+                wanted: Wanted::$wanted,
+                count: 0,
+                sum: $sum,
+            })
+        }
+    };
+}
+
+const NO_INTERVAL: Interval = Interval {
+    months: 0,
+    days: 0,
+    micros: 0,
+};
+
+fn zero() -> Numeric {
+    from_int(BigInt::ZERO)
+}
+
+/// count, sum and avg.
+pub const SUMS: &[Aggregate] = &[
+    strict("count", &[], Oid::INT8, |_| Box::<Count>::default()),
+    strict("count", &[Oid::ANY], Oid::INT8, |_| Box::<Count>::default()),
+    strict("sum", &[Oid::INT2], Oid::INT8, begin!(Integers, ShortSum, 0)),
+    strict("sum", &[Oid::INT4], Oid::INT8, begin!(Integers, ShortSum, 0)),
+    strict("sum", &[Oid::INT8], Oid::NUMERIC, begin!(Integers, Sum, 0)),
+    strict(
+        "sum",
+        &[Oid::NUMERIC],
+        Oid::NUMERIC,
+        begin!(Numerics, Sum, zero()),
+    ),
+    strict("sum", &[Oid::FLOAT4], Oid::FLOAT4, |_| {
+        Box::<ShortFloats>::default()
+    }),
+    strict("sum", &[Oid::FLOAT8], Oid::FLOAT8, begin!(Floats, Sum, 0.0)),
+    strict(
+        "sum",
+        &[Oid::INTERVAL],
+        Oid::INTERVAL,
+        begin!(Intervals, Sum, NO_INTERVAL),
+    ),
+    strict("avg", &[Oid::INT2], Oid::NUMERIC, begin!(Integers, Average, 0)),
+    strict("avg", &[Oid::INT4], Oid::NUMERIC, begin!(Integers, Average, 0)),
+    strict("avg", &[Oid::INT8], Oid::NUMERIC, begin!(Integers, Average, 0)),
+    strict(
+        "avg",
+        &[Oid::NUMERIC],
+        Oid::NUMERIC,
+        begin!(Numerics, Average, zero()),
+    ),
+    strict("avg", &[Oid::FLOAT4], Oid::FLOAT8, begin!(Floats, Average, 0.0)),
+    strict("avg", &[Oid::FLOAT8], Oid::FLOAT8, begin!(Floats, Average, 0.0)),
+    strict(
+        "avg",
+        &[Oid::INTERVAL],
+        Oid::INTERVAL,
+        begin!(Intervals, Average, NO_INTERVAL),
+    ),
+];
+
+macro_rules! extremes {
+    ($($type:ident)*) => {
+        &[$(
+            extremes!("min", $type, Less),
+            extremes!("max", $type, Greater),
+        )*]
+    };
+    ($name:literal, $type:ident, $wanted:ident) => {
+        strict($name, &[Oid::$type], Oid::$type, |_| {
+            Box::new(Extreme { wanted: Ordering::$wanted, chosen: None, bytes: 0 })
+        })
+    };
+}
+
+/// min and max.
+pub const EXTREMES: &[Aggregate] = extremes! {
+    INT2 INT4 INT8 OID FLOAT4 FLOAT8 NUMERIC TEXT BPCHAR DATE TIME TIMETZ TIMESTAMP TIMESTAMPTZ INTERVAL
+    TID INET ANYARRAY ANYENUM
+};

@@ -1,0 +1,161 @@
+//! Reads the arguments of functions. The binder has checked their types, so that another type here
+//! is an internal error.
+
+use std::sync::Arc;
+
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Scratch, size};
+use meridian_sql_types::value::{Array, Inet, Numeric};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+/// The most bytes that one value may have, as in PostgreSQL.
+pub const MAX_BYTES: usize = 1 << 30;
+
+/// The error for an argument that is missing or has another type.
+fn unexpected(args: &[Datum], index: usize) -> SqlError {
+    SqlError::internal(format!(
+        "unexpected argument {}: {:?}",
+        index + 1,
+        args.get(index)
+    ))
+}
+
+/// An argument of any type.
+pub fn any(args: &[Datum], index: usize) -> SqlResult<&Datum> {
+    args.get(index).ok_or_else(|| unexpected(args, index))
+}
+
+/// An integer of any size.
+pub fn int(args: &[Datum], index: usize) -> SqlResult<i64> {
+    args.get(index)
+        .and_then(Datum::as_int)
+        .ok_or_else(|| unexpected(args, index))
+}
+
+/// An integer.
+pub fn int4(args: &[Datum], index: usize) -> SqlResult<i32> {
+    i32::try_from(int(args, index)?).map_err(|_| unexpected(args, index))
+}
+
+/// A floating-point number of either size.
+pub fn float(args: &[Datum], index: usize) -> SqlResult<f64> {
+    match args.get(index) {
+        Some(Datum::Float8(value)) => Ok(*value),
+        Some(Datum::Float4(value)) => Ok((*value).into()),
+        _ => Err(unexpected(args, index)),
+    }
+}
+
+/// A floating-point number of four bytes.
+pub fn float4(args: &[Datum], index: usize) -> SqlResult<f32> {
+    match args.get(index) {
+        Some(Datum::Float4(value)) => Ok(*value),
+        _ => Err(unexpected(args, index)),
+    }
+}
+
+/// A numeric.
+pub fn numeric(args: &[Datum], index: usize) -> SqlResult<&Numeric> {
+    match args.get(index) {
+        Some(Datum::Numeric(value)) => Ok(value),
+        _ => Err(unexpected(args, index)),
+    }
+}
+
+/// A text.
+pub fn text(args: &[Datum], index: usize) -> SqlResult<&str> {
+    args.get(index)
+        .and_then(Datum::as_text)
+        .ok_or_else(|| unexpected(args, index))
+}
+
+/// An address of a network.
+pub fn inet(args: &[Datum], index: usize) -> SqlResult<Inet> {
+    match args.get(index) {
+        Some(Datum::Inet(value)) => Ok(*value),
+        _ => Err(unexpected(args, index)),
+    }
+}
+
+/// A boolean.
+pub fn boolean(args: &[Datum], index: usize) -> SqlResult<bool> {
+    args.get(index)
+        .and_then(Datum::as_bool)
+        .ok_or_else(|| unexpected(args, index))
+}
+
+/// A bytea.
+pub fn bytea(args: &[Datum], index: usize) -> SqlResult<&bytes::Bytes> {
+    match args.get(index) {
+        Some(Datum::Bytea(value)) => Ok(value),
+        _ => Err(unexpected(args, index)),
+    }
+}
+
+/// An array.
+pub fn array(args: &[Datum], index: usize) -> SqlResult<&Arc<Array>> {
+    match args.get(index) {
+        Some(Datum::Array(value)) => Ok(value),
+        _ => Err(unexpected(args, index)),
+    }
+}
+
+/// Refuses a result that is too large, before memory is reserved for it.
+pub fn check_bytes(bytes: usize) -> SqlResult<()> {
+    if bytes < MAX_BYTES {
+        Ok(())
+    } else {
+        Err(SqlError::new(
+            state::PROGRAM_LIMIT_EXCEEDED,
+            "requested length too large",
+        ))
+    }
+}
+
+/// Counts a result that may be much larger than the arguments, before it is built.
+pub fn reserve(context: &Context, bytes: usize) -> SqlResult<Scratch<'_>> {
+    let mut scratch = context.memory.scratch();
+    grow(&mut scratch, bytes)?;
+    Ok(scratch)
+}
+
+/// The same for a result that is built piece by piece, and is about to have this size.
+pub fn grow(scratch: &mut Scratch<'_>, bytes: usize) -> SqlResult<()> {
+    check_bytes(bytes)?;
+    scratch.at_least(bytes * size::COPIES)
+}
+
+/// The size of an array with so many elements, without what they own.
+pub fn elements(count: usize) -> usize {
+    count.saturating_mul(size_of::<Datum>())
+}
+
+/// The type of a value. Types that share a representation are shown as their most general one.
+pub fn type_of(value: &Datum) -> Oid {
+    match value {
+        Datum::Null => Oid::UNKNOWN,
+        Datum::Bool(_) => Oid::BOOL,
+        Datum::Int2(_) => Oid::INT2,
+        Datum::Int4(_) => Oid::INT4,
+        Datum::Int8(_) => Oid::INT8,
+        Datum::Float4(_) => Oid::FLOAT4,
+        Datum::Float8(_) => Oid::FLOAT8,
+        Datum::Numeric(_) => Oid::NUMERIC,
+        Datum::Text(_) => Oid::TEXT,
+        Datum::Bytea(_) => Oid::BYTEA,
+        Datum::Date(_) => Oid::DATE,
+        Datum::Time(_) => Oid::TIME,
+        Datum::TimeTz(..) => Oid::TIMETZ,
+        Datum::Timestamp(_) => Oid::TIMESTAMP,
+        Datum::TimestampTz(_) => Oid::TIMESTAMPTZ,
+        Datum::Interval(_) => Oid::INTERVAL,
+        Datum::Uuid(_) => Oid::UUID,
+        Datum::Inet(_) => Oid::INET,
+        Datum::Json(_) => Oid::JSON,
+        Datum::Jsonb(_) => Oid::JSONB,
+        Datum::Oid(_) => Oid::OID,
+        Datum::Enum(value) => value.oid,
+        Datum::Array(array) => array.element.array().unwrap_or(Oid::ANYARRAY),
+        Datum::Record(_) => Oid::RECORD,
+    }
+}

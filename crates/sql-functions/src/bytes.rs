@@ -1,0 +1,414 @@
+//! Functions of bytes: parts, text encodings, character sets and digests.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use md5::{Digest, Md5};
+use sha2::{Sha224, Sha256, Sha384, Sha512};
+
+use super::args::{bytea, check_bytes, int, text};
+use super::strings::{overlay_range, size, substring_range};
+use super::{Function, Volatility};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The length of lines in base64.
+const LINE: usize = 76;
+
+/// Base64 in lines.
+fn to_base64(bytes: &[u8]) -> String {
+    let encoded = STANDARD.encode(bytes);
+    let mut result = String::with_capacity(encoded.len() + encoded.len() / LINE);
+    let mut rest = encoded.as_str();
+    while let Some((line, after)) = rest.split_at_checked(LINE) {
+        result += line;
+        result.push('\n');
+        rest = after;
+    }
+    result + rest
+}
+
+/// The traditional form: zero and bytes above 127 in octal, and the backslash doubled.
+fn to_escape(bytes: &[u8]) -> String {
+    let mut result = String::with_capacity(bytes.len());
+    for byte in bytes {
+        match byte {
+            b'\\' => result += "\\\\",
+            0 | 128.. => result += &format!("\\{byte:03o}"),
+            _ => result.push(char::from(*byte)),
+        }
+    }
+    result
+}
+
+fn encode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let (bytes, format) = (bytea(args, 0)?, text(args, 1)?);
+    check_bytes(bytes.len().saturating_mul(2))?;
+    Ok(Datum::text(match format.to_ascii_lowercase().as_str() {
+        "hex" => hex(bytes),
+        "base64" => to_base64(bytes),
+        "escape" => to_escape(bytes),
+        _ => return Err(invalid(format!("unrecognized encoding: \"{format}\""))),
+    }))
+}
+
+fn from_hex(value: &str) -> SqlResult<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(value.len() / 2);
+    let mut first = None;
+    for character in value.chars() {
+        if first.is_none() && matches!(character, ' ' | '\n' | '\t' | '\r') {
+            continue;
+        }
+        let digit = character
+            .to_digit(16)
+            .and_then(|digit| u8::try_from(digit).ok())
+            .ok_or_else(|| invalid(format!("invalid hexadecimal digit: \"{character}\"")))?;
+        match first.take() {
+            None => first = Some(digit),
+            Some(first) => bytes.push(first * 16 + digit),
+        }
+    }
+    if first.is_some() {
+        return Err(invalid("invalid hexadecimal data: odd number of digits"));
+    }
+    Ok(bytes)
+}
+
+/// Reads base64 with spaces and line ends anywhere. Groups may follow one with padding; as in
+/// PostgreSQL they have as many bytes as that one.
+fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(value.len() / 4 * 3);
+    let (mut group, mut count, mut length) = (0_u32, 0, 3);
+    for character in value.chars() {
+        let digit = match character {
+            ' ' | '\n' | '\t' | '\r' => continue,
+            '=' if length < 3 => 0,
+            '=' if count >= 2 => {
+                length = count - 1;
+                0
+            }
+            '=' => return Err(invalid("unexpected \"=\" while decoding base64 sequence")),
+            'A'..='Z' => u32::from(character) - u32::from('A'),
+            'a'..='z' => u32::from(character) - u32::from('a') + 26,
+            '0'..='9' => u32::from(character) - u32::from('0') + 52,
+            '+' => 62,
+            '/' => 63,
+            other => {
+                return Err(invalid(format!(
+                    "invalid symbol \"{other}\" found while decoding base64 sequence"
+                )));
+            }
+        };
+        group = group << 6 | digit;
+        count += 1;
+        if count == 4 {
+            let [_, decoded @ ..] = group.to_be_bytes();
+            bytes.extend(decoded.into_iter().take(length));
+            (group, count) = (0, 0);
+        }
+    }
+    if count != 0 {
+        return Err(invalid("invalid base64 end sequence")
+            .hint("Input data is missing padding, is truncated, or is otherwise corrupted."));
+    }
+    Ok(bytes)
+}
+
+fn from_escape(value: &str) -> SqlResult<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(value.len());
+    let mut rest = value.as_bytes();
+    loop {
+        rest = match rest {
+            [] => return Ok(bytes),
+            [b'\\', b'\\', rest @ ..] => {
+                bytes.push(b'\\');
+                rest
+            }
+            [
+                b'\\',
+                a @ b'0'..=b'3',
+                b @ b'0'..=b'7',
+                c @ b'0'..=b'7',
+                rest @ ..,
+            ] => {
+                bytes.push((a - b'0') * 64 + (b - b'0') * 8 + (c - b'0'));
+                rest
+            }
+            [b'\\', ..] => {
+                return Err(SqlError::new(
+                    state::INVALID_TEXT_REPRESENTATION,
+                    "invalid input syntax for type bytea",
+                ));
+            }
+            [byte, rest @ ..] => {
+                bytes.push(*byte);
+                rest
+            }
+        };
+    }
+}
+
+fn decode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let (value, format) = (text(args, 0)?, text(args, 1)?);
+    let bytes = match format.to_ascii_lowercase().as_str() {
+        "hex" => from_hex(value)?,
+        "base64" => from_base64(value)?,
+        "escape" => from_escape(value)?,
+        _ => return Err(invalid(format!("unrecognized encoding: \"{format}\""))),
+    };
+    Ok(Datum::Bytea(bytes.into()))
+}
+
+/// A character set that texts can be converted from and to.
+enum Charset {
+    Utf8,
+    Latin1,
+}
+
+/// Finds a character set by its name, of which only letters and digits count.
+fn charset(name: &str, role: &str) -> SqlResult<Charset> {
+    let plain: String = name
+        .chars()
+        .filter(char::is_ascii_alphanumeric)
+        .map(|character| character.to_ascii_lowercase())
+        .collect();
+    match plain.as_str() {
+        "utf8" | "unicode" | "sqlascii" => Ok(Charset::Utf8),
+        "latin1" | "iso88591" => Ok(Charset::Latin1),
+        _ => Err(invalid(format!("invalid {role} encoding name \"{name}\""))),
+    }
+}
+
+/// The bytes in the notation of errors about characters.
+fn listed(bytes: &[u8]) -> String {
+    let bytes: Vec<_> = bytes.iter().map(|byte| format!("0x{byte:02x}")).collect();
+    bytes.join(" ")
+}
+
+fn bad_bytes(charset: &str, bytes: &[u8]) -> SqlError {
+    SqlError::new(
+        state::CHARACTER_NOT_IN_REPERTOIRE,
+        format!(
+            "invalid byte sequence for encoding \"{charset}\": {}",
+            listed(bytes)
+        ),
+    )
+}
+
+/// Reads UTF-8, and refuses zero bytes, which texts cannot have.
+fn from_utf8(bytes: &[u8]) -> SqlResult<&str> {
+    let invalid = |from: usize, length: usize| {
+        let wrong = bytes.get(from..).unwrap_or_default();
+        bad_bytes("UTF8", wrong.get(..length).unwrap_or(wrong))
+    };
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let from = error.valid_up_to();
+        // PostgreSQL shows as many bytes as the first one announces.
+        let length = match bytes.get(from) {
+            Some(0xC0..=0xDF) => 2,
+            Some(0xE0..=0xEF) => 3,
+            Some(0xF0..=0xF7) => 4,
+            _ => 1,
+        };
+        invalid(from, length)
+    })?;
+    match text.find('\0') {
+        Some(at) => Err(invalid(at, 1)),
+        None => Ok(text),
+    }
+}
+
+fn convert_from(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let bytes = bytea(args, 0)?;
+    Ok(Datum::text(match charset(text(args, 1)?, "source")? {
+        Charset::Utf8 => from_utf8(bytes)?.to_owned(),
+        Charset::Latin1 if bytes.contains(&0) => return Err(bad_bytes("LATIN1", &[0])),
+        Charset::Latin1 => bytes.iter().copied().map(char::from).collect(),
+    }))
+}
+
+fn convert_to(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let value = text(args, 0)?;
+    let bytes = match charset(text(args, 1)?, "destination")? {
+        Charset::Utf8 => value.as_bytes().to_vec(),
+        Charset::Latin1 => value
+            .chars()
+            .map(|character| {
+                u8::try_from(u32::from(character)).map_err(|_| {
+                    SqlError::new(
+                        state::UNTRANSLATABLE_CHARACTER,
+                        format!(
+                            "character with byte sequence {} in encoding \"UTF8\" has no equivalent in \
+                             encoding \"LATIN1\"",
+                            listed(character.encode_utf8(&mut [0; 4]).as_bytes())
+                        ),
+                    )
+                })
+            })
+            .collect::<SqlResult<_>>()?,
+    };
+    Ok(Datum::Bytea(bytes.into()))
+}
+
+/// The index in the second argument, which must be below the limit.
+fn index(args: &[Datum], limit: usize) -> SqlResult<usize> {
+    let index = int(args, 1)?;
+    usize::try_from(index)
+        .ok()
+        .filter(|index| *index < limit)
+        .ok_or_else(|| {
+            let last = i64::try_from(limit).unwrap_or(i64::MAX) - 1;
+            SqlError::new(
+                state::ARRAY_SUBSCRIPT_ERROR,
+                format!("index {index} out of valid range, 0..{last}"),
+            )
+        })
+}
+
+fn get_byte(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let bytes = bytea(args, 0)?;
+    let byte = bytes.get(index(args, bytes.len())?).copied().unwrap_or_default();
+    Ok(Datum::Int4(byte.into()))
+}
+
+fn set_byte(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let mut bytes = bytea(args, 0)?.to_vec();
+    let index = index(args, bytes.len())?;
+    if let Some(byte) = bytes.get_mut(index) {
+        *byte = int(args, 2)? as u8;
+    }
+    Ok(Datum::Bytea(bytes.into()))
+}
+
+/// Bits count from the lowest one of each byte.
+fn get_bit(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let bytes = bytea(args, 0)?;
+    let index = index(args, bytes.len().saturating_mul(8))?;
+    let byte = bytes.get(index / 8).copied().unwrap_or_default();
+    Ok(Datum::Int4((byte >> (index % 8) & 1).into()))
+}
+
+fn set_bit(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let mut bytes = bytea(args, 0)?.to_vec();
+    let index = index(args, bytes.len().saturating_mul(8))?;
+    let bit = int(args, 2)?;
+    if !matches!(bit, 0 | 1) {
+        return Err(invalid("new bit must be 0 or 1"));
+    }
+    if let Some(byte) = bytes.get_mut(index / 8) {
+        *byte = *byte & !(1 << (index % 8)) | (bit as u8) << (index % 8);
+    }
+    Ok(Datum::Bytea(bytes.into()))
+}
+
+fn substring(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let bytes = bytea(args, 0)?;
+    let (from, to) = substring_range(args)?;
+    let to = to.min(bytes.len());
+    Ok(Datum::Bytea(bytes.slice(from.min(to)..to)))
+}
+
+fn overlay(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let (old, new) = (bytea(args, 0)?, bytea(args, 1)?);
+    let (before, after) = overlay_range(args, new.len())?;
+    check_bytes(old.len().saturating_mul(2) + new.len())?;
+    let before = old.get(..before).unwrap_or(old);
+    let after = old.get(after..).unwrap_or_default();
+    Ok(Datum::Bytea([before, new, after].concat().into()))
+}
+
+/// The position of the first occurrence, from 1; 0 if there is none.
+fn position(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let (bytes, wanted) = (bytea(args, 0)?, bytea(args, 1)?);
+    let found = if wanted.is_empty() {
+        Some(0)
+    } else {
+        bytes.windows(wanted.len()).position(|window| window == wanted)
+    };
+    size(found.map_or(0, |index| index + 1))
+}
+
+fn trim(args: &[Datum], at_start: bool, at_end: bool) -> SqlResult<Datum> {
+    let (bytes, set) = (bytea(args, 0)?, bytea(args, 1)?);
+    let is_kept = |byte: &u8| !set.contains(byte);
+    let from = if at_start {
+        bytes.iter().position(is_kept).unwrap_or(bytes.len())
+    } else {
+        0
+    };
+    let to = if at_end {
+        bytes.iter().rposition(is_kept).map_or(from, |last| last + 1)
+    } else {
+        bytes.len()
+    };
+    Ok(Datum::Bytea(bytes.slice(from..to.max(from))))
+}
+
+/// The bytes of a text or a bytea.
+fn content(args: &[Datum]) -> SqlResult<&[u8]> {
+    match args {
+        [Datum::Text(text)] => Ok(text.as_bytes()),
+        _ => bytea(args, 0).map(AsRef::as_ref),
+    }
+}
+
+fn md5(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::text(hex(&Md5::digest(content(args)?))))
+}
+
+fn digest<D: Digest>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::Bytea(D::digest(content(args)?).to_vec().into()))
+}
+
+fn length(args: &[Datum], factor: usize) -> SqlResult<Datum> {
+    size(bytea(args, 0)?.len().saturating_mul(factor))
+}
+
+const BYTES: Oid = Oid::BYTEA;
+const ONE: &[Oid] = &[BYTES];
+const TWO: &[Oid] = &[BYTES, BYTES];
+const BYTES_INT: &[Oid] = &[BYTES, Oid::INT4];
+const BYTES_INTS: &[Oid] = &[BYTES, Oid::INT4, Oid::INT4];
+
+/// Functions of bytes.
+pub const FUNCTIONS: &[Function] = &[
+    Function::new("length", ONE, Oid::INT4, |_, args| length(args, 1)),
+    Function::new("octet_length", ONE, Oid::INT4, |_, args| length(args, 1)),
+    Function::new("bit_length", ONE, Oid::INT4, |_, args| length(args, 8)),
+    Function::new("bit_count", ONE, Oid::INT8, |_, args| {
+        let ones = bytea(args, 0)?.iter().map(|byte| i64::from(byte.count_ones()));
+        Ok(Datum::Int8(ones.sum()))
+    }),
+    Function::new("encode", &[BYTES, Oid::TEXT], Oid::TEXT, encode),
+    Function::new("decode", &[Oid::TEXT, Oid::TEXT], BYTES, decode),
+    Function::new("convert_from", &[BYTES, Oid::NAME], Oid::TEXT, convert_from)
+        .volatility(Volatility::Stable),
+    Function::new("convert_to", &[Oid::TEXT, Oid::NAME], BYTES, convert_to).volatility(Volatility::Stable),
+    Function::new("get_byte", BYTES_INT, Oid::INT4, get_byte),
+    Function::new("set_byte", BYTES_INTS, BYTES, set_byte),
+    Function::new("get_bit", &[BYTES, Oid::INT8], Oid::INT4, get_bit),
+    Function::new("set_bit", &[BYTES, Oid::INT8, Oid::INT4], BYTES, set_bit),
+    Function::new("substring", BYTES_INT, BYTES, substring),
+    Function::new("substring", BYTES_INTS, BYTES, substring),
+    Function::new("substr", BYTES_INT, BYTES, substring),
+    Function::new("substr", BYTES_INTS, BYTES, substring),
+    Function::new("overlay", &[BYTES, BYTES, Oid::INT4], BYTES, overlay),
+    Function::new("overlay", &[BYTES, BYTES, Oid::INT4, Oid::INT4], BYTES, overlay),
+    Function::new("position", TWO, Oid::INT4, position),
+    Function::new("btrim", TWO, BYTES, |_, args| trim(args, true, true)),
+    Function::new("ltrim", TWO, BYTES, |_, args| trim(args, true, false)),
+    Function::new("rtrim", TWO, BYTES, |_, args| trim(args, false, true)),
+    Function::new("md5", &[Oid::TEXT], Oid::TEXT, md5),
+    Function::new("md5", ONE, Oid::TEXT, md5),
+    Function::new("sha224", ONE, BYTES, digest::<Sha224>),
+    Function::new("sha256", ONE, BYTES, digest::<Sha256>),
+    Function::new("sha384", ONE, BYTES, digest::<Sha384>),
+    Function::new("sha512", ONE, BYTES, digest::<Sha512>),
+];

@@ -1,0 +1,72 @@
+//! The operators `= <> < <= > >=`. The binder converts both sides to one type before.
+
+use std::cmp::Ordering;
+
+use super::Operator;
+use super::args::{any, text};
+use meridian_sql_types::types::order::compare;
+use meridian_sql_types::{Datum, Oid, SqlResult};
+
+fn order(args: &[Datum]) -> SqlResult<Ordering> {
+    Ok(compare(any(args, 0)?, any(args, 1)?))
+}
+
+/// Compares values of type character, whose trailing spaces do not count.
+fn padded_order(args: &[Datum]) -> SqlResult<Ordering> {
+    let (a, b) = (text(args, 0)?, text(args, 1)?);
+    Ok(a.trim_end_matches(' ').cmp(b.trim_end_matches(' ')))
+}
+
+macro_rules! comparisons {
+    ($($type:ident $order:ident,)*) => {
+        &[$(
+            comparisons!("=", $type, $order, is_eq),
+            comparisons!("<>", $type, $order, is_ne),
+            comparisons!("<", $type, $order, is_lt),
+            comparisons!("<=", $type, $order, is_le),
+            comparisons!(">", $type, $order, is_gt),
+            comparisons!(">=", $type, $order, is_ge),
+        )*]
+    };
+    ($symbol:literal, $type:ident, $order:ident, $test:ident) => {
+        Operator::binary($symbol, Oid::$type, Oid::$type, Oid::BOOL, |_, args| {
+            Ok(Datum::Bool($order(args)?.$test()))
+        })
+    };
+}
+
+/// The comparisons of xid, which has no order.
+pub const UNORDERED: &[Operator] = &[
+    comparisons!("=", XID, order, is_eq),
+    comparisons!("<>", XID, order, is_ne),
+];
+
+/// The comparisons of all types that have an order.
+pub const OPERATORS: &[Operator] = comparisons! {
+    BOOL order,
+    INT2 order,
+    INT4 order,
+    INT8 order,
+    FLOAT4 order,
+    FLOAT8 order,
+    NUMERIC order,
+    TEXT order,
+    BPCHAR padded_order,
+    NAME order,
+    CHAR order,
+    BYTEA order,
+    DATE order,
+    TIME order,
+    TIMETZ order,
+    TIMESTAMP order,
+    TIMESTAMPTZ order,
+    INTERVAL order,
+    UUID order,
+    INET order,
+    JSONB order,
+    OID order,
+    TID order,
+    ANYENUM order,
+    ANYARRAY order,
+    RECORD order,
+};

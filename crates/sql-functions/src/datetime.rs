@@ -1,0 +1,314 @@
+//! Functions and operators of dates, times and intervals.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `arithmetic` | `+ - * /` |
+//! | `parts`, `truncate` | `extract` and `date_part`; `date_trunc` and `date_bin` |
+//! | `make` | values from numbers |
+//! | `clock` | the present time, AT TIME ZONE, `age`, OVERLAPS |
+//! | `template`, `format`, `scan` | `to_char`, `to_date`, `to_timestamp` |
+
+pub mod arithmetic;
+mod clock;
+mod format;
+mod make;
+mod names;
+mod parts;
+mod scan;
+mod template;
+mod truncate;
+
+#[cfg(test)]
+mod tests;
+
+use super::{Call, Function, Operator, Volatility};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::datetime::cast;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+const DATE: Oid = Oid::DATE;
+const TIME: Oid = Oid::TIME;
+const TIMETZ: Oid = Oid::TIMETZ;
+const TIMESTAMP: Oid = Oid::TIMESTAMP;
+const TIMESTAMPTZ: Oid = Oid::TIMESTAMPTZ;
+const INTERVAL: Oid = Oid::INTERVAL;
+const TEXT: Oid = Oid::TEXT;
+const INT4: Oid = Oid::INT4;
+const FLOAT8: Oid = Oid::FLOAT8;
+const BOOL: Oid = Oid::BOOL;
+const NUMERIC: Oid = Oid::NUMERIC;
+
+/// The error for arguments of other types than the table names, which the binder must not pass.
+fn unexpected(args: &[Datum]) -> SqlError {
+    SqlError::internal(format!("unexpected arguments: {args:?}"))
+}
+
+fn interval_out_of_range() -> SqlError {
+    meridian_sql_types::types::datetime::interval::out_of_range()
+}
+
+/// The error for the name of a part that does not exist.
+fn not_recognized(name: &str, ty: Oid) -> SqlError {
+    let ty = ty.built_in().map_or("", |found| found.sql_name);
+    SqlError::new(
+        state::INVALID_PARAMETER_VALUE,
+        format!("unit \"{name}\" not recognized for type {ty}"),
+    )
+}
+
+/// The error for a part that a type does not have.
+fn not_supported(name: &str, ty: Oid) -> SqlError {
+    let ty = ty.built_in().map_or("", |found| found.sql_name);
+    SqlError::new(
+        state::FEATURE_NOT_SUPPORTED,
+        format!("unit \"{name}\" not supported for type {ty}"),
+    )
+}
+
+const fn immutable(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Function {
+    Function::new(name, args, result, call)
+}
+
+/// A function that depends on the session's time zone or on the present time.
+const fn stable(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Function {
+    Function::new(name, args, result, call).volatility(Volatility::Stable)
+}
+
+/// Starts or ends may be NULL.
+const fn overlaps(args: &'static [Oid]) -> Function {
+    immutable("overlaps", args, BOOL, clock::overlaps).with_nulls()
+}
+
+/// The arguments of `make_interval`, all of which may be left out from the end.
+const MAKE_INTERVAL: &[Oid] = &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8];
+
+const fn make_interval(args: &'static [Oid]) -> Function {
+    immutable("make_interval", args, INTERVAL, make::make_interval)
+}
+
+/// Conversions are functions, too: `date(now())`.
+fn convert(to: Oid, context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let value = match args {
+        [Datum::Date(_), Datum::Time(_) | Datum::TimeTz(..)] => arithmetic::add(context, args)?,
+        [value] => value.clone(),
+        _ => return Err(unexpected(args)),
+    };
+    cast(&value, to, context).unwrap_or_else(|| Err(unexpected(args)))
+}
+
+fn to_date(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    convert(DATE, context, args)
+}
+
+fn to_time(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    convert(TIME, context, args)
+}
+
+fn to_timetz(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    convert(TIMETZ, context, args)
+}
+
+fn to_timestamp(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    convert(TIMESTAMP, context, args)
+}
+
+fn to_timestamptz(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    convert(TIMESTAMPTZ, context, args)
+}
+
+fn to_interval(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    convert(INTERVAL, context, args)
+}
+
+/// The functions.
+pub const FUNCTIONS: &[Function] = &[
+    stable("now", &[], TIMESTAMPTZ, clock::now),
+    stable("transaction_timestamp", &[], TIMESTAMPTZ, clock::now),
+    stable(
+        "statement_timestamp",
+        &[],
+        TIMESTAMPTZ,
+        clock::statement_timestamp,
+    ),
+    stable("clock_timestamp", &[], TIMESTAMPTZ, clock::statement_timestamp).volatility(Volatility::Volatile),
+    stable("timeofday", &[], TEXT, clock::timeofday).volatility(Volatility::Volatile),
+    stable("age", &[TIMESTAMP], INTERVAL, clock::age),
+    stable("age", &[TIMESTAMPTZ], INTERVAL, clock::age),
+    immutable("age", &[TIMESTAMP, TIMESTAMP], INTERVAL, clock::age),
+    // PostgreSQL calls it immutable, although it depends on the time zone.
+    Function::new("age", &[TIMESTAMPTZ, TIMESTAMPTZ], INTERVAL, clock::age),
+    immutable("isfinite", &[DATE], BOOL, clock::isfinite),
+    immutable("isfinite", &[TIMESTAMP], BOOL, clock::isfinite),
+    immutable("isfinite", &[TIMESTAMPTZ], BOOL, clock::isfinite),
+    immutable("isfinite", &[INTERVAL], BOOL, clock::isfinite),
+    immutable("timezone", &[TEXT, TIMESTAMP], TIMESTAMPTZ, clock::timezone),
+    immutable("timezone", &[TEXT, TIMESTAMPTZ], TIMESTAMP, clock::timezone),
+    stable("timezone", &[TEXT, TIMETZ], TIMETZ, clock::timezone),
+    immutable("timezone", &[INTERVAL, TIMESTAMP], TIMESTAMPTZ, clock::timezone),
+    immutable("timezone", &[INTERVAL, TIMESTAMPTZ], TIMESTAMP, clock::timezone),
+    immutable("timezone", &[INTERVAL, TIMETZ], TIMETZ, clock::timezone),
+    overlaps(&[TIME, TIME, TIME, TIME]),
+    overlaps(&[TIME, TIME, TIME, INTERVAL]),
+    overlaps(&[TIME, INTERVAL, TIME, TIME]),
+    overlaps(&[TIME, INTERVAL, TIME, INTERVAL]),
+    overlaps(&[TIMETZ, TIMETZ, TIMETZ, TIMETZ]),
+    overlaps(&[TIMESTAMP, TIMESTAMP, TIMESTAMP, TIMESTAMP]),
+    overlaps(&[TIMESTAMP, TIMESTAMP, TIMESTAMP, INTERVAL]),
+    overlaps(&[TIMESTAMP, INTERVAL, TIMESTAMP, TIMESTAMP]),
+    overlaps(&[TIMESTAMP, INTERVAL, TIMESTAMP, INTERVAL]),
+    overlaps(&[TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ]),
+    overlaps(&[TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ, INTERVAL]).volatility(Volatility::Stable),
+    overlaps(&[TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ]).volatility(Volatility::Stable),
+    overlaps(&[TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ, INTERVAL]).volatility(Volatility::Stable),
+    immutable("extract", &[TEXT, DATE], NUMERIC, parts::extract),
+    immutable("extract", &[TEXT, TIME], NUMERIC, parts::extract),
+    immutable("extract", &[TEXT, TIMETZ], NUMERIC, parts::extract),
+    immutable("extract", &[TEXT, TIMESTAMP], NUMERIC, parts::extract),
+    stable("extract", &[TEXT, TIMESTAMPTZ], NUMERIC, parts::extract),
+    immutable("extract", &[TEXT, INTERVAL], NUMERIC, parts::extract),
+    immutable("date_part", &[TEXT, DATE], FLOAT8, parts::date_part),
+    immutable("date_part", &[TEXT, TIME], FLOAT8, parts::date_part),
+    immutable("date_part", &[TEXT, TIMETZ], FLOAT8, parts::date_part),
+    immutable("date_part", &[TEXT, TIMESTAMP], FLOAT8, parts::date_part),
+    stable("date_part", &[TEXT, TIMESTAMPTZ], FLOAT8, parts::date_part),
+    immutable("date_part", &[TEXT, INTERVAL], FLOAT8, parts::date_part),
+    immutable("date_trunc", &[TEXT, TIMESTAMP], TIMESTAMP, truncate::date_trunc),
+    stable(
+        "date_trunc",
+        &[TEXT, TIMESTAMPTZ],
+        TIMESTAMPTZ,
+        truncate::date_trunc,
+    ),
+    stable(
+        "date_trunc",
+        &[TEXT, TIMESTAMPTZ, TEXT],
+        TIMESTAMPTZ,
+        truncate::date_trunc,
+    ),
+    immutable("date_trunc", &[TEXT, INTERVAL], INTERVAL, truncate::date_trunc),
+    immutable(
+        "date_bin",
+        &[INTERVAL, TIMESTAMP, TIMESTAMP],
+        TIMESTAMP,
+        truncate::date_bin,
+    ),
+    immutable(
+        "date_bin",
+        &[INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ],
+        TIMESTAMPTZ,
+        truncate::date_bin,
+    ),
+    immutable("make_date", &[INT4, INT4, INT4], DATE, make::make_date),
+    immutable("make_time", &[INT4, INT4, FLOAT8], TIME, make::make_time),
+    immutable(
+        "make_timestamp",
+        &[INT4, INT4, INT4, INT4, INT4, FLOAT8],
+        TIMESTAMP,
+        make::make_timestamp,
+    ),
+    stable(
+        "make_timestamptz",
+        &[INT4, INT4, INT4, INT4, INT4, FLOAT8],
+        TIMESTAMPTZ,
+        make::make_timestamptz,
+    ),
+    stable(
+        "make_timestamptz",
+        &[INT4, INT4, INT4, INT4, INT4, FLOAT8, TEXT],
+        TIMESTAMPTZ,
+        make::make_timestamptz,
+    ),
+    make_interval(&[]),
+    make_interval(MAKE_INTERVAL.split_at(1).0),
+    make_interval(MAKE_INTERVAL.split_at(2).0),
+    make_interval(MAKE_INTERVAL.split_at(3).0),
+    make_interval(MAKE_INTERVAL.split_at(4).0),
+    make_interval(MAKE_INTERVAL.split_at(5).0),
+    make_interval(MAKE_INTERVAL.split_at(6).0),
+    make_interval(MAKE_INTERVAL),
+    immutable("justify_days", &[INTERVAL], INTERVAL, make::justify_days),
+    immutable("justify_hours", &[INTERVAL], INTERVAL, make::justify_hours),
+    immutable("justify_interval", &[INTERVAL], INTERVAL, make::justify_interval),
+    immutable("to_timestamp", &[FLOAT8], TIMESTAMPTZ, make::from_epoch),
+    stable("to_timestamp", &[TEXT, TEXT], TIMESTAMPTZ, scan::to_timestamp),
+    stable("to_date", &[TEXT, TEXT], DATE, scan::to_date),
+    stable("to_char", &[TIMESTAMP, TEXT], TEXT, format::to_char),
+    stable("to_char", &[TIMESTAMPTZ, TEXT], TEXT, format::to_char),
+    stable("to_char", &[INTERVAL, TEXT], TEXT, format::to_char),
+    immutable("date", &[TIMESTAMP], DATE, to_date),
+    stable("date", &[TIMESTAMPTZ], DATE, to_date),
+    immutable("time", &[TIMESTAMP], TIME, to_time),
+    stable("time", &[TIMESTAMPTZ], TIME, to_time),
+    immutable("time", &[INTERVAL], TIME, to_time),
+    immutable("time", &[TIMETZ], TIME, to_time),
+    stable("timetz", &[TIME], TIMETZ, to_timetz),
+    stable("timetz", &[TIMESTAMPTZ], TIMETZ, to_timetz),
+    immutable("timestamp", &[DATE], TIMESTAMP, to_timestamp),
+    immutable("timestamp", &[DATE, TIME], TIMESTAMP, to_timestamp),
+    stable("timestamp", &[TIMESTAMPTZ], TIMESTAMP, to_timestamp),
+    stable("timestamptz", &[DATE], TIMESTAMPTZ, to_timestamptz),
+    stable("timestamptz", &[DATE, TIME], TIMESTAMPTZ, to_timestamptz),
+    immutable("timestamptz", &[DATE, TIMETZ], TIMESTAMPTZ, to_timestamptz),
+    stable("timestamptz", &[TIMESTAMP], TIMESTAMPTZ, to_timestamptz),
+    immutable("interval", &[TIME], INTERVAL, to_interval),
+];
+
+const fn binary(symbol: &'static str, left: Oid, right: Oid, result: Oid, call: Call) -> Operator {
+    Operator {
+        symbol,
+        left: Some(left),
+        right,
+        result,
+        call,
+    }
+}
+
+const fn plus(left: Oid, right: Oid, result: Oid) -> Operator {
+    binary("+", left, right, result, arithmetic::add)
+}
+
+const fn minus(left: Oid, right: Oid, result: Oid) -> Operator {
+    binary("-", left, right, result, arithmetic::subtract)
+}
+
+/// The operators.
+pub const OPERATORS: &[Operator] = &[
+    plus(DATE, INT4, DATE),
+    plus(INT4, DATE, DATE),
+    plus(DATE, TIME, TIMESTAMP),
+    plus(TIME, DATE, TIMESTAMP),
+    plus(DATE, TIMETZ, TIMESTAMPTZ),
+    plus(TIMETZ, DATE, TIMESTAMPTZ),
+    plus(DATE, INTERVAL, TIMESTAMP),
+    plus(INTERVAL, DATE, TIMESTAMP),
+    plus(TIME, INTERVAL, TIME),
+    plus(INTERVAL, TIME, TIME),
+    plus(TIMETZ, INTERVAL, TIMETZ),
+    plus(INTERVAL, TIMETZ, TIMETZ),
+    plus(TIMESTAMP, INTERVAL, TIMESTAMP),
+    plus(INTERVAL, TIMESTAMP, TIMESTAMP),
+    plus(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ),
+    plus(INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ),
+    plus(INTERVAL, INTERVAL, INTERVAL),
+    minus(DATE, INT4, DATE),
+    minus(DATE, DATE, INT4),
+    minus(DATE, INTERVAL, TIMESTAMP),
+    minus(TIME, TIME, INTERVAL),
+    minus(TIME, INTERVAL, TIME),
+    minus(TIMETZ, INTERVAL, TIMETZ),
+    minus(TIMESTAMP, TIMESTAMP, INTERVAL),
+    minus(TIMESTAMP, INTERVAL, TIMESTAMP),
+    minus(TIMESTAMPTZ, TIMESTAMPTZ, INTERVAL),
+    minus(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ),
+    minus(INTERVAL, INTERVAL, INTERVAL),
+    Operator {
+        symbol: "-",
+        left: None,
+        right: INTERVAL,
+        result: INTERVAL,
+        call: arithmetic::subtract,
+    },
+    binary("*", INTERVAL, FLOAT8, INTERVAL, arithmetic::multiply),
+    binary("*", FLOAT8, INTERVAL, INTERVAL, arithmetic::multiply),
+    binary("/", INTERVAL, FLOAT8, INTERVAL, arithmetic::divide),
+];

@@ -1,0 +1,152 @@
+//! Functions of PostgreSQL's extensions `uuid-ossp` and `pgcrypto`, which schemas use for defaults.
+
+use md5::Md5;
+use sha1::Sha1;
+use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use uuid::{Builder, Uuid};
+
+use super::args::text;
+use super::{Function, Volatility};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+/// Units of 100 ns between the beginning of the Gregorian calendar and 2000-01-01.
+const TICKS_UNTIL_2000: i64 = 0x01b2_1dd2_1381_4000 + 946_684_800 * 10_000_000;
+const MAX_RANDOM_BYTES: i64 = 1_024;
+const UUID: Oid = Oid::UUID;
+
+fn uuid(value: Uuid) -> SqlResult<Datum> {
+    Ok(Datum::Uuid(value.into_bytes()))
+}
+
+/// An identifier with the time. The rest is random, in place of the address of a network card.
+fn timed(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
+    let ticks = context
+        .statement_time
+        .saturating_mul(10)
+        .saturating_add(TICKS_UNTIL_2000);
+    let mut node: [u8; 6] = rand::random();
+    // Marks it as no address of a card.
+    node[0] |= 1;
+    let ticks = u64::try_from(ticks).unwrap_or_default();
+    uuid(Builder::from_gregorian_timestamp(ticks, rand::random(), &node).into_uuid())
+}
+
+/// The first 16 bytes of the digest of a namespace and a name.
+fn named<D: Digest>(args: &[Datum]) -> SqlResult<[u8; 16]> {
+    let Some(Datum::Uuid(namespace)) = args.first() else {
+        return Err(SqlError::internal("the namespace is no uuid"));
+    };
+    let digest = D::new()
+        .chain_update(namespace)
+        .chain_update(text(args, 1)?)
+        .finalize();
+    let first = digest.first_chunk::<16>().copied();
+    first.ok_or_else(|| SqlError::internal("the digest is too short"))
+}
+
+/// The bytes of a text or a bytea.
+fn bytes(value: Option<&Datum>) -> &[u8] {
+    match value {
+        Some(Datum::Text(text)) => text.as_bytes(),
+        Some(Datum::Bytea(bytes)) => bytes,
+        _ => &[],
+    }
+}
+
+/// Calls a function for the digest with this name.
+macro_rules! with_digest {
+    ($name:expr, $function:ident($($arg:expr),*)) => {
+        match $name.to_lowercase().as_str() {
+            "md5" => Ok($function::<Md5>($($arg),*)),
+            "sha1" => Ok($function::<Sha1>($($arg),*)),
+            "sha224" => Ok($function::<Sha224>($($arg),*)),
+            "sha256" => Ok($function::<Sha256>($($arg),*)),
+            "sha384" => Ok($function::<Sha384>($($arg),*)),
+            "sha512" => Ok($function::<Sha512>($($arg),*)),
+            other => {
+                let what = format!("Cannot use \"{other}\": No such hash algorithm");
+                Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what))
+            }
+        }
+    };
+}
+
+fn hash<D: Digest>(data: &[u8]) -> Vec<u8> {
+    D::digest(data).to_vec()
+}
+
+/// The digest of data with a key: RFC 2104.
+fn keyed<D: Digest>(data: &[u8], key: &[u8], block: usize) -> Vec<u8> {
+    let mut key = match key.len() > block {
+        true => D::digest(key).to_vec(),
+        false => key.to_vec(),
+    };
+    key.resize(block, 0);
+    let with = |pad: u8| key.iter().map(|byte| byte ^ pad).collect::<Vec<_>>();
+    let inner = D::new().chain_update(with(0x36)).chain_update(data).finalize();
+    D::new()
+        .chain_update(with(0x5c))
+        .chain_update(inner)
+        .finalize()
+        .to_vec()
+}
+
+fn digest(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let digest = with_digest!(text(args, 1)?, hash(bytes(args.first())))?;
+    Ok(Datum::Bytea(digest.into()))
+}
+
+fn hmac(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let name = text(args, 2)?;
+    let block = match name.to_lowercase().as_str() {
+        "sha384" | "sha512" => 128,
+        _ => 64,
+    };
+    let digest = with_digest!(name, keyed(bytes(args.first()), bytes(args.get(1)), block))?;
+    Ok(Datum::Bytea(digest.into()))
+}
+
+fn random_bytes(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let count = args.first().and_then(Datum::as_int).unwrap_or_default();
+    if !(1..=MAX_RANDOM_BYTES).contains(&count) {
+        let what = "Length not in range";
+        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+    }
+    let bytes: Vec<u8> = (0..count).map(|_| rand::random()).collect();
+    Ok(Datum::Bytea(bytes.into()))
+}
+
+const fn random(name: &'static str, call: super::Call) -> Function {
+    Function::new(name, &[], UUID, call).volatility(Volatility::Volatile)
+}
+
+const fn constant(name: &'static str, call: super::Call) -> Function {
+    Function::new(name, &[], UUID, call)
+}
+
+/// The functions of both extensions, as far as they are not built in.
+pub const FUNCTIONS: &[Function] = &[
+    random("uuid_generate_v1", timed),
+    random("uuid_generate_v1mc", timed),
+    random("uuid_generate_v4", |_, _| {
+        uuid(Builder::from_random_bytes(rand::random()).into_uuid())
+    }),
+    Function::new("uuid_generate_v3", &[UUID, Oid::TEXT], UUID, |_, args| {
+        uuid(Builder::from_md5_bytes(named::<Md5>(args)?).into_uuid())
+    }),
+    Function::new("uuid_generate_v5", &[UUID, Oid::TEXT], UUID, |_, args| {
+        uuid(Builder::from_sha1_bytes(named::<Sha1>(args)?).into_uuid())
+    }),
+    constant("uuid_nil", |_, _| uuid(Uuid::nil())),
+    constant("uuid_ns_dns", |_, _| uuid(Uuid::NAMESPACE_DNS)),
+    constant("uuid_ns_url", |_, _| uuid(Uuid::NAMESPACE_URL)),
+    constant("uuid_ns_oid", |_, _| uuid(Uuid::NAMESPACE_OID)),
+    constant("uuid_ns_x500", |_, _| uuid(Uuid::NAMESPACE_X500)),
+    Function::new("digest", &[Oid::TEXT, Oid::TEXT], Oid::BYTEA, digest),
+    Function::new("digest", &[Oid::BYTEA, Oid::TEXT], Oid::BYTEA, digest),
+    Function::new("hmac", &[Oid::TEXT, Oid::TEXT, Oid::TEXT], Oid::BYTEA, hmac),
+    Function::new("hmac", &[Oid::BYTEA, Oid::BYTEA, Oid::TEXT], Oid::BYTEA, hmac),
+    Function::new("gen_random_bytes", &[Oid::INT4], Oid::BYTEA, random_bytes)
+        .volatility(Volatility::Volatile),
+];

@@ -1,0 +1,11 @@
+//! Functions that make identifiers.
+
+use super::{Function, Volatility};
+use meridian_sql_types::{Datum, Oid};
+
+/// Functions that make identifiers.
+pub const FUNCTIONS: &[Function] = &[Function::new("gen_random_uuid", &[], Oid::UUID, |_, _| {
+    let uuid = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
+    Ok(Datum::Uuid(uuid.into_bytes()))
+})
+.volatility(Volatility::Volatile)];

@@ -1,0 +1,307 @@
+//! Functions, operators and aggregates of json and jsonb.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `plain` | reading json, which is kept as text |
+//! | `lookup` | reading jsonb |
+//! | `change` | changing jsonb |
+//! | `build` | JSON of other values |
+//! | `collect` | aggregates |
+//! | `path` | jsonpath |
+
+mod args;
+mod build;
+mod change;
+mod collect;
+mod lookup;
+mod path;
+mod plain;
+#[cfg(test)]
+mod tests;
+
+use super::{Aggregate, Call, Function, Operator, SetFunction, Volatility};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+pub use build::{row_to_json, row_to_jsonb};
+
+const BOOL: Oid = Oid::BOOL;
+const INT4: Oid = Oid::INT4;
+const JSON: Oid = Oid::JSON;
+const JSONB: Oid = Oid::JSONB;
+const TEXT: Oid = Oid::TEXT;
+const TEXTS: Oid = Oid(1009);
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+}
+
+/// The place of an element in an array. Negative numbers count from its end.
+fn array_index(index: i64, length: usize) -> Option<usize> {
+    let length = i64::try_from(length).ok()?;
+    let index = if index < 0 { index + length } else { index };
+    usize::try_from(index).ok().filter(|_| index < length)
+}
+
+/// The number that a step of a path is, if it is one.
+fn step_index(step: &str) -> Option<i64> {
+    let digits = step.trim_start_matches([' ', '\t', '\n', '\u{b}', '\u{c}', '\r']);
+    digits.parse::<i32>().ok().map(i64::from)
+}
+
+fn length(length: usize) -> SqlResult<Datum> {
+    i32::try_from(length)
+        .map(Datum::Int4)
+        .map_err(|_| SqlError::internal("array is too long"))
+}
+
+/// A function whose result depends on settings, such as the time zone.
+const fn stable(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Function {
+    Function::new(name, args, result, call).volatility(Volatility::Stable)
+}
+
+/// Functions that return one value.
+pub const FUNCTIONS: &[Function] = &[
+    Function::new("json_typeof", &[JSON], TEXT, plain::type_name),
+    Function::new("json_array_length", &[JSON], INT4, plain::array_length),
+    Function::new("json_extract_path", &[JSON, TEXT], JSON, plain::path).variadic(),
+    Function::new("json_extract_path_text", &[JSON, TEXT], TEXT, plain::path_text).variadic(),
+    Function::new("json_strip_nulls", &[JSON], JSON, plain::strip_nulls),
+    Function::new("json_object", &[TEXTS], JSON, build::object_of_texts),
+    Function::new("json_object", &[TEXTS, TEXTS], JSON, build::object_of_texts),
+    Function::new("jsonb_typeof", &[JSONB], TEXT, lookup::type_name),
+    Function::new("jsonb_array_length", &[JSONB], INT4, lookup::array_length),
+    Function::new("jsonb_extract_path", &[JSONB, TEXT], JSONB, lookup::path).variadic(),
+    Function::new("jsonb_extract_path_text", &[JSONB, TEXT], TEXT, lookup::path_text).variadic(),
+    Function::new("jsonb_pretty", &[JSONB], TEXT, lookup::prettified),
+    Function::new("jsonb_strip_nulls", &[JSONB], JSONB, change::strip_nulls),
+    Function::new("jsonb_object", &[TEXTS], JSONB, build::jsonb_object_of_texts),
+    Function::new(
+        "jsonb_object",
+        &[TEXTS, TEXTS],
+        JSONB,
+        build::jsonb_object_of_texts,
+    ),
+    Function::new("jsonb_set", &[JSONB, TEXTS, JSONB], JSONB, change::set),
+    Function::new("jsonb_set", &[JSONB, TEXTS, JSONB, BOOL], JSONB, change::set),
+    Function::new("jsonb_set_lax", &[JSONB, TEXTS, JSONB], JSONB, change::set_lax).with_nulls(),
+    Function::new(
+        "jsonb_set_lax",
+        &[JSONB, TEXTS, JSONB, BOOL],
+        JSONB,
+        change::set_lax,
+    )
+    .with_nulls(),
+    Function::new(
+        "jsonb_set_lax",
+        &[JSONB, TEXTS, JSONB, BOOL, TEXT],
+        JSONB,
+        change::set_lax,
+    )
+    .with_nulls(),
+    Function::new("jsonb_insert", &[JSONB, TEXTS, JSONB], JSONB, change::insert),
+    Function::new(
+        "jsonb_insert",
+        &[JSONB, TEXTS, JSONB, BOOL],
+        JSONB,
+        change::insert,
+    ),
+    Function::new("jsonb_path_exists", &[JSONB, TEXT], BOOL, path::exists),
+    Function::new("jsonb_path_exists", &[JSONB, TEXT, JSONB], BOOL, path::exists),
+    Function::new(
+        "jsonb_path_exists",
+        &[JSONB, TEXT, JSONB, BOOL],
+        BOOL,
+        path::exists,
+    ),
+    Function::new("jsonb_path_match", &[JSONB, TEXT], BOOL, path::matches),
+    Function::new("jsonb_path_match", &[JSONB, TEXT, JSONB], BOOL, path::matches),
+    Function::new(
+        "jsonb_path_match",
+        &[JSONB, TEXT, JSONB, BOOL],
+        BOOL,
+        path::matches,
+    ),
+    Function::new("jsonb_path_query_array", &[JSONB, TEXT], JSONB, path::query_array),
+    Function::new(
+        "jsonb_path_query_array",
+        &[JSONB, TEXT, JSONB],
+        JSONB,
+        path::query_array,
+    ),
+    Function::new(
+        "jsonb_path_query_array",
+        &[JSONB, TEXT, JSONB, BOOL],
+        JSONB,
+        path::query_array,
+    ),
+    Function::new("jsonb_path_query_first", &[JSONB, TEXT], JSONB, path::query_first),
+    Function::new(
+        "jsonb_path_query_first",
+        &[JSONB, TEXT, JSONB],
+        JSONB,
+        path::query_first,
+    ),
+    Function::new(
+        "jsonb_path_query_first",
+        &[JSONB, TEXT, JSONB, BOOL],
+        JSONB,
+        path::query_first,
+    ),
+    // The functions behind the operators. Clients whose placeholder is a question mark call them.
+    Function::new("json_object_field", &[JSON, TEXT], JSON, plain::field),
+    Function::new("json_object_field_text", &[JSON, TEXT], TEXT, plain::field_text),
+    Function::new("json_array_element", &[JSON, INT4], JSON, plain::element),
+    Function::new(
+        "json_array_element_text",
+        &[JSON, INT4],
+        TEXT,
+        plain::element_text,
+    ),
+    Function::new("jsonb_object_field", &[JSONB, TEXT], JSONB, lookup::field),
+    Function::new(
+        "jsonb_object_field_text",
+        &[JSONB, TEXT],
+        TEXT,
+        lookup::field_text,
+    ),
+    Function::new("jsonb_array_element", &[JSONB, INT4], JSONB, lookup::element),
+    Function::new(
+        "jsonb_array_element_text",
+        &[JSONB, INT4],
+        TEXT,
+        lookup::element_text,
+    ),
+    Function::new("jsonb_contains", &[JSONB, JSONB], BOOL, lookup::contains),
+    Function::new("jsonb_contained", &[JSONB, JSONB], BOOL, lookup::is_contained),
+    Function::new("jsonb_exists", &[JSONB, TEXT], BOOL, lookup::exists),
+    Function::new("jsonb_exists_any", &[JSONB, TEXTS], BOOL, lookup::exists_any),
+    Function::new("jsonb_exists_all", &[JSONB, TEXTS], BOOL, lookup::exists_all),
+    Function::new("jsonb_concat", &[JSONB, JSONB], JSONB, change::concatenate),
+    Function::new("jsonb_delete", &[JSONB, TEXT], JSONB, change::delete_key),
+    Function::new("jsonb_delete", &[JSONB, INT4], JSONB, change::delete_element),
+    Function::new("jsonb_delete", &[JSONB, TEXTS], JSONB, change::delete_keys),
+    Function::new("jsonb_delete_path", &[JSONB, TEXTS], JSONB, change::delete_path),
+    Function::new(
+        "jsonb_path_exists_opr",
+        &[JSONB, TEXT],
+        BOOL,
+        path::exists_silently,
+    ),
+    Function::new(
+        "jsonb_path_match_opr",
+        &[JSONB, TEXT],
+        BOOL,
+        path::matches_silently,
+    ),
+    stable("to_json", &[Oid::ANYELEMENT], JSON, build::to_json),
+    stable("to_jsonb", &[Oid::ANYELEMENT], JSONB, build::to_jsonb),
+    stable("array_to_json", &[Oid::ANYARRAY], JSON, build::array_to_json),
+    stable(
+        "array_to_json",
+        &[Oid::ANYARRAY, BOOL],
+        JSON,
+        build::array_to_json,
+    ),
+    stable("row_to_json", &[Oid::RECORD], JSON, build::record_to_json),
+    stable("row_to_json", &[Oid::RECORD, BOOL], JSON, build::record_to_json),
+    // How the binder passes a whole row: names and values in turn.
+    stable("named_row_to_json", &[Oid::ANY], JSON, |context, args| {
+        let (names, values) = build::pairs_of_row(args);
+        Ok(row_to_json(&names, &values, context))
+    })
+    .variadic()
+    .with_nulls(),
+    stable("named_row_to_jsonb", &[Oid::ANY], JSONB, |context, args| {
+        let (names, values) = build::pairs_of_row(args);
+        row_to_jsonb(&names, &values, context)
+    })
+    .variadic()
+    .with_nulls(),
+    stable("json_build_array", &[], JSON, build::build_array),
+    stable("json_build_array", &[Oid::ANY], JSON, build::build_array)
+        .variadic()
+        .with_nulls(),
+    stable("json_build_object", &[], JSON, build::build_object),
+    stable("json_build_object", &[Oid::ANY], JSON, build::build_object)
+        .variadic()
+        .with_nulls(),
+    stable("jsonb_build_array", &[], JSONB, build::build_jsonb_array),
+    stable("jsonb_build_array", &[Oid::ANY], JSONB, build::build_jsonb_array)
+        .variadic()
+        .with_nulls(),
+    stable("jsonb_build_object", &[], JSONB, build::build_jsonb_object),
+    stable(
+        "jsonb_build_object",
+        &[Oid::ANY],
+        JSONB,
+        build::build_jsonb_object,
+    )
+    .variadic()
+    .with_nulls(),
+];
+
+const fn operator(left: Oid, symbol: &'static str, right: Oid, result: Oid, call: Call) -> Operator {
+    Operator {
+        symbol,
+        left: Some(left),
+        right,
+        result,
+        call,
+    }
+}
+
+/// Operators.
+pub const OPERATORS: &[Operator] = &[
+    operator(JSON, "->", TEXT, JSON, plain::field),
+    operator(JSON, "->", INT4, JSON, plain::element),
+    operator(JSON, "->>", TEXT, TEXT, plain::field_text),
+    operator(JSON, "->>", INT4, TEXT, plain::element_text),
+    operator(JSON, "#>", TEXTS, JSON, plain::path),
+    operator(JSON, "#>>", TEXTS, TEXT, plain::path_text),
+    operator(JSONB, "->", TEXT, JSONB, lookup::field),
+    operator(JSONB, "->", INT4, JSONB, lookup::element),
+    operator(JSONB, "->>", TEXT, TEXT, lookup::field_text),
+    operator(JSONB, "->>", INT4, TEXT, lookup::element_text),
+    operator(JSONB, "#>", TEXTS, JSONB, lookup::path),
+    operator(JSONB, "#>>", TEXTS, TEXT, lookup::path_text),
+    operator(JSONB, "@>", JSONB, BOOL, lookup::contains),
+    operator(JSONB, "<@", JSONB, BOOL, lookup::is_contained),
+    operator(JSONB, "?", TEXT, BOOL, lookup::exists),
+    operator(JSONB, "?|", TEXTS, BOOL, lookup::exists_any),
+    operator(JSONB, "?&", TEXTS, BOOL, lookup::exists_all),
+    operator(JSONB, "||", JSONB, JSONB, change::concatenate),
+    operator(JSONB, "-", TEXT, JSONB, change::delete_key),
+    operator(JSONB, "-", TEXTS, JSONB, change::delete_keys),
+    operator(JSONB, "-", INT4, JSONB, change::delete_element),
+    operator(JSONB, "#-", TEXTS, JSONB, change::delete_path),
+    operator(JSONB, "@?", TEXT, BOOL, path::exists_silently),
+    operator(JSONB, "@@", TEXT, BOOL, path::matches_silently),
+];
+
+/// Functions that return rows.
+#[rustfmt::skip]
+pub const SETS: &[SetFunction] = &[
+    SetFunction { name: "json_object_keys", args: &[JSON], columns: &[("", TEXT)], call: plain::keys },
+    SetFunction { name: "json_each", args: &[JSON], columns: &[("key", TEXT), ("value", JSON)], call: plain::each },
+    SetFunction { name: "json_each_text", args: &[JSON], columns: &[("key", TEXT), ("value", TEXT)], call: plain::each_text },
+    SetFunction { name: "json_array_elements", args: &[JSON], columns: &[("value", JSON)], call: plain::elements },
+    SetFunction { name: "json_array_elements_text", args: &[JSON], columns: &[("value", TEXT)], call: plain::elements_text },
+    SetFunction { name: "jsonb_object_keys", args: &[JSONB], columns: &[("", TEXT)], call: lookup::keys },
+    SetFunction { name: "jsonb_each", args: &[JSONB], columns: &[("key", TEXT), ("value", JSONB)], call: lookup::each },
+    SetFunction { name: "jsonb_each_text", args: &[JSONB], columns: &[("key", TEXT), ("value", TEXT)], call: lookup::each_text },
+    SetFunction { name: "jsonb_array_elements", args: &[JSONB], columns: &[("value", JSONB)], call: lookup::elements },
+    SetFunction { name: "jsonb_array_elements_text", args: &[JSONB], columns: &[("value", TEXT)], call: lookup::elements_text },
+    SetFunction { name: "jsonb_path_query", args: &[JSONB, TEXT], columns: &[("", JSONB)], call: path::query },
+    SetFunction { name: "jsonb_path_query", args: &[JSONB, TEXT, JSONB], columns: &[("", JSONB)], call: path::query },
+    SetFunction { name: "jsonb_path_query", args: &[JSONB, TEXT, JSONB, BOOL], columns: &[("", JSONB)], call: path::query },
+];
+
+/// Aggregates.
+#[rustfmt::skip]
+pub const AGGREGATES: &[Aggregate] = &[
+    Aggregate { name: "json_agg", args: &[Oid::ANYELEMENT], result: JSON, is_strict: false, begin: collect::json_array },
+    Aggregate { name: "jsonb_agg", args: &[Oid::ANYELEMENT], result: JSONB, is_strict: false, begin: collect::jsonb_array },
+    Aggregate { name: "json_object_agg", args: &[Oid::ANY, Oid::ANY], result: JSON, is_strict: false, begin: collect::json_object },
+    Aggregate { name: "jsonb_object_agg", args: &[Oid::ANY, Oid::ANY], result: JSONB, is_strict: false, begin: collect::jsonb_object },
+];

@@ -1,0 +1,291 @@
+//! Functions that return a changed jsonb.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use super::args::{jsonb, list};
+use super::{array_index, invalid, step_index};
+use meridian_sql_types::error::state;
+use crate::args::{any, boolean, int, text};
+use meridian_sql_types::types::json::{datum, key_order, object};
+use meridian_sql_types::value::Json;
+use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
+
+/// What happens at the end of a path.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Change<'a> {
+    /// Replace the value, or add it if there is none.
+    Set(&'a Json),
+    /// Replace the value if there is one.
+    Replace(&'a Json),
+    /// Add an element before the one that the path names.
+    Before(&'a Json),
+    /// Add an element after the one that the path names.
+    After(&'a Json),
+    Delete,
+}
+
+impl<'a> Change<'a> {
+    /// The value, if it is added where there is none yet.
+    fn added(self) -> Option<&'a Json> {
+        match self {
+            Self::Set(value) | Self::Before(value) | Self::After(value) => Some(value),
+            Self::Replace(_) | Self::Delete => None,
+        }
+    }
+}
+
+/// The number that a step into an array must be. `at` is its place in the path, from 0.
+fn index_of(step: &str, at: usize) -> SqlResult<i64> {
+    step_index(step).ok_or_else(|| {
+        SqlError::new(
+            state::INVALID_TEXT_REPRESENTATION,
+            format!(
+                "path element at position {} is not an integer: \"{step}\"",
+                at + 1
+            ),
+        )
+    })
+}
+
+/// Changes what the steps lead to, if they lead anywhere.
+fn change(mut value: &mut Json, steps: &[Option<&str>], how: Change) -> SqlResult<()> {
+    for (at, step) in steps.iter().enumerate() {
+        let step = step.ok_or_else(|| {
+            SqlError::new(
+                state::NULL_VALUE_NOT_ALLOWED,
+                format!("path element at position {} is null", at + 1),
+            )
+        })?;
+        let is_last = at + 1 == steps.len();
+        let next = match value {
+            Json::Object(pairs) if is_last => return change_field(pairs, step, how),
+            Json::Array(values) if is_last => {
+                change_element(values, index_of(step, at)?, how);
+                return Ok(());
+            }
+            Json::Object(pairs) => pairs
+                .iter_mut()
+                .find(|(key, _)| key.as_ref() == step)
+                .map(|(_, value)| value),
+            Json::Array(values) => {
+                array_index(index_of(step, at)?, values.len()).and_then(|at| values.get_mut(at))
+            }
+            _ => None,
+        };
+        match next {
+            Some(next) => value = next,
+            None => return Ok(()),
+        }
+    }
+    Ok(())
+}
+
+fn change_field(pairs: &mut Vec<(Arc<str>, Json)>, key: &str, how: Change) -> SqlResult<()> {
+    let place = pairs.binary_search_by(|(found, _)| key_order(found, key));
+    match (place, how) {
+        (Ok(at), Change::Set(new) | Change::Replace(new)) => {
+            if let Some((_, value)) = pairs.get_mut(at) {
+                *value = new.clone();
+            }
+        }
+        (Ok(at), Change::Delete) => {
+            pairs.remove(at);
+        }
+        (Ok(_), Change::Before(_) | Change::After(_)) => {
+            return Err(invalid("cannot replace existing key")
+                .hint("Try using the function jsonb_set to replace key value."));
+        }
+        (Err(at), _) => {
+            if let Some(new) = how.added() {
+                pairs.insert(at, (key.into(), new.clone()));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn change_element(values: &mut Vec<Json>, index: i64, how: Change) {
+    match (array_index(index, values.len()), how) {
+        (Some(at), Change::Set(new) | Change::Replace(new)) => {
+            if let Some(value) = values.get_mut(at) {
+                *value = new.clone();
+            }
+        }
+        (Some(at), Change::Before(new)) => values.insert(at, new.clone()),
+        (Some(at), Change::After(new)) => values.insert(at + 1, new.clone()),
+        (Some(at), Change::Delete) => {
+            values.remove(at);
+        }
+        (None, _) => {
+            if let Some(new) = how.added() {
+                let at = if index < 0 { 0 } else { values.len() };
+                values.insert(at, new.clone());
+            }
+        }
+    }
+}
+
+fn changed(args: &[Datum], how: Change) -> SqlResult<Datum> {
+    let steps = list(args, 1)?;
+    let value = jsonb(args, 0)?;
+    let is_empty = match value.as_ref() {
+        Json::Array(values) => values.is_empty(),
+        Json::Object(pairs) => pairs.is_empty(),
+        _ if how == Change::Delete => return Err(invalid("cannot delete path in scalar")),
+        _ => return Err(invalid("cannot set path in scalar")),
+    };
+    // Such paths are not looked at any further, even if they are wrong.
+    if steps.is_empty() || is_empty && how.added().is_none() {
+        return Ok(Datum::Jsonb(value.clone()));
+    }
+    let mut value = value.as_ref().clone();
+    change(&mut value, &steps, how)?;
+    datum(value)
+}
+
+/// jsonb_set
+pub fn set(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let new = jsonb(args, 2)?;
+    if args.len() < 4 || boolean(args, 3)? {
+        changed(args, Change::Set(new))
+    } else {
+        changed(args, Change::Replace(new))
+    }
+}
+
+/// jsonb_set_lax
+pub fn set_lax(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    if any(args, 0)?.is_null() || any(args, 1)?.is_null() || args.get(3).is_some_and(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    let treatment = if args.len() > 4 {
+        any(args, 4)?.as_text().unwrap_or_default()
+    } else {
+        "use_json_null"
+    };
+    if args.len() > 4 && any(args, 4)?.is_null() {
+        return Err(unknown_treatment());
+    }
+    let with = |new: Datum| {
+        let mut args: Vec<Datum> = args.iter().take(4).cloned().collect();
+        if let Some(arg) = args.get_mut(2) {
+            *arg = new;
+        }
+        args
+    };
+    if !any(args, 2)?.is_null() {
+        return set(context, &with(any(args, 2)?.clone()));
+    }
+    match treatment {
+        "raise_exception" => Err(
+            SqlError::new(state::NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")
+                .detail("Exception was raised because null_value_treatment is \"raise_exception\".")
+                .hint(
+                    "To avoid, either change the null_value_treatment argument or ensure that an SQL NULL is \
+             not passed.",
+                ),
+        ),
+        "use_json_null" => set(context, &with(datum(Json::Null)?)),
+        "delete_key" => changed(args, Change::Delete),
+        "return_target" => Ok(any(args, 0)?.clone()),
+        _ => Err(unknown_treatment()),
+    }
+}
+
+fn unknown_treatment() -> SqlError {
+    invalid(
+        "null_value_treatment must be \"delete_key\", \"return_target\", \"use_json_null\", or \
+         \"raise_exception\"",
+    )
+}
+
+/// jsonb_insert
+pub fn insert(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let new = jsonb(args, 2)?;
+    if args.len() > 3 && boolean(args, 3)? {
+        changed(args, Change::After(new))
+    } else {
+        changed(args, Change::Before(new))
+    }
+}
+
+/// `jsonb #- text[]`, jsonb_delete_path
+pub fn delete_path(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    changed(args, Change::Delete)
+}
+
+fn without(value: &Json, is_deleted: impl Fn(&str) -> bool) -> SqlResult<Datum> {
+    match value {
+        Json::Object(pairs) => {
+            let rest = pairs.iter().filter(|(key, _)| !is_deleted(key));
+            datum(Json::Object(rest.cloned().collect()))
+        }
+        Json::Array(values) => {
+            let is_kept = |value: &&Json| !matches!(value, Json::String(text) if is_deleted(text));
+            datum(Json::Array(values.iter().filter(is_kept).cloned().collect()))
+        }
+        _ => Err(invalid("cannot delete from scalar")),
+    }
+}
+
+/// `jsonb - text`
+pub fn delete_key(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let key = text(args, 1)?;
+    without(jsonb(args, 0)?, |found| found == key)
+}
+
+/// `jsonb - text[]`
+pub fn delete_keys(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let keys: HashSet<_> = list(args, 1)?.into_iter().flatten().collect();
+    without(jsonb(args, 0)?, |found| keys.contains(found))
+}
+
+/// `jsonb - integer`
+pub fn delete_element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let value = jsonb(args, 0)?;
+    match value.as_ref() {
+        Json::Array(values) => match array_index(int(args, 1)?, values.len()) {
+            Some(at) => {
+                let mut values = values.clone();
+                values.remove(at);
+                datum(Json::Array(values))
+            }
+            None => Ok(Datum::Jsonb(value.clone())),
+        },
+        Json::Object(_) => Err(invalid("cannot delete from object using integer index")),
+        _ => Err(invalid("cannot delete from scalar")),
+    }
+}
+
+/// `jsonb || jsonb`
+pub fn concatenate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let values = |value: &Json| match value {
+        Json::Array(values) => values.clone(),
+        other => vec![other.clone()],
+    };
+    match (jsonb(args, 0)?.as_ref(), jsonb(args, 1)?.as_ref()) {
+        (Json::Object(a), Json::Object(b)) => datum(object(a.iter().chain(b).cloned().collect())),
+        (a, b) => {
+            let mut joined = values(a);
+            joined.extend(values(b));
+            datum(Json::Array(joined))
+        }
+    }
+}
+
+fn stripped(value: &Json) -> Json {
+    match value {
+        Json::Array(values) => Json::Array(values.iter().map(stripped).collect()),
+        Json::Object(pairs) => {
+            let rest = pairs.iter().filter(|(_, value)| *value != Json::Null);
+            Json::Object(rest.map(|(key, value)| (key.clone(), stripped(value))).collect())
+        }
+        other => other.clone(),
+    }
+}
+
+/// jsonb_strip_nulls
+pub fn strip_nulls(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    datum(stripped(jsonb(args, 0)?))
+}

@@ -1,0 +1,465 @@
+//! Evaluates a jsonpath.
+//!
+//! Values are followed one by one to the end of the path, as in PostgreSQL, so that the values
+//! before an error are known.
+//!
+//! Caveat: where only existence is asked for, PostgreSQL passes over operands of a sign that are no
+//! numbers. Here they are an error, as elsewhere.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+
+use bigdecimal::ToPrimitive;
+
+use super::operations::{calculate, call, compare, signed};
+use super::tree::{Method, Node, Path, Step};
+use meridian_sql_types::SqlError;
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::json;
+use meridian_sql_types::value::Json;
+
+const INVALID_SUBSCRIPT: &str = "22033";
+const ARRAY_NOT_FOUND: &str = "22039";
+const MEMBER_NOT_FOUND: &str = "2203A";
+const OBJECT_NOT_FOUND: &str = "2203C";
+
+/// The most values that an evaluation may look at. A short path such as `$.**.**.**` can lead to
+/// more than any computer handles, and an evaluation cannot be cancelled.
+pub const MAX_VISITS: usize = 10_000_000;
+
+/// Why an evaluation ended early.
+#[derive(Debug)]
+pub enum Failure {
+    /// The data does not fit. Makes a predicate unknown, and can be silenced.
+    Data(SqlError),
+    /// The query is wrong.
+    Query(SqlError),
+}
+
+/// Values that a path leads to.
+pub type Items<'a> = Vec<Cow<'a, Json>>;
+
+type Outcome = Result<(), Failure>;
+
+/// What the parts of a path refer to.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    root: &'a Json,
+    variables: &'a Json,
+    /// The value that a filter looks at.
+    current: &'a Json,
+    /// The length of the array whose subscripts are computed.
+    length: usize,
+    is_lax: bool,
+    /// Whether missing members are passed over.
+    skips_missing: bool,
+    /// How many more values may be looked at.
+    visits: &'a Cell<usize>,
+}
+
+/// An error in the data.
+pub fn fail<T>(code: &'static str, message: impl Into<String>) -> Result<T, Failure> {
+    Err(Failure::Data(SqlError::new(code, message)))
+}
+
+/// Appends the values that a path leads to. At an error, `found` has those before it. `visits` is
+/// how many values may be looked at, see [`MAX_VISITS`].
+pub fn evaluate<'a>(
+    path: &'a Path,
+    root: &'a Json,
+    variables: &'a Json,
+    visits: &'a Cell<usize>,
+    found: &mut Items<'a>,
+) -> Outcome {
+    let scope = Scope {
+        root,
+        variables,
+        current: root,
+        length: 0,
+        is_lax: path.is_lax,
+        skips_missing: path.is_lax,
+        visits,
+    };
+    scope.evaluate(&path.root, found)
+}
+
+/// The elements of an array; another value as it is.
+fn elements(item: Cow<'_, Json>) -> Items<'_> {
+    match item {
+        Cow::Borrowed(Json::Array(values)) => values.iter().map(Cow::Borrowed).collect(),
+        Cow::Owned(Json::Array(values)) => values.into_iter().map(Cow::Owned).collect(),
+        other => vec![other],
+    }
+}
+
+/// The parts of an array or an object.
+fn children(item: Cow<'_, Json>) -> Items<'_> {
+    match item {
+        Cow::Borrowed(Json::Object(pairs)) => pairs.iter().map(|(_, value)| Cow::Borrowed(value)).collect(),
+        Cow::Owned(Json::Object(pairs)) => pairs.into_iter().map(|(_, value)| Cow::Owned(value)).collect(),
+        other if matches!(*other, Json::Array(_)) => elements(other),
+        _ => Vec::new(),
+    }
+}
+
+fn member<'a>(item: &Cow<'a, Json>, key: &str) -> Option<Cow<'a, Json>> {
+    match item {
+        Cow::Borrowed(Json::Object(pairs)) => json::field(pairs, key).map(Cow::Borrowed),
+        Cow::Owned(Json::Object(pairs)) => json::field(pairs, key).cloned().map(Cow::Owned),
+        _ => None,
+    }
+}
+
+/// One element. Another value counts as an array with this element only.
+fn element<'a>(item: &Cow<'a, Json>, at: usize) -> Option<Cow<'a, Json>> {
+    match item {
+        Cow::Borrowed(Json::Array(values)) => values.get(at).map(Cow::Borrowed),
+        Cow::Owned(Json::Array(values)) => values.get(at).cloned().map(Cow::Owned),
+        other => (at == 0).then(|| other.clone()),
+    }
+}
+
+fn is_container(value: &Json) -> bool {
+    matches!(value, Json::Array(_) | Json::Object(_))
+}
+
+impl<'a> Scope<'a> {
+    fn evaluate(self, node: &'a Node, found: &mut Items<'a>) -> Outcome {
+        match node {
+            Node::Root => found.push(Cow::Borrowed(self.root)),
+            Node::Current => found.push(Cow::Borrowed(self.current)),
+            Node::Last => {
+                let last = i64::try_from(self.length).unwrap_or(i64::MAX) - 1;
+                found.push(Cow::Owned(Json::Number(last.into())));
+            }
+            Node::Literal(value) => found.push(Cow::Borrowed(value)),
+            Node::Variable(name) => found.push(self.variable(name)?),
+            Node::Steps(base, steps) => {
+                let mut items = Vec::new();
+                let outcome = self.evaluate(base, &mut items);
+                for item in items {
+                    self.follow(item, steps, self.is_lax, found)?;
+                }
+                outcome?;
+            }
+            Node::Arithmetic(first, rest) => found.push(self.arithmetic(first, rest)?),
+            Node::Sign(symbol, operand) => {
+                for item in self.operands(operand)? {
+                    found.push(signed(symbol, item)?);
+                }
+            }
+            predicate => {
+                let result = self.test(predicate)?.map_or(Json::Null, Json::Bool);
+                found.push(Cow::Owned(result));
+            }
+        }
+        Ok(())
+    }
+
+    fn visit(self, values: usize) -> Outcome {
+        let Some(left) = self.visits.get().checked_sub(values) else {
+            return Err(Failure::Query(SqlError::new(
+                state::PROGRAM_LIMIT_EXCEEDED,
+                "jsonpath leads to too many values",
+            )));
+        };
+        self.visits.set(left);
+        Ok(())
+    }
+
+    fn variable(self, name: &str) -> Result<Cow<'a, Json>, Failure> {
+        let value = match self.variables {
+            Json::Object(pairs) => json::field(pairs, name),
+            // The operators have no variables, and take all for null.
+            none => Some(none),
+        };
+        value.map(Cow::Borrowed).ok_or_else(|| {
+            Failure::Query(SqlError::new(
+                state::UNDEFINED_OBJECT,
+                format!("could not find jsonpath variable \"{name}\""),
+            ))
+        })
+    }
+
+    fn arithmetic(self, first: &'a Node, rest: &'a [(&str, Node)]) -> Result<Cow<'a, Json>, Failure> {
+        let mut left = self.operands(first)?;
+        for (symbol, right) in rest {
+            let right = self.operands(right)?;
+            left = vec![Cow::Owned(calculate(symbol, &left, &right)?)];
+        }
+        Ok(left.pop().unwrap_or(Cow::Owned(Json::Null)))
+    }
+
+    /// The values of an operand. In lax mode, arrays are replaced by their elements.
+    fn operands(self, node: &'a Node) -> Result<Items<'a>, Failure> {
+        let mut items = Vec::new();
+        self.evaluate(node, &mut items)?;
+        if self.is_lax {
+            items = items.into_iter().flat_map(elements).collect();
+        }
+        Ok(items)
+    }
+
+    /// Follows the steps from a value. With `unwraps`, the first step is taken from the elements of
+    /// an array if it does not fit the array itself.
+    fn follow(self, item: Cow<'a, Json>, steps: &'a [Step], unwraps: bool, found: &mut Items<'a>) -> Outcome {
+        self.visit(1)?;
+        let Some((step, rest)) = steps.split_first() else {
+            found.push(item);
+            return Ok(());
+        };
+        let is_array = matches!(*item, Json::Array(_));
+        let takes_elements = match step {
+            Step::Key(_) | Step::AnyKey | Step::Filter(_) => true,
+            Step::Method(method) => !matches!(method, Method::Size | Method::Type),
+            Step::Any(..) | Step::AnyElement | Step::Elements(_) => false,
+        };
+        if is_array && unwraps && takes_elements {
+            return self.follow_all(elements(item), steps, false, found);
+        }
+        match step {
+            Step::Key(key) => match member(&item, key) {
+                Some(value) => self.follow(value, rest, self.is_lax, found),
+                None if self.skips_missing => Ok(()),
+                None if matches!(*item, Json::Object(_)) => fail(
+                    MEMBER_NOT_FOUND,
+                    format!("JSON object does not contain key \"{key}\""),
+                ),
+                None => fail(
+                    MEMBER_NOT_FOUND,
+                    "jsonpath member accessor can only be applied to an object",
+                ),
+            },
+            Step::AnyKey if matches!(*item, Json::Object(_)) => {
+                self.follow_all(children(item), rest, self.is_lax, found)
+            }
+            Step::AnyKey if self.skips_missing => Ok(()),
+            Step::AnyKey => fail(
+                OBJECT_NOT_FOUND,
+                "jsonpath wildcard member accessor can only be applied to an object",
+            ),
+            Step::AnyElement if is_array || self.is_lax => {
+                self.follow_all(elements(item), rest, self.is_lax, found)
+            }
+            Step::AnyElement if self.skips_missing => Ok(()),
+            Step::AnyElement => fail(
+                ARRAY_NOT_FOUND,
+                "jsonpath wildcard array accessor can only be applied to an array",
+            ),
+            Step::Elements(ranges) => self.follow_elements(item, ranges, rest, found),
+            Step::Any(first, last) => {
+                let scope = Self {
+                    skips_missing: true,
+                    ..self
+                };
+                scope.descend(item, *first, *last, rest, found)
+            }
+            Step::Filter(condition) => {
+                let scope = Scope {
+                    current: &item,
+                    ..self
+                };
+                if scope.test(condition)? == Some(true) {
+                    self.follow(item, rest, self.is_lax, found)?;
+                }
+                Ok(())
+            }
+            Step::Method(method) => {
+                let result = call(*method, item, self.is_lax)?;
+                self.follow(result, rest, self.is_lax, found)
+            }
+        }
+    }
+
+    fn follow_all(
+        self,
+        items: Items<'a>,
+        steps: &'a [Step],
+        unwraps: bool,
+        found: &mut Items<'a>,
+    ) -> Outcome {
+        for item in items {
+            self.follow(item, steps, unwraps, found)?;
+        }
+        Ok(())
+    }
+
+    /// Follows the steps from all parts whose level is in a range. The value itself has level 0.
+    fn descend(
+        self,
+        item: Cow<'a, Json>,
+        first: u32,
+        last: u32,
+        steps: &'a [Step],
+        found: &mut Items<'a>,
+    ) -> Outcome {
+        let only_leaves = first == u32::MAX;
+        // What is left to visit, the next one last.
+        let mut open = vec![(item, 0)];
+        while let Some((item, level)) = open.pop() {
+            self.visit(1)?;
+            let parts = if level < last {
+                children(item.clone())
+            } else {
+                Vec::new()
+            };
+            if level >= first || only_leaves && level > 0 && !is_container(&item) {
+                self.follow(item, steps, self.is_lax, found)?;
+            }
+            open.extend(parts.into_iter().rev().map(|part| (part, level + 1)));
+        }
+        Ok(())
+    }
+
+    fn follow_elements(
+        self,
+        item: Cow<'a, Json>,
+        ranges: &'a [(Node, Option<Node>)],
+        steps: &'a [Step],
+        found: &mut Items<'a>,
+    ) -> Outcome {
+        let length = match item.as_ref() {
+            Json::Array(values) => values.len(),
+            _ if self.is_lax => 1,
+            _ => {
+                return fail(
+                    ARRAY_NOT_FOUND,
+                    "jsonpath array accessor can only be applied to an array",
+                );
+            }
+        };
+        let scope = Self { length, ..self };
+        let end = i64::try_from(length).unwrap_or(i64::MAX);
+        for (from, to) in ranges {
+            let from = scope.subscript(from)?;
+            let to = to.as_ref().map_or(Ok(from), |to| scope.subscript(to))?;
+            if !self.skips_missing && (from < 0 || from > to || to >= end) {
+                return fail(INVALID_SUBSCRIPT, "jsonpath array subscript is out of bounds");
+            }
+            for at in from.max(0)..(to + 1).min(end) {
+                if let Some(item) = usize::try_from(at).ok().and_then(|at| element(&item, at)) {
+                    self.follow(item, steps, self.is_lax, found)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn subscript(self, node: &'a Node) -> Result<i64, Failure> {
+        let mut items = Vec::new();
+        self.evaluate(node, &mut items)?;
+        let [item] = items.as_slice() else {
+            return fail(
+                INVALID_SUBSCRIPT,
+                "jsonpath array subscript is not a single numeric value",
+            );
+        };
+        let Json::Number(number) = item.as_ref() else {
+            return fail(
+                INVALID_SUBSCRIPT,
+                "jsonpath array subscript is not a single numeric value",
+            );
+        };
+        match number.with_scale(0).to_i32() {
+            Some(index) => Ok(index.into()),
+            None => fail(
+                INVALID_SUBSCRIPT,
+                "jsonpath array subscript is out of integer range",
+            ),
+        }
+    }
+
+    /// The result of a predicate; `None`: unknown.
+    fn test(self, node: &'a Node) -> Result<Option<bool>, Failure> {
+        Ok(match node {
+            Node::And(parts) => self.decide(parts, false)?,
+            Node::Or(parts) => self.decide(parts, true)?,
+            Node::Not(inner) => self.test(inner)?.map(|result| !result),
+            Node::IsUnknown(inner) => Some(self.test(inner)?.is_none()),
+            Node::Exists(inner) => {
+                let mut items = Vec::new();
+                match self.evaluate(inner, &mut items) {
+                    Err(Failure::Query(error)) => return Err(Failure::Query(error)),
+                    Err(Failure::Data(_)) if items.is_empty() || !self.is_lax => None,
+                    _ => Some(!items.is_empty()),
+                }
+            }
+            Node::Compare(symbol, left, right) => self.any_pair(left, right, |a, b| compare(symbol, a, b))?,
+            Node::StartsWith(left, right) => self.any_pair(left, right, |a, b| match (a, b) {
+                (Json::String(a), Json::String(b)) => Some(a.starts_with(b.as_ref())),
+                _ => None,
+            })?,
+            Node::Matches(left, regex) => {
+                self.any_pair(left, &Node::Literal(Json::Null), |a, _| match a {
+                    Json::String(text) => Some(regex.is_match(text)),
+                    _ => None,
+                })?
+            }
+            _ => None,
+        })
+    }
+
+    /// The result of predicates of which one can decide, with this value.
+    fn decide(self, parts: &'a [Node], decisive: bool) -> Result<Option<bool>, Failure> {
+        let mut result = Some(!decisive);
+        for part in parts {
+            match self.test(part)? {
+                None => result = None,
+                Some(found) if found == decisive => return Ok(Some(decisive)),
+                Some(_) => {}
+            }
+        }
+        Ok(result)
+    }
+
+    /// Whether a condition holds for any pair of the values on both sides.
+    fn any_pair(
+        self,
+        left: &'a Node,
+        right: &Node,
+        condition: impl Fn(&Json, &Json) -> Option<bool>,
+    ) -> Result<Option<bool>, Failure> {
+        let scope: Scope<'_> = self;
+        let (left, right) = match (scope.operands(left), scope.operands(right)) {
+            (Ok(left), Ok(right)) => (left, right),
+            (Err(Failure::Query(error)), _) | (_, Err(Failure::Query(error))) => {
+                return Err(Failure::Query(error));
+            }
+            _ => return Ok(None),
+        };
+        let mut result = Some(false);
+        for a in &left {
+            self.visit(right.len())?;
+            for b in &right {
+                match condition(a, b) {
+                    Some(true) if self.is_lax => return Ok(Some(true)),
+                    Some(true) => result = result.and(Some(true)),
+                    Some(false) => {}
+                    None if self.is_lax => result = None,
+                    None => return Ok(None),
+                }
+            }
+        }
+        Ok(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::syntax::parse;
+    use super::*;
+
+    #[test]
+    fn bounds_how_many_values_are_visited() {
+        let value = json::parse("[1, 2, 3]").unwrap();
+        let run = |path, visits| {
+            let (path, visits) = (parse(path).unwrap(), Cell::new(visits));
+            evaluate(&path, &value, &Json::Null, &visits, &mut Vec::new()).is_ok()
+        };
+        assert!(run("$[*]", 4));
+        assert!(!run("$[*]", 3));
+        assert!(run("$.**.**", 50));
+        assert!(!run("$.**.**.**.**", 50));
+        assert!(!run("$[*] == $[*]", 5));
+    }
+}

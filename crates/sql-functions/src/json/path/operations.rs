@@ -1,0 +1,156 @@
+//! Arithmetic, comparisons and methods of jsonpath.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use bigdecimal::{BigDecimal, RoundingMode, ToPrimitive};
+
+use super::evaluate::{Failure, fail};
+use super::tree::Method;
+use crate::json::lookup::name_of;
+use crate::numeric;
+use meridian_sql_types::types::json::number;
+use meridian_sql_types::types::text;
+use meridian_sql_types::value::{Json, Numeric};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+const ARRAY_NOT_FOUND: &str = "22039";
+const NON_NUMERIC_ITEM: &str = "22036";
+const SINGLETON_REQUIRED: &str = "22038";
+const NUMBER_NOT_FOUND: &str = "2203B";
+
+/// Compares two values with an operator; `None` if they cannot be compared.
+pub fn compare(symbol: &str, a: &Json, b: &Json) -> Option<bool> {
+    let order = match (a, b) {
+        (Json::Null, Json::Null) => Ordering::Equal,
+        // null differs from all others, and is neither less nor greater.
+        (Json::Null, _) | (_, Json::Null) => return Some(symbol == "!="),
+        (Json::Bool(a), Json::Bool(b)) => a.cmp(b),
+        (Json::Number(a), Json::Number(b)) => a.cmp(b),
+        (Json::String(a), Json::String(b)) => a.cmp(b),
+        _ => return None,
+    };
+    Some(match symbol {
+        "==" => order.is_eq(),
+        "!=" => order.is_ne(),
+        "<" => order.is_lt(),
+        "<=" => order.is_le(),
+        ">" => order.is_gt(),
+        _ => order.is_ge(),
+    })
+}
+
+/// Applies a sign to a number.
+pub fn signed<'a>(symbol: &str, item: Cow<'a, Json>) -> Result<Cow<'a, Json>, Failure> {
+    match item.as_ref() {
+        Json::Number(value) if symbol == "-" => Ok(Cow::Owned(Json::Number(-value))),
+        Json::Number(_) => Ok(item),
+        _ => fail(
+            NUMBER_NOT_FOUND,
+            format!("operand of unary jsonpath operator {symbol} is not a numeric value"),
+        ),
+    }
+}
+
+/// Computes `+ - * / %`. Each side must be a single number.
+pub fn calculate(symbol: &str, left: &[Cow<'_, Json>], right: &[Cow<'_, Json>]) -> Result<Json, Failure> {
+    let single = |items: &[Cow<'_, Json>], side| match items {
+        [item] if matches!(**item, Json::Number(_)) => match item.as_ref() {
+            Json::Number(number) => Ok(Numeric::Finite(number.clone())),
+            _ => Ok(Numeric::NaN),
+        },
+        _ => fail(
+            SINGLETON_REQUIRED,
+            format!("{side} operand of jsonpath operator {symbol} is not a single numeric value"),
+        ),
+    };
+    let (left, right) = (single(left, "left")?, single(right, "right")?);
+    let result = match symbol {
+        "+" => numeric::add(&left, &right),
+        "-" => numeric::subtract(&left, &right),
+        "*" => numeric::multiply(&left, &right),
+        "/" => numeric::divide(&left, &right),
+        _ => numeric::remainder(&left, &right),
+    };
+    match result.map_err(Failure::Data)? {
+        Numeric::Finite(number) => Ok(Json::Number(number)),
+        _ => Err(Failure::Data(numeric::overflow())),
+    }
+}
+
+/// Calls a method.
+pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_, Json>, Failure> {
+    let name = method.name();
+    let value = match (method, item.as_ref()) {
+        (Method::Type, value) => Json::String(name_of(value).into()),
+        (Method::Size, Json::Array(values)) => {
+            Json::Number(u64::try_from(values.len()).unwrap_or(u64::MAX).into())
+        }
+        (Method::Size, _) if is_lax => Json::Number(1.into()),
+        (Method::Size, _) => {
+            return fail(
+                ARRAY_NOT_FOUND,
+                format!("jsonpath item method .{name}() can only be applied to an array"),
+            );
+        }
+        (Method::Abs, Json::Number(number)) => Json::Number(number.abs()),
+        (Method::Floor, Json::Number(number)) => {
+            Json::Number(number.with_scale_round(0, RoundingMode::Floor))
+        }
+        (Method::Ceiling, Json::Number(number)) => {
+            Json::Number(number.with_scale_round(0, RoundingMode::Ceiling))
+        }
+        (Method::Double, Json::Number(number)) => {
+            if !number.to_f64().is_some_and(f64::is_finite) {
+                return fail(
+                    NON_NUMERIC_ITEM,
+                    format!(
+                        "numeric argument of jsonpath item method .{name}() is out of range for type \
+                         double precision"
+                    ),
+                );
+            }
+            return Ok(item);
+        }
+        (Method::Double, Json::String(text)) => match double(text) {
+            Ok(number) => Json::Number(number),
+            Err(_) => {
+                return fail(
+                    NON_NUMERIC_ITEM,
+                    format!(
+                        "string argument of jsonpath item method .{name}() is not a valid representation \
+                         of a double precision number"
+                    ),
+                );
+            }
+        },
+        (Method::Double, _) => {
+            return fail(
+                NON_NUMERIC_ITEM,
+                format!("jsonpath item method .{name}() can only be applied to a string or numeric value"),
+            );
+        }
+        _ => {
+            return fail(
+                NON_NUMERIC_ITEM,
+                format!("jsonpath item method .{name}() can only be applied to a numeric value"),
+            );
+        }
+    };
+    Ok(Cow::Owned(value))
+}
+
+/// Reads a double precision number and converts it to numeric, which keeps 15 digits.
+fn double(value: &str) -> SqlResult<BigDecimal> {
+    match text::parse(value, Oid::FLOAT8.into(), &Context::default())? {
+        Datum::Float8(value) if value.is_finite() => {
+            let number = number::parse(&format!("{value:.14e}"))?.normalized();
+            Ok(if number.fractional_digit_count() < 0 {
+                number.with_scale(0)
+            } else {
+                number
+            })
+        }
+        other => Err(SqlError::internal(format!("not a finite number: {other:?}"))),
+    }
+}

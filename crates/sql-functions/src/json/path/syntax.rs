@@ -1,0 +1,482 @@
+//! The syntax of jsonpath.
+//!
+//! ```text
+//! predicate  = and { "||" and }                  and     = not { "&&" not }
+//! not        = [ "!" ] comparison                comparison = sum [ "==" sum | "starts with" text | ... ]
+//! sum        = product { ("+" | "-") product }   product = sign { ("*" | "/" | "%") sign }
+//! sign       = { "+" | "-" } primary { step }
+//! ```
+
+use std::ops::Range;
+
+use bigdecimal::BigDecimal;
+
+use super::lexer::{Token, syntax_error, tokens};
+use super::tree::{Method, Node, Path, Step};
+use meridian_sql_types::error::state;
+use crate::regex::compile;
+use crate::regex_syntax::Options;
+use meridian_sql_types::value::Json;
+use meridian_sql_types::{SqlError, SqlResult};
+
+/// The most steps one behind the other, with those around a filter. Evaluation calls itself for
+/// each.
+const MAX_STEPS: usize = 100;
+/// How deep expressions may be nested.
+const MAX_DEPTH: usize = 32;
+
+struct Parser<'a> {
+    text: &'a str,
+    tokens: Vec<(Token, Range<usize>)>,
+    at: usize,
+    depth: usize,
+    steps: usize,
+    /// How many filters and subscripts are open.
+    filters: usize,
+    subscripts: usize,
+}
+
+/// Reads a jsonpath.
+pub fn parse(text: &str) -> SqlResult<Path> {
+    let tokens = tokens(text)?;
+    if tokens.is_empty() {
+        return Err(SqlError::new(
+            state::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type jsonpath: \"{text}\""),
+        ));
+    }
+    let mut parser = Parser {
+        text,
+        tokens,
+        at: 0,
+        depth: 0,
+        steps: 0,
+        filters: 0,
+        subscripts: 0,
+    };
+    let is_strict = parser.take_word("strict");
+    if !is_strict {
+        parser.take_word("lax");
+    }
+    let root = parser.predicate()?;
+    if parser.at < parser.tokens.len() {
+        return Err(parser.unexpected());
+    }
+    Ok(Path {
+        is_lax: !is_strict,
+        root,
+    })
+}
+
+fn too_complex() -> SqlError {
+    SqlError::new(
+        state::STATEMENT_TOO_COMPLEX,
+        "jsonpath is too long or nested too deep",
+    )
+}
+
+impl Parser<'_> {
+    fn peek(&self, ahead: usize) -> Option<&Token> {
+        self.tokens.get(self.at + ahead).map(|(token, _)| token)
+    }
+
+    fn unexpected(&self) -> SqlError {
+        let near = match self.tokens.get(self.at) {
+            // PostgreSQL has read to the end before it knows such a word.
+            Some((Token::Word(_), place)) if place.end == self.text.len() => None,
+            Some((_, place)) => self.text.get(place.clone()),
+            None => None,
+        };
+        syntax_error(near.unwrap_or_default())
+    }
+
+    /// Takes the first of these symbols that comes next.
+    fn take(&mut self, symbols: &[&'static str]) -> Option<&'static str> {
+        match self.peek(0) {
+            Some(Token::Symbol(found)) if symbols.contains(found) => {
+                let found = *found;
+                self.at += 1;
+                Some(found)
+            }
+            _ => None,
+        }
+    }
+
+    fn expect(&mut self, symbol: &'static str) -> SqlResult<()> {
+        match self.take(&[symbol]) {
+            Some(_) => Ok(()),
+            None => Err(self.unexpected()),
+        }
+    }
+
+    fn is_word(&self, ahead: usize, word: &str) -> bool {
+        matches!(self.peek(ahead), Some(Token::Word(found)) if found.eq_ignore_ascii_case(word))
+    }
+
+    fn take_word(&mut self, word: &str) -> bool {
+        let found = self.is_word(0, word);
+        self.at += usize::from(found);
+        found
+    }
+
+    fn take_text(&mut self) -> SqlResult<String> {
+        match self.peek(0) {
+            Some(Token::Text(text)) => {
+                let text = text.clone();
+                self.at += 1;
+                Ok(text)
+            }
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    fn check(&self, node: Node, is_predicate: bool) -> SqlResult<Node> {
+        if node.is_predicate() == is_predicate {
+            Ok(node)
+        } else {
+            Err(self.unexpected())
+        }
+    }
+
+    fn predicate(&mut self) -> SqlResult<Node> {
+        if self.depth >= MAX_DEPTH {
+            return Err(too_complex());
+        }
+        self.depth += 1;
+        let mut parts = vec![self.and()?];
+        while matches!(self.peek(0), Some(Token::Symbol("||"))) {
+            self.add_predicate(&mut parts, Self::and)?;
+        }
+        self.depth -= 1;
+        Ok(single(parts, Node::Or))
+    }
+
+    fn and(&mut self) -> SqlResult<Node> {
+        let mut parts = vec![self.comparison()?];
+        while matches!(self.peek(0), Some(Token::Symbol("&&"))) {
+            self.add_predicate(&mut parts, Self::comparison)?;
+        }
+        Ok(single(parts, Node::And))
+    }
+
+    /// Reads an operator and the predicate behind it. There must be one before it, too.
+    fn add_predicate(
+        &mut self,
+        parts: &mut Vec<Node>,
+        parse: fn(&mut Self) -> SqlResult<Node>,
+    ) -> SqlResult<()> {
+        if !parts.iter().all(Node::is_predicate) {
+            return Err(self.unexpected());
+        }
+        self.at += 1;
+        let next = parse(self)?;
+        parts.push(self.check(next, true)?);
+        Ok(())
+    }
+
+    fn comparison(&mut self) -> SqlResult<Node> {
+        if self.take(&["!"]).is_some() {
+            // Only a predicate in parentheses, or exists, can be negated.
+            if !matches!(self.peek(0), Some(Token::Symbol("("))) && !self.is_word(0, "exists") {
+                return Err(self.unexpected());
+            }
+            let inner = self.primary()?;
+            return Ok(Node::Not(self.check(inner, true)?.into()));
+        }
+        let left = self.sum()?;
+        if left.is_predicate() {
+            if self.is_word(0, "is") && self.is_word(1, "unknown") {
+                self.at += 2;
+                return Ok(Node::IsUnknown(left.into()));
+            }
+            return Ok(left);
+        }
+        if let Some(symbol) = self.take(&["==", "!=", "<>", "<=", ">=", "<", ">"]) {
+            let symbol = if symbol == "<>" { "!=" } else { symbol };
+            let right = self.sum()?;
+            return Ok(Node::Compare(
+                symbol,
+                left.into(),
+                self.check(right, false)?.into(),
+            ));
+        }
+        if self.is_word(0, "starts") && self.is_word(1, "with") {
+            self.at += 2;
+            let start = match self.peek(0) {
+                Some(Token::Variable(name)) => Node::Variable(name.as_str().into()),
+                Some(Token::Text(text)) => Node::Literal(Json::String(text.as_str().into())),
+                _ => return Err(self.unexpected()),
+            };
+            self.at += 1;
+            return Ok(Node::StartsWith(left.into(), start.into()));
+        }
+        if self.take_word("like_regex") {
+            let pattern = self.take_text()?;
+            let flags = if self.take_word("flag") {
+                self.take_text()?
+            } else {
+                String::new()
+            };
+            return Ok(Node::Matches(left.into(), compile(&pattern, options(&flags)?)?));
+        }
+        Ok(left)
+    }
+
+    fn sum(&mut self) -> SqlResult<Node> {
+        self.arithmetic(&["+", "-"], Self::product)
+    }
+
+    fn product(&mut self) -> SqlResult<Node> {
+        self.arithmetic(&["*", "/", "%"], Self::sign)
+    }
+
+    fn arithmetic(
+        &mut self,
+        symbols: &[&'static str],
+        parse: fn(&mut Self) -> SqlResult<Node>,
+    ) -> SqlResult<Node> {
+        let first = parse(self)?;
+        let mut rest = Vec::new();
+        while !first.is_predicate()
+            && let Some(symbol) = self.take(symbols)
+        {
+            let next = parse(self)?;
+            rest.push((symbol, self.check(next, false)?));
+        }
+        Ok(if rest.is_empty() {
+            first
+        } else {
+            Node::Arithmetic(first.into(), rest)
+        })
+    }
+
+    fn sign(&mut self) -> SqlResult<Node> {
+        let mut signs = Vec::new();
+        while let Some(symbol) = self.take(&["+", "-"]) {
+            signs.push(symbol);
+            if signs.len() > MAX_DEPTH {
+                return Err(too_complex());
+            }
+        }
+        let mut node = self.primary()?;
+        if !signs.is_empty() {
+            node = self.check(node, false)?;
+        }
+        for symbol in signs.into_iter().rev() {
+            node = Node::Sign(symbol, node.into());
+        }
+        Ok(node)
+    }
+
+    /// A value or a predicate in parentheses, with the steps behind it.
+    fn primary(&mut self) -> SqlResult<Node> {
+        let word = |word: &str| match word {
+            "true" => Some(Node::Literal(Json::Bool(true))),
+            "false" => Some(Node::Literal(Json::Bool(false))),
+            "null" => Some(Node::Literal(Json::Null)),
+            _ if word.eq_ignore_ascii_case("last") => Some(Node::Last),
+            _ => None,
+        };
+        let node = match self.peek(0) {
+            Some(Token::Symbol("$")) => Node::Root,
+            Some(Token::Symbol("@")) if self.filters > 0 => Node::Current,
+            Some(Token::Symbol("@")) => return Err(misplaced("@ is not allowed in root expressions")),
+            Some(Token::Symbol("(")) => {
+                self.at += 1;
+                let inner = self.predicate()?;
+                self.expect(")")?;
+                return self.steps(inner);
+            }
+            Some(Token::Text(text)) => Node::Literal(Json::String(text.as_str().into())),
+            Some(Token::Variable(name)) => Node::Variable(name.as_str().into()),
+            Some(Token::Number(number)) => Node::Literal(Json::Number(number.clone())),
+            Some(Token::Word(_)) if self.is_word(0, "exists") => {
+                self.at += 1;
+                self.expect("(")?;
+                let inner = self.predicate()?;
+                let inner = self.check(inner, false)?;
+                self.expect(")")?;
+                return Ok(Node::Exists(inner.into()));
+            }
+            Some(Token::Word(found)) => word(found).ok_or_else(|| self.unexpected())?,
+            _ => return Err(self.unexpected()),
+        };
+        if matches!(node, Node::Last) && self.subscripts == 0 {
+            return Err(misplaced("LAST is allowed only in array subscripts"));
+        }
+        self.at += 1;
+        self.steps(node)
+    }
+
+    fn steps(&mut self, base: Node) -> SqlResult<Node> {
+        let mut steps = Vec::new();
+        while let Some(symbol) = self.take(&[".", "[", "?"]) {
+            self.steps += 1;
+            if self.steps > MAX_STEPS {
+                return Err(too_complex());
+            }
+            steps.push(match symbol {
+                "." => self.member()?,
+                "[" => {
+                    self.subscripts += 1;
+                    let step = self.elements()?;
+                    self.subscripts -= 1;
+                    step
+                }
+                _ => {
+                    self.expect("(")?;
+                    self.filters += 1;
+                    let condition = self.predicate()?;
+                    self.filters -= 1;
+                    let condition = self.check(condition, true)?;
+                    self.expect(")")?;
+                    Step::Filter(condition)
+                }
+            });
+        }
+        self.steps -= steps.len();
+        Ok(if steps.is_empty() {
+            base
+        } else {
+            Node::Steps(base.into(), steps)
+        })
+    }
+
+    fn elements(&mut self) -> SqlResult<Step> {
+        if matches!(self.peek(0), Some(Token::Symbol("*"))) {
+            self.at += 1;
+            self.expect("]")?;
+            return Ok(Step::AnyElement);
+        }
+        let mut ranges = Vec::new();
+        loop {
+            let from = self.predicate()?;
+            let from = self.check(from, false)?;
+            let to = if self.take_word("to") {
+                let to = self.predicate()?;
+                Some(self.check(to, false)?)
+            } else {
+                None
+            };
+            ranges.push((from, to));
+            if self.take(&[","]).is_none() {
+                self.expect("]")?;
+                return Ok(Step::Elements(ranges));
+            }
+        }
+    }
+
+    /// What follows a point.
+    fn member(&mut self) -> SqlResult<Step> {
+        let step = match self.peek(0) {
+            Some(Token::Symbol("*")) => Step::AnyKey,
+            Some(Token::Symbol("**")) => {
+                self.at += 1;
+                return self.levels();
+            }
+            Some(Token::Text(text)) => Step::Key(text.as_str().into()),
+            Some(Token::Word(word)) => {
+                if !matches!(self.peek(1), Some(Token::Symbol("("))) {
+                    Step::Key(word.as_str().into())
+                } else {
+                    let method = match word.to_ascii_lowercase().as_str() {
+                        "abs" => Method::Abs,
+                        "ceiling" => Method::Ceiling,
+                        "double" => Method::Double,
+                        "floor" => Method::Floor,
+                        "size" => Method::Size,
+                        "type" => Method::Type,
+                        name @ ("datetime" | "keyvalue") => {
+                            return Err(SqlError::unsupported(format!("jsonpath item method .{name}()")));
+                        }
+                        _ => {
+                            self.at += 1;
+                            return Err(self.unexpected());
+                        }
+                    };
+                    self.at += 2;
+                    self.expect(")")?;
+                    return Ok(Step::Method(method));
+                }
+            }
+            _ => return Err(self.unexpected()),
+        };
+        self.at += 1;
+        Ok(step)
+    }
+
+    fn levels(&mut self) -> SqlResult<Step> {
+        if self.take(&["{"]).is_none() {
+            return Ok(Step::Any(0, u32::MAX));
+        }
+        let from = self.level()?;
+        let to = if self.take_word("to") { self.level()? } else { from };
+        self.expect("}")?;
+        Ok(Step::Any(from, to))
+    }
+
+    fn level(&mut self) -> SqlResult<u32> {
+        let level = match self.peek(0) {
+            Some(Token::Number(number)) => whole(number),
+            Some(Token::Word(word)) if word.eq_ignore_ascii_case("last") => Some(u32::MAX),
+            _ => None,
+        };
+        let level = level.ok_or_else(|| self.unexpected())?;
+        self.at += 1;
+        Ok(level)
+    }
+}
+
+/// The only part, or all joined.
+fn single(mut parts: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
+    match parts.pop() {
+        Some(only) if parts.is_empty() => only,
+        last => {
+            parts.extend(last);
+            join(parts)
+        }
+    }
+}
+
+fn whole(number: &BigDecimal) -> Option<u32> {
+    let (digits, scale) = number.as_bigint_and_exponent();
+    if scale == 0 { digits.try_into().ok() } else { None }
+}
+
+fn misplaced(message: &str) -> SqlError {
+    SqlError::new(state::SYNTAX_ERROR, message)
+}
+
+/// The flags of XQuery. Without them a point does not match the end of a line.
+fn options(flags: &str) -> SqlResult<Options> {
+    let mut options = Options {
+        stops_at_lines: true,
+        ..Options::default()
+    };
+    let mut is_expanded = false;
+    for flag in flags.chars() {
+        match flag {
+            'i' => options.ignores_case = true,
+            's' => options.stops_at_lines = false,
+            'm' => options.anchors_at_lines = true,
+            'x' => is_expanded = true,
+            'q' => options.is_literal = true,
+            _ => {
+                return Err(
+                    SqlError::new(state::SYNTAX_ERROR, "invalid input syntax for type jsonpath").detail(
+                        format!("Unrecognized flag character \"{flag}\" in LIKE_REGEX predicate."),
+                    ),
+                );
+            }
+        }
+    }
+    if options.is_literal {
+        (options.stops_at_lines, options.anchors_at_lines) = (false, false);
+    } else if is_expanded {
+        return Err(SqlError::new(
+            state::FEATURE_NOT_SUPPORTED,
+            "XQuery \"x\" flag (expanded regular expressions) is not implemented",
+        ));
+    }
+    Ok(options)
+}

@@ -1,0 +1,282 @@
+//! Functions on json, which is kept as text. Values inside are returned as they were written.
+
+use std::borrow::Cow;
+
+use super::args::{json, steps};
+use super::{array_index, invalid};
+use crate::Rows;
+use crate::args::{int, text};
+use meridian_sql_types::types::json::reader::{Event, Reader};
+use meridian_sql_types::types::json::write_string;
+use meridian_sql_types::{Context, Datum, SqlResult};
+
+/// The parts of a value, each as it was written.
+enum Parts<'a> {
+    Scalar,
+    Array(Vec<&'a str>),
+    Object(Vec<(Cow<'a, str>, &'a str)>),
+}
+
+/// Takes a value apart. It reads all of it, so that an error anywhere is found as in PostgreSQL.
+fn parts(text: &str) -> SqlResult<Parts<'_>> {
+    let mut reader = Reader::new(text);
+    let mut parts = Parts::Scalar;
+    let mut key = Cow::Borrowed("");
+    // Where the current part begins, if it is an array or an object.
+    let mut start = 0;
+    while let Some(event) = reader.read()? {
+        match (event, reader.depth()) {
+            (Event::ArrayStart, 1) => {
+                parts = Parts::Array(Vec::new());
+                continue;
+            }
+            (Event::ObjectStart, 1) => {
+                parts = Parts::Object(Vec::new());
+                continue;
+            }
+            (Event::Key(found), 1) => {
+                key = found;
+                continue;
+            }
+            (Event::ArrayStart | Event::ObjectStart, 2) => {
+                start = reader.start();
+                continue;
+            }
+            (Event::ArrayEnd | Event::ObjectEnd, 1) => {}
+            (_, 1) => start = reader.start(),
+            _ => continue,
+        }
+        let part = text.get(start..reader.end()).unwrap_or_default();
+        match &mut parts {
+            Parts::Scalar => {}
+            Parts::Array(values) => values.push(part),
+            Parts::Object(pairs) => pairs.push((std::mem::take(&mut key), part)),
+        }
+    }
+    Ok(parts)
+}
+
+/// The text without the white space around it.
+fn trim(text: &str) -> &str {
+    text.trim_matches([' ', '\t', '\n', '\r'])
+}
+
+/// The value as a text: a string without its quotes, null as NULL, others as they were written.
+fn unquoted(text: &str) -> SqlResult<Datum> {
+    Ok(match Reader::new(text).read()? {
+        Some(Event::String(found)) => Datum::text(found),
+        Some(Event::Null) => Datum::Null,
+        _ => Datum::text(trim(text)),
+    })
+}
+
+fn quoted(text: &str) -> SqlResult<Datum> {
+    Ok(Datum::Json(text.into()))
+}
+
+/// Converts what was found, or returns NULL.
+fn found(part: Option<&str>, convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Datum> {
+    part.map_or(Ok(Datum::Null), convert)
+}
+
+fn find_field<'a>(value: &'a str, key: &str) -> SqlResult<Option<&'a str>> {
+    Ok(match parts(value)? {
+        Parts::Object(pairs) => pairs
+            .iter()
+            .rfind(|(name, _)| name == key)
+            .map(|(_, value)| *value),
+        _ => None,
+    })
+}
+
+fn find_element(value: &str, index: i64) -> SqlResult<Option<&str>> {
+    Ok(match parts(value)? {
+        Parts::Array(values) => array_index(index, values.len()).and_then(|at| values.get(at).copied()),
+        _ => None,
+    })
+}
+
+/// Follows a path. If a key occurs more than once, the last one from which the path leads on
+/// counts.
+fn find_path<'a>(value: &'a str, steps: &[&str]) -> SqlResult<Option<&'a str>> {
+    // Values from which the path may lead on, with the steps left. The next one to try is the last.
+    let mut open = vec![(value, steps)];
+    while let Some((value, steps)) = open.pop() {
+        let parts = parts(value)?;
+        let Some((step, rest)) = steps.split_first() else {
+            return Ok(Some(trim(value)));
+        };
+        match parts {
+            Parts::Scalar => {}
+            Parts::Array(values) => {
+                let at = super::step_index(step).and_then(|index| array_index(index, values.len()));
+                open.extend(at.and_then(|at| values.get(at)).map(|value| (*value, rest)));
+            }
+            Parts::Object(pairs) => {
+                let found = pairs.iter().filter(|(name, _)| name == step);
+                open.extend(found.map(|(_, value)| (*value, rest)));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// `json -> text`
+pub fn field(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found(find_field(json(args, 0)?, text(args, 1)?)?, quoted)
+}
+
+/// `json ->> text`
+pub fn field_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found(find_field(json(args, 0)?, text(args, 1)?)?, unquoted)
+}
+
+/// `json -> integer`
+pub fn element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found(find_element(json(args, 0)?, int(args, 1)?)?, quoted)
+}
+
+/// `json ->> integer`
+pub fn element_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found(find_element(json(args, 0)?, int(args, 1)?)?, unquoted)
+}
+
+/// `json #> text[]`, json_extract_path
+pub fn path(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    match steps(args, 1)? {
+        Some(steps) => found(find_path(json(args, 0)?, &steps)?, quoted),
+        None => Ok(Datum::Null),
+    }
+}
+
+/// `json #>> text[]`, json_extract_path_text
+pub fn path_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    match steps(args, 1)? {
+        Some(steps) => found(find_path(json(args, 0)?, &steps)?, unquoted),
+        None => Ok(Datum::Null),
+    }
+}
+
+/// json_typeof
+pub fn type_name(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::text(match Reader::checking(json(args, 0)?).read()? {
+        Some(Event::ObjectStart) => "object",
+        Some(Event::ArrayStart) => "array",
+        Some(Event::String(_)) => "string",
+        Some(Event::Number(_)) => "number",
+        Some(Event::Bool(_)) => "boolean",
+        _ => "null",
+    }))
+}
+
+/// json_array_length
+pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    match parts(json(args, 0)?)? {
+        Parts::Array(values) => super::length(values.len()),
+        Parts::Object(_) => Err(invalid("cannot get array length of a non-array")),
+        Parts::Scalar => Err(invalid("cannot get array length of a scalar")),
+    }
+}
+
+/// json_strip_nulls
+pub fn strip_nulls(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let mut reader = Reader::new(json(args, 0)?);
+    let mut out = String::new();
+    let mut key = None;
+    let mut is_first = true;
+    while let Some(event) = reader.read()? {
+        match event {
+            Event::Key(found) => {
+                key = Some(found);
+                continue;
+            }
+            Event::Null if key.is_some() => {
+                key = None;
+                continue;
+            }
+            Event::ArrayEnd | Event::ObjectEnd => {
+                out.push(if event == Event::ArrayEnd { ']' } else { '}' });
+                is_first = false;
+                continue;
+            }
+            _ => {}
+        }
+        if !is_first {
+            out.push(',');
+        }
+        if let Some(key) = key.take() {
+            write_string(&key, &mut out);
+            out.push(':');
+        }
+        is_first = matches!(event, Event::ArrayStart | Event::ObjectStart);
+        match event {
+            Event::ArrayStart => out.push('['),
+            Event::ObjectStart => out.push('{'),
+            Event::String(text) => write_string(&text, &mut out),
+            Event::Number(text) => out.push_str(text),
+            Event::Bool(true) => out.push_str("true"),
+            Event::Bool(false) => out.push_str("false"),
+            _ => out.push_str("null"),
+        }
+    }
+    Ok(Datum::Json(out.into()))
+}
+
+fn rows(rows: Vec<Vec<Datum>>) -> SqlResult<Rows> {
+    Ok(Box::new(rows.into_iter().map(Ok)))
+}
+
+/// json_object_keys
+pub fn keys(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    match parts(json(args, 0)?)? {
+        Parts::Object(pairs) => rows(pairs.into_iter().map(|(key, _)| vec![Datum::text(key)]).collect()),
+        Parts::Array(_) => Err(invalid("cannot call json_object_keys on an array")),
+        Parts::Scalar => Err(invalid("cannot call json_object_keys on a scalar")),
+    }
+}
+
+fn pairs(args: &[Datum], convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Rows> {
+    match parts(json(args, 0)?)? {
+        Parts::Object(pairs) => rows(
+            pairs
+                .into_iter()
+                .map(|(key, value)| Ok(vec![Datum::text(key), convert(value)?]))
+                .collect::<SqlResult<_>>()?,
+        ),
+        Parts::Array(_) => Err(invalid("cannot deconstruct an array as an object")),
+        Parts::Scalar => Err(invalid("cannot deconstruct a scalar")),
+    }
+}
+
+/// json_each
+pub fn each(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    pairs(args, quoted)
+}
+
+/// json_each_text
+pub fn each_text(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    pairs(args, unquoted)
+}
+
+fn array(args: &[Datum], name: &str, convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Rows> {
+    match parts(json(args, 0)?)? {
+        Parts::Array(values) => rows(
+            values
+                .into_iter()
+                .map(|value| Ok(vec![convert(value)?]))
+                .collect::<SqlResult<_>>()?,
+        ),
+        Parts::Object(_) => Err(invalid(format!("cannot call {name} on a non-array"))),
+        Parts::Scalar => Err(invalid(format!("cannot call {name} on a scalar"))),
+    }
+}
+
+/// json_array_elements
+pub fn elements(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    array(args, "json_array_elements", quoted)
+}
+
+/// json_array_elements_text
+pub fn elements_text(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    array(args, "json_array_elements_text", unquoted)
+}

@@ -1,0 +1,296 @@
+//! Functions, operators and aggregates, in tables with the types of their arguments.
+//!
+//! Values arrive with the types that the table names. Polymorphic arguments (ANYELEMENT, ANYARRAY
+//! and so on) all have the same element type, and ANY takes everything.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `arithmetic`, `numeric` | `+ - * / %` and the like; numbers of any length |
+//! | `math`, `degrees`, `logarithms` | mathematical functions; those of numeric that need series |
+//! | `compare` | `= <> < <= > >=` for all types |
+//! | `like` | LIKE and ILIKE |
+//! | `regex`, `regex_search`, `regex_syntax`, `regex_tree`, `similar` | regular expressions and SIMILAR TO |
+//! | `number_pattern`, `number_format`, `number_parse` | `to_char` and `to_number` |
+//! | `strings` | texts |
+//! | [`quote`] | identifiers and literals as SQL writes them, and `format` |
+//! | `bytes` | bytes, their encodings and digests |
+//! | `arrays`, `array_search`, `array_assign` | arrays |
+//! | `ids` | identifiers |
+//! | `extensions` | functions of `uuid-ossp` and `pgcrypto` |
+//! | `network` | addresses of networks |
+//! | `sets` | functions that return rows |
+//! | `aggregates`, `statistics`, `collect` | aggregate functions |
+//! | [`datetime`], [`json`] | dates, times and intervals; json and jsonb |
+#![forbid(unsafe_code)]
+
+mod aggregates;
+mod args;
+mod arithmetic;
+mod array_assign;
+mod array_search;
+mod arrays;
+mod bytes;
+mod collect;
+mod compare;
+mod degrees;
+pub(crate) mod extensions;
+mod ids;
+mod like;
+mod logarithms;
+mod math;
+mod network;
+mod number_format;
+mod number_parse;
+mod number_pattern;
+pub mod numeric;
+pub mod quote;
+mod regex;
+mod regex_search;
+mod regex_syntax;
+mod regex_tree;
+mod sets;
+mod similar;
+mod statistics;
+mod strings;
+
+pub mod datetime;
+pub mod json;
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+pub(crate) use array_assign::{set_element, set_slice};
+
+use meridian_sql_types::{Context, Datum, Oid, SqlResult};
+
+/// Computes the result of a function.
+pub type Call = fn(&Context, &[Datum]) -> SqlResult<Datum>;
+
+/// Whether a function always returns the same for the same arguments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Volatility {
+    /// Always.
+    Immutable,
+    /// Within one statement.
+    Stable,
+    /// Not even within one statement.
+    Volatile,
+}
+
+/// A function that returns one value.
+#[derive(Clone, Copy)]
+pub struct Function {
+    /// Its name, in lower case.
+    pub name: &'static str,
+    /// The types of its arguments.
+    pub args: &'static [Oid],
+    /// Whether the last argument may be repeated.
+    pub is_variadic: bool,
+    /// The type of its result.
+    pub result: Oid,
+    /// Whether it returns NULL if an argument is NULL, without being called.
+    pub is_strict: bool,
+    /// Its volatility.
+    pub volatility: Volatility,
+    /// Computes the result.
+    pub call: Call,
+}
+
+impl fmt::Debug for Function {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}({:?})", self.name, self.args)
+    }
+}
+
+impl Function {
+    /// An immutable function that returns NULL if an argument is NULL.
+    pub const fn new(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Self {
+        Self {
+            name,
+            args,
+            is_variadic: false,
+            result,
+            is_strict: true,
+            volatility: Volatility::Immutable,
+            call,
+        }
+    }
+
+    /// The same, but the last argument may be repeated.
+    #[must_use]
+    pub const fn variadic(mut self) -> Self {
+        self.is_variadic = true;
+        self
+    }
+
+    /// The same, but called with NULLs, too.
+    #[must_use]
+    pub const fn with_nulls(mut self) -> Self {
+        self.is_strict = false;
+        self
+    }
+
+    /// The same with this volatility.
+    #[must_use]
+    pub const fn volatility(mut self, volatility: Volatility) -> Self {
+        self.volatility = volatility;
+        self
+    }
+}
+
+/// An operator. All are strict and immutable.
+#[derive(Clone, Copy)]
+pub struct Operator {
+    /// Its symbol.
+    pub symbol: &'static str,
+    /// The type of its left argument; `None` for a prefix operator.
+    pub left: Option<Oid>,
+    /// The type of its right argument.
+    pub right: Oid,
+    /// The type of its result.
+    pub result: Oid,
+    /// Computes the result.
+    pub call: Call,
+}
+
+impl fmt::Debug for Operator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} {} {:?}", self.left, self.symbol, self.right)
+    }
+}
+
+impl Operator {
+    /// An operator between two values.
+    pub const fn binary(symbol: &'static str, left: Oid, right: Oid, result: Oid, call: Call) -> Self {
+        Self {
+            symbol,
+            left: Some(left),
+            right,
+            result,
+            call,
+        }
+    }
+
+    /// An operator before a value.
+    pub const fn prefix(symbol: &'static str, right: Oid, result: Oid, call: Call) -> Self {
+        Self {
+            symbol,
+            left: None,
+            right,
+            result,
+            call,
+        }
+    }
+}
+
+/// The rows that a set-returning function produces, one value for each of its columns.
+pub type Rows = Box<dyn Iterator<Item = SqlResult<Vec<Datum>>> + Send>;
+
+/// A function that returns rows, such as `generate_series`.
+#[derive(Clone, Copy)]
+pub struct SetFunction {
+    /// Its name.
+    pub name: &'static str,
+    /// The types of its arguments.
+    pub args: &'static [Oid],
+    /// Its columns. A single column without a name is called like the function.
+    pub columns: &'static [(&'static str, Oid)],
+    /// Produces the rows. Called without NULLs: with one, there are no rows.
+    pub call: fn(&Context, &[Datum]) -> SqlResult<Rows>,
+}
+
+/// Collects the values of a group.
+pub trait Accumulator: Send {
+    /// Adds the arguments of one row. NULLs arrive only if the aggregate takes them.
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()>;
+    /// The result for the rows so far. Window functions go on adding afterwards.
+    fn result(&self, context: &Context) -> SqlResult<Datum>;
+    /// Its memory in bytes, with what it needs to grow and to compute its result.
+    fn bytes(&self) -> usize {
+        meridian_sql_types::memory::size::allocated(size_of_val(self))
+    }
+}
+
+/// An aggregate function.
+#[derive(Clone, Copy)]
+pub struct Aggregate {
+    /// Its name.
+    pub name: &'static str,
+    /// The types of its arguments.
+    pub args: &'static [Oid],
+    /// The type of its result.
+    pub result: Oid,
+    /// Whether rows with a NULL argument are left out.
+    pub is_strict: bool,
+    /// Begins a group. Gets the types of the arguments, for polymorphic ones.
+    pub begin: fn(&[Oid]) -> Box<dyn Accumulator>,
+}
+
+/// All functions that return one value.
+pub fn all() -> impl Iterator<Item = &'static Function> {
+    let tables = [
+        like::FUNCTIONS,
+        strings::FUNCTIONS,
+        quote::FUNCTIONS,
+        arrays::FUNCTIONS,
+        array_search::FUNCTIONS,
+        bytes::FUNCTIONS,
+        degrees::FUNCTIONS,
+        number_format::FUNCTIONS,
+        number_parse::FUNCTIONS,
+        regex::FUNCTIONS,
+        similar::FUNCTIONS,
+        ids::FUNCTIONS,
+        extensions::FUNCTIONS,
+        network::FUNCTIONS,
+        datetime::FUNCTIONS,
+        json::FUNCTIONS,
+    ];
+    math::FUNCTIONS.iter().copied().chain(tables).flatten()
+}
+
+/// All operators.
+pub fn operators() -> impl Iterator<Item = &'static Operator> {
+    let tables = [
+        math::OPERATORS,
+        compare::OPERATORS,
+        compare::UNORDERED,
+        like::OPERATORS,
+        regex::OPERATORS,
+        strings::OPERATORS,
+        arrays::OPERATORS,
+        array_search::OPERATORS,
+        datetime::OPERATORS,
+        json::OPERATORS,
+        network::OPERATORS,
+        network::TESTS,
+    ];
+    arithmetic::OPERATORS.iter().copied().chain(tables).flatten()
+}
+
+/// All functions that return rows.
+pub fn sets() -> impl Iterator<Item = &'static SetFunction> {
+    sets::SETS
+        .iter()
+        .copied()
+        .chain([regex::SETS, json::SETS])
+        .flatten()
+}
+
+/// All aggregate functions.
+pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
+    [
+        aggregates::SUMS,
+        aggregates::EXTREMES,
+        statistics::SPREADS,
+        statistics::REGRESSIONS,
+        collect::LISTS,
+        collect::BOOLEANS,
+        collect::BITS,
+        json::AGGREGATES,
+    ]
+    .into_iter()
+    .flatten()
+}

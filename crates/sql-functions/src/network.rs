@@ -1,0 +1,170 @@
+//! Functions and operators of inet and cidr.
+
+use super::args::{inet, int, int4};
+use super::{Function, Operator};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::inet::{mask, write};
+use meridian_sql_types::value::Inet;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+fn text(value: Inet, has_mask: bool) -> Datum {
+    let mut out = String::new();
+    write(value, has_mask, &mut out);
+    Datum::text(out)
+}
+
+/// An address with this number, and a mask for one host.
+fn host(like: Inet, number: u128) -> Datum {
+    Datum::Inet(Inet {
+        bits: like.length(),
+        ..like.with_number(number)
+    })
+}
+
+/// The same address with another mask. -1 means that of a host.
+fn with_mask(value: Inet, bits: i32) -> SqlResult<Inet> {
+    let wanted = match bits {
+        -1 => Some(value.length()),
+        bits => u8::try_from(bits).ok().filter(|bits| *bits <= value.length()),
+    };
+    let bits = wanted.ok_or_else(|| {
+        let what = format!("invalid mask length: {bits}");
+        SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+    })?;
+    Ok(Inet { bits, ..value })
+}
+
+fn same_family(a: Inet, b: Inet, what: &'static str) -> SqlResult<()> {
+    match a.length() == b.length() {
+        true => Ok(()),
+        false => Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what)),
+    }
+}
+
+/// The address at a distance.
+fn shifted(value: Inet, by: i64) -> SqlResult<Datum> {
+    let unused = 128 - u32::from(value.length());
+    let number = (value.number() >> unused).checked_add_signed(by.into());
+    let number = number.filter(|number| value.length() == 128 || *number <= u32::MAX.into());
+    let number = number.ok_or_else(|| {
+        let what = "result is out of range";
+        SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what)
+    })?;
+    Ok(Datum::Inet(value.with_number(number << unused)))
+}
+
+/// Functions.
+pub const FUNCTIONS: &[Function] = &[
+    Function::new("host", &[Oid::INET], Oid::TEXT, |_, args| {
+        Ok(Datum::text(inet(args, 0)?.address.to_string()))
+    }),
+    Function::new("text", &[Oid::INET], Oid::TEXT, |_, args| {
+        Ok(text(inet(args, 0)?, true))
+    }),
+    Function::new("abbrev", &[Oid::INET], Oid::TEXT, |_, args| {
+        Ok(text(inet(args, 0)?, false))
+    }),
+    Function::new("family", &[Oid::INET], Oid::INT4, |_, args| {
+        Ok(Datum::Int4(if inet(args, 0)?.address.is_ipv4() { 4 } else { 6 }))
+    }),
+    Function::new("masklen", &[Oid::INET], Oid::INT4, |_, args| {
+        Ok(Datum::Int4(inet(args, 0)?.bits.into()))
+    }),
+    Function::new("netmask", &[Oid::INET], Oid::INET, |_, args| {
+        let value = inet(args, 0)?;
+        Ok(host(value, mask(value.bits)))
+    }),
+    Function::new("hostmask", &[Oid::INET], Oid::INET, |_, args| {
+        let value = inet(args, 0)?;
+        Ok(host(value, !mask(value.bits)))
+    }),
+    Function::new("network", &[Oid::INET], Oid::CIDR, |_, args| {
+        Ok(Datum::Inet(inet(args, 0)?.network()))
+    }),
+    Function::new("broadcast", &[Oid::INET], Oid::INET, |_, args| {
+        let value = inet(args, 0)?;
+        Ok(Datum::Inet(value.with_number(value.number() | !mask(value.bits))))
+    }),
+    Function::new("set_masklen", &[Oid::INET, Oid::INT4], Oid::INET, |_, args| {
+        Ok(Datum::Inet(with_mask(inet(args, 0)?, int4(args, 1)?)?))
+    }),
+    Function::new("set_masklen", &[Oid::CIDR, Oid::INT4], Oid::CIDR, |_, args| {
+        Ok(Datum::Inet(with_mask(inet(args, 0)?, int4(args, 1)?)?.network()))
+    }),
+    Function::new(
+        "inet_same_family",
+        &[Oid::INET, Oid::INET],
+        Oid::BOOL,
+        |_, args| Ok(Datum::Bool(inet(args, 0)?.length() == inet(args, 1)?.length())),
+    ),
+    Function::new("inet_merge", &[Oid::INET, Oid::INET], Oid::CIDR, |_, args| {
+        let (a, b) = (inet(args, 0)?, inet(args, 1)?);
+        same_family(a, b, "cannot merge addresses from different families")?;
+        let common = (a.number() ^ b.number()).leading_zeros();
+        let common = u8::try_from(common).unwrap_or(a.length());
+        let bits = common.min(a.bits).min(b.bits);
+        Ok(Datum::Inet(Inet { bits, ..a }.network()))
+    }),
+];
+
+macro_rules! tests {
+    ($($symbol:literal $test:expr,)*) => {
+        &[$(Operator::binary($symbol, Oid::INET, Oid::INET, Oid::BOOL, |_, args| {
+            let test: fn(Inet, Inet) -> bool = $test;
+            Ok(Datum::Bool(test(inet(args, 0)?, inet(args, 1)?)))
+        }),)*]
+    };
+}
+
+/// Whether one network contains another one.
+pub const TESTS: &[Operator] = tests! {
+    "<<" |a, b| b.contains(a) && a.bits > b.bits,
+    "<<=" |a, b| b.contains(a),
+    ">>" |a, b| a.contains(b) && a.bits < b.bits,
+    ">>=" |a, b| a.contains(b),
+    "&&" |a, b| a.contains(b) || b.contains(a),
+};
+
+macro_rules! bits {
+    ($symbol:literal, $what:literal, $combine:expr) => {
+        Operator::binary($symbol, Oid::INET, Oid::INET, Oid::INET, |_, args| {
+            let (a, b) = (inet(args, 0)?, inet(args, 1)?);
+            same_family(a, b, concat!("cannot ", $what, " inet values of different sizes"))?;
+            let combine: fn(u128, u128) -> u128 = $combine;
+            Ok(Datum::Inet(Inet {
+                bits: a.bits.max(b.bits),
+                ..a.with_number(combine(a.number(), b.number()))
+            }))
+        })
+    };
+}
+
+/// Operators that compute addresses.
+pub const OPERATORS: &[Operator] = &[
+    bits!("&", "AND", |a, b| a & b),
+    bits!("|", "OR", |a, b| a | b),
+    Operator::prefix("~", Oid::INET, Oid::INET, |_, args| {
+        let value = inet(args, 0)?;
+        Ok(Datum::Inet(value.with_number(!value.number())))
+    }),
+    Operator::binary("+", Oid::INET, Oid::INT8, Oid::INET, |_, args| {
+        shifted(inet(args, 0)?, int(args, 1)?)
+    }),
+    Operator::binary("+", Oid::INT8, Oid::INET, Oid::INET, |_, args| {
+        shifted(inet(args, 1)?, int(args, 0)?)
+    }),
+    Operator::binary("-", Oid::INET, Oid::INT8, Oid::INET, |_, args| {
+        shifted(inet(args, 0)?, int(args, 1)?.saturating_neg())
+    }),
+    Operator::binary("-", Oid::INET, Oid::INET, Oid::INT8, |_, args| {
+        let (a, b) = (inet(args, 0)?, inet(args, 1)?);
+        same_family(a, b, "cannot subtract inet values of different sizes")?;
+        let unused = 128 - u32::from(a.length());
+        let (a, b) = (a.number() >> unused, b.number() >> unused);
+        let distance = i64::try_from(a.abs_diff(b)).map_err(|_| {
+            let what = "result is out of range";
+            SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what)
+        })?;
+        Ok(Datum::Int8(if a < b { -distance } else { distance }))
+    }),
+];

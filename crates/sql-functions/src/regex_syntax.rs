@@ -1,0 +1,517 @@
+//! Translates PostgreSQL's regular expressions to those of the crate `regex`.
+//!
+//! Both languages share most of their syntax. They differ in escapes, in classes, and in how much
+//! an expression matches: in PostgreSQL the first quantifier decides whether the whole expression
+//! takes as much as possible or as little. Back references and lookaround are refused, because they
+//! cannot be matched in linear time.
+
+use super::regex_tree::{Greed, Node, Translated};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+/// The largest count in a quantifier.
+const MAX_COUNT: u32 = 255;
+/// How deep groups may be nested.
+const MAX_DEPTH: usize = 100;
+
+/// How an expression is read and matched.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Options {
+    /// Whether upper and lower case are the same.
+    pub ignores_case: bool,
+    /// Whether `.` and `[^...]` do not match the end of a line.
+    pub stops_at_lines: bool,
+    /// Whether `^` and `$` match at each line.
+    pub anchors_at_lines: bool,
+    /// Whether white space and comments in the expression are ignored.
+    pub is_expanded: bool,
+    /// Whether the expression is a literal text.
+    pub is_literal: bool,
+    /// Whether all matches are wanted.
+    pub is_global: bool,
+}
+
+impl Options {
+    /// Changes one option. Returns whether it exists.
+    pub fn set(&mut self, letter: char) -> SqlResult<bool> {
+        match letter {
+            'g' => self.is_global = true,
+            'c' => self.ignores_case = false,
+            'i' => self.ignores_case = true,
+            'm' | 'n' => (self.stops_at_lines, self.anchors_at_lines) = (true, true),
+            'p' => (self.stops_at_lines, self.anchors_at_lines) = (true, false),
+            's' => (self.stops_at_lines, self.anchors_at_lines) = (false, false),
+            'w' => (self.stops_at_lines, self.anchors_at_lines) = (false, true),
+            't' => self.is_expanded = false,
+            'x' => self.is_expanded = true,
+            'q' => self.is_literal = true,
+            'b' | 'e' => {
+                return Err(SqlError::unsupported(
+                    "a basic or extended regular expression (options b and e)",
+                ));
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+fn invalid(reason: &str) -> SqlError {
+    SqlError::new(
+        state::INVALID_REGULAR_EXPRESSION,
+        format!("invalid regular expression: {reason}"),
+    )
+}
+
+/// The error for an expression beyond the limits.
+pub fn too_complex() -> SqlError {
+    invalid("regular expression is too complex")
+}
+
+const BAD_ESCAPE: &str = "invalid escape \\ sequence";
+const BAD_OPERAND: &str = "quantifier operand invalid";
+const BAD_PARENTHESES: &str = "parentheses () not balanced";
+const BAD_BRACKETS: &str = "brackets [] not balanced";
+const BAD_COUNT: &str = "invalid repetition count(s)";
+
+/// What an escape stands for.
+enum Escape {
+    Character(char),
+    /// Characters, in the syntax of the crate, without brackets.
+    Class(&'static str, bool),
+    /// A place between characters.
+    Place(&'static str),
+}
+
+struct Parser<'a> {
+    rest: &'a str,
+    options: Options,
+    groups: usize,
+}
+
+/// Reads an expression.
+pub fn parse(pattern: &str, options: Options) -> SqlResult<Translated> {
+    let mut parser = Parser {
+        rest: pattern,
+        options,
+        groups: 0,
+    };
+    if let Some(literal) = pattern.strip_prefix("***=") {
+        parser.rest = literal;
+        parser.options.is_literal = true;
+    } else if let Some(rest) = pattern.strip_prefix("***:") {
+        parser.rest = rest;
+    }
+    parser.embedded_options()?;
+    let root = if parser.options.is_literal {
+        Node::Sequence(parser.rest.chars().map(Node::Literal).collect())
+    } else {
+        let root = parser.alternatives(0)?;
+        if !parser.rest.is_empty() {
+            return Err(invalid(BAD_PARENTHESES));
+        }
+        root
+    };
+    Ok(Translated {
+        root,
+        options: parser.options,
+        groups: parser.groups,
+    })
+}
+
+impl Parser<'_> {
+    fn peek(&self) -> Option<char> {
+        self.rest.chars().next()
+    }
+
+    fn next(&mut self) -> Option<char> {
+        let mut characters = self.rest.chars();
+        let next = characters.next();
+        self.rest = characters.as_str();
+        next
+    }
+
+    fn take(&mut self, prefix: &str) -> bool {
+        match self.rest.strip_prefix(prefix) {
+            Some(rest) => {
+                self.rest = rest;
+                true
+            }
+            None => false,
+        }
+    }
+
+    /// Reads options like `(?i)`, which may only be at the beginning.
+    fn embedded_options(&mut self) -> SqlResult<()> {
+        let is_options = self
+            .rest
+            .strip_prefix("(?")
+            .is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_alphabetic()));
+        if self.options.is_literal || !is_options {
+            return Ok(());
+        }
+        self.take("(?");
+        while let Some(letter) = self.next() {
+            if letter == ')' {
+                return Ok(());
+            }
+            if letter == 'g' || !self.options.set(letter)? {
+                break;
+            }
+        }
+        Err(invalid("invalid embedded option"))
+    }
+
+    /// Skips what does not belong to the expression in expanded syntax, and comments.
+    fn skip_space(&mut self) {
+        loop {
+            if self.rest.starts_with("(?#") {
+                self.rest = self.rest.split_once(')').map_or("", |(_, rest)| rest);
+            } else if self.options.is_expanded && self.rest.starts_with(char::is_whitespace) {
+                self.rest = self.rest.trim_start();
+            } else if self.options.is_expanded && self.rest.starts_with('#') {
+                self.rest = self.rest.split_once('\n').map_or("", |(_, rest)| rest);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn alternatives(&mut self, depth: usize) -> SqlResult<Node> {
+        if depth > MAX_DEPTH {
+            return Err(too_complex());
+        }
+        let mut branches = vec![self.branch(depth)?];
+        while self.take("|") {
+            branches.push(self.branch(depth)?);
+        }
+        Ok(match (branches.pop(), branches.is_empty()) {
+            (Some(only), true) => only,
+            (last, _) => {
+                branches.extend(last);
+                Node::Alternatives(branches)
+            }
+        })
+    }
+
+    fn branch(&mut self, depth: usize) -> SqlResult<Node> {
+        let mut nodes = Vec::new();
+        loop {
+            self.skip_space();
+            if matches!(self.peek(), None | Some('|' | ')')) {
+                return Ok(Node::Sequence(nodes));
+            }
+            let (atom, is_place) = self.atom(depth)?;
+            self.skip_space();
+            let node = match self.quantifier()? {
+                None => atom,
+                Some(_) if is_place => return Err(invalid(BAD_OPERAND)),
+                Some(quantifier) => {
+                    self.skip_space();
+                    if self.quantifier()?.is_some() {
+                        return Err(invalid(BAD_OPERAND));
+                    }
+                    quantifier.apply(atom)
+                }
+            };
+            nodes.push(node);
+        }
+    }
+
+    /// One part without its quantifier, and whether it is a place that takes none.
+    fn atom(&mut self, depth: usize) -> SqlResult<(Node, bool)> {
+        let place = |place: &str| Ok((Node::Translated(place.to_owned()), true));
+        let Some(first) = self.next() else {
+            return Err(SqlError::internal("an expression ended early"));
+        };
+        let node = match first {
+            '(' => self.group(depth)?,
+            '[' if self.take("[:<:]]") => return place(r"\b{start}"),
+            '[' if self.take("[:>:]]") => return place(r"\b{end}"),
+            '[' => self.bracket()?,
+            '.' if self.options.stops_at_lines => Node::Translated("[^\\n]".to_owned()),
+            '.' => Node::Translated("(?s:.)".to_owned()),
+            '^' if self.options.anchors_at_lines => return place("(?m:^)"),
+            '^' => return place(r"\A"),
+            '$' if self.options.anchors_at_lines => return place("(?m:$)"),
+            '$' => return place(r"\z"),
+            '*' | '+' | '?' => return Err(invalid(BAD_OPERAND)),
+            '{' if self.rest.starts_with(|next: char| next.is_ascii_digit()) => {
+                return Err(invalid(BAD_OPERAND));
+            }
+            '\\' => match self.escape()? {
+                Escape::Character(character) => Node::Literal(character),
+                Escape::Class(class, false) => Node::Translated(format!("[{class}]")),
+                Escape::Class(class, true) => Node::Translated(format!("[^{class}]")),
+                Escape::Place(name) => return place(name),
+            },
+            literal => Node::Literal(literal),
+        };
+        Ok((node, false))
+    }
+
+    fn group(&mut self, depth: usize) -> SqlResult<Node> {
+        let captures = !self.take("?:");
+        if captures && self.take("?") {
+            return Err(match self.peek() {
+                Some('=' | '!' | '<') => SqlError::unsupported("lookaround in a regular expression"),
+                _ => invalid(BAD_OPERAND),
+            });
+        }
+        self.groups += usize::from(captures);
+        let inner = Box::new(self.alternatives(depth + 1)?);
+        if !self.take(")") {
+            return Err(invalid(BAD_PARENTHESES));
+        }
+        Ok(Node::Group { captures, inner })
+    }
+
+    fn number(&mut self) -> SqlResult<Option<u32>> {
+        let end = self
+            .rest
+            .find(|character: char| !character.is_ascii_digit())
+            .unwrap_or(self.rest.len());
+        let (digits, rest) = self.rest.split_at(end);
+        self.rest = rest;
+        if digits.is_empty() {
+            return Ok(None);
+        }
+        match digits.parse() {
+            Ok(number) if number <= MAX_COUNT => Ok(Some(number)),
+            _ => Err(invalid(BAD_COUNT)),
+        }
+    }
+
+    fn quantifier(&mut self) -> SqlResult<Option<Quantifier>> {
+        let (least, most, is_fixed) = match self.peek() {
+            Some('*') => (0, None, false),
+            Some('+') => (1, None, false),
+            Some('?') => (0, Some(1), false),
+            Some('{') if self.rest.as_bytes().get(1).is_some_and(u8::is_ascii_digit) => {
+                self.next();
+                let least = self.number()?.unwrap_or(0);
+                let (most, is_fixed) = if self.take(",") {
+                    (self.number()?, false)
+                } else {
+                    (Some(least), true)
+                };
+                if !self.rest.starts_with('}') {
+                    let reason = if self.rest.is_empty() {
+                        "braces {} not balanced"
+                    } else {
+                        BAD_COUNT
+                    };
+                    return Err(invalid(reason));
+                }
+                if most.is_some_and(|most| most < least) {
+                    return Err(invalid(BAD_COUNT));
+                }
+                (least, most, is_fixed)
+            }
+            _ => return Ok(None),
+        };
+        self.next();
+        let greed = if self.take("?") {
+            Greed::Lazy
+        } else {
+            Greed::Greedy
+        };
+        Ok(Some(Quantifier {
+            least,
+            most,
+            greed: (!is_fixed).then_some(greed),
+        }))
+    }
+
+    fn hexadecimal(&mut self, digits: usize) -> SqlResult<Escape> {
+        let (code, rest) = self
+            .rest
+            .split_at_checked(digits)
+            .ok_or_else(|| invalid(BAD_ESCAPE))?;
+        self.rest = rest;
+        u32::from_str_radix(code, 16)
+            .ok()
+            .and_then(char::from_u32)
+            .map(Escape::Character)
+            .ok_or_else(|| invalid(BAD_ESCAPE))
+    }
+
+    /// A character in octal, which has several digits or begins with zero, or a back reference.
+    fn digits(&mut self, first: char) -> SqlResult<Escape> {
+        let end = |is_digit: fn(char) -> bool| self.rest.len() - self.rest.trim_start_matches(is_digit).len();
+        let decimal = self.rest.get(..end(|digit| digit.is_ascii_digit()));
+        let number: usize = format!("{first}{}", decimal.unwrap_or_default())
+            .parse()
+            .unwrap_or(usize::MAX);
+        if first != '0' && number <= self.groups {
+            return Err(SqlError::unsupported("a back reference in a regular expression"));
+        }
+        if first != '0' && number < 10 {
+            return Err(invalid("invalid backreference number"));
+        }
+        let length = end(|digit| matches!(digit, '0'..='7')).min(2);
+        let (digits, rest) = self.rest.split_at(length);
+        self.rest = rest;
+        u32::from_str_radix(&format!("{first}{digits}"), 8)
+            .ok()
+            .and_then(char::from_u32)
+            .map(Escape::Character)
+            .ok_or_else(|| invalid(BAD_ESCAPE))
+    }
+
+    fn escape(&mut self) -> SqlResult<Escape> {
+        let Some(letter) = self.next() else {
+            return Err(invalid(BAD_ESCAPE));
+        };
+        Ok(match letter {
+            'a' => Escape::Character('\x07'),
+            'b' => Escape::Character('\x08'),
+            'B' => Escape::Character('\\'),
+            'e' => Escape::Character('\x1b'),
+            'f' => Escape::Character('\x0c'),
+            'n' => Escape::Character('\n'),
+            'r' => Escape::Character('\r'),
+            't' => Escape::Character('\t'),
+            'v' => Escape::Character('\x0b'),
+            'c' => {
+                let letter = self.next().ok_or_else(|| invalid(BAD_ESCAPE))?;
+                Escape::Character(char::from_u32(u32::from(letter) & 0x1f).unwrap_or_default())
+            }
+            'u' => self.hexadecimal(4)?,
+            'U' => self.hexadecimal(8)?,
+            'x' => {
+                let is_digit = |character: char| character.is_ascii_hexdigit();
+                let digits = self.rest.len() - self.rest.trim_start_matches(is_digit).len();
+                self.hexadecimal(digits)?
+            }
+            'd' => Escape::Class(DIGIT, false),
+            'D' => Escape::Class(DIGIT, true),
+            's' => Escape::Class(SPACE, false),
+            'S' => Escape::Class(SPACE, true),
+            'w' => Escape::Class(WORD, false),
+            'W' => Escape::Class(WORD, true),
+            'A' => Escape::Place(r"\A"),
+            'Z' => Escape::Place(r"\z"),
+            'm' => Escape::Place(r"\b{start}"),
+            'M' => Escape::Place(r"\b{end}"),
+            'y' => Escape::Place(r"\b"),
+            'Y' => Escape::Place(r"\B"),
+            '0'..='9' => return self.digits(letter),
+            letter if letter.is_ascii_alphanumeric() => return Err(invalid(BAD_ESCAPE)),
+            other => Escape::Character(other),
+        })
+    }
+
+    /// `[...]`, after the first bracket.
+    fn bracket(&mut self) -> SqlResult<Node> {
+        let is_negated = self.take("^");
+        let mut class = String::from(if is_negated { "[^" } else { "[" });
+        if is_negated && self.options.stops_at_lines {
+            class += "\\n";
+        }
+        let mut is_first = true;
+        loop {
+            if !is_first && self.take("]") {
+                class.push(']');
+                return Ok(Node::Translated(class));
+            }
+            is_first = false;
+            let start = match self.bracket_item()? {
+                Escape::Character(start) => start,
+                Escape::Class(found, is_negated) => {
+                    class += if is_negated { "[^" } else { "[" };
+                    class += found;
+                    class.push(']');
+                    continue;
+                }
+                Escape::Place(_) => return Err(invalid(BAD_ESCAPE)),
+            };
+            push_class(&mut class, start);
+            if self.rest.starts_with('-') && !self.rest.starts_with("-]") {
+                self.next();
+                match self.bracket_item()? {
+                    Escape::Character(end) if end >= start => {
+                        class.push('-');
+                        push_class(&mut class, end);
+                    }
+                    _ => return Err(invalid("invalid character range")),
+                }
+            }
+        }
+    }
+
+    /// A character or class between brackets.
+    fn bracket_item(&mut self) -> SqlResult<Escape> {
+        for (open, close) in [("[:", ":]"), ("[.", ".]"), ("[=", "=]")] {
+            if !self.take(open) {
+                continue;
+            }
+            let (name, rest) = self.rest.split_once(close).ok_or_else(|| invalid(BAD_BRACKETS))?;
+            self.rest = rest;
+            if open == "[:" {
+                return named_class(name).map(|class| Escape::Class(class, false));
+            }
+            let mut characters = name.chars();
+            return match (characters.next(), characters.next()) {
+                (Some(only), None) => Ok(Escape::Character(only)),
+                _ => Err(SqlError::unsupported("a named collating element")),
+            };
+        }
+        match self.next() {
+            None => Err(invalid(BAD_BRACKETS)),
+            Some('\\') => self.escape(),
+            Some(character) => Ok(Escape::Character(character)),
+        }
+    }
+}
+
+const DIGIT: &str = "0-9";
+const SPACE: &str = r"\s";
+const WORD: &str = r"\p{Alphabetic}0-9_";
+
+fn named_class(name: &str) -> SqlResult<&'static str> {
+    Ok(match name {
+        "alnum" => r"\p{Alphabetic}0-9",
+        "alpha" => r"\p{Alphabetic}",
+        "ascii" => r"\x00-\x7f",
+        "blank" => r" \t",
+        "cntrl" => r"\p{Cc}",
+        "digit" => DIGIT,
+        "graph" => r"[^\s\p{Cc}]",
+        "lower" => r"\p{Lowercase}",
+        "print" => r" [^\s\p{Cc}]",
+        "punct" => r"[:punct:]\p{P}",
+        "space" => SPACE,
+        "upper" => r"\p{Uppercase}",
+        "word" => WORD,
+        "xdigit" => "0-9a-fA-F",
+        _ => return Err(invalid("invalid character class")),
+    })
+}
+
+/// Appends a character so that it has no special meaning between brackets.
+fn push_class(class: &mut String, character: char) {
+    if character.is_alphanumeric() {
+        class.push(character);
+    } else {
+        *class += &format!("\\x{{{:x}}}", u32::from(character));
+    }
+}
+
+struct Quantifier {
+    least: u32,
+    most: Option<u32>,
+    greed: Option<Greed>,
+}
+
+impl Quantifier {
+    fn apply(self, inner: Node) -> Node {
+        Node::Repeat {
+            inner: Box::new(inner),
+            least: self.least,
+            most: self.most,
+            greed: self.greed,
+            rules_inner: self.greed.is_some() && self.most == Some(self.least),
+        }
+    }
+}

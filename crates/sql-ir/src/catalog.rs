@@ -1,0 +1,263 @@
+//! The catalogue: descriptors of schemas, tables, indexes, sequences, views and enums.
+//!
+//! Each object is one record in the store. A [`Catalog`] is the state of all of them in one
+//! snapshot; it never changes, so statements share it without locks. Objects refer to each other by
+//! number, so a rename changes one record.
+
+pub(crate) mod databases;
+mod descriptors;
+mod enums;
+mod jobs;
+pub mod keys;
+mod load;
+pub(crate) mod owned;
+mod view_options;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use databases::Database;
+pub use descriptors::{
+    Action, Check, Column, EnumType, ForeignKey, Identity, Index, IndexColumn, Object, PartComment, Schema,
+    Sequence, Table, View,
+};
+pub use jobs::{Job, JobState};
+pub(crate) use load::touch_at;
+pub use load::{Loaded, is_current, load, store, touch};
+
+use meridian_sql_types::error::state;
+use crate::privileges::{self, Acl, DATABASE_OWNER, Granted, Privilege};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+
+/// The schema in which new objects are created by default.
+pub const PUBLIC: Oid = Oid(2200);
+/// The schema of system relations.
+pub const PG_CATALOG: Oid = Oid(11);
+/// The schema of the standard views.
+pub const INFORMATION_SCHEMA: Oid = Oid(13_000);
+/// The first number for objects of users.
+pub const FIRST_OID: u32 = 16_384;
+
+/// All objects in one snapshot.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    /// The number of the last change.
+    pub version: u64,
+    /// The jobs, for the relations that show them. Empty elsewhere.
+    pub jobs: Vec<Job>,
+    /// The database to which it belongs. A change of its record raises the version, too.
+    pub database: Database,
+    /// All databases, for the relation that shows them. Empty elsewhere.
+    pub databases: Vec<Database>,
+    objects: BTreeMap<Oid, Arc<Object>>,
+    /// Tables, indexes, views and sequences share their names; so do types, separately.
+    relations: BTreeMap<(Oid, String), Oid>,
+    types: BTreeMap<(Oid, String), Oid>,
+    schemas: BTreeMap<String, Oid>,
+}
+
+impl Catalog {
+    /// A catalogue with these objects and the built-in schemas.
+    pub fn new(version: u64, objects: impl IntoIterator<Item = Object>) -> Self {
+        let mut catalog = Self {
+            version,
+            ..Self::default()
+        };
+        // Dumps leave out the comment that every server has.
+        for (oid, name, comment) in [
+            (PG_CATALOG, "pg_catalog", "system catalog schema"),
+            (INFORMATION_SCHEMA, "information_schema", ""),
+            (PUBLIC, "public", "standard public schema"),
+        ] {
+            catalog.insert(Object::Schema(Schema {
+                oid,
+                name: name.to_owned(),
+                owner: DATABASE_OWNER.to_owned(),
+                acl: Acl(vec![Granted::new(
+                    privileges::PUBLIC,
+                    DATABASE_OWNER,
+                    [Privilege::Usage].into_iter().collect(),
+                )]),
+                database_owner: None,
+                default_grants: Vec::new(),
+                comment: Some(comment.to_owned()).filter(|comment| !comment.is_empty()),
+            }));
+        }
+        for object in objects {
+            catalog.insert(object);
+        }
+        // Stored sequences may have missed an OWNER TO of their table.
+        let behind = catalog.objects().filter_map(|object| {
+            let Object::Sequence(sequence) = &**object else {
+                return None;
+            };
+            let owner = &catalog.table(sequence.owned_by?.0)?.owner;
+            (*owner != sequence.owner).then(|| ((**object).clone(), owner.clone()))
+        });
+        for (mut sequence, owner) in behind.collect::<Vec<_>>() {
+            sequence.set_owner(owner);
+            catalog.insert(sequence);
+        }
+        catalog
+    }
+
+    /// What a process knows of a database before it has read the catalogue.
+    pub(crate) fn unread(database: Database) -> Self {
+        Self {
+            database,
+            ..Self::default()
+        }
+    }
+
+    /// Replaces the record of its database.
+    pub(crate) fn set_database(&mut self, database: Database) {
+        self.database = database;
+        for oid in self.schemas.values() {
+            if let Some(Object::Schema(schema)) = self.objects.get_mut(oid).map(Arc::make_mut) {
+                schema.database_owner = self.database.owner_of(*oid);
+            }
+        }
+    }
+
+    /// The sequences that belong to columns of a table.
+    pub(crate) fn sequences_of(&self, table: Oid) -> impl Iterator<Item = &Sequence> {
+        self.objects().filter_map(move |object| match &**object {
+            Object::Sequence(found) if found.owned_by.is_some_and(|(owner, _)| owner == table) => Some(found),
+            _ => None,
+        })
+    }
+
+    /// Whether a schema holds the temporary relations of a session.
+    pub(crate) fn is_temporary_schema(&self, schema: Oid) -> bool {
+        self.schema_name(schema).starts_with("pg_temp_")
+    }
+
+    /// Whether it holds those of another session.
+    pub(crate) fn is_of_other_session(&self, schema: Oid, context: &Context) -> bool {
+        self.is_temporary_schema(schema) && context.temporary_schema != Some(schema)
+    }
+
+    /// Adds an object, or replaces the one with its number.
+    pub fn insert(&mut self, mut object: Object) {
+        self.remove(object.oid());
+        let oid = object.oid();
+        if let Object::Schema(schema) = &mut object {
+            schema.database_owner = self.database.owner_of(oid);
+        }
+        match &object {
+            Object::Schema(schema) => {
+                self.schemas.insert(schema.name.clone(), oid);
+            }
+            Object::Enum(found) => {
+                self.types.insert((found.schema, found.name.clone()), oid);
+            }
+            Object::Table(table) => {
+                for index in &table.indexes {
+                    self.relations
+                        .insert((table.schema, index.name.clone()), index.oid);
+                }
+                self.relations.insert((table.schema, table.name.clone()), oid);
+            }
+            Object::View(View { schema, name, .. }) | Object::Sequence(Sequence { schema, name, .. }) => {
+                self.relations.insert((*schema, name.clone()), oid);
+            }
+        }
+        self.objects.insert(oid, Arc::new(object));
+    }
+
+    /// Removes an object.
+    pub fn remove(&mut self, oid: Oid) -> Option<Arc<Object>> {
+        let removed = self.objects.remove(&oid)?;
+        self.schemas.retain(|_, known| *known != oid);
+        self.types.retain(|_, known| *known != oid);
+        let indexes: Vec<Oid> = match &*removed {
+            Object::Table(table) => table.indexes.iter().map(|index| index.oid).collect(),
+            _ => Vec::new(),
+        };
+        self.relations
+            .retain(|_, known| *known != oid && !indexes.contains(known));
+        Some(removed)
+    }
+
+    /// The object with this number.
+    pub fn object(&self, oid: Oid) -> Option<&Arc<Object>> {
+        self.objects.get(&oid)
+    }
+
+    /// All objects, in the order of their numbers.
+    pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
+        self.objects.values()
+    }
+
+    /// All tables.
+    pub fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.objects.values().filter_map(|object| object.as_table())
+    }
+
+    /// The table with this number.
+    pub fn table(&self, oid: Oid) -> Option<&Table> {
+        self.objects.get(&oid)?.as_table()
+    }
+
+    /// The enum type with this number.
+    pub fn enum_type(&self, oid: Oid) -> Option<&EnumType> {
+        match &**self.objects.get(&oid)? {
+            Object::Enum(found) => Some(found),
+            _ => None,
+        }
+    }
+
+    /// The schema with this name.
+    pub fn schema(&self, name: &str) -> SqlResult<Oid> {
+        let found = self.schemas.get(name).copied();
+        found.ok_or_else(|| {
+            SqlError::new(
+                state::INVALID_SCHEMA_NAME,
+                format!("schema \"{name}\" does not exist"),
+            )
+        })
+    }
+
+    /// The schema that a session means by a name. `pg_temp` is that of its temporary tables.
+    pub fn schema_for(&self, name: &str, context: &Context) -> SqlResult<Oid> {
+        let temporary = context.temporary_schema.filter(|_| name == "pg_temp");
+        match temporary.filter(|oid| self.objects.contains_key(oid)) {
+            Some(oid) => Ok(oid),
+            None => self.schema(name),
+        }
+    }
+
+    /// The name of a schema.
+    pub fn schema_name(&self, oid: Oid) -> &str {
+        match self.objects.get(&oid).map(|object| &**object) {
+            Some(Object::Schema(schema)) => &schema.name,
+            _ => "",
+        }
+    }
+
+    /// The relation with this name in the schema: a table, view, sequence or index.
+    pub fn relation_in(&self, schema: Oid, name: &str) -> Option<Oid> {
+        self.relations.get(&(schema, name.to_owned())).copied()
+    }
+
+    /// The type with this name in the schema.
+    pub fn type_in(&self, schema: Oid, name: &str) -> Option<Oid> {
+        self.types.get(&(schema, name.to_owned())).copied()
+    }
+
+    /// The table of an index, and the index.
+    pub fn index(&self, oid: Oid) -> Option<(&Table, &Index)> {
+        self.tables().find_map(|table| {
+            let index = table.indexes.iter().find(|index| index.oid == oid)?;
+            Some((table, index))
+        })
+    }
+
+    /// The foreign keys of all tables that refer to this one.
+    pub fn references_to(&self, table: Oid) -> impl Iterator<Item = (&Table, &ForeignKey)> {
+        self.tables().flat_map(move |from| {
+            let keys = from.foreign_keys.iter().filter(move |key| key.to == table);
+            keys.map(move |key| (from, key))
+        })
+    }
+}

@@ -1,0 +1,242 @@
+//! The records of databases: their owners, privileges and options.
+
+use serde::{Deserialize, Serialize};
+
+use super::load::touch_at;
+use super::{INFORMATION_SCHEMA, Object, PG_CATALOG, keys};
+use meridian_sql_types::error::state;
+use crate::privileges::{Acl, DATABASE_OWNER, Granted, Privilege, Privileges, Protected};
+use crate::store::{Transaction, read_range};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+/// The name of the database that every cluster has.
+pub(crate) const FIRST: &str = "meridian";
+/// Another name of it, because many programs connect to this one to create theirs.
+pub(crate) const MAINTENANCE: &str = "postgres";
+
+/// A database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Database {
+    /// Its name.
+    pub name: String,
+    /// Its number in keys, which no other database gets. The first one has 0.
+    pub number: u32,
+    /// The user who owns it. `pg_database_owner`: nobody yet.
+    pub owner: String,
+    /// What was granted to others, or revoked from everyone.
+    pub acl: Acl,
+    /// ALLOW_CONNECTIONS
+    pub allows_connections: bool,
+    /// CONNECTION LIMIT
+    pub connection_limit: Option<u32>,
+    /// Whether the record lacks a list. CREATE is then kept with the schema `pg_catalog`.
+    lacks_acl: bool,
+}
+
+impl Default for Database {
+    /// The first database, until something is stored about it.
+    fn default() -> Self {
+        Self {
+            lacks_acl: true,
+            ..Self::new(FIRST, DATABASE_OWNER)
+        }
+    }
+}
+
+/// How it is stored, under its name.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    number: u32,
+    owner: String,
+    #[serde(default)]
+    acl: Option<Acl>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_closed: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    connection_limit: Option<u32>,
+}
+
+impl Database {
+    /// A database with the default options, before it has a number.
+    pub(crate) fn new(name: &str, owner: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            number: 0,
+            owner: owner.to_owned(),
+            acl: Acl::default(),
+            allows_connections: true,
+            connection_limit: None,
+            lacks_acl: false,
+        }
+    }
+
+    /// Decodes the record of a database.
+    pub fn read(key: &[u8], value: &[u8]) -> SqlResult<Self> {
+        let damaged = || SqlError::internal("the record of a database is damaged");
+        let name = keys::database_name(key).ok_or_else(damaged)?;
+        let record: Record = serde_json::from_slice(value).map_err(|_| damaged())?;
+        Ok(Self {
+            name: if record.number == 0 { FIRST } else { name }.to_owned(),
+            number: record.number,
+            owner: record.owner,
+            lacks_acl: record.acl.is_none(),
+            acl: record.acl.unwrap_or_default(),
+            allows_connections: !record.is_closed,
+            connection_limit: record.connection_limit,
+        })
+    }
+
+    async fn put(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        let record = Record {
+            number: self.number,
+            owner: self.owner.clone(),
+            acl: (!self.lacks_acl).then(|| self.acl.clone()),
+            is_closed: !self.allows_connections,
+            connection_limit: self.connection_limit,
+        };
+        let record = serde_json::to_vec(&record).map_err(|error| SqlError::internal(error.to_string()))?;
+        let key = match self.number {
+            0 => keys::first_database(),
+            _ => keys::database(&self.name),
+        };
+        txn.put(key, record.into()).await
+    }
+
+    /// Stores a changed record, and raises the version of the database's catalogue, so that its
+    /// sessions follow. `from`: the number of the transaction's database. Returns that version.
+    pub(crate) async fn store(&self, txn: &dyn Transaction, from: u32) -> SqlResult<u64> {
+        self.put(txn).await?;
+        let key = |key| keys::across(from, self.number, &key);
+        let touched = touch_at(txn, 0, key(keys::catalog_version()), key(keys::next_oid()));
+        Ok(touched.await?.0)
+    }
+
+    /// Gives it to another user, together with what the old owner has and has granted.
+    pub(crate) fn set_owner(&mut self, owner: String) {
+        self.acl = Protected::database(self).given_to(&owner);
+        self.owner = owner;
+    }
+
+    /// Who stands for `pg_database_owner` in a schema. The system's own are for superusers only.
+    pub(super) fn owner_of(&self, schema: Oid) -> Option<String> {
+        (![PG_CATALOG, INFORMATION_SCHEMA].contains(&schema)).then(|| self.owner.clone())
+    }
+
+    /// Completes a record that lacks its list, from the database's schema `pg_catalog`.
+    pub(super) fn adopt_grants(&mut self, schema: &Object) {
+        if !std::mem::take(&mut self.lacks_acl) {
+            return;
+        }
+        let create: Privileges = [Privilege::Create].into_iter().collect();
+        for entry in schema.acl().iter().flat_map(|acl| &acl.0) {
+            if entry.privileges.has(Privilege::Create) {
+                self.acl.grant(Granted {
+                    grantable: entry.grantable.common(create),
+                    ..Granted::new(&entry.to, &entry.by, create)
+                });
+            }
+        }
+    }
+
+    /// The database with all of its privileges. `from`: the number of the transaction's database.
+    pub(crate) async fn completed(mut self, txn: &dyn Transaction, from: u32) -> SqlResult<Self> {
+        if self.lacks_acl {
+            let key = keys::across(from, self.number, &keys::descriptor(PG_CATALOG));
+            if let Some(value) = txn.get(vec![key], false).await?.pop().flatten() {
+                let schema = serde_json::from_slice(&value);
+                self.adopt_grants(&schema.map_err(|error| SqlError::internal(error.to_string()))?);
+            }
+            self.lacks_acl = false;
+        }
+        Ok(self)
+    }
+
+    /// As [`Self::find`], but it also finds the first database.
+    pub(crate) async fn named(
+        txn: &dyn Transaction,
+        name: &str,
+        for_update: bool,
+    ) -> SqlResult<Option<Self>> {
+        if ![FIRST, MAINTENANCE].contains(&name) {
+            return Self::find(txn, name, for_update).await;
+        }
+        let key = keys::first_database();
+        let found = txn.get(vec![key.clone()], for_update).await?.pop().flatten();
+        let found = found.map(|value| Self::read(&key, &value)).transpose()?;
+        Ok(Some(found.unwrap_or_default()))
+    }
+
+    /// The first database and all others, [completed](Self::completed).
+    pub(crate) async fn listed(txn: &dyn Transaction, from: u32) -> SqlResult<Vec<Self>> {
+        let first = Self::named(txn, FIRST, false).await?;
+        let all = first.into_iter().chain(Self::load_all(txn).await?);
+        futures::future::try_join_all(all.map(|database| database.completed(txn, from))).await
+    }
+
+    /// The database with this name. With `for_update`, it stays until the commit, or the commit
+    /// fails.
+    pub async fn find(txn: &dyn Transaction, name: &str, for_update: bool) -> SqlResult<Option<Self>> {
+        let key = keys::database(name);
+        let found = txn.get(vec![key.clone()], for_update).await?.pop().flatten();
+        found.map(|value| Self::read(&key, &value)).transpose()
+    }
+
+    /// All databases besides the first one, by name.
+    pub async fn load_all(txn: &dyn Transaction) -> SqlResult<Vec<Self>> {
+        let all = read_range(txn, keys::databases()).await?;
+        all.iter().map(|(key, value)| Self::read(key, value)).collect()
+    }
+
+    /// Creates a database.
+    pub async fn create(txn: &dyn Transaction, name: &str, owner: &str) -> SqlResult<()> {
+        Self::new(name, owner).add(txn).await
+    }
+
+    /// Creates this database, with the next number.
+    pub(crate) async fn add(mut self, txn: &dyn Transaction) -> SqlResult<()> {
+        if Self::named(txn, &self.name, true).await?.is_some() {
+            return Err(exists(&self.name));
+        }
+        let counter = txn.get(vec![keys::next_database()], true).await?.pop().flatten();
+        let number = match counter {
+            None => 1,
+            Some(bytes) => bytes
+                .as_ref()
+                .try_into()
+                .map(u32::from_be_bytes)
+                .map_err(|_| SqlError::internal("the next number of a database is damaged"))?,
+        };
+        let next = number
+            .checked_add(1)
+            .ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "too many databases were created"))?;
+        self.number = number;
+        txn.put(keys::next_database(), next.to_be_bytes().to_vec().into())
+            .await?;
+        self.put(txn).await
+    }
+
+    /// Removes a database with everything in it.
+    pub async fn remove(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        txn.delete(keys::database(&self.name)).await?;
+        let start = keys::within_database(self.number);
+        let end = keys::prefix_end(&start);
+        match txn.clear(start.into(), end).await? {
+            true => Ok(()),
+            false => Err(SqlError::unsupported("DROP DATABASE in this store")),
+        }
+    }
+}
+
+pub(crate) fn exists(name: &str) -> SqlError {
+    SqlError::new(
+        state::DUPLICATE_DATABASE,
+        format!("database \"{name}\" already exists"),
+    )
+}
+
+pub(crate) fn unknown(name: &str) -> SqlError {
+    SqlError::new(
+        state::INVALID_CATALOG_NAME,
+        format!("database \"{name}\" does not exist"),
+    )
+}

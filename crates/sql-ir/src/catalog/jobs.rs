@@ -1,0 +1,160 @@
+//! Jobs: changes of the catalogue that take longer than one transaction. They build indexes.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, keys};
+use meridian_sql_types::error::state;
+use crate::privileges::owns;
+use crate::store::{Transaction, read_range};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+
+/// The building of an index. Stored as JSON: new fields need a default.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// The number of the index.
+    pub index: Oid,
+    /// The number of its table.
+    pub table: Oid,
+    /// The name of the index.
+    pub name: String,
+    /// How far it is.
+    pub state: JobState,
+    /// Who builds: a random number for each run. 0: nobody yet.
+    #[serde(default)]
+    pub builder: u64,
+    /// The key of the last row whose entry exists. Empty at the beginning.
+    #[serde(default)]
+    pub position: Vec<u8>,
+    /// How many rows were read.
+    #[serde(default)]
+    pub rows_done: u64,
+    /// How many rows the table had at the beginning; 0 until they are counted.
+    #[serde(default)]
+    pub rows_total: u64,
+    /// Whether the index replaces another one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replacement: bool,
+    /// Whether it has validated a constraint instead. Then `index` is only the number of the job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_validation: bool,
+    /// When it began. Only for people: the clocks of processes differ.
+    pub began: i64,
+    /// When it last changed.
+    pub changed: i64,
+}
+
+/// How far a job is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobState {
+    /// Rows are missing.
+    Running,
+    /// The index is complete.
+    Done,
+    /// The index is gone: someone has dropped it, or its statement was cancelled.
+    Dropped,
+    /// The index is gone, because a row does not allow it.
+    Failed {
+        /// The SQLSTATE.
+        code: String,
+        /// The error.
+        message: String,
+        /// Which row.
+        detail: Option<String>,
+    },
+}
+
+impl Job {
+    /// A job that nobody has begun.
+    pub fn new(index: Oid, table: Oid, name: String, now: i64) -> Self {
+        Self {
+            index,
+            table,
+            name,
+            state: JobState::Running,
+            builder: 0,
+            position: Vec::new(),
+            rows_done: 0,
+            rows_total: 0,
+            is_replacement: false,
+            is_validation: false,
+            began: now,
+            changed: now,
+        }
+    }
+
+    /// Whether a user may know of it. It tells the number of rows, and its error shows values.
+    pub(crate) fn is_visible(&self, catalog: &Catalog, context: &Context) -> bool {
+        let (roles, user) = (&context.roles, &context.user);
+        roles.is_superuser(user)
+            || catalog
+                .object(self.table)
+                .is_some_and(|table| owns(roles, user, table))
+    }
+
+    /// Ends it because of an error that will not go away.
+    pub fn fail(&mut self, error: &SqlError) {
+        self.state = JobState::Failed {
+            code: error.code.to_owned(),
+            message: error.message.clone(),
+            detail: error.detail.clone(),
+        };
+    }
+
+    /// What the statement that has begun the job returns. `None`: it is not at its end.
+    pub fn result(&self) -> Option<SqlResult<()>> {
+        match &self.state {
+            JobState::Running => None,
+            JobState::Done => Some(Ok(())),
+            JobState::Dropped => {
+                let what = format!("index \"{}\" was dropped while it was built", self.name);
+                Some(Err(SqlError::new(state::UNDEFINED_OBJECT, what)))
+            }
+            JobState::Failed {
+                code,
+                message,
+                detail,
+            } => {
+                let code = match code.as_str() {
+                    state::UNIQUE_VIOLATION => state::UNIQUE_VIOLATION,
+                    state::PROGRAM_LIMIT_EXCEEDED => state::PROGRAM_LIMIT_EXCEEDED,
+                    _ => state::DATA_EXCEPTION,
+                };
+                let mut error = SqlError::new(code, message.clone());
+                error.detail.clone_from(detail);
+                Some(Err(error))
+            }
+        }
+    }
+
+    /// Reads the job of an index.
+    pub async fn load(txn: &dyn Transaction, index: Oid) -> SqlResult<Option<Self>> {
+        let found = txn.get(vec![keys::job(index)], false).await?;
+        found
+            .into_iter()
+            .flatten()
+            .next()
+            .map(|bytes| Self::read(&bytes))
+            .transpose()
+    }
+
+    /// Reads all jobs.
+    pub async fn load_all(txn: &dyn Transaction) -> SqlResult<Vec<Self>> {
+        let all = read_range(txn, keys::all_jobs()).await?;
+        all.iter().map(|(_, value)| Self::read(value)).collect()
+    }
+
+    /// Stores it.
+    pub async fn store(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        let value = serde_json::to_vec(self).map_err(|error| damaged(&error))?;
+        txn.put(keys::job(self.index), value.into()).await
+    }
+
+    fn read(bytes: &[u8]) -> SqlResult<Self> {
+        serde_json::from_slice(bytes).map_err(|error| damaged(&error))
+    }
+}
+
+fn damaged(error: &serde_json::Error) -> SqlError {
+    SqlError::internal(format!("a job cannot be read or written: {error}"))
+}

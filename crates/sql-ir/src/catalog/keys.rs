@@ -1,0 +1,330 @@
+//! The keys under which the SQL engine stores everything. All begin with [`PREFIX`].
+//!
+//! ```text
+//! PREFIX 'b'                              the next number for a database
+//! PREFIX 'b' 0                            the time of the last removal of a user or role that was applied
+//! PREFIX 'b' 0 0                          the owner and the privileges of the first database
+//! PREFIX 'b' name                         a database that CREATE DATABASE has made
+//! PREFIX 'c'                              the version of the catalogue, and the format
+//! PREFIX 'c' oid                          the descriptor of an object
+//! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
+//! PREFIX 'n'                              the next number for an object
+//! PREFIX 'n' 1                            the next number for rows that are committed before their table
+//! PREFIX 's' oid                          the last value of a sequence
+//! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
+//! PREFIX 's' oid 'r'                      its last restart
+//! PREFIX 'g' storage                      rows to be deleted: those of a dropped or truncated table. With a
+//!                                         time as its value: only then
+//! PREFIX 'i' storage index                entries to be deleted: those of a dropped index
+//! PREFIX 'j' index                        the job that builds an index
+//! PREFIX 'k' storage                      rows that are not to be deleted in spite of such a mark
+//! PREFIX 'l' kind number 'h'              the session that holds an advisory lock
+//! PREFIX 'l' kind number 'u'              until when it holds it, unless that is prolonged
+//! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
+//! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
+//! PREFIX 't' storage                      the version of a table's descriptor: writers check it
+//! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
+//! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
+//! ```
+//! Numbers are four bytes, most significant first.
+
+use bytes::{BufMut, Bytes};
+
+use meridian_sql_types::Oid;
+
+/// The number of an advisory lock. Locks with one number differ from those with two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct AdvisoryLock {
+    /// Whether it was given as two integers.
+    pub has_two_parts: bool,
+    /// The number, or both of them.
+    pub number: i64,
+}
+
+/// No text in UTF-8 contains the first byte.
+pub const PREFIX: &[u8] = &[0xff, b'S'];
+
+fn key(kind: u8, numbers: &[u32]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(48);
+    key.put_slice(PREFIX);
+    key.put_u8(kind);
+    for number in numbers {
+        key.put_u32(*number);
+    }
+    key
+}
+
+/// The ranges between the kinds of keys, which the engine never uses.
+pub fn unused() -> impl Iterator<Item = (Bytes, Bytes)> {
+    const KINDS: &[u8] = b"bcdgijklnst";
+    let starts = [Bytes::from_static(PREFIX)]
+        .into_iter()
+        .chain(KINDS.iter().map(|kind| key(kind + 1, &[]).into()));
+    let ends = KINDS
+        .iter()
+        .map(|kind| key(*kind, &[]).into())
+        .chain([prefix_end(PREFIX)]);
+    starts.zip(ends).filter(|(start, end)| start < end)
+}
+
+/// The next number for a database.
+pub fn next_database() -> Bytes {
+    key(b'b', &[]).into()
+}
+
+/// The time of the last removal of a user or role that was applied to all databases.
+pub fn applied_removal() -> Bytes {
+    // One byte, so it comes before the records of databases.
+    [PREFIX, b"b\0"].concat().into()
+}
+
+/// The record of a database.
+pub fn database(name: &str) -> Bytes {
+    let mut key = key(b'b', &[]);
+    key.put_slice(name.as_bytes());
+    key.into()
+}
+
+/// The record of the first database. It lies before the range of the others.
+pub fn first_database() -> Bytes {
+    database("\0\0")
+}
+
+/// The name in the key of such a record.
+pub fn database_name(key: &[u8]) -> Option<&str> {
+    let name = key.strip_prefix(PREFIX)?.strip_prefix(b"b")?;
+    std::str::from_utf8(name).ok()
+}
+
+/// The range of all such records.
+pub fn databases() -> (Bytes, Bytes) {
+    // No name is empty or begins with the byte 0.
+    (key(b'b', &[0]).into(), key(b'c', &[]).into())
+}
+
+/// The beginning of the keys of a database.
+pub fn within_database(number: u32) -> Vec<u8> {
+    key(b'd', &[number])
+}
+
+/// Whether a key belongs to no single database.
+fn is_shared(key: &[u8]) -> bool {
+    let rest = key.strip_prefix(PREFIX).unwrap_or_default();
+    rest.starts_with(b"b") || rest.starts_with(b"d")
+}
+
+/// Where the store has a key of a database.
+pub fn outer(number: u32, key: &Bytes) -> Bytes {
+    // The number 0 lets other databases name the keys of the first one.
+    if let Some(rest) = key
+        .strip_prefix(PREFIX)
+        .and_then(|rest| rest.strip_prefix(b"d\0\0\0\0"))
+    {
+        return [PREFIX, rest].concat().into();
+    }
+    match key.strip_prefix(PREFIX) {
+        Some(rest) if !is_shared(key) => [&within_database(number), rest].concat().into(),
+        _ => key.clone(),
+    }
+}
+
+/// How the engine of the database `from` names a key of the database `of`.
+pub fn across(from: u32, of: u32, key: &Bytes) -> Bytes {
+    if from == of { key.clone() } else { outer(of, key) }
+}
+
+/// The same as [`outer`] for a range.
+pub fn outer_range(number: u32, start: &Bytes, end: &Bytes) -> (Bytes, Bytes) {
+    if is_shared(start) {
+        return (start.clone(), end.clone());
+    }
+    let end = match end.strip_prefix(PREFIX) {
+        Some(rest) => [&within_database(number), rest].concat().into(),
+        None => prefix_end(&within_database(number)),
+    };
+    (outer(number, start), end)
+}
+
+/// The key as the engine of the database knows it.
+pub fn inner(number: u32, key: &Bytes) -> Bytes {
+    match key.strip_prefix(within_database(number).as_slice()) {
+        Some(rest) => [PREFIX, rest].concat().into(),
+        None => key.clone(),
+    }
+}
+
+/// The version of the catalogue.
+pub fn catalog_version() -> Bytes {
+    // Every transaction reads it, so it is not allocated.
+    const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'c'];
+    Bytes::from_static(KEY)
+}
+
+/// The descriptor of an object.
+pub fn descriptor(oid: Oid) -> Bytes {
+    key(b'c', &[oid.0]).into()
+}
+
+/// The range of all descriptors.
+pub fn descriptors() -> (Bytes, Bytes) {
+    (key(b'c', &[0]).into(), key(b'd', &[]).into())
+}
+
+/// The next number for an object.
+pub fn next_oid() -> Bytes {
+    key(b'n', &[]).into()
+}
+
+/// The next number for rows that are committed before their table.
+pub fn next_ahead() -> Bytes {
+    key(b'n', &[1]).into()
+}
+
+/// The number after the kind of a key.
+fn number(key: &[u8], kind: u8) -> Option<u32> {
+    let rest = key.strip_prefix(PREFIX)?.strip_prefix(&[kind])?;
+    Some(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))
+}
+
+/// The number under which the table stores its rows to which this key belongs.
+pub fn storage(key: &[u8]) -> Option<u32> {
+    number(key, b't')
+}
+
+/// The number whose rows this mark deletes.
+pub fn garbage_storage(key: &[u8]) -> Option<u32> {
+    number(key, b'g')
+}
+
+/// The last value of a sequence.
+pub fn sequence(oid: Oid) -> Bytes {
+    key(b's', &[oid.0]).into()
+}
+
+/// The epoch of a sequence.
+pub fn sequence_epoch(oid: Oid) -> Bytes {
+    [&sequence(oid)[..], b"e"].concat().into()
+}
+
+/// The last restart of a sequence.
+pub fn sequence_restart(oid: Oid) -> Bytes {
+    [&sequence(oid)[..], b"r"].concat().into()
+}
+
+/// A part of an advisory lock: `h`, `u` or `x`.
+pub fn advisory(lock: AdvisoryLock, part: u8) -> Bytes {
+    let mut key = key(b'l', &[]);
+    key.put_u8(lock.has_two_parts.into());
+    key.put_i64(lock.number);
+    key.put_u8(part);
+    key.into()
+}
+
+/// The beginning of the keys under which processes count their sessions.
+pub fn sessions() -> Vec<u8> {
+    [PREFIX, b"l\x02"].concat()
+}
+
+/// Whether the key belongs to an advisory lock.
+pub fn is_advisory(key: &[u8]) -> bool {
+    key.strip_prefix(PREFIX)
+        .is_some_and(|rest| rest.starts_with(b"l"))
+}
+
+/// Marks the rows of a dropped or truncated table for deletion.
+pub fn garbage(storage: u32) -> Bytes {
+    key(b'g', &[storage]).into()
+}
+
+/// Keeps rows that were committed before their table, though there is a mark for their deletion.
+pub fn kept(storage: u32) -> Bytes {
+    key(b'k', &[storage]).into()
+}
+
+/// The range of all such marks.
+pub fn all_garbage() -> (Bytes, Bytes) {
+    (key(b'g', &[]).into(), key(b'h', &[]).into())
+}
+
+/// Marks the entries of a dropped index for deletion.
+pub fn dropped_index(storage: u32, index: u32) -> Bytes {
+    key(b'i', &[storage, index]).into()
+}
+
+/// The range of all such marks.
+pub fn all_dropped_indexes() -> (Bytes, Bytes) {
+    (key(b'i', &[]).into(), key(b'j', &[]).into())
+}
+
+/// The beginning of the entries that such a mark deletes.
+pub fn entries_of_dropped(mark: &[u8]) -> Option<Vec<u8>> {
+    let numbers = mark.strip_prefix(PREFIX)?.strip_prefix(b"i")?;
+    // A shorter one would mean a whole table, or all of them.
+    (numbers.len() == 8).then(|| [PREFIX, b"t", numbers].concat())
+}
+
+/// The job that builds an index.
+pub fn job(index: Oid) -> Bytes {
+    key(b'j', &[index.0]).into()
+}
+
+/// The range of all jobs.
+pub fn all_jobs() -> (Bytes, Bytes) {
+    (key(b'j', &[]).into(), key(b'k', &[]).into())
+}
+
+/// The version of a table's descriptor.
+pub fn table_version(storage: u32) -> Bytes {
+    key(b't', &[storage]).into()
+}
+
+/// The beginning of all entries of an index.
+pub fn index(storage: u32, index: u32) -> Vec<u8> {
+    key(b't', &[storage, index])
+}
+
+/// The range of all entries of an index.
+pub fn entries(storage: u32, index: u32) -> (Bytes, Bytes) {
+    let start = self::index(storage, index);
+    let end = prefix_end(&start);
+    (start.into(), end)
+}
+
+/// A key that holders of a weak lock on the table delete. No index has the number 0.
+pub fn lock_marker(storage: u32, marker: u64) -> Bytes {
+    let mut key = index(storage, 0);
+    key.put_u64(marker);
+    key.into()
+}
+
+/// The range of all such keys.
+pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
+    entries(storage, 0)
+}
+
+/// The ranges of everything but the content of tables and of other databases.
+pub fn without_rows() -> [(Bytes, Bytes); 3] {
+    [b"bc", b"cd", b"et"].map(|[start, end]| (key(*start, &[]).into(), key(*end, &[]).into()))
+}
+
+/// The range of everything that a table stores.
+pub fn table(storage: u32) -> (Bytes, Bytes) {
+    (
+        key(b't', &[storage]).into(),
+        key(b't', &[storage.saturating_add(1)]).into(),
+    )
+}
+
+/// The end of the range of keys that begin with this prefix.
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.last_mut() {
+        if *last < u8::MAX {
+            *last += 1;
+            return end.into();
+        }
+        end.pop();
+    }
+    // All keys of the engine begin with PREFIX, whose successor exists.
+    Bytes::new()
+}

@@ -1,0 +1,151 @@
+//! Reads the catalogue, and stores changes of it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, keys};
+use meridian_sql_types::error::state;
+use crate::store::{Scan, Transaction, read_range};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+/// The format of everything that the engine stores: descriptors, keys and rows. It stands behind
+/// the version of the catalogue. Code for older formats must stay.
+const FORMAT: u32 = 1;
+
+/// The catalogue as a process last read it.
+pub type Loaded = Arc<Catalog>;
+
+/// Whether `known` is the catalogue with this record of its version.
+pub fn is_current(known: &Catalog, record: Option<&Bytes>) -> bool {
+    record.is_some_and(|record| catalog_version(record) == Ok(known.version))
+}
+
+/// The catalogue in the transaction's snapshot. Reads only its version if `known` is still the
+/// current one.
+pub async fn load(txn: &dyn Transaction, known: &Loaded) -> SqlResult<Loaded> {
+    let found = txn.get(vec![keys::catalog_version()], false).await?;
+    let version = match found.into_iter().next().flatten() {
+        None => 0,
+        Some(bytes) => catalog_version(&bytes)?,
+    };
+    if version == known.version && (version > 0 || known.objects().next().is_some()) {
+        return Ok(known.clone());
+    }
+    let database = Database::named(txn, &known.database.name, false);
+    let (all, database) = futures::future::try_join(read_range(txn, keys::descriptors()), database).await?;
+    let read = |value: &Bytes| serde_json::from_slice(value).map_err(|error| damaged(&error.to_string()));
+    let objects: Vec<Object> = all
+        .iter()
+        .map(|(_, value)| read(value))
+        .collect::<SqlResult<_>>()?;
+    let mut catalog = Catalog::new(version, objects);
+    // The sessions of a dropped database may still be open.
+    let database = database.filter(|found| found.number == known.database.number);
+    let mut database = database.unwrap_or_else(|| known.database.clone());
+    if let Some(schema) = catalog.object(PG_CATALOG) {
+        database.adopt_grants(schema);
+    }
+    catalog.set_database(database);
+    Ok(Arc::new(catalog))
+}
+
+/// Stores an object, or deletes its record if `object` is `None`. The caller calls [`touch`] once
+/// per statement.
+pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> SqlResult<()> {
+    match object {
+        Some(object) => {
+            let value = serde_json::to_vec(object).map_err(|error| damaged(&error.to_string()))?;
+            txn.put(keys::descriptor(oid), value.into()).await?;
+            if let Object::Table(table) = object {
+                // Every transaction that writes the table checks this key at its commit.
+                txn.put(keys::table_version(table.storage), Bytes::new()).await?;
+            }
+            Ok(())
+        }
+        None => txn.delete(keys::descriptor(oid)).await,
+    }
+}
+
+/// Raises the version of the catalogue, and returns the new one and `count` numbers for new
+/// objects.
+pub async fn touch(txn: &dyn Transaction, count: u32) -> SqlResult<(u64, Oid)> {
+    touch_at(txn, count, keys::catalog_version(), keys::next_oid()).await
+}
+
+/// The same for the catalogue with these two keys, which may be that of another database.
+pub(crate) async fn touch_at(
+    txn: &dyn Transaction,
+    count: u32,
+    version_key: Bytes,
+    next_key: Bytes,
+) -> SqlResult<(u64, Oid)> {
+    let found = txn.get(vec![version_key.clone(), next_key.clone()], true).await?;
+    // Both are written together, so they exist together.
+    let mut found = found.into_iter().flatten();
+    let version = found.next().map(|bytes| catalog_version(&bytes)).transpose()?;
+    if version.is_none() {
+        check_unused(txn).await?;
+    }
+    let version = version.unwrap_or(0) + 1;
+    let next = found
+        .next()
+        .map(|bytes| number(&bytes))
+        .transpose()?
+        .unwrap_or(FIRST_OID.into());
+    let after = next + u64::from(count);
+    let first = u32::try_from(next).ok().filter(|_| u32::try_from(after).is_ok());
+    let first =
+        first.ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "too many objects were created"))?;
+    let record = [&version.to_be_bytes()[..], &FORMAT.to_be_bytes()].concat();
+    txn.put(version_key, record.into()).await?;
+    txn.put(next_key, after.to_be_bytes().to_vec().into()).await?;
+    Ok((version, Oid(first)))
+}
+
+/// Refuses to begin in a cluster whose programs have used the prefix for keys of their own.
+async fn check_unused(txn: &dyn Transaction) -> SqlResult<()> {
+    for (start, end) in keys::unused() {
+        let scan = Scan {
+            start,
+            end,
+            limit: 1,
+            for_update: true,
+            ..Scan::default()
+        };
+        if let Some((key, _)) = txn.scan(scan).await?.next().await?.first() {
+            let what = format!(
+                "SQL keeps its tables under keys that begin with \\xffS, and this cluster has others there, such as {}",
+                key.escape_ascii()
+            );
+            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                .hint("Copy them to another prefix with the program that uses them, and delete them here."));
+        }
+    }
+    Ok(())
+}
+
+/// The version of the catalogue, if this program can read its format.
+fn catalog_version(bytes: &[u8]) -> SqlResult<u64> {
+    let wrong = || damaged("its version has the wrong length");
+    let (version, format) = bytes.split_at_checked(8).ok_or_else(wrong)?;
+    let format = u32::from_be_bytes(format.try_into().map_err(|_| wrong())?);
+    if format != FORMAT {
+        let what =
+            format!("the tables of this cluster have format {format}, and this program knows {FORMAT}");
+        return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+            .hint("Use the version of Meridian that has written them, or a later one."));
+    }
+    number(version)
+}
+
+fn number(bytes: &[u8]) -> SqlResult<u64> {
+    let bytes = bytes
+        .try_into()
+        .map_err(|_| damaged("a number has the wrong length"))?;
+    Ok(u64::from_be_bytes(bytes))
+}
+
+fn damaged(what: &str) -> SqlError {
+    SqlError::internal(format!("the catalogue cannot be read or written: {what}"))
+}

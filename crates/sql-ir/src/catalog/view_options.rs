@@ -1,0 +1,71 @@
+//! The options of views.
+
+use super::View;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+const BARRIER: &str = "security_barrier";
+const INVOKER: &str = "security_invoker";
+const CHECK_OPTION: &str = "check_option";
+
+impl View {
+    /// Whether this is the name of an option that only views have.
+    pub(crate) fn is_option(name: &str) -> bool {
+        [BARRIER, INVOKER, CHECK_OPTION].contains(&name)
+    }
+
+    /// Gives an option a value, in lower case.
+    pub(crate) fn set_option(&mut self, name: String, value: String) -> SqlResult<()> {
+        let wrong = match name.as_str() {
+            BARRIER | INVOKER if boolean(&value).is_none() => {
+                format!("invalid value for boolean option \"{name}\": {value}")
+            }
+            CHECK_OPTION if !["local", "cascaded"].contains(&value.as_str()) => {
+                format!("invalid value for enum option \"{name}\": {value}")
+            }
+            BARRIER | INVOKER | CHECK_OPTION => {
+                self.reset_option(&name);
+                self.options.push((name, value));
+                return Ok(());
+            }
+            _ => format!("unrecognized parameter \"{name}\""),
+        };
+        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, wrong))
+    }
+
+    pub(crate) fn reset_option(&mut self, name: &str) {
+        self.options.retain(|(known, _)| known != name);
+    }
+
+    fn option(&self, name: &str) -> Option<&str> {
+        let found = self.options.iter().find(|(known, _)| known == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// Whether conditions of queries must not see the rows that it leaves out.
+    pub(crate) fn is_security_barrier(&self) -> bool {
+        self.option(BARRIER).and_then(boolean) == Some(true)
+    }
+
+    /// Whether its query needs the privileges of the session's user instead of its owner's.
+    pub(crate) fn is_security_invoker(&self) -> bool {
+        self.option(INVOKER).and_then(boolean) == Some(true)
+    }
+
+    /// `local` or `cascaded`. No statement writes through a view, so none can violate it.
+    pub(crate) fn check_option(&self) -> Option<&str> {
+        self.option(CHECK_OPTION)
+    }
+}
+
+/// The value of a boolean option, which may be abbreviated.
+fn boolean(text: &str) -> Option<bool> {
+    let begins = |word: &str| !text.is_empty() && word.starts_with(text);
+    match text {
+        "on" | "1" => Some(true),
+        "of" | "off" | "0" => Some(false),
+        _ if begins("true") || begins("yes") => Some(true),
+        _ if begins("false") || begins("no") => Some(false),
+        _ => None,
+    }
+}

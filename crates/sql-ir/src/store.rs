@@ -1,0 +1,179 @@
+//! What the engine needs of a store: transactions over ordered keys.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use meridian_sql_types::{SqlError, SqlResult};
+
+/// How a transaction is isolated, and what it reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Begin {
+    /// Check all reads at the commit.
+    pub serializable: bool,
+    /// Refuse writes.
+    pub read_only: bool,
+    /// Measure each step on the way through the cluster.
+    pub is_traced: bool,
+    /// Wait until the snapshot has the commits up to this timestamp of the store.
+    pub min_start: Option<u64>,
+}
+
+/// What became of a transaction. Final: it never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// It is committed since this time: microseconds since 2000-01-01 UTC.
+    Committed(i64),
+    /// It is not committed and never will be.
+    Aborted,
+    /// The store no longer knows.
+    Forgotten,
+}
+
+/// A step of a transaction on its way through the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Hop {
+    /// What it was, for example `commit`.
+    pub name: String,
+    /// The node, and its region.
+    pub place: String,
+    /// 0, or that of the step before it of which it is a part, plus 1.
+    pub depth: usize,
+    /// Whether it ran beside its neighbours, so that their times do not add up.
+    pub is_beside: bool,
+    /// How long it took.
+    pub micros: u64,
+}
+
+/// A range of keys to read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scan {
+    /// The first key.
+    pub start: Bytes,
+    /// The end, which is not included.
+    pub end: Bytes,
+    /// Most rows; 0: all.
+    pub limit: u64,
+    /// Begin at the end.
+    pub reverse: bool,
+    /// Check at the commit that no other transaction has changed the range.
+    pub for_update: bool,
+}
+
+/// A key with its value.
+pub type KeyValue = (Bytes, Bytes);
+
+/// The rows of a scan, page by page.
+pub trait Pages: Send {
+    /// The next page. An empty one is the last.
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>>;
+}
+
+/// Reads all keys of a range.
+pub async fn read_range(txn: &dyn Transaction, (start, end): (Bytes, Bytes)) -> SqlResult<Vec<KeyValue>> {
+    let scan = Scan {
+        start,
+        end,
+        ..Scan::default()
+    };
+    let mut pages = txn.scan(scan).await?;
+    let mut all = Vec::new();
+    loop {
+        let page = pages.next().await?;
+        if page.is_empty() {
+            return Ok(all);
+        }
+        all.extend(page);
+    }
+}
+
+/// A transaction. Writes take effect for its own reads at once. An error of a write may be reported
+/// by a later call.
+pub trait Transaction: Send + Sync {
+    /// The values of keys, in their order. With `for_update`, the commit fails if another
+    /// transaction has written one of them.
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>>;
+    /// Lets the commit fail if another transaction has written the key since the snapshot.
+    fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move { self.get(vec![key], true).await.map(drop) })
+    }
+    /// The same for all keys of a range, also for those that do not exist yet.
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let scan = Scan {
+                start,
+                end,
+                for_update: true,
+                ..Scan::default()
+            };
+            let mut pages = self.scan(scan).await?;
+            while !pages.next().await?.is_empty() {}
+            Ok(())
+        })
+    }
+    /// Begins a scan. It does not see later writes.
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
+    /// Sets a key.
+    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>>;
+    /// Deletes a key.
+    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>>;
+    /// Deletes all keys of a range, however many there are. `false`: not possible.
+    fn clear(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
+        Box::pin(async { Ok(false) })
+    }
+    /// Sets a savepoint. One with the same name hides an earlier one.
+    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>>;
+    /// Undoes the writes since a savepoint, which stays.
+    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>>;
+    /// How many keys a range has. `None`: only a scan can tell.
+    fn count(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// Takes a number for the rows of a table that no other transaction sees. Writes under it are
+    /// not limited: they are committed ahead, and count if the transaction commits. `None`: not
+    /// possible.
+    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// Whether so many more writes, with so many bytes, bring the transaction near its limits.
+    fn may_overflow(&self, _count: usize, _bytes: usize) -> bool {
+        false
+    }
+    /// A text with which [`Store::outcome`] tells what became of the transaction. `None`: not
+    /// possible.
+    fn token(&self) -> Option<String> {
+        None
+    }
+    /// The steps of a traced transaction, complete after its commit.
+    fn hops(&self) -> Vec<Hop> {
+        Vec::new()
+    }
+    /// Commits. The transaction cannot be used afterwards.
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>>;
+    /// Rolls back.
+    fn rollback(&self) -> BoxFuture<'_, ()>;
+}
+
+/// A store.
+pub trait Store: Send + Sync {
+    /// Begins a transaction.
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>>;
+    /// The values of keys in the latest snapshot, without a transaction. `None`: only a transaction
+    /// can read them.
+    fn read(&self, _keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// Lets about a second pass, before the engine looks again for what others do.
+    fn wait(&self) -> BoxFuture<'_, ()> {
+        Box::pin(meridian_sql_executor::pause())
+    }
+    /// Waits for about this long.
+    fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        let _ = millis;
+        Box::pin(meridian_sql_executor::pause())
+    }
+    /// What became of the transaction with this token. If it is not committed, it never will be
+    /// after this call.
+    fn outcome(&self, token: String) -> BoxFuture<'_, SqlResult<Outcome>> {
+        Box::pin(async move { Err(SqlError::unsupported(format!("the outcome of {token}"))) })
+    }
+}

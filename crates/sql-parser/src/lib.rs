@@ -1,0 +1,2 @@
+//! PostgreSQL's grammar.
+#![forbid(unsafe_code)]

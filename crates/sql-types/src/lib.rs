@@ -1,0 +1,17 @@
+//! Values and types of SQL, and what every layer of the engine shares.
+#![forbid(unsafe_code)]
+
+pub mod context;
+pub mod encoding;
+pub mod error;
+pub mod memory;
+pub mod random;
+pub mod roles;
+pub mod stack;
+pub mod types;
+pub mod value;
+
+pub use context::Context;
+pub use error::{SqlError, SqlResult};
+pub use types::{Oid, Type};
+pub use value::Datum;

@@ -1,0 +1,11 @@
+//! Keeps deeply nested statements from overflowing the stack of a thread, which would end the
+//! process.
+
+/// The stack that is left for each level. Without optimisation, 30 levels fill that of a thread.
+const LEVEL_BYTES: usize = 512 << 10;
+
+/// Runs one level of a recursion, on a new stack segment if little is left of this one.
+#[inline]
+pub fn with_stack<T>(level: impl FnOnce() -> T) -> T {
+    stacker::maybe_grow(LEVEL_BYTES, 4 * LEVEL_BYTES, level)
+}

@@ -41,6 +41,18 @@ pub const UNORDERED: &[Operator] = &[
     comparisons!("<>", XID, order, is_ne),
 ];
 
+/// The comparisons of `text_pattern_ops`, which ignore collations.
+pub const BYTEWISE: &[Operator] = &[
+    comparisons!("~<~", TEXT, order, is_lt),
+    comparisons!("~<=~", TEXT, order, is_le),
+    comparisons!("~>~", TEXT, order, is_gt),
+    comparisons!("~>=~", TEXT, order, is_ge),
+    comparisons!("~<~", BPCHAR, padded_order, is_lt),
+    comparisons!("~<=~", BPCHAR, padded_order, is_le),
+    comparisons!("~>~", BPCHAR, padded_order, is_gt),
+    comparisons!("~>=~", BPCHAR, padded_order, is_ge),
+];
+
 /// The comparisons of all types that have an order.
 pub const OPERATORS: &[Operator] = comparisons! {
     BOOL order,

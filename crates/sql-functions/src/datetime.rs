@@ -12,7 +12,6 @@ pub mod arithmetic;
 mod clock;
 mod format;
 mod make;
-mod names;
 mod parts;
 mod scan;
 mod template;
@@ -23,7 +22,7 @@ mod tests;
 
 use super::{Call, Function, Operator, Volatility};
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::datetime::cast;
+use meridian_sql_types::types::datetime::{cast, names};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 const DATE: Oid = Oid::DATE;
@@ -79,12 +78,7 @@ const fn overlaps(args: &'static [Oid]) -> Function {
     immutable("overlaps", args, BOOL, clock::overlaps).with_nulls()
 }
 
-/// The arguments of `make_interval`, all of which may be left out from the end.
-const MAKE_INTERVAL: &[Oid] = &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8];
-
-const fn make_interval(args: &'static [Oid]) -> Function {
-    immutable("make_interval", args, INTERVAL, make::make_interval)
-}
+const TIMESTAMP_FIELDS: &[&str] = &["year", "month", "mday", "hour", "min", "sec", "timezone"];
 
 /// Conversions are functions, too: `date(now())`.
 fn convert(to: Oid, context: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -130,7 +124,7 @@ pub const FUNCTIONS: &[Function] = &[
         TIMESTAMPTZ,
         clock::statement_timestamp,
     ),
-    stable("clock_timestamp", &[], TIMESTAMPTZ, clock::statement_timestamp).volatility(Volatility::Volatile),
+    stable("clock_timestamp", &[], TIMESTAMPTZ, clock::clock_timestamp).volatility(Volatility::Volatile),
     stable("timeofday", &[], TEXT, clock::timeofday).volatility(Volatility::Volatile),
     stable("age", &[TIMESTAMP], INTERVAL, clock::age),
     stable("age", &[TIMESTAMPTZ], INTERVAL, clock::age),
@@ -198,34 +192,24 @@ pub const FUNCTIONS: &[Function] = &[
         TIMESTAMPTZ,
         truncate::date_bin,
     ),
-    immutable("make_date", &[INT4, INT4, INT4], DATE, make::make_date),
-    immutable("make_time", &[INT4, INT4, FLOAT8], TIME, make::make_time),
+    immutable("make_date", &[INT4, INT4, INT4], DATE, make::make_date).named(&["year", "month", "day"], &[]),
+    immutable("make_time", &[INT4, INT4, FLOAT8], TIME, make::make_time).named(&["hour", "min", "sec"], &[]),
     immutable(
         "make_timestamp",
         &[INT4, INT4, INT4, INT4, INT4, FLOAT8],
         TIMESTAMP,
-        make::make_timestamp,
-    ),
+        make::make_timestamp).named(TIMESTAMP_FIELDS, &[]),
     stable(
         "make_timestamptz",
         &[INT4, INT4, INT4, INT4, INT4, FLOAT8],
         TIMESTAMPTZ,
-        make::make_timestamptz,
-    ),
+        make::make_timestamptz).named(TIMESTAMP_FIELDS, &[]),
     stable(
         "make_timestamptz",
         &[INT4, INT4, INT4, INT4, INT4, FLOAT8, TEXT],
         TIMESTAMPTZ,
-        make::make_timestamptz,
-    ),
-    make_interval(&[]),
-    make_interval(MAKE_INTERVAL.split_at(1).0),
-    make_interval(MAKE_INTERVAL.split_at(2).0),
-    make_interval(MAKE_INTERVAL.split_at(3).0),
-    make_interval(MAKE_INTERVAL.split_at(4).0),
-    make_interval(MAKE_INTERVAL.split_at(5).0),
-    make_interval(MAKE_INTERVAL.split_at(6).0),
-    make_interval(MAKE_INTERVAL),
+        make::make_timestamptz).named(TIMESTAMP_FIELDS, &[]),
+immutable("make_interval", &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8], INTERVAL, make::make_interval).named(&["years", "months", "weeks", "days", "hours", "mins", "secs"], &["0"; 7]),
     immutable("justify_days", &[INTERVAL], INTERVAL, make::justify_days),
     immutable("justify_hours", &[INTERVAL], INTERVAL, make::justify_hours),
     immutable("justify_interval", &[INTERVAL], INTERVAL, make::justify_interval),
@@ -253,22 +237,12 @@ pub const FUNCTIONS: &[Function] = &[
     immutable("interval", &[TIME], INTERVAL, to_interval),
 ];
 
-const fn binary(symbol: &'static str, left: Oid, right: Oid, result: Oid, call: Call) -> Operator {
-    Operator {
-        symbol,
-        left: Some(left),
-        right,
-        result,
-        call,
-    }
-}
-
 const fn plus(left: Oid, right: Oid, result: Oid) -> Operator {
-    binary("+", left, right, result, arithmetic::add)
+    Operator::binary("+", left, right, result, arithmetic::add)
 }
 
 const fn minus(left: Oid, right: Oid, result: Oid) -> Operator {
-    binary("-", left, right, result, arithmetic::subtract)
+    Operator::binary("-", left, right, result, arithmetic::subtract)
 }
 
 /// The operators.
@@ -287,8 +261,8 @@ pub const OPERATORS: &[Operator] = &[
     plus(INTERVAL, TIMETZ, TIMETZ),
     plus(TIMESTAMP, INTERVAL, TIMESTAMP),
     plus(INTERVAL, TIMESTAMP, TIMESTAMP),
-    plus(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ),
-    plus(INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ),
+    plus(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ).stable(),
+    plus(INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ).stable(),
     plus(INTERVAL, INTERVAL, INTERVAL),
     minus(DATE, INT4, DATE),
     minus(DATE, DATE, INT4),
@@ -299,16 +273,10 @@ pub const OPERATORS: &[Operator] = &[
     minus(TIMESTAMP, TIMESTAMP, INTERVAL),
     minus(TIMESTAMP, INTERVAL, TIMESTAMP),
     minus(TIMESTAMPTZ, TIMESTAMPTZ, INTERVAL),
-    minus(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ),
+    minus(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ).stable(),
     minus(INTERVAL, INTERVAL, INTERVAL),
-    Operator {
-        symbol: "-",
-        left: None,
-        right: INTERVAL,
-        result: INTERVAL,
-        call: arithmetic::subtract,
-    },
-    binary("*", INTERVAL, FLOAT8, INTERVAL, arithmetic::multiply),
-    binary("*", FLOAT8, INTERVAL, INTERVAL, arithmetic::multiply),
-    binary("/", INTERVAL, FLOAT8, INTERVAL, arithmetic::divide),
+Operator::prefix("-", INTERVAL, INTERVAL, arithmetic::subtract),
+    Operator::binary("*", INTERVAL, FLOAT8, INTERVAL, arithmetic::multiply),
+    Operator::binary("*", FLOAT8, INTERVAL, INTERVAL, arithmetic::multiply),
+    Operator::binary("/", INTERVAL, FLOAT8, INTERVAL, arithmetic::divide),
 ];

@@ -25,11 +25,11 @@ fn timed(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
         .statement_time
         .saturating_mul(10)
         .saturating_add(TICKS_UNTIL_2000);
-    let mut node: [u8; 6] = rand::random();
+    let mut node: [u8; 6] = context.random.bytes();
     // Marks it as no address of a card.
     node[0] |= 1;
     let ticks = u64::try_from(ticks).unwrap_or_default();
-    uuid(Builder::from_gregorian_timestamp(ticks, rand::random(), &node).into_uuid())
+    uuid(Builder::from_gregorian_timestamp(ticks, u16::from_be_bytes(context.random.bytes()), &node).into_uuid())
 }
 
 /// The first 16 bytes of the digest of a namespace and a name.
@@ -107,13 +107,13 @@ fn hmac(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Bytea(digest.into()))
 }
 
-fn random_bytes(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn random_bytes(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let count = args.first().and_then(Datum::as_int).unwrap_or_default();
     if !(1..=MAX_RANDOM_BYTES).contains(&count) {
         let what = "Length not in range";
         return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
     }
-    let bytes: Vec<u8> = (0..count).map(|_| rand::random()).collect();
+    let bytes: Vec<u8> = (0..count).flat_map(|_| context.random.bytes::<1>()).collect();
     Ok(Datum::Bytea(bytes.into()))
 }
 
@@ -129,8 +129,8 @@ const fn constant(name: &'static str, call: super::Call) -> Function {
 pub const FUNCTIONS: &[Function] = &[
     random("uuid_generate_v1", timed),
     random("uuid_generate_v1mc", timed),
-    random("uuid_generate_v4", |_, _| {
-        uuid(Builder::from_random_bytes(rand::random()).into_uuid())
+    random("uuid_generate_v4", |context, _| {
+        uuid(Builder::from_random_bytes(context.random.bytes()).into_uuid())
     }),
     Function::new("uuid_generate_v3", &[UUID, Oid::TEXT], UUID, |_, args| {
         uuid(Builder::from_md5_bytes(named::<Md5>(args)?).into_uuid())

@@ -60,6 +60,21 @@ const fn stable(name: &'static str, args: &'static [Oid], result: Oid, call: Cal
     Function::new(name, args, result, call).volatility(Volatility::Stable)
 }
 
+const SET_NAMES: &[&str] = &["jsonb_in", "path", "replacement", "create_if_missing", "null_value_treatment"];
+const PATH_ARGS: &[Oid] = &[JSONB, TEXT, JSONB, BOOL];
+const PATH_NAMES: &[&str] = &["target", "path", "vars", "silent"];
+const PATH_DEFAULTS: &[&str] = &["{}", "false"];
+
+const fn with_path(name: &'static str, result: Oid, call: Call) -> Function {
+    Function::new(name, PATH_ARGS, result, call).named(PATH_NAMES, PATH_DEFAULTS)
+}
+
+/// `value[a][b]`, with the subscripts as texts.
+pub static SUBSCRIPT: Function = Function::new("jsonb_subscript", &[JSONB, TEXT], JSONB, lookup::path).variadic();
+
+/// `SET value[a][b] = new`. Takes the value, the new part, and the subscripts as texts or integers.
+pub static ASSIGN: Function = Function::new("jsonb_assign", &[JSONB, JSONB, Oid::ANY], JSONB, change::assign).variadic().with_nulls();
+
 /// Functions that return one value.
 pub const FUNCTIONS: &[Function] = &[
     Function::new("json_typeof", &[JSON], TEXT, plain::type_name),
@@ -82,72 +97,13 @@ pub const FUNCTIONS: &[Function] = &[
         JSONB,
         build::jsonb_object_of_texts,
     ),
-    Function::new("jsonb_set", &[JSONB, TEXTS, JSONB], JSONB, change::set),
-    Function::new("jsonb_set", &[JSONB, TEXTS, JSONB, BOOL], JSONB, change::set),
-    Function::new("jsonb_set_lax", &[JSONB, TEXTS, JSONB], JSONB, change::set_lax).with_nulls(),
-    Function::new(
-        "jsonb_set_lax",
-        &[JSONB, TEXTS, JSONB, BOOL],
-        JSONB,
-        change::set_lax,
-    )
-    .with_nulls(),
-    Function::new(
-        "jsonb_set_lax",
-        &[JSONB, TEXTS, JSONB, BOOL, TEXT],
-        JSONB,
-        change::set_lax,
-    )
-    .with_nulls(),
-    Function::new("jsonb_insert", &[JSONB, TEXTS, JSONB], JSONB, change::insert),
-    Function::new(
-        "jsonb_insert",
-        &[JSONB, TEXTS, JSONB, BOOL],
-        JSONB,
-        change::insert,
-    ),
-    Function::new("jsonb_path_exists", &[JSONB, TEXT], BOOL, path::exists),
-    Function::new("jsonb_path_exists", &[JSONB, TEXT, JSONB], BOOL, path::exists),
-    Function::new(
-        "jsonb_path_exists",
-        &[JSONB, TEXT, JSONB, BOOL],
-        BOOL,
-        path::exists,
-    ),
-    Function::new("jsonb_path_match", &[JSONB, TEXT], BOOL, path::matches),
-    Function::new("jsonb_path_match", &[JSONB, TEXT, JSONB], BOOL, path::matches),
-    Function::new(
-        "jsonb_path_match",
-        &[JSONB, TEXT, JSONB, BOOL],
-        BOOL,
-        path::matches,
-    ),
-    Function::new("jsonb_path_query_array", &[JSONB, TEXT], JSONB, path::query_array),
-    Function::new(
-        "jsonb_path_query_array",
-        &[JSONB, TEXT, JSONB],
-        JSONB,
-        path::query_array,
-    ),
-    Function::new(
-        "jsonb_path_query_array",
-        &[JSONB, TEXT, JSONB, BOOL],
-        JSONB,
-        path::query_array,
-    ),
-    Function::new("jsonb_path_query_first", &[JSONB, TEXT], JSONB, path::query_first),
-    Function::new(
-        "jsonb_path_query_first",
-        &[JSONB, TEXT, JSONB],
-        JSONB,
-        path::query_first,
-    ),
-    Function::new(
-        "jsonb_path_query_first",
-        &[JSONB, TEXT, JSONB, BOOL],
-        JSONB,
-        path::query_first,
-    ),
+Function::new("jsonb_set", &[JSONB, TEXTS, JSONB, BOOL], JSONB, change::set).named(SET_NAMES, &["true"]),
+Function::new("jsonb_set_lax", &[JSONB, TEXTS, JSONB, BOOL, TEXT], JSONB, change::set_lax).named(SET_NAMES, &["true", "use_json_null"]).with_nulls(),
+Function::new("jsonb_insert", &[JSONB, TEXTS, JSONB, BOOL], JSONB, change::insert).named(&["jsonb_in", "path", "replacement", "insert_after"], &["false"]),
+with_path("jsonb_path_exists", BOOL, path::exists),
+with_path("jsonb_path_match", BOOL, path::matches),
+with_path("jsonb_path_query_array", JSONB, path::query_array),
+with_path("jsonb_path_query_first", JSONB, path::query_first),
     // The functions behind the operators. Clients whose placeholder is a question mark call them.
     Function::new("json_object_field", &[JSON, TEXT], JSON, plain::field),
     Function::new("json_object_field_text", &[JSON, TEXT], TEXT, plain::field_text),
@@ -205,19 +161,6 @@ pub const FUNCTIONS: &[Function] = &[
     ),
     stable("row_to_json", &[Oid::RECORD], JSON, build::record_to_json),
     stable("row_to_json", &[Oid::RECORD, BOOL], JSON, build::record_to_json),
-    // How the binder passes a whole row: names and values in turn.
-    stable("named_row_to_json", &[Oid::ANY], JSON, |context, args| {
-        let (names, values) = build::pairs_of_row(args);
-        Ok(row_to_json(&names, &values, context))
-    })
-    .variadic()
-    .with_nulls(),
-    stable("named_row_to_jsonb", &[Oid::ANY], JSONB, |context, args| {
-        let (names, values) = build::pairs_of_row(args);
-        row_to_jsonb(&names, &values, context)
-    })
-    .variadic()
-    .with_nulls(),
     stable("json_build_array", &[], JSON, build::build_array),
     stable("json_build_array", &[Oid::ANY], JSON, build::build_array)
         .variadic()
@@ -242,13 +185,7 @@ pub const FUNCTIONS: &[Function] = &[
 ];
 
 const fn operator(left: Oid, symbol: &'static str, right: Oid, result: Oid, call: Call) -> Operator {
-    Operator {
-        symbol,
-        left: Some(left),
-        right,
-        result,
-        call,
-    }
+Operator::binary(symbol, left, right, result, call)
 }
 
 /// Operators.
@@ -282,19 +219,17 @@ pub const OPERATORS: &[Operator] = &[
 /// Functions that return rows.
 #[rustfmt::skip]
 pub const SETS: &[SetFunction] = &[
-    SetFunction { name: "json_object_keys", args: &[JSON], columns: &[("", TEXT)], call: plain::keys },
-    SetFunction { name: "json_each", args: &[JSON], columns: &[("key", TEXT), ("value", JSON)], call: plain::each },
-    SetFunction { name: "json_each_text", args: &[JSON], columns: &[("key", TEXT), ("value", TEXT)], call: plain::each_text },
-    SetFunction { name: "json_array_elements", args: &[JSON], columns: &[("value", JSON)], call: plain::elements },
-    SetFunction { name: "json_array_elements_text", args: &[JSON], columns: &[("value", TEXT)], call: plain::elements_text },
-    SetFunction { name: "jsonb_object_keys", args: &[JSONB], columns: &[("", TEXT)], call: lookup::keys },
-    SetFunction { name: "jsonb_each", args: &[JSONB], columns: &[("key", TEXT), ("value", JSONB)], call: lookup::each },
-    SetFunction { name: "jsonb_each_text", args: &[JSONB], columns: &[("key", TEXT), ("value", TEXT)], call: lookup::each_text },
-    SetFunction { name: "jsonb_array_elements", args: &[JSONB], columns: &[("value", JSONB)], call: lookup::elements },
-    SetFunction { name: "jsonb_array_elements_text", args: &[JSONB], columns: &[("value", TEXT)], call: lookup::elements_text },
-    SetFunction { name: "jsonb_path_query", args: &[JSONB, TEXT], columns: &[("", JSONB)], call: path::query },
-    SetFunction { name: "jsonb_path_query", args: &[JSONB, TEXT, JSONB], columns: &[("", JSONB)], call: path::query },
-    SetFunction { name: "jsonb_path_query", args: &[JSONB, TEXT, JSONB, BOOL], columns: &[("", JSONB)], call: path::query },
+    SetFunction::new("json_object_keys", &[JSON], &[("", TEXT)], plain::keys),
+    SetFunction::new("json_each", &[JSON], &[("key", TEXT), ("value", JSON)], plain::each),
+    SetFunction::new("json_each_text", &[JSON], &[("key", TEXT), ("value", TEXT)], plain::each_text),
+    SetFunction::new("json_array_elements", &[JSON], &[("value", JSON)], plain::elements),
+    SetFunction::new("json_array_elements_text", &[JSON], &[("value", TEXT)], plain::elements_text),
+    SetFunction::new("jsonb_object_keys", &[JSONB], &[("", TEXT)], lookup::keys),
+    SetFunction::new("jsonb_each", &[JSONB], &[("key", TEXT), ("value", JSONB)], lookup::each),
+    SetFunction::new("jsonb_each_text", &[JSONB], &[("key", TEXT), ("value", TEXT)], lookup::each_text),
+    SetFunction::new("jsonb_array_elements", &[JSONB], &[("value", JSONB)], lookup::elements),
+    SetFunction::new("jsonb_array_elements_text", &[JSONB], &[("value", TEXT)], lookup::elements_text),
+    SetFunction::new("jsonb_path_query", PATH_ARGS, &[("", JSONB)], path::query).named(PATH_NAMES, PATH_DEFAULTS),
 ];
 
 /// Aggregates.

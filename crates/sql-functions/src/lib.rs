@@ -11,7 +11,7 @@
 //! | `like` | LIKE and ILIKE |
 //! | `regex`, `regex_search`, `regex_syntax`, `regex_tree`, `similar` | regular expressions and SIMILAR TO |
 //! | `number_pattern`, `number_format`, `number_parse` | `to_char` and `to_number` |
-//! | `strings` | texts |
+//! | `strings`, `unicode`, [`collation`] | texts, their normal forms and sort keys |
 //! | [`quote`] | identifiers and literals as SQL writes them, and `format` |
 //! | `bytes` | bytes, their encodings and digests |
 //! | `arrays`, `array_search`, `array_assign` | arrays |
@@ -30,10 +30,11 @@ mod array_assign;
 mod array_search;
 mod arrays;
 mod bytes;
+pub mod collation;
 mod collect;
 mod compare;
 mod degrees;
-pub(crate) mod extensions;
+pub mod extensions;
 mod ids;
 mod like;
 mod logarithms;
@@ -52,6 +53,7 @@ mod sets;
 mod similar;
 mod statistics;
 mod strings;
+mod unicode;
 
 pub mod datetime;
 pub mod json;
@@ -61,7 +63,7 @@ mod tests;
 
 use std::fmt;
 
-pub(crate) use array_assign::{set_element, set_slice};
+pub use array_assign::{set_element, set_slice};
 
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
@@ -86,6 +88,10 @@ pub struct Function {
     pub name: &'static str,
     /// The types of its arguments.
     pub args: &'static [Oid],
+    /// The names of its arguments, for named notation; empty if they have none.
+    pub arg_names: &'static [&'static str],
+    /// The defaults of its last arguments, as input texts.
+    pub defaults: &'static [&'static str],
     /// Whether the last argument may be repeated.
     pub is_variadic: bool,
     /// The type of its result.
@@ -110,7 +116,7 @@ impl Function {
         Self {
             name,
             args,
-            is_variadic: false,
+arg_names: &[], defaults: &[], is_variadic: false,
             result,
             is_strict: true,
             volatility: Volatility::Immutable,
@@ -132,6 +138,15 @@ impl Function {
         self
     }
 
+    /// The same with names for its arguments, and defaults for the last ones. Overloads can share a
+    /// list of names: surplus ones are left out.
+    #[must_use]
+    pub const fn named(mut self, names: &'static [&'static str], defaults: &'static [&'static str]) -> Self {
+        self.arg_names = names.split_at(self.args.len()).0;
+        self.defaults = defaults;
+        self
+    }
+
     /// The same with this volatility.
     #[must_use]
     pub const fn volatility(mut self, volatility: Volatility) -> Self {
@@ -140,7 +155,7 @@ impl Function {
     }
 }
 
-/// An operator. All are strict and immutable.
+/// An operator. All are strict.
 #[derive(Clone, Copy)]
 pub struct Operator {
     /// Its symbol.
@@ -151,6 +166,8 @@ pub struct Operator {
     pub right: Oid,
     /// The type of its result.
     pub result: Oid,
+    /// Its volatility.
+    pub volatility: Volatility,
     /// Computes the result.
     pub call: Call,
 }
@@ -167,10 +184,17 @@ impl Operator {
         Self {
             symbol,
             left: Some(left),
-            right,
+            right, volatility: Volatility::Immutable,
             result,
             call,
         }
+    }
+
+    /// The same, but its result depends on settings.
+    #[must_use]
+    pub const fn stable(mut self) -> Self {
+        self.volatility = Volatility::Stable;
+        self
     }
 
     /// An operator before a value.
@@ -178,7 +202,7 @@ impl Operator {
         Self {
             symbol,
             left: None,
-            right,
+            right, volatility: Volatility::Immutable,
             result,
             call,
         }
@@ -197,8 +221,34 @@ pub struct SetFunction {
     pub args: &'static [Oid],
     /// Its columns. A single column without a name is called like the function.
     pub columns: &'static [(&'static str, Oid)],
-    /// Produces the rows. Called without NULLs: with one, there are no rows.
+    /// The names of its arguments, for named notation; empty if they have none.
+    pub arg_names: &'static [&'static str],
+    /// The defaults of its last arguments, as input texts.
+    pub defaults: &'static [&'static str],
+    /// Whether it returns no rows if an argument is NULL, without being called.
+    pub is_strict: bool,
+    /// Produces the rows.
     pub call: fn(&Context, &[Datum]) -> SqlResult<Rows>,
+}
+
+impl SetFunction {
+    /// A strict function.
+    pub const fn new(name: &'static str, args: &'static [Oid], columns: &'static [(&'static str, Oid)], call: fn(&Context, &[Datum]) -> SqlResult<Rows>) -> Self {
+        Self { name, args, columns, arg_names: &[], defaults: &[], is_strict: true, call }
+    }
+
+    /// The same, but called with NULLs, too.
+    #[must_use]
+    pub const fn with_nulls(mut self) -> Self {
+        self.is_strict = false;
+        self
+    }
+
+    /// The same with names for its arguments, and defaults for the last ones.
+    #[must_use]
+    pub const fn named(self, arg_names: &'static [&'static str], defaults: &'static [&'static str]) -> Self {
+        Self { arg_names, defaults, ..self }
+    }
 }
 
 /// Collects the values of a group.
@@ -242,6 +292,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         number_parse::FUNCTIONS,
         regex::FUNCTIONS,
         similar::FUNCTIONS,
+        unicode::FUNCTIONS,
         ids::FUNCTIONS,
         extensions::FUNCTIONS,
         network::FUNCTIONS,
@@ -256,7 +307,7 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
     let tables = [
         math::OPERATORS,
         compare::OPERATORS,
-        compare::UNORDERED,
+        compare::UNORDERED, compare::BYTEWISE,
         like::OPERATORS,
         regex::OPERATORS,
         strings::OPERATORS,

@@ -92,6 +92,16 @@ macro_rules! integer_function {
     };
 }
 
+fn set_seed(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let seed = float(args, 0)?;
+    if !(-1.0..=1.0).contains(&seed) {
+        let what = format!("setseed parameter {seed} is out of allowed range [-1,1]");
+        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+    }
+    context.random.set_seed(seed);
+    Ok(Datum::text(""))
+}
+
 fn exp(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = float(args, 0)?;
     check_float(value.exp(), value.is_infinite(), value.is_infinite()).map(Datum::Float8)
@@ -393,8 +403,9 @@ const FLOAT_FUNCTIONS: &[Function] = &[
     Function::new("pi", &[], Oid::FLOAT8, |_, _| {
         Ok(Datum::Float8(std::f64::consts::PI))
     }),
-    Function::new("random", &[], Oid::FLOAT8, |_, _| {
-        Ok(Datum::Float8(rand::random()))
+    Function::new("setseed", &[Oid::FLOAT8], Oid::VOID, set_seed).volatility(Volatility::Volatile),
+Function::new("random", &[], Oid::FLOAT8, |context, _| {
+        Ok(Datum::Float8(context.random.fraction()))
     })
     .volatility(Volatility::Volatile),
     Function::new(

@@ -1,5 +1,7 @@
 //! Functions and operators of inet and cidr.
 
+use std::net::IpAddr;
+
 use super::args::{inet, int, int4};
 use super::{Function, Operator};
 use meridian_sql_types::error::state;
@@ -11,6 +13,29 @@ fn text(value: Inet, has_mask: bool) -> Datum {
     let mut out = String::new();
     write(value, has_mask, &mut out);
     Datum::text(out)
+}
+
+/// A network without the octets or groups that lie right of its mask.
+fn abbreviated(network: Inet) -> String {
+    let bits = usize::from(network.bits);
+    let address = match network.address {
+        IpAddr::V4(address) => address.octets().map(|octet| octet.to_string())[..bits.div_ceil(8).max(1)].join("."),
+        IpAddr::V6(address) => {
+            let groups = &address.segments()[..bits.div_ceil(16).max(2)];
+            if bits > 112 && matches!(groups, [0, 0, 0, 0, 0, 0xffff, ..] | [0, 0, 0, 0, 0, 0, (1..), _]) {
+                let mut out = String::new();
+                write(network, true, &mut out);
+                return if bits > 120 { out } else { out.replace(".0/", "/") };
+            }
+            let written: Vec<_> = groups.iter().map(|group| format!("{group:x}")).collect();
+            let zeros = |start: &usize| groups[*start..].iter().take_while(|group| **group == 0).count();
+            match (0..groups.len()).rev().max_by_key(zeros).filter(|start| zeros(start) > 0) {
+                Some(start) => format!("{}::{}", written[..start].join(":"), written[start + zeros(&start)..].join(":")),
+                None => written.join(":"),
+            }
+        }
+    };
+    format!("{address}/{bits}")
 }
 
 /// An address with this number, and a mask for one host.
@@ -56,7 +81,8 @@ fn shifted(value: Inet, by: i64) -> SqlResult<Datum> {
 /// Functions.
 pub const FUNCTIONS: &[Function] = &[
     Function::new("host", &[Oid::INET], Oid::TEXT, |_, args| {
-        Ok(Datum::text(inet(args, 0)?.address.to_string()))
+        let value = inet(args, 0)?;
+Ok(text(Inet { bits: value.length(), ..value }, false))
     }),
     Function::new("text", &[Oid::INET], Oid::TEXT, |_, args| {
         Ok(text(inet(args, 0)?, true))
@@ -64,6 +90,7 @@ pub const FUNCTIONS: &[Function] = &[
     Function::new("abbrev", &[Oid::INET], Oid::TEXT, |_, args| {
         Ok(text(inet(args, 0)?, false))
     }),
+Function::new("abbrev", &[Oid::CIDR], Oid::TEXT, |_, args| Ok(Datum::text(abbreviated(inet(args, 0)?)))),
     Function::new("family", &[Oid::INET], Oid::INT4, |_, args| {
         Ok(Datum::Int4(if inet(args, 0)?.address.is_ipv4() { 4 } else { 6 }))
     }),

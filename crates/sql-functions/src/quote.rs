@@ -1,45 +1,20 @@
 //! Writes identifiers and literals as they appear in SQL, and `format`.
 
-use super::args::{any, grow, text};
+use super::args::{any, boolean, grow, text};
 use super::strings::write;
 use super::{Function, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Scratch;
+use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-/// The words that an identifier may not be without quotes. Sorted.
-#[rustfmt::skip]
-const RESERVED: &[&str] = &[
-    "all", "analyse", "analyze", "and", "any", "array", "as", "asc", "asymmetric", "authorization",
-    "between", "bigint", "binary", "bit", "boolean", "both", "case", "cast", "char", "character", "check",
-    "coalesce", "collate", "collation", "column", "concurrently", "constraint", "create", "cross",
-    "current_catalog", "current_date", "current_role", "current_schema", "current_time",
-    "current_timestamp", "current_user", "dec", "decimal", "default", "deferrable", "desc", "distinct",
-    "do", "else", "end", "except", "exists", "extract", "false", "fetch", "float", "for", "foreign",
-    "freeze", "from", "full", "grant", "greatest", "group", "grouping", "having", "ilike", "in",
-    "initially", "inner", "inout", "int", "integer", "intersect", "interval", "into", "is", "isnull",
-    "join", "lateral", "leading", "least", "left", "like", "limit", "localtime", "localtimestamp",
-    "national", "natural", "nchar", "none", "normalize", "not", "notnull", "null", "nullif", "numeric",
-    "offset", "on", "only", "or", "order", "out", "outer", "overlaps", "overlay", "placing", "position",
-    "precision", "primary", "real", "references", "returning", "right", "row", "select", "session_user",
-    "setof", "similar", "smallint", "some", "substring", "symmetric", "table", "tablesample", "then",
-    "time", "timestamp", "to", "trailing", "treat", "trim", "true", "union", "unique", "user", "using",
-    "values", "varchar", "variadic", "verbose", "when", "where", "window", "with", "xmlattributes",
-    "xmlconcat", "xmlelement", "xmlexists", "xmlforest", "xmlnamespaces", "xmlparse", "xmlpi", "xmlroot",
-    "xmlserialize", "xmltable",
-];
+pub use meridian_sql_types::keywords::quote_identifier as identifier;
 
-/// An identifier, with quotes only if it needs them.
-pub fn identifier(name: &str) -> String {
-    let is_plain = name.starts_with(|first: char| first.is_ascii_lowercase() || first == '_')
-        && name
-            .bytes()
-            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
-        && RESERVED.binary_search(&name).is_err();
-    if is_plain {
-        name.to_owned()
-    } else {
-        format!("\"{}\"", name.replace('"', "\"\""))
+/// An identifier under the session's `quote_all_identifiers`.
+pub fn identifier_in(name: &str, context: &Context) -> String {
+    match context.settings.is_on("quote_all_identifiers") {
+        true => format!("\"{}\"", name.replace('"', "\"\"")),
+        false => identifier(name),
     }
 }
 
@@ -63,6 +38,42 @@ fn quote_nullable(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+}
+
+/// The identifier at the start of a text, and the rest.
+fn first_identifier(text: &str) -> Option<(String, &str)> {
+    let Some(mut rest) = text.strip_prefix('"') else {
+        let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
+        let end = text.find(|c: char| !(is_letter(c) || c.is_ascii_digit() || c == '$'));
+        let (name, rest) = text.split_at(end.unwrap_or(text.len()));
+        return name.starts_with(is_letter).then(|| (name.to_ascii_lowercase(), rest));
+    };
+    let mut name = String::new();
+    loop {
+        let (part, after) = rest.split_once('"')?;
+        name += part;
+        match after.strip_prefix('"') {
+            Some(after) => rest = after,
+            None => return (!name.is_empty()).then_some((name, after)),
+        }
+        name.push('"');
+    }
+}
+
+fn parse_ident(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let whole = text(args, 0)?;
+    let malformed = || invalid(format!("string is not a valid identifier: \"{whole}\""));
+    let (mut names, mut rest, mut scratch) = (Vec::new(), whole, context.memory.scratch());
+    loop {
+        let (name, after) = first_identifier(rest.trim_ascii()).ok_or_else(malformed)?;
+        names.push(Datum::text(name));
+        grow(&mut scratch, size_of_val(names.as_slice()))?;
+        match after.trim_ascii().strip_prefix('.') {
+            Some(after) => rest = after,
+            None if !after.is_empty() && boolean(args, 1)? => return Err(malformed()),
+            None => return Ok(Datum::Array(Array::new(Oid::TEXT, names).into())),
+        }
+    }
 }
 
 /// A place in the format where a value is inserted: `%[position$][-][width]type`.
@@ -253,7 +264,7 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                     "null values cannot be formatted as an SQL identifier",
                 ));
             }
-            (value, 'I') => identifier(&write(value, context)),
+            (value, 'I') => identifier_in(&write(value, context), context),
             (value, 'L') => literal(&write(value, context)),
             (value, _) => write(value, context),
         };
@@ -265,8 +276,9 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// Functions that quote, and `format`.
 pub const FUNCTIONS: &[Function] = &[
-    Function::new("quote_ident", &[Oid::TEXT], Oid::TEXT, |_, args| {
-        Ok(Datum::text(identifier(text(args, 0)?)))
+Function::new("parse_ident", &[Oid::TEXT, Oid::BOOL], Oid(1009), parse_ident).named(&["str", "strict"], &["true"]),
+    Function::new("quote_ident", &[Oid::TEXT], Oid::TEXT, |context, args| {
+Ok(Datum::text(identifier_in(text(args, 0)?, context)))
     }),
     Function::new("quote_literal", &[Oid::TEXT], Oid::TEXT, quote_nullable),
     Function::new("quote_literal", &[Oid::ANYELEMENT], Oid::TEXT, quote_nullable)

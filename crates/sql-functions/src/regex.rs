@@ -336,8 +336,8 @@ fn split_to_table(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
 macro_rules! sets {
     ($($name:literal $result:ident $call:ident,)*) => {
         &[$(
-            SetFunction { name: $name, args: &[T, T], columns: &[("", $result)], call: $call },
-            SetFunction { name: $name, args: &[T, T, T], columns: &[("", $result)], call: $call },
+            SetFunction::new($name, &[T, T], &[("", $result)], $call),
+            SetFunction::new($name, &[T, T, T], &[("", $result)], $call),
         )*]
     };
 }

@@ -129,33 +129,27 @@ fn string_to_table(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     ))
 }
 
+/// Splits each `name=value` of an array.
+fn options(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    let row = |option: Datum| Ok(match option.as_text().and_then(|text| text.split_once('=')) {
+        Some((name, value)) => vec![Datum::text(name), Datum::text(value)],
+        None => vec![option, Datum::Null],
+    });
+    Ok(Box::new(array(args, 0)?.values.clone().into_iter().map(row)))
+}
+
 macro_rules! series {
     ($type:ident, $call:expr) => {
         [
-            SetFunction {
-                name: "generate_series",
-                args: &[Oid::$type, Oid::$type],
-                columns: &[("", Oid::$type)],
-                call: $call,
-            },
-            SetFunction {
-                name: "generate_series",
-                args: &[Oid::$type, Oid::$type, Oid::$type],
-                columns: &[("", Oid::$type)],
-                call: $call,
-            },
+            SetFunction::new("generate_series", &[Oid::$type, Oid::$type], &[("", Oid::$type)], $call),
+            SetFunction::new("generate_series", &[Oid::$type, Oid::$type, Oid::$type], &[("", Oid::$type)], $call),
         ]
     };
 }
 
 macro_rules! time_series {
     ($type:ident) => {
-        SetFunction {
-            name: "generate_series",
-            args: &[Oid::$type, Oid::$type, Oid::INTERVAL],
-            columns: &[("", Oid::$type)],
-            call: |context, args| timestamps(context, args, Oid::$type),
-        }
+        SetFunction::new("generate_series", &[Oid::$type, Oid::$type, Oid::INTERVAL], &[("", Oid::$type)], |context, args| timestamps(context, args, Oid::$type))
     };
 }
 
@@ -169,67 +163,21 @@ pub const SETS: &[&[SetFunction]] = &[
     &[
         time_series!(TIMESTAMP),
         time_series!(TIMESTAMPTZ),
-        SetFunction {
-            name: "unnest",
-            args: &[Oid::ANYARRAY],
-            columns: &[("", Oid::ANYELEMENT)],
-            call: unnest,
-        },
-        SetFunction {
-            name: "_pg_expandarray",
-            args: &[Oid::ANYARRAY],
-            columns: &[("x", Oid::ANYELEMENT), ("n", Oid::INT4)],
-            call: expand,
-        },
-        SetFunction {
-            name: "generate_subscripts",
-            args: &[Oid::ANYARRAY, Oid::INT4],
-            columns: &[("", Oid::INT4)],
-            call: subscripts,
-        },
-        SetFunction {
-            name: "generate_subscripts",
-            args: &[Oid::ANYARRAY, Oid::INT4, Oid::BOOL],
-            columns: &[("", Oid::INT4)],
-            call: subscripts,
-        },
+        SetFunction::new("unnest", &[Oid::ANYARRAY], &[("", Oid::ANYELEMENT)], unnest),
+        SetFunction::new("_pg_expandarray", &[Oid::ANYARRAY], &[("x", Oid::ANYELEMENT), ("n", Oid::INT4)], expand),
+        SetFunction::new("generate_subscripts", &[Oid::ANYARRAY, Oid::INT4], &[("", Oid::INT4)], subscripts),
+        SetFunction::new("generate_subscripts", &[Oid::ANYARRAY, Oid::INT4, Oid::BOOL], &[("", Oid::INT4)], subscripts),
         // No table has partitions.
-        SetFunction {
-            name: "pg_partition_ancestors",
-            args: &[Oid::REGCLASS],
-            columns: &[("relid", Oid::REGCLASS)],
-            call: |_, _| Ok(rows(std::iter::empty())),
-        },
-        // No object has options.
-        SetFunction {
-            name: "pg_options_to_table",
-            args: &[Oid(1009)],
-            columns: &[("option_name", Oid::TEXT), ("option_value", Oid::TEXT)],
-            call: |_, _| Ok(rows(std::iter::empty())),
-        },
-        SetFunction {
-            name: "pg_partition_tree",
-            args: &[Oid::REGCLASS],
-            columns: &[
+        SetFunction::new("pg_partition_ancestors", &[Oid::REGCLASS], &[("relid", Oid::REGCLASS)], |_, _| Ok(rows(std::iter::empty()))),
+        SetFunction::new("pg_options_to_table", &[Oid(1009)], &[("option_name", Oid::TEXT), ("option_value", Oid::TEXT)], options),
+        SetFunction::new("pg_partition_tree", &[Oid::REGCLASS], &[
                 ("relid", Oid::REGCLASS),
                 ("parentrelid", Oid::REGCLASS),
                 ("isleaf", Oid::BOOL),
                 ("level", Oid::INT4),
-            ],
-            call: |_, _| Ok(rows(std::iter::empty())),
-        },
-        SetFunction {
-            name: "string_to_table",
-            args: &[Oid::TEXT, Oid::TEXT],
-            columns: &[("", Oid::TEXT)],
-            call: string_to_table,
-        },
-        SetFunction {
-            name: "string_to_table",
-            args: &[Oid::TEXT, Oid::TEXT, Oid::TEXT],
-            columns: &[("", Oid::TEXT)],
-            call: string_to_table,
-        },
+            ], |_, _| Ok(rows(std::iter::empty()))),
+        SetFunction::new("string_to_table", &[Oid::TEXT, Oid::TEXT], &[("", Oid::TEXT)], string_to_table).with_nulls(),
+        SetFunction::new("string_to_table", &[Oid::TEXT, Oid::TEXT, Oid::TEXT], &[("", Oid::TEXT)], string_to_table).with_nulls(),
     ],
 ];
 

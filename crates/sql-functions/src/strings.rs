@@ -464,8 +464,8 @@ pub const FUNCTIONS: &[Function] = &[
 /// `||` of texts and bytes, and `^@`.
 pub const OPERATORS: &[Operator] = &[
     Operator::binary("||", Oid::TEXT, Oid::TEXT, Oid::TEXT, join),
-    Operator::binary("||", Oid::TEXT, Oid::ANYNONARRAY, Oid::TEXT, join),
-    Operator::binary("||", Oid::ANYNONARRAY, Oid::TEXT, Oid::TEXT, join),
+    Operator::binary("||", Oid::TEXT, Oid::ANYNONARRAY, Oid::TEXT, join).stable(),
+    Operator::binary("||", Oid::ANYNONARRAY, Oid::TEXT, Oid::TEXT, join).stable(),
     Operator::binary("||", Oid::BYTEA, Oid::BYTEA, Oid::BYTEA, |_, args| {
         let (a, b) = (bytea(args, 0)?, bytea(args, 1)?);
         check_bytes(a.len() + b.len())?;

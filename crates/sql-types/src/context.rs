@@ -1,16 +1,33 @@
 //! What functions and conversions may know about the session and the transaction.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::tz::TimeZone;
 
 use crate::memory::Budget;
+use crate::random::Random;
 use crate::roles::{Roles, SharedDirectory};
+use crate::session::SessionObjects;
+pub use crate::settings::SettingRequest;
+use crate::settings::Settings;
+use crate::types::datetime::style::{DateStyle, IntervalStyle};
 
-/// A setting that a function wants to change: its name, its value, and whether only for the
-/// transaction.
-pub type SettingRequest = (String, String, bool);
+/// Tells the time, in microseconds since 2000-01-01 UTC.
+#[derive(Clone, Default)]
+pub struct Clock(Option<Arc<dyn Fn() -> i64 + Send + Sync>>);
+
+impl Clock {
+    /// A clock that runs. The default one stands at the start of the statement.
+    pub fn new(read: Arc<dyn Fn() -> i64 + Send + Sync>) -> Self {
+        Self(Some(read))
+    }
+}
+
+impl std::fmt::Debug for Clock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Clock")
+    }
+}
 
 /// The part of a session that affects values. Time and randomness are given here, so that a run can
 /// be repeated.
@@ -24,6 +41,16 @@ pub struct Context {
     pub transaction_time: i64,
     /// When the statement began. `statement_timestamp()`.
     pub statement_time: i64,
+    /// For `clock_timestamp()`.
+    pub clock: Clock,
+    /// For `random()` and UUIDs.
+    pub random: Random,
+    /// The setting DateStyle.
+    pub date_style: DateStyle,
+    /// The setting IntervalStyle.
+    pub interval_style: IntervalStyle,
+    /// The setting array_nulls.
+    pub array_nulls: bool,
     /// The user of the session.
     pub user: String,
     /// The address from which the user connects.
@@ -41,7 +68,9 @@ pub struct Context {
     /// The schema of the session's temporary tables.
     pub temporary_schema: Option<crate::Oid>,
     /// All settings, for `current_setting()`.
-    pub settings: Arc<BTreeMap<String, String>>,
+    pub settings: Settings,
+    /// The cursors and prepared statements, for `pg_catalog`.
+    pub objects: Arc<SessionObjects>,
     /// What `set_config()` was called with. The session applies it after the statement.
     pub requests: Arc<Mutex<Vec<SettingRequest>>>,
     /// The memory of the process, for large values.
@@ -49,6 +78,11 @@ pub struct Context {
 }
 
 impl Context {
+    /// The present time, which advances during a statement.
+    pub fn clock_time(&self) -> i64 {
+        self.clock.0.as_ref().map_or(self.statement_time, |read| read())
+    }
+
     /// Records that the user lacked a privilege.
     pub fn refused(&self, what: &str) {
         self.directory.0.refused(&self.user, &self.client_address, what);
@@ -73,6 +107,7 @@ impl Default for Context {
             time_zone_name: "UTC".to_owned(),
             transaction_time: 0,
             statement_time: 0,
+clock: Clock::default(), random: Random::default(), date_style: DateStyle::default(), interval_style: IntervalStyle::default(), array_nulls: true,
             user: "meridian".to_owned(),
             client_address: String::new(),
             roles: Arc::default(),
@@ -81,7 +116,7 @@ impl Default for Context {
             bytea_escape: false,
             extra_float_digits: 1,
             temporary_schema: None,
-            settings: Arc::default(),
+            settings: Settings::default(), objects: Arc::default(),
             requests: Arc::default(),
             memory: Arc::default(),
         }

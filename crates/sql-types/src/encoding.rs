@@ -6,7 +6,7 @@
 pub mod key;
 pub mod row;
 #[cfg(test)]
-pub(crate) mod samples;
+pub mod samples;
 
 use crate::SqlError;
 

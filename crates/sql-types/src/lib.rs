@@ -1,12 +1,17 @@
 //! Values and types of SQL, and what every layer of the engine shares.
 #![forbid(unsafe_code)]
 
+pub mod collation;
 pub mod context;
 pub mod encoding;
 pub mod error;
+pub mod keywords;
 pub mod memory;
+pub mod missing;
 pub mod random;
 pub mod roles;
+pub mod session;
+pub mod settings;
 pub mod stack;
 pub mod types;
 pub mod value;

@@ -12,7 +12,7 @@
 //! travel in batches of limited size, which their producer counts. Memory is counted before it is
 //! allocated where a small input can lead to a large result, and otherwise right afterwards.
 
-pub(crate) mod size;
+pub mod size;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -90,11 +90,11 @@ impl Budget {
     }
 
     /// Fails if only the part for small statements is left.
-    pub(crate) fn check_room(&self) -> SqlResult<()> {
+    pub fn check_room(&self) -> SqlResult<()> {
         self.take(0, usize::MAX)
     }
 
-    pub(crate) fn scratch(&self) -> Scratch<'_> {
+    pub fn scratch(&self) -> Scratch<'_> {
         Scratch {
             budget: self,
             bytes: 0,
@@ -150,7 +150,7 @@ impl Memory {
         }
     }
 
-    pub(crate) fn hold(&self) -> Held {
+    pub fn hold(&self) -> Held {
         Held {
             account: self.account.clone(),
             bytes: 0,
@@ -160,7 +160,7 @@ impl Memory {
     }
 
     /// Keeps the memory of a WITH query until the query runs again, or the statement ends.
-    pub(crate) fn keep_cte(&self, id: usize, held: Held) {
+    pub fn keep_cte(&self, id: usize, held: Held) {
         self.ctes
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -181,26 +181,26 @@ pub struct Held {
 }
 
 impl Held {
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(crate) fn add(&mut self, bytes: usize) -> SqlResult<()> {
+    pub fn add(&mut self, bytes: usize) -> SqlResult<()> {
         self.set(self.bytes.saturating_add(bytes))
     }
 
-    pub(crate) fn release(&mut self, bytes: usize) {
+    pub fn release(&mut self, bytes: usize) {
         self.shrink(self.bytes.saturating_sub(bytes));
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.shared.clear();
         self.shrink(0);
     }
 
     /// Counts this many bytes instead. If that fails, nothing changes.
     #[inline]
-    pub(crate) fn set(&mut self, bytes: usize) -> SqlResult<()> {
+    pub fn set(&mut self, bytes: usize) -> SqlResult<()> {
         if bytes < self.bytes {
             self.shrink(bytes);
         } else if bytes > self.taken {
@@ -228,20 +228,20 @@ impl Held {
     }
 
     /// Counts a row that is kept, with `slot` bytes for its place in a list or a hash table.
-    pub(crate) fn add_row(&mut self, row: &Vec<Datum>, slot: usize) -> SqlResult<()> {
+    pub fn add_row(&mut self, row: &Vec<Datum>, slot: usize) -> SqlResult<()> {
         let values = row.iter().map(|value| self.uncounted(value));
         let bytes = values.fold(slot + size::buffer(row), usize::saturating_add);
         self.add(bytes)
     }
 
     /// Counts the rows of a list.
-    pub(crate) fn add_rows(&mut self, rows: &[Vec<Datum>]) -> SqlResult<()> {
+    pub fn add_rows(&mut self, rows: &[Vec<Datum>]) -> SqlResult<()> {
         rows.iter()
             .try_for_each(|row| self.add_row(row, size::slot::<Vec<Datum>>()))
     }
 
     /// Counts a value of a list.
-    pub(crate) fn add_value(&mut self, value: &Datum) -> SqlResult<()> {
+    pub fn add_value(&mut self, value: &Datum) -> SqlResult<()> {
         let bytes = self.uncounted(value);
         self.add(bytes.saturating_add(size::slot::<Datum>()))
     }
@@ -268,7 +268,7 @@ impl Drop for Held {
 }
 
 /// The memory of arguments and intermediate results, while an expression is evaluated.
-pub(crate) struct Scratch<'a> {
+pub struct Scratch<'a> {
     budget: &'a Budget,
     bytes: usize,
     taken: usize,
@@ -276,13 +276,13 @@ pub(crate) struct Scratch<'a> {
 
 impl Scratch<'_> {
     #[inline]
-    pub(crate) fn add(&mut self, bytes: usize) -> SqlResult<()> {
+    pub fn add(&mut self, bytes: usize) -> SqlResult<()> {
         self.at_least(self.bytes.saturating_add(bytes))
     }
 
     /// Counts this many bytes, unless it has more already.
     #[inline]
-    pub(crate) fn at_least(&mut self, bytes: usize) -> SqlResult<()> {
+    pub fn at_least(&mut self, bytes: usize) -> SqlResult<()> {
         self.bytes = self.bytes.max(bytes);
         match self.bytes > self.taken + LARGE_VALUE {
             true => self.take(),

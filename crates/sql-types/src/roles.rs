@@ -46,19 +46,19 @@ impl Roles {
     }
 
     /// The time of the last removal; 0 if there was none.
-    pub(crate) fn last_removal(&self) -> u64 {
+    pub fn last_removal(&self) -> u64 {
         self.1.last_key_value().map_or(0, |(time, _)| *time)
     }
 
     /// The names that were removed after this time.
-    pub(crate) fn removed_after(&self, time: u64) -> BTreeSet<&str> {
+    pub fn removed_after(&self, time: u64) -> BTreeSet<&str> {
         let later = self.1.range((Bound::Excluded(time), Bound::Unbounded));
         later.map(|(_, name)| name.as_str()).collect()
     }
 
     /// The roles for a catalogue to which the removals up to this time were applied. It may name
     /// earlier holders of the other removed names, so their present holders are left out.
-    pub(crate) fn as_of(self: Arc<Self>, applied: u64) -> Arc<Self> {
+    pub fn as_of(self: Arc<Self>, applied: u64) -> Arc<Self> {
         if self.last_removal() <= applied {
             return self;
         }

@@ -16,12 +16,15 @@ pub mod array;
 pub mod binary;
 pub mod cast;
 pub mod datetime;
+mod descriptor;
 pub mod float;
 pub mod inet;
 pub mod json;
 pub mod numeric;
 pub mod order;
 pub mod text;
+
+pub use descriptor::{TypeDescriptor, TypeKind};
 
 use std::fmt;
 
@@ -170,14 +173,33 @@ built_in! {
     ANYELEMENT = 2283 "anyelement" "anyelement" 0 Pseudo false 4;
     ANYNONARRAY = 2776 "anynonarray" "anynonarray" 0 Pseudo false 4;
     ANYENUM = 3500 "anyenum" "anyenum" 0 Pseudo false 4;
+    ANYCOMPATIBLE = 5077 "anycompatible" "anycompatible" 0 Pseudo false 4;
+    ANYCOMPATIBLEARRAY = 5078 "anycompatiblearray" "anycompatiblearray" 0 Pseudo false -1;
+    CSTRING = 2275 "cstring" "cstring" 1263 Pseudo false -2;
+    TRIGGER = 2279 "trigger" "trigger" 0 Pseudo false 4;
+    EVENT_TRIGGER = 3838 "event_trigger" "event_trigger" 0 Pseudo false 4;
+    INTERNAL = 2281 "internal" "internal" 0 Pseudo false 8;
     UUID = 2950 "uuid" "uuid" 2951 User false 16;
     JSONB = 3802 "jsonb" "jsonb" 3807 User false -1;
 }
 
+/// The position in [`BUILT_IN`] by the number of a type or of its array type. Overload resolution
+/// looks types up for every candidate.
+static POSITIONS: [u8; 8_192] = {
+    let mut positions = [u8::MAX; 8_192];
+    let mut position = 0;
+    while position < BUILT_IN.len() {
+        positions[BUILT_IN[position].oid.0 as usize] = position as u8;
+        positions[BUILT_IN[position].array.0 as usize] = position as u8;
+        position += 1;
+    }
+    positions
+};
+
 impl Oid {
     /// The built-in type with this number.
     pub fn built_in(self) -> Option<&'static BuiltIn> {
-        BUILT_IN.iter().find(|found| found.oid == self)
+        BUILT_IN.get(usize::from(*POSITIONS.get(self.0 as usize)?)).filter(|found| found.oid == self)
     }
 
     /// The type of the elements, if this is a built-in array type.
@@ -187,8 +209,8 @@ impl Oid {
             Self::OIDVECTOR => Some(Self::OID),
             Self(0) => None,
             _ => BUILT_IN
-                .iter()
-                .find(|found| found.array == self)
+                .get(usize::from(*POSITIONS.get(self.0 as usize)?))
+                .filter(|found| found.array == self)
                 .map(|found| found.oid),
         }
     }
@@ -208,6 +230,11 @@ impl Oid {
         )
     }
 
+    /// Whether `COLLATE` applies to the type.
+    pub fn is_collatable(self) -> bool {
+        matches!(self.element().unwrap_or(self), Self::TEXT | Self::VARCHAR | Self::BPCHAR | Self::NAME)
+    }
+
     /// Whether values of the type are [`Datum::Oid`](crate::Datum::Oid).
     pub fn is_oid(self) -> bool {
         matches!(
@@ -224,12 +251,12 @@ impl Oid {
         )
     }
 
-    /// The category of a built-in type. Types of users are enums.
+    /// The category of a built-in type. That of a user's type is in its [`TypeDescriptor`].
     pub fn category(self) -> Category {
         match self.built_in() {
             Some(found) => found.category,
             None if self.element().is_some() => Category::Array,
-            None => Category::Enum,
+            None => Category::User,
         }
     }
 }

@@ -59,7 +59,46 @@ pub enum Datum {
     /// An array of any element type
     Array(Arc<Array>),
     /// A row
-    Record(Arc<[Datum]>),
+    Record(Record),
+}
+
+/// The fields of a row value. Their names are not compared, hashed or stored.
+#[derive(Clone, Debug)]
+pub struct Record {
+    pub(crate) values: Arc<[Datum]>,
+    names: Option<Arc<[String]>>,
+}
+
+impl Record {
+    /// A row of a relation, whose fields have the names of its columns.
+    pub fn named(values: Vec<Datum>, names: Arc<[String]>) -> Self {
+        Self { values: values.into(), names: Some(names) }
+    }
+
+    /// The names of the fields; `None` for `ROW(…)`.
+    pub fn names(&self) -> Option<&Arc<[String]>> {
+        self.names.as_ref()
+    }
+}
+
+impl std::ops::Deref for Record {
+    type Target = [Datum];
+
+    fn deref(&self) -> &[Datum] {
+        &self.values
+    }
+}
+
+impl<T: Into<Arc<[Datum]>>> From<T> for Record {
+    fn from(values: T) -> Self {
+        Self { values: values.into(), names: None }
+    }
+}
+
+impl FromIterator<Datum> for Record {
+    fn from_iter<I: IntoIterator<Item = Datum>>(values: I) -> Self {
+        Arc::<[Datum]>::from_iter(values).into()
+    }
 }
 
 /// A value of numeric. The scale of the number is the number of digits that are shown after the
@@ -211,7 +250,7 @@ impl Datum {
                 dimensions: array.dimensions.clone(),
                 values: all(&array.values),
             })),
-            Self::Record(values) => Self::Record(all(&values).into()),
+            Self::Record(record) => Self::Record(Record { values: all(&record).into(), names: record.names }),
             _ => self,
         }
     }

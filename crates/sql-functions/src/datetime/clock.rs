@@ -19,14 +19,19 @@ pub fn now(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::TimestampTz(context.transaction_time))
 }
 
-/// `statement_timestamp()`, `clock_timestamp()`
+/// `clock_timestamp()`
+pub fn clock_timestamp(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::TimestampTz(context.clock_time()))
+}
+
+/// `statement_timestamp()`
 pub fn statement_timestamp(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::TimestampTz(context.statement_time))
 }
 
 /// `timeofday()`
 pub fn timeofday(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
-    let utc = context.statement_time;
+    let utc = context.clock_time();
     let local = Civil::of(to_local(utc, context));
     Ok(Datum::text(format!(
         "{} {} {:02} {:02}:{:02}:{:02}.{:06} {} {}",

@@ -9,7 +9,8 @@ use meridian_sql_types::error::state;
 use crate::args::{any, array, boolean, type_of};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
 use meridian_sql_types::types::text;
-use meridian_sql_types::value::{Array, Json, Numeric};
+use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
+use meridian_sql_types::value::{Array, Json, Numeric, Record};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The text of a value that is neither an array nor a row nor JSON, and whether it needs no quotes.
@@ -33,7 +34,10 @@ fn scalar<'a>(value: &'a Datum, ty: Oid, context: &Context) -> (Cow<'a, str>, bo
         }
         Datum::Text(value) => (value.as_ref().into(), false),
         Datum::Enum(value) => (value.label.as_ref().into(), false),
-        Datum::Timestamp(_) | Datum::TimestampTz(_) => (iso(&written()).into(), false),
+        Datum::Date(_) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {
+let mut out = String::new();
+write_in(value, DateStyle::default(), context, &mut out);
+(iso(&out).into(), false) }
         _ => (written().into(), false),
     }
 }
@@ -45,7 +49,7 @@ fn iso(timestamp: &str) -> String {
         None => (timestamp, ""),
     };
     let Some((date, time)) = timestamp.split_once(' ') else {
-        return timestamp.to_owned();
+        return format!("{timestamp}{era}");
     };
     let has_only_hours = matches!(time.rfind(['+', '-']), Some(at) if at + 3 == time.len());
     let minutes = if has_only_hours { ":00" } else { "" };
@@ -53,9 +57,9 @@ fn iso(timestamp: &str) -> String {
 }
 
 /// The name of a column of a row. Without names they are f1, f2 and so on.
-fn column(names: &[Arc<str>], at: usize) -> Arc<str> {
+fn column(names: &[impl AsRef<str>], at: usize) -> Arc<str> {
     match names.get(at) {
-        Some(name) => name.clone(),
+        Some(name) => name.as_ref().into(),
         None => format!("f{}", at + 1).into(),
     }
 }
@@ -103,7 +107,7 @@ fn write_array(array: &Array, context: &Context, pretty: bool, out: &mut String)
     );
 }
 
-fn write_record(names: &[Arc<str>], values: &[Datum], context: &Context, pretty: bool, out: &mut String) {
+fn write_record(names: &[impl AsRef<str>], values: &[Datum], context: &Context, pretty: bool, out: &mut String) {
     out.push('{');
     for (at, value) in values.iter().enumerate() {
         if at > 0 {
@@ -123,7 +127,7 @@ pub fn write_json(value: &Datum, ty: Oid, context: &Context, out: &mut String) {
         Datum::Json(text) => out.push_str(text),
         Datum::Jsonb(value) => write_jsonb(value, out),
         Datum::Array(array) => write_array(array, context, false, out),
-        Datum::Record(values) => write_record(&[], values, context, false, out),
+        Datum::Record(values) => write_record(field_names(values), values, context, false, out),
         _ => match scalar(value, ty, context) {
             (text, true) => out.push_str(&text),
             (text, false) => write_string(&text, out),
@@ -139,7 +143,7 @@ pub fn json_of(value: &Datum, ty: Oid, context: &Context) -> SqlResult<Json> {
         Datum::Json(text) => parse(text)?,
         Datum::Jsonb(value) => value.as_ref().clone(),
         Datum::Array(array) => json_of_array(array.element, &array.dimensions, &array.values, context)?,
-        Datum::Record(values) => json_of_record(&[], values, context)?,
+        Datum::Record(values) => json_of_record(field_names(values), values, context)?,
         _ => match scalar(value, ty, context) {
             (text, true) => Json::Number(number::parse(&text)?),
             (text, false) => Json::String(text.into()),
@@ -162,19 +166,14 @@ fn json_of_array(
     parts.collect::<SqlResult<_>>().map(Json::Array)
 }
 
-fn json_of_record(names: &[Arc<str>], values: &[Datum], context: &Context) -> SqlResult<Json> {
+fn json_of_record(names: &[impl AsRef<str>], values: &[Datum], context: &Context) -> SqlResult<Json> {
     let pair = |(at, value)| Ok((column(names, at), json_of(value, type_of(value), context)?));
     let pairs = values.iter().enumerate().map(pair);
     pairs.collect::<SqlResult<_>>().map(object)
 }
 
-/// Separates the names of a row's columns from their values.
-pub fn pairs_of_row(args: &[Datum]) -> (Vec<Arc<str>>, Vec<Datum>) {
-    let pair = |pair: &[Datum]| match pair {
-        [Datum::Text(name), value] => Some((name.clone(), value.clone())),
-        _ => None,
-    };
-    args.chunks(2).filter_map(pair).unzip()
+fn field_names(record: &Record) -> &[String] {
+    record.names().map_or(&[], |names| names)
 }
 
 /// A row as json, with the names of its columns.
@@ -232,9 +231,7 @@ pub fn record_to_json(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut out = String::new();
     let pretty = args.len() > 1 && boolean(args, 1)?;
     match any(args, 0)? {
-        Datum::Record(values) => write_record(&[], values, context, pretty, &mut out),
-        // A row that the binder has given the names of its columns.
-        Datum::Json(row) => out.push_str(row),
+        Datum::Record(values) => write_record(field_names(values), values, context, pretty, &mut out),
         other => return Err(SqlError::internal(format!("expected a row, got {other:?}"))),
     }
     Ok(Datum::Json(out.into()))

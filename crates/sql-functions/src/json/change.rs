@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::args::{jsonb, list};
 use super::{array_index, invalid, step_index};
 use meridian_sql_types::error::state;
-use crate::args::{any, boolean, int, text};
+use crate::args::{any, boolean, int, reserve, text};
 use meridian_sql_types::types::json::{datum, key_order, object};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
@@ -208,6 +208,58 @@ pub fn insert(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     } else {
         changed(args, Change::Before(new))
     }
+}
+
+/// Assigns to subscripts. Unlike `jsonb_set`, it creates the missing parts of the path, and fills
+/// arrays up with nulls.
+pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let [old, new, subscripts @ ..] = args else {
+        return Err(SqlError::internal("an assignment without a value"));
+    };
+    let empty = |is_array| if is_array { Json::Array(Vec::new()) } else { Json::Object(Vec::new()) };
+    let mut root = match old {
+        Datum::Jsonb(old) => old.as_ref().clone(),
+        _ => empty(subscripts.first().and_then(Datum::as_int).is_some()),
+    };
+    let (mut target, mut is_new, mut reserved) = (&mut root, false, Vec::new());
+    for (at, subscript) in subscripts.iter().enumerate() {
+        if subscript.is_null() {
+            let what = "jsonb subscript in assignment must not be null";
+            return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what));
+        }
+        let step = crate::strings::write(subscript, context);
+        if is_new {
+            *target = empty(step_index(&step).is_some());
+        }
+        target = match target {
+            Json::Object(pairs) => {
+                let found = pairs.binary_search_by(|(key, _)| key_order(key, &step));
+                let (Ok(index) | Err(index)) = found;
+                is_new = found.is_err();
+                if is_new {
+                    pairs.insert(index, (step.into(), Json::Null));
+                }
+                &mut pairs[index].1
+            }
+            Json::Array(values) => {
+                let given = index_of(&step, at)?;
+                let index = usize::try_from(given).ok().or(array_index(given, values.len())).or(is_new.then_some(0));
+                let index = index.ok_or_else(|| invalid(format!("path element at position {} is out of range: {given}", at + 1)))?;
+                is_new = index >= values.len();
+                if is_new {
+                    reserved.push(reserve(context, index * size_of::<Json>())?);
+                    values.resize(index + 1, Json::Null);
+                }
+                &mut values[index]
+            }
+            _ => return Err(invalid("cannot replace existing key").detail("The path assumes key is a composite object, but it is a scalar value.")),
+        };
+    }
+    *target = match new {
+        Datum::Jsonb(new) => new.as_ref().clone(),
+        _ => Json::Null,
+    };
+    datum(root)
 }
 
 /// `jsonb #- text[]`, jsonb_delete_path

@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
 
     /// Replaces `value` by the next one.
     #[inline]
-    pub(crate) fn take_into(&mut self, value: &mut Datum) -> SqlResult<()> {
+    pub fn take_into(&mut self, value: &mut Datum) -> SqlResult<()> {
         let Some((column, kind)) = self.next else {
             *value = Datum::Null;
             return Ok(());

@@ -14,13 +14,13 @@ const COUNTERS: usize = 2 * size_of::<usize>();
 const MAX_WALKED: usize = u32::MAX as usize / 4 * 3;
 const TOO_LARGE: usize = usize::MAX / 64;
 /// A result is built in a buffer that grows by doubling, and is then copied.
-pub(crate) const COPIES: usize = 3;
+pub const COPIES: usize = 3;
 /// What one element takes when the text of an array or of JSON is parsed.
 const PARSED_ELEMENT: usize = 2 * size_of::<Json>() + 32;
 
 /// What the allocator takes for a request: it rounds up to classes of sizes.
 #[inline]
-pub(crate) fn allocated(bytes: usize) -> usize {
+pub fn allocated(bytes: usize) -> usize {
     match bytes {
         0..=128 => bytes.next_multiple_of(16),
         _ => bytes + bytes / 8,
@@ -28,19 +28,19 @@ pub(crate) fn allocated(bytes: usize) -> usize {
 }
 
 /// The memory for one element of a list or hash table, which grows by doubling.
-pub(crate) const fn slot<T>() -> usize {
+pub const fn slot<T>() -> usize {
     2 * size_of::<T>()
 }
 
 /// The memory of a list without what its elements own.
 #[inline]
-pub(crate) fn buffer<T>(list: &Vec<T>) -> usize {
+pub fn buffer<T>(list: &Vec<T>) -> usize {
     allocated(list.capacity() * size_of::<T>())
 }
 
 /// The address of a value's memory, if it has other owners and is worth looking up.
 #[inline]
-pub(crate) fn shared_address(value: &Datum) -> Option<usize> {
+pub fn shared_address(value: &Datum) -> Option<usize> {
     fn shared<T: ?Sized>(value: &Arc<T>) -> Option<usize> {
         (Arc::strong_count(value) > 1).then(|| Arc::as_ptr(value).cast::<u8>().addr())
     }
@@ -51,14 +51,14 @@ pub(crate) fn shared_address(value: &Datum) -> Option<usize> {
         }
         Datum::Jsonb(json) => shared(json),
         Datum::Array(array) => shared(array),
-        Datum::Record(fields) => shared(fields),
+        Datum::Record(fields) => shared(&fields.values),
         _ => None,
     }
 }
 
 /// What a value has allocated. Parts that occur several times in it count each time.
 #[inline]
-pub(crate) fn heap(value: &Datum) -> usize {
+pub fn heap(value: &Datum) -> usize {
     match value {
         Datum::Text(text) | Datum::Json(text) => text_heap(text),
         Datum::Bytea(bytes) => allocated(bytes.len()),
@@ -70,7 +70,7 @@ pub(crate) fn heap(value: &Datum) -> usize {
 
 /// The same, but nothing for a value that has another owner, which has counted it.
 #[inline]
-pub(crate) fn owned(value: &Datum) -> usize {
+pub fn owned(value: &Datum) -> usize {
     match shared_address(value) {
         Some(_) => 0,
         None => heap(value),
@@ -78,14 +78,14 @@ pub(crate) fn owned(value: &Datum) -> usize {
 }
 
 /// The memory that is freed with a row.
-pub(crate) fn owned_row(row: &Vec<Datum>) -> usize {
+pub fn owned_row(row: &Vec<Datum>) -> usize {
     row.iter().map(owned).fold(buffer(row), usize::saturating_add)
 }
 
 /// About the most that a value takes as text, as bytes or as a copy. `quotings`: how often it is
 /// quoted.
 #[inline]
-pub(crate) fn written(value: &Datum, quotings: u32) -> usize {
+pub fn written(value: &Datum, quotings: u32) -> usize {
     match value {
         Datum::Text(text) | Datum::Json(text) if quotings == 0 => text.len(),
         Datum::Text(_)
@@ -100,7 +100,7 @@ pub(crate) fn written(value: &Datum, quotings: u32) -> usize {
 }
 
 /// The same for a row that is sent or stored.
-pub(crate) fn written_row(row: &[Datum]) -> usize {
+pub fn written_row(row: &[Datum]) -> usize {
     row.iter()
         .map(|value| written(value, 0))
         .fold(0, usize::saturating_add)
@@ -109,7 +109,7 @@ pub(crate) fn written_row(row: &[Datum]) -> usize {
 /// What a function with a result of this type may allocate for an argument. Functions whose results
 /// can be much larger than their arguments, such as `repeat`, count more themselves.
 #[inline]
-pub(crate) fn work(name: &str, argument: &Datum, result: Oid) -> usize {
+pub fn work(name: &str, argument: &Datum, result: Oid) -> usize {
     match argument {
         Datum::Text(_)
         | Datum::Json(_)
@@ -142,7 +142,7 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
 }
 
 /// What a set-returning function may keep of an argument while it returns its rows.
-pub(crate) fn rows_of(name: &str, argument: &Datum) -> usize {
+pub fn rows_of(name: &str, argument: &Datum) -> usize {
     match argument {
         Datum::Json(text) => parsed(text),
         Datum::Jsonb(_) => written(argument, 0).saturating_mul(2),
@@ -180,7 +180,7 @@ fn text_heap(text: &str) -> usize {
 }
 
 /// What a number has allocated.
-pub(crate) fn numeric(number: &Numeric) -> usize {
+pub fn numeric(number: &Numeric) -> usize {
     match number {
         Numeric::Finite(number) => number_heap(number),
         _ => 0,
@@ -268,6 +268,10 @@ impl Walk {
             }
             Datum::Record(fields) => {
                 self.add(allocated(COUNTERS + size_of_val(&**fields)));
+                // The names are shared, but JSON repeats them for each row.
+                if let (Some(names), true) = (fields.names(), self.is_written) {
+                    self.add(names.iter().map(|name| name.len() + 3).sum());
+                }
                 self.values(fields, quotings);
             }
             _ => {}

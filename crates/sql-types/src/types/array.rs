@@ -10,9 +10,14 @@ const MAX_DIMENSIONS: usize = 6;
 
 /// Reads an array such as `{1,2}` or `[0:1]={"a b",NULL}`. `parse_element` reads one element.
 pub fn parse(text: &str, element: Oid, parse_element: impl Fn(&str) -> SqlResult<Datum>) -> SqlResult<Array> {
+    parse_with(text, element, true, &parse_element)
+}
+
+/// The same under the setting `array_nulls`: without it, an unquoted NULL is a word like others.
+pub fn parse_with(text: &str, element: Oid, array_nulls: bool, parse_element: &dyn Fn(&str) -> SqlResult<Datum>) -> SqlResult<Array> {
     let malformed = |detail: String| malformed(text, detail);
     let (bounds, contents) = parse_bounds(text, &malformed)?;
-    let mut scanner = Scanner::default();
+    let mut scanner = Scanner { array_nulls, ..Scanner::default() };
     scanner.scan(contents)?;
     let lengths = scanner.lengths();
     if !bounds.is_empty()
@@ -148,6 +153,7 @@ enum State {
 #[derive(Default)]
 struct Scanner {
     state: State,
+    array_nulls: bool,
     /// The elements; `None` for NULL.
     elements: Vec<Option<String>>,
     /// The number of open braces.
@@ -298,7 +304,7 @@ impl Scanner {
         let mut element = std::mem::take(&mut self.element);
         if self.element_end > 0 {
             element.truncate(self.element_end);
-            let is_null = !self.is_escaped && element.eq_ignore_ascii_case("null");
+            let is_null = self.array_nulls && !self.is_escaped && element.eq_ignore_ascii_case("null");
             self.elements.push((!is_null).then_some(element));
         } else {
             self.elements.push(Some(element));

@@ -3,7 +3,7 @@
 mod number;
 mod table;
 
-pub use table::context;
+pub use table::{context, is_immutable};
 
 use super::{datetime, inet, json, numeric, text};
 use crate::error::state;

@@ -4,9 +4,10 @@
 //! |---|---|
 //! | [`calendar`] | days and microseconds, and the dates that they stand for |
 //! | [`zone`], [`abbreviations`] | offsets and names of time zones |
-//! | [`tokens`], [`words`] | what texts consist of |
+//! | [`tokens`], [`words`], [`names`] | what texts consist of |
 //! | [`read`], [`interval`] | the text of dates and times, and of intervals |
 //! | [`field_order`] | whether day, month or year comes first |
+//! | [`style`] | the settings DateStyle and IntervalStyle |
 //! | [`fields`] | `interval day to second` and the like as modifiers |
 //! | [`write`](mod@write) | the other direction |
 //! | [`convert`] | conversions between the types, rounding |
@@ -17,7 +18,9 @@ pub mod convert;
 pub mod field_order;
 pub mod fields;
 pub mod interval;
+pub mod names;
 pub mod read;
+pub mod style;
 pub mod tokens;
 pub mod words;
 pub mod write;
@@ -37,7 +40,7 @@ use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
     if ty.oid == Oid::INTERVAL {
         let (range, _) = Range::of(ty.modifier);
-        let interval = interval::read(text, range).map_err(|fault| fault.error(text, ty))??;
+        let interval = interval::read_in(text, range, context.interval_style).map_err(|fault| fault.error(text, ty))??;
         return Ok(round_to(Datum::Interval(interval), ty.modifier));
     }
     let moment = match ty.oid {

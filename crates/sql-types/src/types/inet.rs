@@ -79,7 +79,11 @@ pub fn parse(text: &str, ty: Oid) -> SqlResult<Inet> {
         Ok(address @ IpAddr::V4(_)) => (address, 32),
         Ok(address @ IpAddr::V6(_)) => (address, 128),
         Err(_) if is_cidr => short(address).ok_or_else(invalid)?,
-        Err(_) => return Err(invalid()),
+        // The octets that are given must cover the mask.
+        Err(_) => {
+            let covered = bits.map_or(Ok(32), str::parse::<usize>).is_ok_and(|bits| bits / 8 <= address.split('.').count());
+            short(address).filter(|_| covered).ok_or_else(invalid)?
+        }
     };
     let bits = match bits {
         None => default,
@@ -121,7 +125,13 @@ fn short(text: &str) -> Option<(IpAddr, u8)> {
 
 /// The text form. The mask is left out of an address of one host, unless it is always wanted.
 pub fn write(value: Inet, has_mask: bool, out: &mut String) {
-    *out += &value.address.to_string();
+    *out += &match value.address {
+        // PostgreSQL also writes IPv4-compatible addresses with dots.
+        IpAddr::V6(address) if matches!(address.segments(), [0, 0, 0, 0, 0, 0, (1..), _]) => {
+            format!("::{}", Ipv4Addr::from_bits(address.to_bits() as u32))
+        }
+        address => address.to_string(),
+    };
     if has_mask || value.bits != value.length() {
         *out += &format!("/{}", value.bits);
     }

@@ -64,7 +64,7 @@ pub fn interval_length(interval: &Interval) -> i128 {
 }
 
 /// The microseconds in UTC of a time with time zone. May lie outside the day.
-pub(crate) fn utc_time(micros: i64, zone: i32) -> i64 {
+pub fn utc_time(micros: i64, zone: i32) -> i64 {
     micros.saturating_add(i64::from(zone) * 1_000_000)
 }
 

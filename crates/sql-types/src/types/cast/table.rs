@@ -30,6 +30,27 @@ pub fn context(from: Oid, to: Oid) -> Option<CastContext> {
     }
 }
 
+/// Whether a conversion gives the same result in every session, as that of an index must.
+pub fn is_immutable(from: Oid, to: Oid) -> bool {
+    if from == to {
+        return true;
+    }
+    if let (Some(from), Some(to)) = (from.element(), to.element()) {
+        return is_immutable(from, to);
+    }
+    if listed(from, to).is_some() {
+        let uses_time_zone = from == Oid::TIMESTAMPTZ || matches!(to, Oid::TIMESTAMPTZ | Oid::TIMETZ);
+        return !(uses_time_zone || from.is_text() && to == Oid::REGCLASS);
+    }
+    // The others go through the text form.
+    let has_stable_text = |ty: Oid| {
+        ty.built_in().is_none()
+            || ty.is_oid() && ty != Oid::OID
+            || matches!(ty, Oid::DATE | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL | Oid::RECORD | Oid::ACLITEM)
+    };
+    !(has_stable_text(from) || has_stable_text(to) || matches!(to, Oid::TIME | Oid::TIMETZ))
+}
+
 /// The rows of pg_cast for the types that the engine knows.
 fn listed(from: Oid, to: Oid) -> Option<CastContext> {
     let is_number = |oid| matches!(oid, Oid::INT2 | Oid::INT4 | Oid::INT8);

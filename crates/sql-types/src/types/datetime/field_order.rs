@@ -3,9 +3,10 @@
 use crate::Context;
 
 /// The order of day, month and year in a date such as `03/04/05`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FieldOrder {
     /// Month, day, year.
+    #[default]
     Mdy,
     /// Day, month, year.
     Dmy,
@@ -24,20 +25,8 @@ impl FieldOrder {
         }
     }
 
-    /// The value of DateStyle with this order.
-    pub const fn date_style(self) -> &'static str {
-        match self {
-            Self::Mdy => "ISO, MDY",
-            Self::Dmy => "ISO, DMY",
-            Self::Ymd => "ISO, YMD",
-        }
-    }
-
     /// The order of a session.
     pub fn of(context: &Context) -> Self {
-        let style = context.settings.get("DateStyle").map(String::as_str);
-        let others = [Self::Dmy, Self::Ymd];
-        let found = others.into_iter().find(|order| Some(order.date_style()) == style);
-        found.unwrap_or(Self::Mdy)
+        context.date_style.order
     }
 }

@@ -2,6 +2,7 @@
 
 use super::calendar::{DAY, HOUR, MINUTE, SECOND};
 use super::read::clock;
+use super::style::IntervalStyle;
 use super::tokens::{Fault, Kind, fraction, integer, small_integer, split};
 use crate::error::state;
 use crate::value::Interval;
@@ -208,15 +209,17 @@ pub fn out_of_range() -> SqlError {
 
 /// Reads an interval. The range gives the unit of a number without one.
 pub fn read(text: &str, range: Range) -> Result<SqlResult<Interval>, Fault> {
-    let sum = match words_and_numbers(text, range) {
+    read_in(text, range, IntervalStyle::Postgres)
+}
+
+/// The same in a session with this IntervalStyle.
+pub fn read_in(text: &str, range: Range, style: IntervalStyle) -> Result<SqlResult<Interval>, Fault> {
+    let sum = match words_and_numbers(text, range, style) {
         Err(Fault::Syntax) => iso(text),
         Err(Fault::Field) => Err(Fault::IntervalField),
         result => result,
     }?;
-    let months = sum
-        .years
-        .checked_mul(12)
-        .and_then(|years| years.checked_add(sum.months));
+    let months = i32::try_from(i64::from(sum.years) * 12 + i64::from(sum.months)).ok();
     Ok(months.ok_or_else(out_of_range).map(|months| Interval {
         months,
         days: sum.days,
@@ -241,12 +244,23 @@ fn fields(unit: Unit) -> u32 {
     1 << unit as u32
 }
 
-fn words_and_numbers(text: &str, range: Range) -> Result<Sum, Fault> {
+fn words_and_numbers(text: &str, range: Range, style: IntervalStyle) -> Result<Sum, Fault> {
     const MOST_BYTES: usize = 256;
     let second_fields = fields(Unit::Second) | fields(Unit::Millisecond) | fields(Unit::Microsecond);
     let clock_fields = fields(Unit::Hour) | fields(Unit::Minute) | second_fields;
     let (mut sum, mut seen, mut next, mut is_ago) = (Sum::default(), 0, Next::Smallest, false);
-    for token in split(text, MOST_BYTES)?.iter().rev() {
+    let mut tokens = split(text, MOST_BYTES)?;
+    if style == IntervalStyle::SqlStandard
+        && let [first, rest @ ..] = tokens.as_mut_slice()
+        && first.text.starts_with('-')
+        && !rest.iter().any(|token| token.text.starts_with(['-', '+']))
+    {
+        for token in rest.iter_mut().filter(|token| !matches!(token.kind, Kind::Word)) {
+            token.text.insert(0, '-');
+            token.kind = Kind::Signed;
+        }
+    }
+    for token in tokens.iter().rev() {
         let text = token.text.as_str();
         let time = match token.kind {
             Kind::Time => Some(time(text, range)?),
@@ -337,6 +351,9 @@ fn signed_time(text: &str, range: Range) -> Option<i64> {
 fn time(text: &str, range: Range) -> Result<i64, Fault> {
     let [mut hour, mut minute, mut second, micro] = clock(text)?;
     if range.0 == Range::MINUTE | Range::SECOND && text.matches(':').count() == 1 && !text.contains('.') {
+        if hour > 59 {
+            return Err(Fault::Field);
+        }
         (hour, minute, second) = (0, hour, minute);
     }
     hour.checked_mul(HOUR)

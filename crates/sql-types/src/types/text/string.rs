@@ -78,10 +78,10 @@ pub fn truncate_name(text: &str) -> &str {
 
 /// A text as a value of "char", which has one byte. One that is not ASCII is written as `\303`.
 pub(super) fn first_byte(text: &str) -> Cow<'_, str> {
-    match text.bytes().next() {
-        Some(byte) if !byte.is_ascii() => format!("\\{byte:03o}").into(),
-        Some(_) => text.get(..1).unwrap_or_default().into(),
-        None => "".into(),
+    match char_byte(text) {
+        0 => "".into(),
+        byte if byte.is_ascii() => char::from(byte).to_string().into(),
+        byte => format!("\\{byte:03o}").into(),
     }
 }
 

@@ -1,0 +1,83 @@
+//! The functions through which the binary order of the executor follows a collation. SQL cannot
+//! call them by name.
+
+use std::cell::RefCell;
+
+use icu_collator::options::CollatorOptions;
+use icu_collator::{Collator, CollatorBorrowed};
+use icu_locale_core::Locale;
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+use crate::Function;
+pub use crate::aggregates::{MAX_KEY, MIN_KEY};
+use crate::args::{any, bytea, reserve, text};
+
+/// Bytes that sort as a text, or an array of texts, does under the named collation.
+pub static SORT_KEY: Function = Function::new("sort_key", &[Oid::ANY, Oid::TEXT], Oid::BYTEA, sort_key);
+
+/// The text of a sort key.
+pub static OF_SORT_KEY: Function = Function::new("of_sort_key", &[Oid::BYTEA], Oid::TEXT, |_, args| {
+    let text = bytea(args, 0)?.rsplit(|byte| *byte == 0).next();
+    Ok(Datum::text(String::from_utf8_lossy(text.unwrap_or_default())))
+});
+
+/// Case mapping under the collation C.
+pub static ASCII_ONLY: &[Function] = &[
+    Function::new("lower", &[Oid::TEXT], Oid::TEXT, |_, args| Ok(Datum::text(text(args, 0)?.to_ascii_lowercase()))),
+    Function::new("upper", &[Oid::TEXT], Oid::TEXT, |_, args| Ok(Datum::text(text(args, 0)?.to_ascii_uppercase()))),
+    Function::new("initcap", &[Oid::TEXT], Oid::TEXT, |_, args| {
+        let mut is_in_word = false;
+        let mapped = text(args, 0)?.chars().map(|c| match std::mem::replace(&mut is_in_word, c.is_ascii_alphanumeric()) {
+            true => c.to_ascii_lowercase(),
+            false => c.to_ascii_uppercase(),
+        });
+        Ok(Datum::text(mapped.collect::<String>()))
+    }),
+];
+
+thread_local! {
+    /// A sort asks for the same collator for each row.
+    static LAST: RefCell<Option<(Collation, CollatorBorrowed<'static>)>> = const { RefCell::new(None) };
+}
+
+fn sort_key(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let name = text(args, 1)?;
+    let collation = Collation::named(name).ok_or_else(|| unavailable(name))?;
+    let mut key = Vec::new();
+    match any(args, 0)? {
+        Datum::Array(array) => {
+            for element in &array.values {
+                key.push(element.is_null().into());
+                append_key(element.as_text().unwrap_or_default(), collation, context, &mut key)?;
+                key.push(0);
+            }
+        }
+        _ => append_key(text(args, 0)?, collation, context, &mut key)?,
+    }
+    Ok(Datum::Bytea(key.into()))
+}
+
+/// The text follows ICU's key and breaks its ties. Neither contains a zero byte.
+fn append_key(text: &str, collation: Collation, context: &Context, key: &mut Vec<u8>) -> SqlResult<()> {
+    const LEVELS: usize = 4;
+    let _scratch = reserve(context, key.len() + LEVELS * text.len())?;
+    if let Some(tag) = collation.locale() {
+        let collator = match LAST.take() {
+            Some((last, collator)) if last == collation => collator,
+            _ => {
+                let locale = Locale::try_from_str(tag).map_err(|_| unavailable(tag))?;
+                Collator::try_new(locale.into(), CollatorOptions::default()).map_err(|_| unavailable(tag))?
+            }
+        };
+        let Ok(()) = collator.write_sort_key_to(text, key);
+        LAST.set(Some((collation, collator)));
+    }
+    key.push(0);
+    key.extend_from_slice(text.as_bytes());
+    Ok(())
+}
+
+fn unavailable(name: &str) -> SqlError {
+    SqlError::unsupported(format!("the collation \"{name}\""))
+}

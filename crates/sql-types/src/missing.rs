@@ -1,0 +1,19 @@
+//! Tells a missing feature (0A000) from a misspelt name.
+//!
+//! The lists hold the names in `pg_proc` and `pg_type` of PostgreSQL 15 with `pgcrypto`, except
+//! functions that SQL cannot call. They are consulted only after a lookup has failed, so adding a
+//! function or type does not change them.
+
+/// Whether PostgreSQL has a function with this name.
+pub fn is_function(name: &str) -> bool {
+    lists(include_str!("missing/functions.txt"), name)
+}
+
+/// Whether PostgreSQL has a type, or an array type, with this name.
+pub fn is_type(name: &str) -> bool {
+    lists(include_str!("missing/types.txt"), name.strip_prefix('_').unwrap_or(name))
+}
+
+fn lists(names: &str, name: &str) -> bool {
+    names.split_ascii_whitespace().any(|listed| listed == name)
+}

@@ -1,0 +1,241 @@
+//! A client's session with the engine, as the protocol server sees it.
+
+mod objects;
+
+use std::any::Any;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, NamedStatement, SessionObjects};
+use crate::memory::Held;
+use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
+
+/// A parsed statement. Only the session that has parsed it knows the type of its syntax tree.
+#[derive(Debug)]
+pub struct Statement {
+    /// The text of the whole message, from which error positions count.
+    pub text: Arc<str>,
+    /// The bytes of the text that are this statement.
+    pub source: Range<usize>,
+    /// What the protocol must know about it.
+    pub kind: StatementKind,
+    /// Counts the text and the trees of all its statements.
+    pub memory: Option<Arc<Held>>,
+    tree: Box<dyn Any + Send + Sync>,
+}
+
+/// The statements that affect the protocol's own state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StatementKind {
+    /// There is nothing to do.
+    Empty,
+    /// COMMIT
+    Commit,
+    /// ROLLBACK
+    Rollback,
+    /// ROLLBACK TO SAVEPOINT
+    RollbackToSavepoint,
+    /// FETCH or MOVE, which may name a portal of the protocol.
+    Fetch {
+        /// The name of the cursor.
+        cursor: String,
+        /// How many of the next rows; `usize::MAX`: all. `None`: any other direction.
+        forward: Option<usize>,
+        /// Whether the rows are only skipped.
+        is_move: bool,
+    },
+    /// CLOSE, which may name such a portal too. `None`: all cursors.
+    Close(Option<String>),
+    /// Any other statement.
+    Other,
+}
+
+impl Statement {
+    /// A statement with a syntax tree.
+    pub fn new(text: Arc<str>, source: Range<usize>, kind: StatementKind, tree: Box<dyn Any + Send + Sync>) -> Self {
+        Self { text, source, kind, memory: None, tree }
+    }
+
+    /// The statement for a text that contains none.
+    pub fn empty(text: &str) -> Self {
+        Self::new(text.into(), 0..text.len(), StatementKind::Empty, Box::new(()))
+    }
+
+    /// Its syntax tree, if that has this type.
+    pub fn tree<T: Any>(&self) -> Option<&T> {
+        self.tree.downcast_ref()
+    }
+
+    /// Whether there is nothing to do.
+    pub fn is_empty(&self) -> bool {
+        self.kind == StatementKind::Empty
+    }
+
+    /// Whether it may run in a transaction block that has failed.
+    pub fn runs_after_failure(&self) -> bool {
+        use StatementKind::{Commit, Empty, Rollback, RollbackToSavepoint};
+        matches!(self.kind, Empty | Commit | Rollback | RollbackToSavepoint)
+    }
+}
+
+/// A column of a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResultColumn {
+    /// Its name.
+    pub name: String,
+    /// Its type.
+    pub ty: Type,
+    /// The table and column that it comes from; both 0 for an expression.
+    pub source: (Oid, i16),
+}
+
+/// A statement whose types are known.
+#[derive(Debug)]
+pub struct Prepared {
+    /// The statement.
+    pub statement: Arc<Statement>,
+    /// The types of its parameters `$1`, `$2`, …
+    pub parameters: Vec<Oid>,
+    /// The columns of its result; `None` if it returns no rows.
+    pub columns: Option<Vec<ResultColumn>>,
+}
+
+/// The state of a session's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionStatus {
+    /// No transaction block.
+    Idle,
+    /// In a transaction block.
+    Open,
+    /// In a transaction block that has failed: only ROLLBACK is possible.
+    Failed,
+}
+
+/// What a statement does once it is executed.
+pub enum Execution {
+    /// It has ended. The text is the tag of CommandComplete, for example `INSERT 0 5`. Empty for an
+    /// empty statement.
+    Done(String),
+    /// It returns rows, which [`Session::fetch`] reads.
+    Rows(Portal),
+    /// COPY … FROM STDIN: it waits for data. [`Session::copy_in`].
+    CopyIn(CopyFormat),
+    /// COPY … TO STDOUT: [`Session::copy_out`] reads the data.
+    CopyOut(CopyFormat, Portal),
+}
+
+/// The format of COPY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyFormat {
+    /// Whether it is the binary format.
+    pub is_binary: bool,
+    /// The number of columns.
+    pub columns: usize,
+}
+
+/// The rows of an open statement. It is a number, because the session keeps the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Portal(pub u64);
+
+/// Some rows of a portal.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The rows, each with a value for every column.
+    pub rows: Vec<Vec<Datum>>,
+    /// The tag of CommandComplete if these were the last rows, for example `SELECT 5`.
+    pub done: Option<String>,
+}
+
+/// A message that is not an error.
+#[derive(Clone, Debug)]
+pub struct Notice {
+    /// NOTICE, WARNING, INFO, …
+    pub severity: &'static str,
+    /// The message, with its code.
+    pub error: SqlError,
+}
+
+/// A session. Statements run one after another. If a future is dropped before it is ready, the
+/// server calls [`Session::abort`] next.
+pub trait Session: Send {
+    /// Splits a text into its statements. If one of them is malformed, it fails, and so does
+    /// the transaction.
+    fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>>;
+
+    /// The statements up to [`Session::sync`] came in one simple query. Outside of a transaction
+    /// block they form an implicit one.
+    fn begin_implicit_block(&mut self) {}
+
+    /// Finds the types of parameters and columns. `parameters`: the types that the client gave; 0
+    /// for those to find out.
+    fn prepare<'a>(
+        &'a mut self,
+        statement: &'a Arc<Statement>,
+        parameters: &'a [Oid],
+    ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>>;
+
+    /// Executes a statement with values for its parameters. Begins a transaction if there is none;
+    /// without a transaction block, [`Session::sync`] ends it.
+    fn execute(
+        &mut self,
+        prepared: Arc<Prepared>,
+        parameters: Vec<Datum>,
+    ) -> BoxFuture<'_, SqlResult<Execution>>;
+
+    /// The next statement is the only one of its transaction, unless a block is open: Sync follows.
+    fn expect_sync(&mut self) {}
+
+    /// Reads up to `limit` rows of a portal, fewer if they are large; 0: as many as are at hand. At
+    /// least one, unless they have ended.
+    fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>>;
+
+    /// The columns of a cursor that DECLARE has opened. Clients may describe it like a portal.
+    fn cursor(&self, _name: &str) -> Option<&[ResultColumn]> {
+        None
+    }
+
+    /// Closes a portal.
+    fn close(&mut self, portal: Portal);
+
+    /// Takes the next data of COPY … FROM STDIN. Pieces may end anywhere.
+    fn copy_in(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>>;
+
+    /// Ends COPY … FROM STDIN, and returns the tag. `failure`: the client gave up, for this reason.
+    fn copy_end(&mut self, failure: Option<String>) -> BoxFuture<'_, SqlResult<String>>;
+
+    /// The next data of COPY … TO STDOUT, one row or more. The second value is the tag at the end.
+    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<Bytes>, Option<String>)>>;
+
+    /// The client has sent Sync, or the end of a simple query: commits the transaction if there is
+    /// no block. After an error it is rolled back instead.
+    fn sync(&mut self) -> BoxFuture<'_, SqlResult<()>>;
+
+    /// The running statement was given up: the client cancelled it or a timeout passed.
+    fn abort(&mut self);
+
+    /// Resolves when the login no longer holds, for example because the user was removed. The
+    /// server then closes the connection with this error.
+    fn revoked(&self) -> BoxFuture<'static, SqlError> {
+        Box::pin(std::future::pending())
+    }
+
+    /// The state of the transaction.
+    fn status(&self) -> TransactionStatus;
+
+    /// What the text form of values depends on.
+    fn context(&self) -> &Context;
+
+    /// The messages since the last call.
+    fn take_notices(&mut self) -> Vec<Notice>;
+
+    /// The settings that have changed since the last call and that clients want to know, such as
+    /// TimeZone. At the first call: all of them.
+    fn take_settings(&mut self) -> Vec<(String, String)>;
+
+    /// A timeout that the session has set, in milliseconds; 0: none. `name` is that of its
+    /// setting, such as `statement_timeout`.
+    fn timeout_ms(&self, name: &str) -> u64;
+}

@@ -1,0 +1,122 @@
+//! The prepared statements and cursors of a session, by name.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::{Prepared, Statement};
+use crate::error::state;
+use crate::{SqlError, SqlResult};
+
+/// Bounds the memory of a session: short statements of the protocol are not counted otherwise.
+pub const MAX_STATEMENTS: usize = 10_000;
+
+/// A prepared statement that has a name.
+#[derive(Clone, Debug)]
+pub struct NamedStatement {
+    /// The statement.
+    pub prepared: Arc<Prepared>,
+    /// Whether PREPARE made it, rather than a Parse message.
+    pub is_from_sql: bool,
+    /// When it was prepared: microseconds since 2000-01-01 UTC.
+    pub prepared_at: i64,
+    /// How often it was executed.
+    pub executions: i64,
+}
+
+/// How a cursor was declared.
+#[derive(Clone, Debug)]
+pub struct CursorDeclaration {
+    /// The DECLARE statement, or the query of a portal that the protocol has named.
+    pub statement: Arc<Statement>,
+    /// Whether it outlives its transaction.
+    pub is_holdable: bool,
+    /// Whether the simple protocol returns its rows in the binary format.
+    pub is_binary: bool,
+    /// Whether it can move backward.
+    pub is_scrollable: bool,
+    /// When it was declared: microseconds since 2000-01-01 UTC.
+    pub created_at: i64,
+}
+
+/// The namespaces that SQL statements, the protocol and the system views share.
+#[derive(Debug, Default)]
+pub struct SessionObjects {
+    statements: Mutex<BTreeMap<String, NamedStatement>>,
+    cursors: Mutex<BTreeMap<String, CursorDeclaration>>,
+}
+
+/// Keeps the name of a cursor in use until it is dropped.
+#[derive(Debug)]
+pub struct CursorName {
+    objects: Arc<SessionObjects>,
+    name: String,
+}
+
+impl Drop for CursorName {
+    fn drop(&mut self) {
+        self.objects.cursors().remove(&self.name);
+    }
+}
+
+impl SessionObjects {
+    /// The prepared statements.
+    pub fn statements(&self) -> MutexGuard<'_, BTreeMap<String, NamedStatement>> {
+        self.statements.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The open cursors.
+    pub fn cursors(&self) -> MutexGuard<'_, BTreeMap<String, CursorDeclaration>> {
+        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives a name to a prepared statement.
+    pub fn add_statement(&self, name: String, prepared: Arc<Prepared>, is_from_sql: bool, now: i64) -> SqlResult<()> {
+        let mut statements = self.statements();
+        if statements.contains_key(&name) {
+            let what = format!("prepared statement \"{name}\" already exists");
+            return Err(SqlError::new(state::DUPLICATE_PREPARED_STATEMENT, what));
+        }
+        if !is_from_sql && statements.len() >= MAX_STATEMENTS {
+            let what = "the session has too many prepared statements";
+            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Close some, or use DEALLOCATE."));
+        }
+        let named = NamedStatement { prepared, is_from_sql, prepared_at: now, executions: 0 };
+        statements.insert(name, named);
+        Ok(())
+    }
+
+    /// The prepared statement with this name.
+    pub fn statement(&self, name: &str) -> SqlResult<Arc<Prepared>> {
+        let found = self.statements().get(name).map(|named| named.prepared.clone());
+        found.ok_or_else(|| no_statement(name))
+    }
+
+    /// Like [`Self::statement`], and counts an execution.
+    pub fn statement_to_execute(&self, name: &str) -> SqlResult<Arc<Prepared>> {
+        let mut statements = self.statements();
+        let named = statements.get_mut(name).ok_or_else(|| no_statement(name))?;
+        named.executions += 1;
+        Ok(named.prepared.clone())
+    }
+
+    /// Removes a prepared statement that must exist.
+    pub fn deallocate(&self, name: &str) -> SqlResult<()> {
+        self.statements().remove(name).map(drop).ok_or_else(|| no_statement(name))
+    }
+
+    /// Takes a name for a cursor.
+    pub fn add_cursor(self: &Arc<Self>, name: &str, declaration: CursorDeclaration) -> SqlResult<CursorName> {
+        let mut cursors = self.cursors();
+        if cursors.contains_key(name) {
+            let what = format!("cursor \"{name}\" already exists");
+            return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
+        }
+        cursors.insert(name.to_owned(), declaration);
+        Ok(CursorName { objects: self.clone(), name: name.to_owned() })
+    }
+}
+
+fn no_statement(name: &str) -> SqlError {
+    let what = format!("prepared statement \"{name}\" does not exist");
+    SqlError::new(state::INVALID_SQL_STATEMENT_NAME, what)
+}

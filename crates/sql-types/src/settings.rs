@@ -1,0 +1,245 @@
+//! The settings of a session: PostgreSQL's run-time parameters.
+//!
+//! They are part of the [`Context`], so a rollback, a replay or a nested statement that keeps a
+//! context keeps its settings too. A value is stored in canonical form and in its base unit.
+
+mod definition;
+mod server;
+mod special;
+mod table;
+#[cfg(test)]
+mod tests;
+mod units;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
+
+pub use self::definition::{Access, Effect, List, Setting, ValueType, boolean};
+pub use self::table::{SETTINGS, find};
+pub use self::units::Unit;
+use crate::error::state;
+use crate::{Context, SqlError, SqlResult};
+
+/// A call of `set_config()`, which the session applies when it has control again.
+#[derive(Clone, Debug)]
+pub struct SettingRequest {
+    /// The name of the setting, in lower case.
+    pub name: String,
+    /// Its canonical value.
+    pub value: String,
+    /// Whether the change ends with the transaction.
+    pub is_local: bool,
+}
+
+/// The values of all settings. Cloning is cheap. Methods take names in lower case.
+#[derive(Clone, Debug)]
+pub struct Settings(Arc<Values>);
+
+#[derive(Clone, Debug, Default)]
+struct Values {
+    /// Those that were set.
+    current: BTreeMap<String, String>,
+    /// Those that were set when the client connected. RESET returns to them.
+    initial: Arc<BTreeMap<String, String>>,
+    /// The values that SET LOCAL hides until the end of the transaction.
+    masked: BTreeMap<String, String>,
+    search_path: Vec<String>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self(Arc::new(Values {
+            search_path: special::identifiers(default_of("search_path")).unwrap_or_default(),
+            ..Values::default()
+        }))
+    }
+}
+
+fn default_of(name: &str) -> &'static str {
+    find(name).map_or("", |setting| setting.default)
+}
+
+impl Settings {
+    /// The canonical value of a setting; empty if there is no such setting.
+    pub fn text(&self, name: &str) -> &str {
+        self.0.current.get(name).map_or_else(|| default_of(name), String::as_str)
+    }
+
+    /// The value of a Boolean setting.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.text(name) == "on"
+    }
+
+    /// The value of an integer setting, in its base unit.
+    pub fn integer(&self, name: &str) -> i64 {
+        self.text(name).parse().unwrap_or(0)
+    }
+
+    /// The names in `search_path`, which may include `$user` and `pg_temp`.
+    pub fn search_path(&self) -> &[String] {
+        &self.0.search_path
+    }
+
+    /// The value as SHOW prints it.
+    pub fn show(&self, name: &str) -> SqlResult<String> {
+        match find(name) {
+            Some(setting) => Ok(setting.show(self.text(name))),
+            None if server::is_absent(name) => Err(SqlError::unsupported(format!("the parameter \"{name}\""))
+                .detail("It configures a part of PostgreSQL's server that Meridian does not have.")),
+            None => self.0.current.get(name).cloned().ok_or_else(|| unrecognized(name)),
+        }
+    }
+
+    /// The value to which RESET returns.
+    pub fn reset_value(&self, name: &str) -> &str {
+        self.0.initial.get(name).map_or_else(|| default_of(name), String::as_str)
+    }
+
+    /// Whether nothing was set since one was cloned from the other.
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Whether a statement means the same under both, given the same schemas to search.
+    pub fn binds_like(&self, other: &Self) -> bool {
+        self.is_clone_of(other) || table::READ_BY_BINDER.iter().all(|name| self.text(name) == other.text(name))
+    }
+
+    /// Whether SET LOCAL has changed something.
+    pub fn has_local(&self) -> bool {
+        !self.0.masked.is_empty()
+    }
+
+    /// Sets, without checks, a value that mirrors the state of the session, like `is_superuser`.
+    pub fn publish(&mut self, name: &str, value: &str) {
+        Arc::make_mut(&mut self.0).current.insert(name.to_owned(), value.to_owned());
+    }
+
+    /// Lets RESET return to the present values.
+    pub fn keep_as_initial(&mut self) {
+        let values = Arc::make_mut(&mut self.0);
+        values.initial = Arc::new(values.current.clone());
+    }
+
+    /// As in PostgreSQL, a custom setting stays defined, but empty, when its SET is rolled back.
+    pub fn keep_custom_names(&mut self, undone: &Self) {
+        for name in undone.0.current.keys() {
+            if !self.0.current.contains_key(name) && find(name).is_none() {
+                self.publish(name, "");
+            }
+        }
+    }
+}
+
+impl Context {
+    /// Checks that the user may give this value to a setting, and returns it in canonical form.
+    /// `None` stands for the value of RESET. `name`: in lower case.
+    pub fn check_setting(&self, name: &str, value: Option<&str>) -> SqlResult<String> {
+        let reset_value = || self.settings.reset_value(name);
+        let Some(setting) = find(name) else {
+            check_custom_name(name)?;
+            return Ok(value.unwrap_or_else(reset_value).to_owned());
+        };
+        match setting.access {
+            Access::Internal => return Err(cannot_change(setting.name)),
+            Access::Superuser if !self.roles.is_superuser(&self.user) => {
+                let what = format!("permission denied to set parameter \"{}\"", setting.name);
+                self.refused(&what);
+                return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what));
+            }
+            Access::Superuser | Access::User => {}
+        }
+        let Some(value) = value else {
+            return Ok(reset_value().to_owned());
+        };
+        let value = special::canonical(self, setting, setting.parse(value)?)?;
+        if setting.effect == Effect::DefaultOnly && value != setting.default {
+            return Err(SqlError::unsupported(format!("{} = {value}", setting.name))
+                .hint(format!("The only possible value is \"{}\".", setting.default)));
+        }
+        Ok(value)
+    }
+
+    /// Gives a setting a value that [`Self::check_setting`] has returned. `is_local`: only until
+    /// [`Self::end_local_settings`].
+    pub fn assign_setting(&mut self, name: &str, value: &str, is_local: bool) -> SqlResult<()> {
+        special::apply(self, name, value)?;
+        let old = self.settings.text(name).to_owned();
+        let values = Arc::make_mut(&mut self.settings.0);
+        if is_local {
+            values.masked.entry(name.to_owned()).or_insert(old);
+        } else {
+            values.masked.remove(name);
+        }
+        if name == "search_path" {
+            values.search_path = special::identifiers(value).unwrap_or_default();
+        }
+        self.settings.publish(name, value);
+        Ok(())
+    }
+
+    /// Undoes SET LOCAL.
+    pub fn end_local_settings(&mut self) -> SqlResult<()> {
+        let masked = std::mem::take(&mut Arc::make_mut(&mut self.settings.0).masked);
+        masked.iter().try_for_each(|(name, value)| self.assign_setting(name, value, false))
+    }
+
+    /// RESET ALL
+    pub fn reset_settings(&mut self) -> SqlResult<()> {
+        let before = self.settings.clone();
+        for name in before.0.current.keys() {
+            if find(name).is_none_or(Setting::is_reset_with_all) {
+                self.assign_setting(name, before.reset_value(name), false)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `current_setting()`, which sees what `set_config()` has done earlier in the statement.
+    pub fn current_setting(&self, name: &str) -> SqlResult<String> {
+        let name = name.to_ascii_lowercase();
+        let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        match requests.iter().rfind(|request| request.name == name) {
+            Some(SettingRequest { value, .. }) => Ok(find(&name).map_or_else(|| value.clone(), |setting| setting.show(value))),
+            None => self.settings.show(&name),
+        }
+    }
+
+    /// `set_config()`. Returns the new value as SHOW prints it.
+    pub fn set_config(&self, name: &str, value: Option<&str>, is_local: bool) -> SqlResult<String> {
+        let key = name.to_ascii_lowercase();
+        let value = self.check_setting(&key, value)?;
+        {
+            let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+            // A call for each row of a large table must not accumulate.
+            requests.retain(|earlier| earlier.name != key || is_local && !earlier.is_local);
+            requests.push(SettingRequest { name: key, value, is_local });
+        }
+        self.current_setting(name)
+    }
+}
+
+/// Programs may keep values of their own under two or more identifiers joined by dots.
+fn check_custom_name(name: &str) -> SqlResult<()> {
+    if server::is_absent(name) {
+        return Err(cannot_change(name));
+    }
+    if !name.contains('.') {
+        return Err(unrecognized(name));
+    }
+    let is_start = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
+    let is_identifier = |part: &str| part.starts_with(is_start) && part.chars().all(|c| is_start(c) || c.is_ascii_digit() || c == '$');
+    if name.split('.').all(is_identifier) {
+        return Ok(());
+    }
+    Err(SqlError::new(state::INVALID_NAME, format!("invalid configuration parameter name \"{name}\""))
+        .hint("Join simple identifiers with dots, as in app.tenant_id."))
+}
+
+fn cannot_change(name: &str) -> SqlError {
+    SqlError::new(state::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed"))
+}
+
+fn unrecognized(name: &str) -> SqlError {
+    SqlError::new(state::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
+}

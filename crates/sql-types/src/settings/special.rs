@@ -1,0 +1,120 @@
+//! Settings with a syntax of their own, and those that have a field in the context.
+
+use jiff::tz::TimeZone;
+
+use super::definition::{List, Setting, ValueType};
+use crate::error::state;
+use crate::types::datetime::style::IntervalStyle;
+use crate::types::datetime::zone;
+use crate::{Context, SqlError, SqlResult};
+
+/// The longest name, in bytes.
+const MAX_NAME: usize = 63;
+/// How the names of PostgreSQL's other encodings begin.
+const ENCODINGS: [&str; 13] = ["BIG5", "EUC", "GB18030", "GBK", "ISO8859", "JOHAB", "KOI8", "LATIN", "MULEINTERNAL", "SHIFTJIS", "SJIS", "UHC", "WIN"];
+
+/// Checks a value that suits the type of its setting, and returns its canonical form.
+pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> SqlResult<String> {
+    if setting.ty == ValueType::Text(Some(List::Identifiers)) && identifiers(&value).is_none() {
+        return Err(setting.invalid(&value).detail("List syntax is invalid."));
+    }
+    let is_tablespace = |name: &String| ["", "pg_default"].contains(&name.as_str());
+    match setting.name {
+        "application_name" => {
+            let printable = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' };
+            Ok(truncated(&value).bytes().map(printable).collect())
+        }
+        "client_encoding" => client_encoding(setting, &value),
+        "DateStyle" => Ok(context.date_style.changed(&value)?.to_string()),
+        "TimeZone" => Ok(time_zone(&value)?.1),
+        "default_table_access_method" if value != "heap" => Err(setting.invalid(&value).hint("The only table access method is heap.")),
+        "default_tablespace" if !is_tablespace(&value) => Err(setting.invalid(&value).hint("The only tablespace is pg_default.")),
+        "temp_tablespaces" if !identifiers(&value).iter().flatten().all(is_tablespace) => {
+            Err(SqlError::new(state::UNDEFINED_OBJECT, format!("tablespace \"{value}\" does not exist")))
+        }
+        "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(&value) => Err(setting.invalid(&value)),
+        "role" if value == "none" => Ok(value),
+        // Dumps ask for the user that the session has anyway.
+        "role" | "session_authorization" if value != context.user => {
+            Err(SqlError::unsupported("changing the user of a session").hint("Log in as the other user."))
+        }
+        _ => Ok(value),
+    }
+}
+
+/// Updates the field that holds a setting in parsed form, if there is one.
+pub(super) fn apply(context: &mut Context, name: &str, value: &str) -> SqlResult<()> {
+    match name {
+        "array_nulls" => context.array_nulls = value == "on",
+        "bytea_output" => context.bytea_escape = value == "escape",
+        "datestyle" => context.date_style = context.date_style.changed(value)?,
+        "extra_float_digits" => context.extra_float_digits = value.parse().unwrap_or(1),
+        "intervalstyle" => context.interval_style = IntervalStyle::named(value).unwrap_or_default(),
+        "seed" => context.random.set_seed(value.parse().unwrap_or(0.0)),
+        "timezone" => (context.time_zone, context.time_zone_name) = time_zone(value)?,
+        _ => {}
+    }
+    Ok(())
+}
+
+fn client_encoding(setting: &Setting, value: &str) -> SqlResult<String> {
+    let plain: String = value.chars().filter(char::is_ascii_alphanumeric).collect();
+    let plain = plain.to_uppercase();
+    // SQL_ASCII asks for no conversion, so such a client gets UTF-8 too.
+    if ["UTF8", "UNICODE", "SQLASCII"].contains(&plain.as_str()) {
+        return Ok("UTF8".to_owned());
+    }
+    let error = match ENCODINGS.iter().any(|known| plain.starts_with(known)) {
+        true => SqlError::unsupported(format!("the client encoding {value}")),
+        false => setting.invalid(value),
+    };
+    Err(error.hint("Texts are always in UTF-8."))
+}
+
+/// Whether a text has the form of a locale's name. No list of the machine is read, so that all
+/// nodes agree.
+fn is_locale(name: &str) -> bool {
+    let name = name.split(['.', '@']).next().unwrap_or_default();
+    let parts = name.split_once(['_', '-']);
+    ["", "C", "POSIX"].contains(&name) || parts.is_some_and(|(_, territory)| territory.starts_with(char::is_uppercase))
+}
+
+/// The time zone that a text names, and its name.
+fn time_zone(value: &str) -> SqlResult<(TimeZone, String)> {
+    // Some drivers quote the value in the startup message.
+    let value = value.trim();
+    let value = value.strip_prefix('\'').map_or(value, |quoted| quoted.trim_matches('\''));
+    match value.eq_ignore_ascii_case("utc") {
+        true => Ok((TimeZone::UTC, "UTC".to_owned())),
+        false => zone::for_session(value),
+    }
+}
+
+fn truncated(name: &str) -> &str {
+    (0..=MAX_NAME).rev().find_map(|end| name.get(..end)).unwrap_or_default()
+}
+
+/// The names in a list with commas: unquoted, or else in lower case. `None`: it is malformed.
+pub(super) fn identifiers(list: &str) -> Option<Vec<String>> {
+    let (mut names, mut rest) = (Vec::new(), list.trim());
+    while !rest.is_empty() {
+        if !names.is_empty() {
+            rest = rest.strip_prefix(',')?.trim_start();
+        }
+        let mut parts = Vec::new();
+        while let Some(quoted) = rest.strip_prefix('"') {
+            let (part, after) = quoted.split_once('"')?;
+            parts.push(part);
+            rest = after;
+        }
+        let mut name = parts.join("\"");
+        if parts.is_empty() {
+            let end = rest.find(|c: char| c == ',' || c.is_whitespace()).unwrap_or(rest.len());
+            let (word, after) = (end > 0).then(|| rest.split_at(end))?;
+            (name, rest) = (word.to_ascii_lowercase(), after);
+        }
+        names.push(truncated(&name).to_owned());
+        rest = rest.trim_start();
+    }
+    Some(names)
+}

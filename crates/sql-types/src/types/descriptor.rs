@@ -1,0 +1,64 @@
+//! One description for built-in types and for those of users.
+
+use super::{Category, Oid};
+
+/// How a type is constructed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TypeKind {
+    /// It has its own input and output functions.
+    Base,
+    /// It stands in signatures, and no column can have it.
+    Pseudo,
+    /// An array.
+    Array {
+        /// The type of its elements.
+        element: Oid,
+    },
+    /// An enum.
+    Enum,
+}
+
+/// What coercion and overload resolution need to know about a type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TypeDescriptor {
+    /// Its number.
+    pub oid: Oid,
+    /// How it is constructed.
+    pub kind: TypeKind,
+    /// Its category.
+    pub category: Category,
+    /// Whether it is the preferred type of its category.
+    pub is_preferred: bool,
+    /// The type of arrays of it.
+    pub array: Option<Oid>,
+}
+
+impl TypeDescriptor {
+    /// A built-in type, or an array of one.
+    pub fn built_in(oid: Oid) -> Option<Self> {
+        if let Some(element) = oid.element() {
+            return Some(Self { array: oid.array(), ..Self::array(oid, element) });
+        }
+        let found = oid.built_in()?;
+        Some(Self {
+            oid,
+            kind: match found.category {
+                Category::Pseudo | Category::Unknown => TypeKind::Pseudo,
+                _ => TypeKind::Base,
+            },
+            category: found.category,
+            is_preferred: found.is_preferred,
+            array: oid.array(),
+        })
+    }
+
+    /// An enum.
+    pub fn enumeration(oid: Oid, array: Oid) -> Self {
+        Self { oid, kind: TypeKind::Enum, category: Category::Enum, is_preferred: false, array: Some(array) }
+    }
+
+    /// An array.
+    pub fn array(oid: Oid, element: Oid) -> Self {
+        Self { oid, kind: TypeKind::Array { element }, category: Category::Array, is_preferred: false, array: None }
+    }
+}

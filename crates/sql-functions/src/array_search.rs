@@ -227,29 +227,45 @@ fn array_larger(args: &[Datum], is_larger: bool) -> SqlResult<Datum> {
 }
 
 const ARRAY: Oid = Oid::ANYARRAY;
-const ELEMENT: Oid = Oid::ANYELEMENT;
-const ARRAY_ELEMENT: &[Oid] = &[ARRAY, ELEMENT];
+const ARRAY_ELEMENT: &[Oid] = &[Oid::ANYCOMPATIBLEARRAY, Oid::ANYCOMPATIBLE];
 
 /// Functions that look for elements, and those that split and join.
 pub const FUNCTIONS: &[Function] = &[
     Function::new("array_position", ARRAY_ELEMENT, Oid::INT4, array_position).with_nulls(),
     Function::new(
         "array_position",
-        &[ARRAY, ELEMENT, Oid::INT4],
+        &[Oid::ANYCOMPATIBLEARRAY, Oid::ANYCOMPATIBLE, Oid::INT4],
         Oid::INT4,
         array_position,
     )
     .with_nulls(),
     Function::new("array_positions", ARRAY_ELEMENT, Oid(1007), array_positions).with_nulls(),
-    Function::new("array_remove", ARRAY_ELEMENT, ARRAY, array_remove).with_nulls(),
-    Function::new("array_replace", &[ARRAY, ELEMENT, ELEMENT], ARRAY, array_replace).with_nulls(),
+    Function::new(
+        "array_remove",
+        ARRAY_ELEMENT,
+        Oid::ANYCOMPATIBLEARRAY,
+        array_remove,
+    )
+    .with_nulls(),
+    Function::new(
+        "array_replace",
+        &[Oid::ANYCOMPATIBLEARRAY, Oid::ANYCOMPATIBLE, Oid::ANYCOMPATIBLE],
+        Oid::ANYCOMPATIBLEARRAY,
+        array_replace,
+    )
+    .with_nulls(),
     Function::new("array_larger", &[ARRAY, ARRAY], ARRAY, |_, args| {
         array_larger(args, true)
     }),
     Function::new("array_smaller", &[ARRAY, ARRAY], ARRAY, |_, args| {
         array_larger(args, false)
     }),
-    Function::new("width_bucket", &[ELEMENT, ARRAY], Oid::INT4, width_bucket),
+    Function::new(
+        "width_bucket",
+        &[Oid::ANYCOMPATIBLE, Oid::ANYCOMPATIBLEARRAY],
+        Oid::INT4,
+        width_bucket,
+    ),
     Function::new(
         "string_to_array",
         &[Oid::TEXT, Oid::TEXT],

@@ -248,9 +248,27 @@ fn optional(value: Option<i32>) -> Datum {
 
 /// Functions of arrays.
 pub const FUNCTIONS: &[Function] = &[
-    Function::new("array_append", &[ARRAY, ELEMENT], ARRAY, append).with_nulls(),
-    Function::new("array_prepend", &[ELEMENT, ARRAY], ARRAY, prepend).with_nulls(),
-    Function::new("array_cat", &[ARRAY, ARRAY], ARRAY, join).with_nulls(),
+    Function::new(
+        "array_append",
+        &[Oid::ANYCOMPATIBLEARRAY, Oid::ANYCOMPATIBLE],
+        Oid::ANYCOMPATIBLEARRAY,
+        append,
+    )
+    .with_nulls(),
+    Function::new(
+        "array_prepend",
+        &[Oid::ANYCOMPATIBLE, Oid::ANYCOMPATIBLEARRAY],
+        Oid::ANYCOMPATIBLEARRAY,
+        prepend,
+    )
+    .with_nulls(),
+    Function::new(
+        "array_cat",
+        &[Oid::ANYCOMPATIBLEARRAY, Oid::ANYCOMPATIBLEARRAY],
+        Oid::ANYCOMPATIBLEARRAY,
+        join,
+    )
+    .with_nulls(),
     Function::new("array_length", ARRAY_INT, Oid::INT4, |_, args| {
         dimension(args)?.map_or(Ok(Datum::Null), |(_, length)| size(length))
     }),
@@ -277,7 +295,25 @@ pub const FUNCTIONS: &[Function] = &[
 
 /// Operators of arrays.
 pub const OPERATORS: &[Operator] = &[
-    Operator::binary("||", ARRAY, ARRAY, ARRAY, join),
-    Operator::binary("||", ARRAY, ELEMENT, ARRAY, append),
-    Operator::binary("||", ELEMENT, ARRAY, ARRAY, prepend),
+    Operator::binary(
+        "||",
+        Oid::ANYCOMPATIBLEARRAY,
+        Oid::ANYCOMPATIBLEARRAY,
+        Oid::ANYCOMPATIBLEARRAY,
+        join,
+    ),
+    Operator::binary(
+        "||",
+        Oid::ANYCOMPATIBLEARRAY,
+        Oid::ANYCOMPATIBLE,
+        Oid::ANYCOMPATIBLEARRAY,
+        append,
+    ),
+    Operator::binary(
+        "||",
+        Oid::ANYCOMPATIBLE,
+        Oid::ANYCOMPATIBLEARRAY,
+        Oid::ANYCOMPATIBLEARRAY,
+        prepend,
+    ),
 ];

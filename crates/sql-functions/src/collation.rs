@@ -24,13 +24,19 @@ pub static OF_SORT_KEY: Function = Function::new("of_sort_key", &[Oid::BYTEA], O
 
 /// Case mapping under the collation C.
 pub static ASCII_ONLY: &[Function] = &[
-    Function::new("lower", &[Oid::TEXT], Oid::TEXT, |_, args| Ok(Datum::text(text(args, 0)?.to_ascii_lowercase()))),
-    Function::new("upper", &[Oid::TEXT], Oid::TEXT, |_, args| Ok(Datum::text(text(args, 0)?.to_ascii_uppercase()))),
+    Function::new("lower", &[Oid::TEXT], Oid::TEXT, |_, args| {
+        Ok(Datum::text(text(args, 0)?.to_ascii_lowercase()))
+    }),
+    Function::new("upper", &[Oid::TEXT], Oid::TEXT, |_, args| {
+        Ok(Datum::text(text(args, 0)?.to_ascii_uppercase()))
+    }),
     Function::new("initcap", &[Oid::TEXT], Oid::TEXT, |_, args| {
         let mut is_in_word = false;
-        let mapped = text(args, 0)?.chars().map(|c| match std::mem::replace(&mut is_in_word, c.is_ascii_alphanumeric()) {
-            true => c.to_ascii_lowercase(),
-            false => c.to_ascii_uppercase(),
+        let mapped = text(args, 0)?.chars().map(|c| {
+            match std::mem::replace(&mut is_in_word, c.is_ascii_alphanumeric()) {
+                true => c.to_ascii_lowercase(),
+                false => c.to_ascii_uppercase(),
+            }
         });
         Ok(Datum::text(mapped.collect::<String>()))
     }),
@@ -49,7 +55,12 @@ fn sort_key(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         Datum::Array(array) => {
             for element in &array.values {
                 key.push(element.is_null().into());
-                append_key(element.as_text().unwrap_or_default(), collation, context, &mut key)?;
+                append_key(
+                    element.as_text().unwrap_or_default(),
+                    collation,
+                    context,
+                    &mut key,
+                )?;
                 key.push(0);
             }
         }

@@ -198,18 +198,33 @@ pub const FUNCTIONS: &[Function] = &[
         "make_timestamp",
         &[INT4, INT4, INT4, INT4, INT4, FLOAT8],
         TIMESTAMP,
-        make::make_timestamp).named(TIMESTAMP_FIELDS, &[]),
+        make::make_timestamp,
+    )
+    .named(TIMESTAMP_FIELDS, &[]),
     stable(
         "make_timestamptz",
         &[INT4, INT4, INT4, INT4, INT4, FLOAT8],
         TIMESTAMPTZ,
-        make::make_timestamptz).named(TIMESTAMP_FIELDS, &[]),
+        make::make_timestamptz,
+    )
+    .named(TIMESTAMP_FIELDS, &[]),
     stable(
         "make_timestamptz",
         &[INT4, INT4, INT4, INT4, INT4, FLOAT8, TEXT],
         TIMESTAMPTZ,
-        make::make_timestamptz).named(TIMESTAMP_FIELDS, &[]),
-immutable("make_interval", &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8], INTERVAL, make::make_interval).named(&["years", "months", "weeks", "days", "hours", "mins", "secs"], &["0"; 7]),
+        make::make_timestamptz,
+    )
+    .named(TIMESTAMP_FIELDS, &[]),
+    immutable(
+        "make_interval",
+        &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8],
+        INTERVAL,
+        make::make_interval,
+    )
+    .named(
+        &["years", "months", "weeks", "days", "hours", "mins", "secs"],
+        &["0"; 7],
+    ),
     immutable("justify_days", &[INTERVAL], INTERVAL, make::justify_days),
     immutable("justify_hours", &[INTERVAL], INTERVAL, make::justify_hours),
     immutable("justify_interval", &[INTERVAL], INTERVAL, make::justify_interval),
@@ -275,7 +290,7 @@ pub const OPERATORS: &[Operator] = &[
     minus(TIMESTAMPTZ, TIMESTAMPTZ, INTERVAL),
     minus(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ).stable(),
     minus(INTERVAL, INTERVAL, INTERVAL),
-Operator::prefix("-", INTERVAL, INTERVAL, arithmetic::subtract),
+    Operator::prefix("-", INTERVAL, INTERVAL, arithmetic::subtract),
     Operator::binary("*", INTERVAL, FLOAT8, INTERVAL, arithmetic::multiply),
     Operator::binary("*", FLOAT8, INTERVAL, INTERVAL, arithmetic::multiply),
     Operator::binary("/", INTERVAL, FLOAT8, INTERVAL, arithmetic::divide),

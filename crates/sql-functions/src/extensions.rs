@@ -29,7 +29,10 @@ fn timed(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
     // Marks it as no address of a card.
     node[0] |= 1;
     let ticks = u64::try_from(ticks).unwrap_or_default();
-    uuid(Builder::from_gregorian_timestamp(ticks, u16::from_be_bytes(context.random.bytes()), &node).into_uuid())
+    uuid(
+        Builder::from_gregorian_timestamp(ticks, u16::from_be_bytes(context.random.bytes()), &node)
+            .into_uuid(),
+    )
 }
 
 /// The first 16 bytes of the digest of a namespace and a name.

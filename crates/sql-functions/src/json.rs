@@ -60,7 +60,13 @@ const fn stable(name: &'static str, args: &'static [Oid], result: Oid, call: Cal
     Function::new(name, args, result, call).volatility(Volatility::Stable)
 }
 
-const SET_NAMES: &[&str] = &["jsonb_in", "path", "replacement", "create_if_missing", "null_value_treatment"];
+const SET_NAMES: &[&str] = &[
+    "jsonb_in",
+    "path",
+    "replacement",
+    "create_if_missing",
+    "null_value_treatment",
+];
 const PATH_ARGS: &[Oid] = &[JSONB, TEXT, JSONB, BOOL];
 const PATH_NAMES: &[&str] = &["target", "path", "vars", "silent"];
 const PATH_DEFAULTS: &[&str] = &["{}", "false"];
@@ -70,10 +76,13 @@ const fn with_path(name: &'static str, result: Oid, call: Call) -> Function {
 }
 
 /// `value[a][b]`, with the subscripts as texts.
-pub static SUBSCRIPT: Function = Function::new("jsonb_subscript", &[JSONB, TEXT], JSONB, lookup::path).variadic();
+pub static SUBSCRIPT: Function =
+    Function::new("jsonb_subscript", &[JSONB, TEXT], JSONB, lookup::path).variadic();
 
 /// `SET value[a][b] = new`. Takes the value, the new part, and the subscripts as texts or integers.
-pub static ASSIGN: Function = Function::new("jsonb_assign", &[JSONB, JSONB, Oid::ANY], JSONB, change::assign).variadic().with_nulls();
+pub static ASSIGN: Function = Function::new("jsonb_assign", &[JSONB, JSONB, Oid::ANY], JSONB, change::assign)
+    .variadic()
+    .with_nulls();
 
 /// Functions that return one value.
 pub const FUNCTIONS: &[Function] = &[
@@ -97,13 +106,26 @@ pub const FUNCTIONS: &[Function] = &[
         JSONB,
         build::jsonb_object_of_texts,
     ),
-Function::new("jsonb_set", &[JSONB, TEXTS, JSONB, BOOL], JSONB, change::set).named(SET_NAMES, &["true"]),
-Function::new("jsonb_set_lax", &[JSONB, TEXTS, JSONB, BOOL, TEXT], JSONB, change::set_lax).named(SET_NAMES, &["true", "use_json_null"]).with_nulls(),
-Function::new("jsonb_insert", &[JSONB, TEXTS, JSONB, BOOL], JSONB, change::insert).named(&["jsonb_in", "path", "replacement", "insert_after"], &["false"]),
-with_path("jsonb_path_exists", BOOL, path::exists),
-with_path("jsonb_path_match", BOOL, path::matches),
-with_path("jsonb_path_query_array", JSONB, path::query_array),
-with_path("jsonb_path_query_first", JSONB, path::query_first),
+    Function::new("jsonb_set", &[JSONB, TEXTS, JSONB, BOOL], JSONB, change::set).named(SET_NAMES, &["true"]),
+    Function::new(
+        "jsonb_set_lax",
+        &[JSONB, TEXTS, JSONB, BOOL, TEXT],
+        JSONB,
+        change::set_lax,
+    )
+    .named(SET_NAMES, &["true", "use_json_null"])
+    .with_nulls(),
+    Function::new(
+        "jsonb_insert",
+        &[JSONB, TEXTS, JSONB, BOOL],
+        JSONB,
+        change::insert,
+    )
+    .named(&["jsonb_in", "path", "replacement", "insert_after"], &["false"]),
+    with_path("jsonb_path_exists", BOOL, path::exists),
+    with_path("jsonb_path_match", BOOL, path::matches),
+    with_path("jsonb_path_query_array", JSONB, path::query_array),
+    with_path("jsonb_path_query_first", JSONB, path::query_first),
     // The functions behind the operators. Clients whose placeholder is a question mark call them.
     Function::new("json_object_field", &[JSON, TEXT], JSON, plain::field),
     Function::new("json_object_field_text", &[JSON, TEXT], TEXT, plain::field_text),
@@ -185,7 +207,7 @@ with_path("jsonb_path_query_first", JSONB, path::query_first),
 ];
 
 const fn operator(left: Oid, symbol: &'static str, right: Oid, result: Oid, call: Call) -> Operator {
-Operator::binary(symbol, left, right, result, call)
+    Operator::binary(symbol, left, right, result, call)
 }
 
 /// Operators.

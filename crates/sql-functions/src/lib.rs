@@ -116,7 +116,9 @@ impl Function {
         Self {
             name,
             args,
-arg_names: &[], defaults: &[], is_variadic: false,
+            arg_names: &[],
+            defaults: &[],
+            is_variadic: false,
             result,
             is_strict: true,
             volatility: Volatility::Immutable,
@@ -184,7 +186,8 @@ impl Operator {
         Self {
             symbol,
             left: Some(left),
-            right, volatility: Volatility::Immutable,
+            right,
+            volatility: Volatility::Immutable,
             result,
             call,
         }
@@ -202,7 +205,8 @@ impl Operator {
         Self {
             symbol,
             left: None,
-            right, volatility: Volatility::Immutable,
+            right,
+            volatility: Volatility::Immutable,
             result,
             call,
         }
@@ -233,8 +237,21 @@ pub struct SetFunction {
 
 impl SetFunction {
     /// A strict function.
-    pub const fn new(name: &'static str, args: &'static [Oid], columns: &'static [(&'static str, Oid)], call: fn(&Context, &[Datum]) -> SqlResult<Rows>) -> Self {
-        Self { name, args, columns, arg_names: &[], defaults: &[], is_strict: true, call }
+    pub const fn new(
+        name: &'static str,
+        args: &'static [Oid],
+        columns: &'static [(&'static str, Oid)],
+        call: fn(&Context, &[Datum]) -> SqlResult<Rows>,
+    ) -> Self {
+        Self {
+            name,
+            args,
+            columns,
+            arg_names: &[],
+            defaults: &[],
+            is_strict: true,
+            call,
+        }
     }
 
     /// The same, but called with NULLs, too.
@@ -247,7 +264,11 @@ impl SetFunction {
     /// The same with names for its arguments, and defaults for the last ones.
     #[must_use]
     pub const fn named(self, arg_names: &'static [&'static str], defaults: &'static [&'static str]) -> Self {
-        Self { arg_names, defaults, ..self }
+        Self {
+            arg_names,
+            defaults,
+            ..self
+        }
     }
 }
 
@@ -307,7 +328,8 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
     let tables = [
         math::OPERATORS,
         compare::OPERATORS,
-        compare::UNORDERED, compare::BYTEWISE,
+        compare::UNORDERED,
+        compare::BYTEWISE,
         like::OPERATORS,
         regex::OPERATORS,
         strings::OPERATORS,

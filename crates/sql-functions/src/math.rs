@@ -404,7 +404,7 @@ const FLOAT_FUNCTIONS: &[Function] = &[
         Ok(Datum::Float8(std::f64::consts::PI))
     }),
     Function::new("setseed", &[Oid::FLOAT8], Oid::VOID, set_seed).volatility(Volatility::Volatile),
-Function::new("random", &[], Oid::FLOAT8, |context, _| {
+    Function::new("random", &[], Oid::FLOAT8, |context, _| {
         Ok(Datum::Float8(context.random.fraction()))
     })
     .volatility(Volatility::Volatile),

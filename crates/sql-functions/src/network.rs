@@ -19,7 +19,9 @@ fn text(value: Inet, has_mask: bool) -> Datum {
 fn abbreviated(network: Inet) -> String {
     let bits = usize::from(network.bits);
     let address = match network.address {
-        IpAddr::V4(address) => address.octets().map(|octet| octet.to_string())[..bits.div_ceil(8).max(1)].join("."),
+        IpAddr::V4(address) => {
+            address.octets().map(|octet| octet.to_string())[..bits.div_ceil(8).max(1)].join(".")
+        }
         IpAddr::V6(address) => {
             let groups = &address.segments()[..bits.div_ceil(16).max(2)];
             if bits > 112 && matches!(groups, [0, 0, 0, 0, 0, 0xffff, ..] | [0, 0, 0, 0, 0, 0, (1..), _]) {
@@ -29,8 +31,16 @@ fn abbreviated(network: Inet) -> String {
             }
             let written: Vec<_> = groups.iter().map(|group| format!("{group:x}")).collect();
             let zeros = |start: &usize| groups[*start..].iter().take_while(|group| **group == 0).count();
-            match (0..groups.len()).rev().max_by_key(zeros).filter(|start| zeros(start) > 0) {
-                Some(start) => format!("{}::{}", written[..start].join(":"), written[start + zeros(&start)..].join(":")),
+            match (0..groups.len())
+                .rev()
+                .max_by_key(zeros)
+                .filter(|start| zeros(start) > 0)
+            {
+                Some(start) => format!(
+                    "{}::{}",
+                    written[..start].join(":"),
+                    written[start + zeros(&start)..].join(":")
+                ),
                 None => written.join(":"),
             }
         }
@@ -82,7 +92,13 @@ fn shifted(value: Inet, by: i64) -> SqlResult<Datum> {
 pub const FUNCTIONS: &[Function] = &[
     Function::new("host", &[Oid::INET], Oid::TEXT, |_, args| {
         let value = inet(args, 0)?;
-Ok(text(Inet { bits: value.length(), ..value }, false))
+        Ok(text(
+            Inet {
+                bits: value.length(),
+                ..value
+            },
+            false,
+        ))
     }),
     Function::new("text", &[Oid::INET], Oid::TEXT, |_, args| {
         Ok(text(inet(args, 0)?, true))
@@ -90,7 +106,9 @@ Ok(text(Inet { bits: value.length(), ..value }, false))
     Function::new("abbrev", &[Oid::INET], Oid::TEXT, |_, args| {
         Ok(text(inet(args, 0)?, false))
     }),
-Function::new("abbrev", &[Oid::CIDR], Oid::TEXT, |_, args| Ok(Datum::text(abbreviated(inet(args, 0)?)))),
+    Function::new("abbrev", &[Oid::CIDR], Oid::TEXT, |_, args| {
+        Ok(Datum::text(abbreviated(inet(args, 0)?)))
+    }),
     Function::new("family", &[Oid::INET], Oid::INT4, |_, args| {
         Ok(Datum::Int4(if inet(args, 0)?.address.is_ipv4() { 4 } else { 6 }))
     }),

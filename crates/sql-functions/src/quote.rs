@@ -46,7 +46,9 @@ fn first_identifier(text: &str) -> Option<(String, &str)> {
         let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
         let end = text.find(|c: char| !(is_letter(c) || c.is_ascii_digit() || c == '$'));
         let (name, rest) = text.split_at(end.unwrap_or(text.len()));
-        return name.starts_with(is_letter).then(|| (name.to_ascii_lowercase(), rest));
+        return name
+            .starts_with(is_letter)
+            .then(|| (name.to_ascii_lowercase(), rest));
     };
     let mut name = String::new();
     loop {
@@ -276,9 +278,10 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// Functions that quote, and `format`.
 pub const FUNCTIONS: &[Function] = &[
-Function::new("parse_ident", &[Oid::TEXT, Oid::BOOL], Oid(1009), parse_ident).named(&["str", "strict"], &["true"]),
+    Function::new("parse_ident", &[Oid::TEXT, Oid::BOOL], Oid(1009), parse_ident)
+        .named(&["str", "strict"], &["true"]),
     Function::new("quote_ident", &[Oid::TEXT], Oid::TEXT, |context, args| {
-Ok(Datum::text(identifier_in(text(args, 0)?, context)))
+        Ok(Datum::text(identifier_in(text(args, 0)?, context)))
     }),
     Function::new("quote_literal", &[Oid::TEXT], Oid::TEXT, quote_nullable),
     Function::new("quote_literal", &[Oid::ANYELEMENT], Oid::TEXT, quote_nullable)

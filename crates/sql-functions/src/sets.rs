@@ -131,25 +131,42 @@ fn string_to_table(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
 
 /// Splits each `name=value` of an array.
 fn options(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let row = |option: Datum| Ok(match option.as_text().and_then(|text| text.split_once('=')) {
-        Some((name, value)) => vec![Datum::text(name), Datum::text(value)],
-        None => vec![option, Datum::Null],
-    });
+    let row = |option: Datum| {
+        Ok(match option.as_text().and_then(|text| text.split_once('=')) {
+            Some((name, value)) => vec![Datum::text(name), Datum::text(value)],
+            None => vec![option, Datum::Null],
+        })
+    };
     Ok(Box::new(array(args, 0)?.values.clone().into_iter().map(row)))
 }
 
 macro_rules! series {
     ($type:ident, $call:expr) => {
         [
-            SetFunction::new("generate_series", &[Oid::$type, Oid::$type], &[("", Oid::$type)], $call),
-            SetFunction::new("generate_series", &[Oid::$type, Oid::$type, Oid::$type], &[("", Oid::$type)], $call),
+            SetFunction::new(
+                "generate_series",
+                &[Oid::$type, Oid::$type],
+                &[("", Oid::$type)],
+                $call,
+            ),
+            SetFunction::new(
+                "generate_series",
+                &[Oid::$type, Oid::$type, Oid::$type],
+                &[("", Oid::$type)],
+                $call,
+            ),
         ]
     };
 }
 
 macro_rules! time_series {
     ($type:ident) => {
-        SetFunction::new("generate_series", &[Oid::$type, Oid::$type, Oid::INTERVAL], &[("", Oid::$type)], |context, args| timestamps(context, args, Oid::$type))
+        SetFunction::new(
+            "generate_series",
+            &[Oid::$type, Oid::$type, Oid::INTERVAL],
+            &[("", Oid::$type)],
+            |context, args| timestamps(context, args, Oid::$type),
+        )
     };
 }
 
@@ -164,20 +181,62 @@ pub const SETS: &[&[SetFunction]] = &[
         time_series!(TIMESTAMP),
         time_series!(TIMESTAMPTZ),
         SetFunction::new("unnest", &[Oid::ANYARRAY], &[("", Oid::ANYELEMENT)], unnest),
-        SetFunction::new("_pg_expandarray", &[Oid::ANYARRAY], &[("x", Oid::ANYELEMENT), ("n", Oid::INT4)], expand),
-        SetFunction::new("generate_subscripts", &[Oid::ANYARRAY, Oid::INT4], &[("", Oid::INT4)], subscripts),
-        SetFunction::new("generate_subscripts", &[Oid::ANYARRAY, Oid::INT4, Oid::BOOL], &[("", Oid::INT4)], subscripts),
+        SetFunction::new(
+            "_pg_expandarray",
+            &[Oid::ANYARRAY],
+            &[("x", Oid::ANYELEMENT), ("n", Oid::INT4)],
+            expand,
+        ),
+        SetFunction::new(
+            "generate_subscripts",
+            &[Oid::ANYARRAY, Oid::INT4],
+            &[("", Oid::INT4)],
+            subscripts,
+        ),
+        SetFunction::new(
+            "generate_subscripts",
+            &[Oid::ANYARRAY, Oid::INT4, Oid::BOOL],
+            &[("", Oid::INT4)],
+            subscripts,
+        ),
         // No table has partitions.
-        SetFunction::new("pg_partition_ancestors", &[Oid::REGCLASS], &[("relid", Oid::REGCLASS)], |_, _| Ok(rows(std::iter::empty()))),
-        SetFunction::new("pg_options_to_table", &[Oid(1009)], &[("option_name", Oid::TEXT), ("option_value", Oid::TEXT)], options),
-        SetFunction::new("pg_partition_tree", &[Oid::REGCLASS], &[
+        SetFunction::new(
+            "pg_partition_ancestors",
+            &[Oid::REGCLASS],
+            &[("relid", Oid::REGCLASS)],
+            |_, _| Ok(rows(std::iter::empty())),
+        ),
+        SetFunction::new(
+            "pg_options_to_table",
+            &[Oid(1009)],
+            &[("option_name", Oid::TEXT), ("option_value", Oid::TEXT)],
+            options,
+        ),
+        SetFunction::new(
+            "pg_partition_tree",
+            &[Oid::REGCLASS],
+            &[
                 ("relid", Oid::REGCLASS),
                 ("parentrelid", Oid::REGCLASS),
                 ("isleaf", Oid::BOOL),
                 ("level", Oid::INT4),
-            ], |_, _| Ok(rows(std::iter::empty()))),
-        SetFunction::new("string_to_table", &[Oid::TEXT, Oid::TEXT], &[("", Oid::TEXT)], string_to_table).with_nulls(),
-        SetFunction::new("string_to_table", &[Oid::TEXT, Oid::TEXT, Oid::TEXT], &[("", Oid::TEXT)], string_to_table).with_nulls(),
+            ],
+            |_, _| Ok(rows(std::iter::empty())),
+        ),
+        SetFunction::new(
+            "string_to_table",
+            &[Oid::TEXT, Oid::TEXT],
+            &[("", Oid::TEXT)],
+            string_to_table,
+        )
+        .with_nulls(),
+        SetFunction::new(
+            "string_to_table",
+            &[Oid::TEXT, Oid::TEXT, Oid::TEXT],
+            &[("", Oid::TEXT)],
+            string_to_table,
+        )
+        .with_nulls(),
     ],
 ];
 

@@ -84,8 +84,8 @@ fn fit(declared: Oid, given: Oid) -> Option<usize> {
     let is_array = given.element().is_some();
     match declared {
         _ if declared == given => Some(2),
-        Oid::ANY | Oid::ANYELEMENT => Some(0),
-        Oid::ANYARRAY if is_array => Some(1),
+        Oid::ANY | Oid::ANYELEMENT | Oid::ANYCOMPATIBLE => Some(0),
+        Oid::ANYARRAY | Oid::ANYCOMPATIBLEARRAY if is_array => Some(1),
         Oid::ANYNONARRAY if !is_array => Some(1),
         _ => None,
     }
@@ -111,7 +111,10 @@ fn best<T>(candidates: impl Iterator<Item = T>, fit: impl Fn(&T) -> Option<usize
 }
 
 fn show(value: &Datum, declared: Oid) -> String {
-    let is_polymorphic = matches!(declared, Oid::ANYARRAY | Oid::ANYELEMENT);
+    let is_polymorphic = matches!(
+        declared,
+        Oid::ANYARRAY | Oid::ANYCOMPATIBLEARRAY | Oid::ANYELEMENT | Oid::ANYCOMPATIBLE
+    );
     let oid = if is_polymorphic {
         super::args::type_of(value)
     } else {
@@ -151,7 +154,7 @@ fn call_function(name: &str, types: &[Oid], values: &[Datum]) -> SqlResult<Strin
     let named = sets().filter(|function| function.name == name);
     let set = best(named, |set| fit_all(set.args, false, types))
         .unwrap_or_else(|| panic!("no function {name}({types:?})"));
-    if has_null {
+    if set.is_strict && has_null {
         return Ok("no rows".to_owned());
     }
     show_rows((set.call)(&context, values)?, set.columns[0].1)
@@ -300,8 +303,8 @@ fn arguments_for(declared: Oid) -> Vec<Datum> {
         literals.iter().map(parse).collect()
     };
     match declared {
-        Oid::ANY | Oid::ANYELEMENT | Oid::ANYNONARRAY => extremes(Oid::INT4),
-        Oid::ANYARRAY => array(
+        Oid::ANY | Oid::ANYELEMENT | Oid::ANYCOMPATIBLE | Oid::ANYNONARRAY => extremes(Oid::INT4),
+        Oid::ANYARRAY | Oid::ANYCOMPATIBLEARRAY => array(
             &["{}", "{1,NULL}", "{{1,2},{3,4}}", "[2147483646:2147483647]={1,2}"],
             Oid(1007),
         ),

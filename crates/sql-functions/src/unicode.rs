@@ -14,13 +14,19 @@ const MAX_EXPANSION: usize = 11;
 
 fn normalized<'a>(context: &Context, args: &'a [Datum]) -> SqlResult<Cow<'a, str>> {
     let (value, form) = (text(args, 0)?, text(args, 1)?);
-    let _scratch = reserve(context, MAX_EXPANSION * value.bytes().filter(|byte| !byte.is_ascii()).count())?;
+    let _scratch = reserve(
+        context,
+        MAX_EXPANSION * value.bytes().filter(|byte| !byte.is_ascii()).count(),
+    )?;
     match form.to_ascii_uppercase().as_str() {
         "NFC" => Ok(ComposingNormalizer::new_nfc().normalize(value)),
         "NFKC" => Ok(ComposingNormalizer::new_nfkc().normalize(value)),
         "NFD" => Ok(DecomposingNormalizer::new_nfd().normalize(value)),
         "NFKD" => Ok(DecomposingNormalizer::new_nfkd().normalize(value)),
-        _ => Err(SqlError::new(state::INVALID_PARAMETER_VALUE, format!("invalid normalization form: {form}"))),
+        _ => Err(SqlError::new(
+            state::INVALID_PARAMETER_VALUE,
+            format!("invalid normalization form: {form}"),
+        )),
     }
 }
 
@@ -44,23 +50,42 @@ fn unistr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     while let Some((before, after)) = rest.split_once('\\') {
         let code;
         (code, rest) = escape(after).ok_or_else(|| {
-            SqlError::new(state::SYNTAX_ERROR, "invalid Unicode escape").hint(r"Write \XXXX, \+XXXXXX, \uXXXX or \UXXXXXXXX.")
+            SqlError::new(state::SYNTAX_ERROR, "invalid Unicode escape")
+                .hint(r"Write \XXXX, \+XXXXXX, \uXXXX or \UXXXXXXXX.")
         })?;
         units.extend(before.encode_utf16());
         match (u16::try_from(code), char::from_u32(code)) {
             (Ok(unit @ 1..), _) => units.push(unit),
             (Err(_), Some(character)) => units.extend_from_slice(character.encode_utf16(&mut [0; 2])),
-            _ => return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, format!("invalid Unicode code point: {code:04X}"))),
+            _ => {
+                return Err(SqlError::new(
+                    state::INVALID_PARAMETER_VALUE,
+                    format!("invalid Unicode code point: {code:04X}"),
+                ));
+            }
         }
     }
     units.extend(rest.encode_utf16());
-    let text = String::from_utf16(&units).map_err(|_| SqlError::new(state::SYNTAX_ERROR, "invalid Unicode surrogate pair"))?;
+    let text = String::from_utf16(&units)
+        .map_err(|_| SqlError::new(state::SYNTAX_ERROR, "invalid Unicode surrogate pair"))?;
     Ok(Datum::text(text))
 }
 
 /// The functions.
 pub const FUNCTIONS: &[Function] = &[
-    Function::new("normalize", &[Oid::TEXT, Oid::TEXT], Oid::TEXT, |context, args| Ok(Datum::text(normalized(context, args)?))).named(&["", ""], &["NFC"]),
-    Function::new("is_normalized", &[Oid::TEXT, Oid::TEXT], Oid::BOOL, |context, args| Ok(Datum::Bool(normalized(context, args)? == text(args, 0)?))).named(&["", ""], &["NFC"]),
+    Function::new(
+        "normalize",
+        &[Oid::TEXT, Oid::TEXT],
+        Oid::TEXT,
+        |context, args| Ok(Datum::text(normalized(context, args)?)),
+    )
+    .named(&["", ""], &["NFC"]),
+    Function::new(
+        "is_normalized",
+        &[Oid::TEXT, Oid::TEXT],
+        Oid::BOOL,
+        |context, args| Ok(Datum::Bool(normalized(context, args)? == text(args, 0)?)),
+    )
+    .named(&["", ""], &["NFC"]),
     Function::new("unistr", &[Oid::TEXT], Oid::TEXT, unistr),
 ];

@@ -32,7 +32,8 @@ static LOCALES: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
         if let (Some((language, _)), Some((_, country))) = (tag.split_once('-'), tag.rsplit_once('-'))
             && country.len() == 2
         {
-            locales.extend(["", ".utf8", ".UTF-8"].map(|suffix| (format!("{language}_{country}{suffix}"), tag)));
+            locales
+                .extend(["", ".utf8", ".UTF-8"].map(|suffix| (format!("{language}_{country}{suffix}"), tag)));
         }
     }
     locales.sort();
@@ -51,7 +52,9 @@ impl Collation {
         if let Some((oid, _)) = BYTEWISE.iter().find(|(_, known)| *known == name) {
             return Some(Self(*oid));
         }
-        let index = LOCALES.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok()?;
+        let index = LOCALES
+            .binary_search_by(|(known, _)| known.as_str().cmp(name))
+            .ok()?;
         Some(Self(FIRST_LOCALE + u32::try_from(index).ok()?))
     }
 
@@ -116,7 +119,10 @@ mod tests {
             assert_eq!(Collation::from_oid(collation.oid()), Some(collation));
             assert!(collation.oid().0 < 16_384, "pg_dump would take it for a user's");
         }
-        assert_eq!(Collation::named("de_CH.utf8").and_then(Collation::locale), Some("de-CH"));
+        assert_eq!(
+            Collation::named("de_CH.utf8").and_then(Collation::locale),
+            Some("de-CH")
+        );
         assert_eq!(Collation::named("c"), None);
         assert_eq!(Collation::from_oid(Oid(0)), None);
     }

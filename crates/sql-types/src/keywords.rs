@@ -109,7 +109,9 @@ pub fn lookup(word: &str) -> Option<&'static Keyword> {
 /// An identifier, with quotes only if it needs them.
 pub fn quote_identifier(name: &str) -> String {
     let is_plain = name.starts_with(|first: char| first.is_ascii_lowercase() || first == '_')
-        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+        && name
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
         && lookup(name).is_none_or(|keyword| keyword.category == Category::Unreserved);
     if is_plain {
         name.to_owned()

@@ -94,6 +94,7 @@ impl Budget {
         self.take(0, usize::MAX)
     }
 
+    /// Counts the memory of one computation, until it is dropped.
     pub fn scratch(&self) -> Scratch<'_> {
         Scratch {
             budget: self,
@@ -150,6 +151,7 @@ impl Memory {
         }
     }
 
+    /// Starts to count the memory of one operator.
     pub fn hold(&self) -> Held {
         Held {
             account: self.account.clone(),
@@ -181,18 +183,22 @@ pub struct Held {
 }
 
 impl Held {
+    /// How much it counts.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
+    /// Counts more; 53200 beyond a limit.
     pub fn add(&mut self, bytes: usize) -> SqlResult<()> {
         self.set(self.bytes.saturating_add(bytes))
     }
 
+    /// Counts less.
     pub fn release(&mut self, bytes: usize) {
         self.shrink(self.bytes.saturating_sub(bytes));
     }
 
+    /// Releases everything.
     pub fn clear(&mut self) {
         self.shared.clear();
         self.shrink(0);
@@ -275,6 +281,7 @@ pub struct Scratch<'a> {
 }
 
 impl Scratch<'_> {
+    /// Counts more; 53200 beyond a limit.
     #[inline]
     pub fn add(&mut self, bytes: usize) -> SqlResult<()> {
         self.at_least(self.bytes.saturating_add(bytes))

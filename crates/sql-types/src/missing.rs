@@ -11,7 +11,10 @@ pub fn is_function(name: &str) -> bool {
 
 /// Whether PostgreSQL has a type, or an array type, with this name.
 pub fn is_type(name: &str) -> bool {
-    lists(include_str!("missing/types.txt"), name.strip_prefix('_').unwrap_or(name))
+    lists(
+        include_str!("missing/types.txt"),
+        name.strip_prefix('_').unwrap_or(name),
+    )
 }
 
 fn lists(names: &str, name: &str) -> bool {

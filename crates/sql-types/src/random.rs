@@ -50,7 +50,10 @@ impl Random {
     pub fn fraction(&self) -> f64 {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (first, mixed) = (state[0], state[0] ^ state[1]);
-        *state = [first.rotate_left(24) ^ mixed ^ (mixed << 16), mixed.rotate_left(37)];
+        *state = [
+            first.rotate_left(24) ^ mixed ^ (mixed << 16),
+            mixed.rotate_left(37),
+        ];
         (first.wrapping_mul(5).rotate_left(7).wrapping_mul(9) >> 12) as f64 / FRACTIONS as f64
     }
 

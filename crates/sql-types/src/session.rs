@@ -55,8 +55,19 @@ pub enum StatementKind {
 
 impl Statement {
     /// A statement with a syntax tree.
-    pub fn new(text: Arc<str>, source: Range<usize>, kind: StatementKind, tree: Box<dyn Any + Send + Sync>) -> Self {
-        Self { text, source, kind, memory: None, tree }
+    pub fn new(
+        text: Arc<str>,
+        source: Range<usize>,
+        kind: StatementKind,
+        tree: Box<dyn Any + Send + Sync>,
+    ) -> Self {
+        Self {
+            text,
+            source,
+            kind,
+            memory: None,
+            tree,
+        }
     }
 
     /// The statement for a text that contains none.

@@ -62,7 +62,10 @@ fn default_of(name: &str) -> &'static str {
 impl Settings {
     /// The canonical value of a setting; empty if there is no such setting.
     pub fn text(&self, name: &str) -> &str {
-        self.0.current.get(name).map_or_else(|| default_of(name), String::as_str)
+        self.0
+            .current
+            .get(name)
+            .map_or_else(|| default_of(name), String::as_str)
     }
 
     /// The value of a Boolean setting.
@@ -84,15 +87,25 @@ impl Settings {
     pub fn show(&self, name: &str) -> SqlResult<String> {
         match find(name) {
             Some(setting) => Ok(setting.show(self.text(name))),
-            None if server::is_absent(name) => Err(SqlError::unsupported(format!("the parameter \"{name}\""))
-                .detail("It configures a part of PostgreSQL's server that Meridian does not have.")),
-            None => self.0.current.get(name).cloned().ok_or_else(|| unrecognized(name)),
+            None if server::is_absent(name) => {
+                Err(SqlError::unsupported(format!("the parameter \"{name}\""))
+                    .detail("It configures a part of PostgreSQL's server that Meridian does not have."))
+            }
+            None => self
+                .0
+                .current
+                .get(name)
+                .cloned()
+                .ok_or_else(|| unrecognized(name)),
         }
     }
 
     /// The value to which RESET returns.
     pub fn reset_value(&self, name: &str) -> &str {
-        self.0.initial.get(name).map_or_else(|| default_of(name), String::as_str)
+        self.0
+            .initial
+            .get(name)
+            .map_or_else(|| default_of(name), String::as_str)
     }
 
     /// Whether nothing was set since one was cloned from the other.
@@ -102,7 +115,10 @@ impl Settings {
 
     /// Whether a statement means the same under both, given the same schemas to search.
     pub fn binds_like(&self, other: &Self) -> bool {
-        self.is_clone_of(other) || table::READ_BY_BINDER.iter().all(|name| self.text(name) == other.text(name))
+        self.is_clone_of(other)
+            || table::READ_BY_BINDER
+                .iter()
+                .all(|name| self.text(name) == other.text(name))
     }
 
     /// Whether SET LOCAL has changed something.
@@ -112,7 +128,9 @@ impl Settings {
 
     /// Sets, without checks, a value that mirrors the state of the session, like `is_superuser`.
     pub fn publish(&mut self, name: &str, value: &str) {
-        Arc::make_mut(&mut self.0).current.insert(name.to_owned(), value.to_owned());
+        Arc::make_mut(&mut self.0)
+            .current
+            .insert(name.to_owned(), value.to_owned());
     }
 
     /// Lets RESET return to the present values.
@@ -181,7 +199,9 @@ impl Context {
     /// Undoes SET LOCAL.
     pub fn end_local_settings(&mut self) -> SqlResult<()> {
         let masked = std::mem::take(&mut Arc::make_mut(&mut self.settings.0).masked);
-        masked.iter().try_for_each(|(name, value)| self.assign_setting(name, value, false))
+        masked
+            .iter()
+            .try_for_each(|(name, value)| self.assign_setting(name, value, false))
     }
 
     /// RESET ALL
@@ -200,7 +220,9 @@ impl Context {
         let name = name.to_ascii_lowercase();
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         match requests.iter().rfind(|request| request.name == name) {
-            Some(SettingRequest { value, .. }) => Ok(find(&name).map_or_else(|| value.clone(), |setting| setting.show(value))),
+            Some(SettingRequest { value, .. }) => {
+                Ok(find(&name).map_or_else(|| value.clone(), |setting| setting.show(value)))
+            }
             None => self.settings.show(&name),
         }
     }
@@ -213,7 +235,11 @@ impl Context {
             let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
             // A call for each row of a large table must not accumulate.
             requests.retain(|earlier| earlier.name != key || is_local && !earlier.is_local);
-            requests.push(SettingRequest { name: key, value, is_local });
+            requests.push(SettingRequest {
+                name: key,
+                value,
+                is_local,
+            });
         }
         self.current_setting(name)
     }
@@ -228,18 +254,32 @@ fn check_custom_name(name: &str) -> SqlResult<()> {
         return Err(unrecognized(name));
     }
     let is_start = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
-    let is_identifier = |part: &str| part.starts_with(is_start) && part.chars().all(|c| is_start(c) || c.is_ascii_digit() || c == '$');
+    let is_identifier = |part: &str| {
+        part.starts_with(is_start)
+            && part
+                .chars()
+                .all(|c| is_start(c) || c.is_ascii_digit() || c == '$')
+    };
     if name.split('.').all(is_identifier) {
         return Ok(());
     }
-    Err(SqlError::new(state::INVALID_NAME, format!("invalid configuration parameter name \"{name}\""))
-        .hint("Join simple identifiers with dots, as in app.tenant_id."))
+    Err(SqlError::new(
+        state::INVALID_NAME,
+        format!("invalid configuration parameter name \"{name}\""),
+    )
+    .hint("Join simple identifiers with dots, as in app.tenant_id."))
 }
 
 fn cannot_change(name: &str) -> SqlError {
-    SqlError::new(state::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed"))
+    SqlError::new(
+        state::CANT_CHANGE_RUNTIME_PARAM,
+        format!("parameter \"{name}\" cannot be changed"),
+    )
 }
 
 fn unrecognized(name: &str) -> SqlError {
-    SqlError::new(state::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
+    SqlError::new(
+        state::UNDEFINED_OBJECT,
+        format!("unrecognized configuration parameter \"{name}\""),
+    )
 }

@@ -199,7 +199,9 @@ static POSITIONS: [u8; 8_192] = {
 impl Oid {
     /// The built-in type with this number.
     pub fn built_in(self) -> Option<&'static BuiltIn> {
-        BUILT_IN.get(usize::from(*POSITIONS.get(self.0 as usize)?)).filter(|found| found.oid == self)
+        BUILT_IN
+            .get(usize::from(*POSITIONS.get(self.0 as usize)?))
+            .filter(|found| found.oid == self)
     }
 
     /// The type of the elements, if this is a built-in array type.
@@ -232,7 +234,10 @@ impl Oid {
 
     /// Whether `COLLATE` applies to the type.
     pub fn is_collatable(self) -> bool {
-        matches!(self.element().unwrap_or(self), Self::TEXT | Self::VARCHAR | Self::BPCHAR | Self::NAME)
+        matches!(
+            self.element().unwrap_or(self),
+            Self::TEXT | Self::VARCHAR | Self::BPCHAR | Self::NAME
+        )
     }
 
     /// Whether values of the type are [`Datum::Oid`](crate::Datum::Oid).

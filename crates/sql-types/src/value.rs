@@ -72,7 +72,10 @@ pub struct Record {
 impl Record {
     /// A row of a relation, whose fields have the names of its columns.
     pub fn named(values: Vec<Datum>, names: Arc<[String]>) -> Self {
-        Self { values: values.into(), names: Some(names) }
+        Self {
+            values: values.into(),
+            names: Some(names),
+        }
     }
 
     /// The names of the fields; `None` for `ROW(…)`.
@@ -91,7 +94,10 @@ impl std::ops::Deref for Record {
 
 impl<T: Into<Arc<[Datum]>>> From<T> for Record {
     fn from(values: T) -> Self {
-        Self { values: values.into(), names: None }
+        Self {
+            values: values.into(),
+            names: None,
+        }
     }
 }
 
@@ -250,7 +256,10 @@ impl Datum {
                 dimensions: array.dimensions.clone(),
                 values: all(&array.values),
             })),
-            Self::Record(record) => Self::Record(Record { values: all(&record).into(), names: record.names }),
+            Self::Record(record) => Self::Record(Record {
+                values: all(&record).into(),
+                names: record.names,
+            }),
             _ => self,
         }
     }

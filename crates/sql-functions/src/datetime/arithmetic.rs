@@ -1,8 +1,8 @@
 //! `+ - * /` of dates, times and intervals.
 
 use super::{interval_out_of_range, unexpected};
-use meridian_sql_types::error::state;
 use crate::numeric::division_by_zero;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{self, Civil, DAY, SECOND, is_timestamp};
 use meridian_sql_types::types::datetime::convert::{
     date_out_of_range_for_timestamp, is_finite, timestamp_of_date, timestamp_out_of_range, utc_of,

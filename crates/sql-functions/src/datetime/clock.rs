@@ -6,7 +6,9 @@ use super::arithmetic::add;
 use super::names::{DAYS, MONTHS, at, short};
 use super::{interval_out_of_range, unexpected};
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::datetime::calendar::{Civil, DAY, SECOND, days_in_month, is_timestamp, weekday};
+use meridian_sql_types::types::datetime::calendar::{
+    Civil, DAY, SECOND, days_in_month, is_timestamp, weekday,
+};
 use meridian_sql_types::types::datetime::convert::{is_finite, timestamp_out_of_range};
 use meridian_sql_types::types::datetime::zone::{Zone, abbreviation_at};
 use meridian_sql_types::types::datetime::{to_local, to_utc, write};

@@ -3,8 +3,8 @@
 use super::names::{self, DAYS, MONTHS, ROMAN};
 use super::template::{Case, Field, Item, Pattern, parse};
 use super::unexpected;
-use meridian_sql_types::error::state;
 use crate::args::text;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{
     Civil, HOUR, JULIAN_EPOCH, MINUTE, SECOND, days_from_date, iso_year_start, weekday,
 };

@@ -1,8 +1,8 @@
 //! Functions that build dates, times and intervals from numbers.
 
 use super::{interval_out_of_range, unexpected};
-use meridian_sql_types::error::state;
 use crate::args::{float, int, text};
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{
     self, DAY, HOUR, MINUTE, SECOND, UNIX_EPOCH_DAYS, days_from_date, days_in_month, is_timestamp,
 };

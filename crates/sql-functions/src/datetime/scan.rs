@@ -6,10 +6,12 @@ use input::{Input, Slot, in_range, is_space, leading_integer, syntax};
 
 use super::names::{DAYS, MONTHS, ROMAN};
 use super::template::{Field, Item, Pattern, is_separator, parse};
-use meridian_sql_types::error::state;
 use crate::args::text;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{self, JULIAN_EPOCH, SECOND};
-use meridian_sql_types::types::datetime::calendar::{date_from_days, days_from_date, days_in_month, iso_year_start};
+use meridian_sql_types::types::datetime::calendar::{
+    date_from_days, days_from_date, days_in_month, iso_year_start,
+};
 use meridian_sql_types::types::datetime::convert::{timestamp_out_of_range, utc_of};
 use meridian_sql_types::types::datetime::round_to;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};

@@ -2,10 +2,12 @@
 
 use super::parts::{Part, era};
 use super::{not_recognized, not_supported, unexpected};
-use meridian_sql_types::error::state;
 use crate::args::{text, type_of};
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::weekday;
-use meridian_sql_types::types::datetime::calendar::{Civil, DAY, HOUR, MINUTE, SECOND, date_from_days, is_timestamp};
+use meridian_sql_types::types::datetime::calendar::{
+    Civil, DAY, HOUR, MINUTE, SECOND, date_from_days, is_timestamp,
+};
 use meridian_sql_types::types::datetime::convert::{is_finite, timestamp_out_of_range};
 use meridian_sql_types::types::datetime::interval::Unit;
 use meridian_sql_types::types::datetime::zone::Zone;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_sql_types::error::state;
 use crate::args::{any, array};
+use meridian_sql_types::error::state;
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::args::texts;
 use super::invalid;
-use meridian_sql_types::error::state;
 use crate::args::{any, array, boolean, type_of};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
 use meridian_sql_types::types::text;
-use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::value::{Array, Json, Numeric, Record};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -35,9 +35,10 @@ fn scalar<'a>(value: &'a Datum, ty: Oid, context: &Context) -> (Cow<'a, str>, bo
         Datum::Text(value) => (value.as_ref().into(), false),
         Datum::Enum(value) => (value.label.as_ref().into(), false),
         Datum::Date(_) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {
-let mut out = String::new();
-write_in(value, DateStyle::default(), context, &mut out);
-(iso(&out).into(), false) }
+            let mut out = String::new();
+            write_in(value, DateStyle::default(), context, &mut out);
+            (iso(&out).into(), false)
+        }
         _ => (written().into(), false),
     }
 }
@@ -107,7 +108,13 @@ fn write_array(array: &Array, context: &Context, pretty: bool, out: &mut String)
     );
 }
 
-fn write_record(names: &[impl AsRef<str>], values: &[Datum], context: &Context, pretty: bool, out: &mut String) {
+fn write_record(
+    names: &[impl AsRef<str>],
+    values: &[Datum],
+    context: &Context,
+    pretty: bool,
+    out: &mut String,
+) {
     out.push('{');
     for (at, value) in values.iter().enumerate() {
         if at > 0 {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::args::{jsonb, list};
 use super::{array_index, invalid, step_index};
-use meridian_sql_types::error::state;
 use crate::args::{any, boolean, int, reserve, text};
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::json::{datum, key_order, object};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
@@ -216,7 +216,19 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let [old, new, subscripts @ ..] = args else {
         return Err(SqlError::internal("an assignment without a value"));
     };
-    let empty = |is_array| if is_array { Json::Array(Vec::new()) } else { Json::Object(Vec::new()) };
+    // Each can add a level, and values are dropped recursively.
+    const MAX_SUBSCRIPTS: usize = 100;
+    if subscripts.len() > MAX_SUBSCRIPTS {
+        let what = format!("an assignment can have at most {MAX_SUBSCRIPTS} subscripts");
+        return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
+    }
+    let empty = |is_array| {
+        if is_array {
+            Json::Array(Vec::new())
+        } else {
+            Json::Object(Vec::new())
+        }
+    };
     let mut root = match old {
         Datum::Jsonb(old) => old.as_ref().clone(),
         _ => empty(subscripts.first().and_then(Datum::as_int).is_some()),
@@ -243,8 +255,16 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             }
             Json::Array(values) => {
                 let given = index_of(&step, at)?;
-                let index = usize::try_from(given).ok().or(array_index(given, values.len())).or(is_new.then_some(0));
-                let index = index.ok_or_else(|| invalid(format!("path element at position {} is out of range: {given}", at + 1)))?;
+                let index = usize::try_from(given)
+                    .ok()
+                    .or(array_index(given, values.len()))
+                    .or(is_new.then_some(0));
+                let index = index.ok_or_else(|| {
+                    invalid(format!(
+                        "path element at position {} is out of range: {given}",
+                        at + 1
+                    ))
+                })?;
                 is_new = index >= values.len();
                 if is_new {
                     reserved.push(reserve(context, index * size_of::<Json>())?);
@@ -252,7 +272,10 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 }
                 &mut values[index]
             }
-            _ => return Err(invalid("cannot replace existing key").detail("The path assumes key is a composite object, but it is a scalar value.")),
+            _ => {
+                return Err(invalid("cannot replace existing key")
+                    .detail("The path assumes key is a composite object, but it is a scalar value."));
+            }
         };
     }
     *target = match new {

@@ -19,10 +19,10 @@ use super::args::jsonb;
 use super::invalid;
 use crate::Rows;
 use crate::args::{boolean, text};
+use evaluate::{Failure, Items, MAX_VISITS, evaluate};
 use meridian_sql_types::types::json::datum;
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
-use evaluate::{Failure, Items, MAX_VISITS, evaluate};
 use syntax::parse;
 use tree::Path;
 

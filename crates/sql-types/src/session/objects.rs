@@ -70,7 +70,13 @@ impl SessionObjects {
     }
 
     /// Gives a name to a prepared statement.
-    pub fn add_statement(&self, name: String, prepared: Arc<Prepared>, is_from_sql: bool, now: i64) -> SqlResult<()> {
+    pub fn add_statement(
+        &self,
+        name: String,
+        prepared: Arc<Prepared>,
+        is_from_sql: bool,
+        now: i64,
+    ) -> SqlResult<()> {
         let mut statements = self.statements();
         if statements.contains_key(&name) {
             let what = format!("prepared statement \"{name}\" already exists");
@@ -78,9 +84,16 @@ impl SessionObjects {
         }
         if !is_from_sql && statements.len() >= MAX_STATEMENTS {
             let what = "the session has too many prepared statements";
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Close some, or use DEALLOCATE."));
+            return Err(
+                SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Close some, or use DEALLOCATE.")
+            );
         }
-        let named = NamedStatement { prepared, is_from_sql, prepared_at: now, executions: 0 };
+        let named = NamedStatement {
+            prepared,
+            is_from_sql,
+            prepared_at: now,
+            executions: 0,
+        };
         statements.insert(name, named);
         Ok(())
     }
@@ -101,7 +114,10 @@ impl SessionObjects {
 
     /// Removes a prepared statement that must exist.
     pub fn deallocate(&self, name: &str) -> SqlResult<()> {
-        self.statements().remove(name).map(drop).ok_or_else(|| no_statement(name))
+        self.statements()
+            .remove(name)
+            .map(drop)
+            .ok_or_else(|| no_statement(name))
     }
 
     /// Takes a name for a cursor.
@@ -112,7 +128,10 @@ impl SessionObjects {
             return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
         }
         cursors.insert(name.to_owned(), declaration);
-        Ok(CursorName { objects: self.clone(), name: name.to_owned() })
+        Ok(CursorName {
+            objects: self.clone(),
+            name: name.to_owned(),
+        })
     }
 }
 

@@ -84,7 +84,10 @@ impl Setting {
 
     /// Whether it mirrors a mode of the current transaction.
     pub fn is_transaction_mode(&self) -> bool {
-        matches!(self.name, "transaction_isolation" | "transaction_read_only" | "transaction_deferrable")
+        matches!(
+            self.name,
+            "transaction_isolation" | "transaction_read_only" | "transaction_deferrable"
+        )
     }
 
     pub(super) fn is_reset_with_all(&self) -> bool {
@@ -120,7 +123,8 @@ impl Setting {
             ValueType::Integer(min, max) => {
                 // Adding zero turns -0 into 0.
                 let number = self.number(value, true)?.round_ties_even() + 0.0;
-                self.within(number, min.into(), max.into()).map(|()| number.to_string())
+                self.within(number, min.into(), max.into())
+                    .map(|()| number.to_string())
             }
             ValueType::Real(min, max) => {
                 let number = self.number(value, false)?;
@@ -137,7 +141,9 @@ impl Setting {
                 };
                 match words.contains(&word) {
                     true => Ok(word.to_owned()),
-                    false => Err(self.invalid(value).hint(format!("Available values: {}.", words.join(", ")))),
+                    false => Err(self
+                        .invalid(value)
+                        .hint(format!("Available values: {}.", words.join(", ")))),
                 }
             }
             ValueType::Text(_) => Ok(value.to_owned()),
@@ -149,9 +155,10 @@ impl Setting {
         match (suffix, self.unit) {
             ("", _) => Ok(number),
             (_, None) => Err(self.invalid(value)),
-            (_, Some(unit)) => unit
-                .convert(number, suffix)
-                .ok_or_else(|| self.invalid(value).hint(format!("Use one of these units: {}.", unit.suffixes()))),
+            (_, Some(unit)) => unit.convert(number, suffix).ok_or_else(|| {
+                self.invalid(value)
+                    .hint(format!("Use one of these units: {}.", unit.suffixes()))
+            }),
         }
     }
 
@@ -160,9 +167,13 @@ impl Setting {
             return Ok(());
         }
         let (min, max) = self.bounds().unwrap_or_default();
-        let unit = self.unit.map(|unit| format!(" {}", unit.name())).unwrap_or_default();
+        let unit = self
+            .unit
+            .map(|unit| format!(" {}", unit.name()))
+            .unwrap_or_default();
         let name = self.name;
-        let what = format!("{number}{unit} is outside the valid range for parameter \"{name}\" ({min} .. {max})");
+        let what =
+            format!("{number}{unit} is outside the valid range for parameter \"{name}\" ({min} .. {max})");
         Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what))
     }
 

@@ -11,7 +11,21 @@ use crate::{Context, SqlError, SqlResult};
 /// The longest name, in bytes.
 const MAX_NAME: usize = 63;
 /// How the names of PostgreSQL's other encodings begin.
-const ENCODINGS: [&str; 13] = ["BIG5", "EUC", "GB18030", "GBK", "ISO8859", "JOHAB", "KOI8", "LATIN", "MULEINTERNAL", "SHIFTJIS", "SJIS", "UHC", "WIN"];
+const ENCODINGS: [&str; 13] = [
+    "BIG5",
+    "EUC",
+    "GB18030",
+    "GBK",
+    "ISO8859",
+    "JOHAB",
+    "KOI8",
+    "LATIN",
+    "MULEINTERNAL",
+    "SHIFTJIS",
+    "SJIS",
+    "UHC",
+    "WIN",
+];
 
 /// Checks a value that suits the type of its setting, and returns its canonical form.
 pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> SqlResult<String> {
@@ -21,18 +35,31 @@ pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> 
     let is_tablespace = |name: &String| ["", "pg_default"].contains(&name.as_str());
     match setting.name {
         "application_name" => {
-            let printable = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' };
+            let printable = |byte: u8| {
+                if (b' '..=b'~').contains(&byte) {
+                    char::from(byte)
+                } else {
+                    '?'
+                }
+            };
             Ok(truncated(&value).bytes().map(printable).collect())
         }
         "client_encoding" => client_encoding(setting, &value),
         "DateStyle" => Ok(context.date_style.changed(&value)?.to_string()),
         "TimeZone" => Ok(time_zone(&value)?.1),
-        "default_table_access_method" if value != "heap" => Err(setting.invalid(&value).hint("The only table access method is heap.")),
-        "default_tablespace" if !is_tablespace(&value) => Err(setting.invalid(&value).hint("The only tablespace is pg_default.")),
-        "temp_tablespaces" if !identifiers(&value).iter().flatten().all(is_tablespace) => {
-            Err(SqlError::new(state::UNDEFINED_OBJECT, format!("tablespace \"{value}\" does not exist")))
+        "default_table_access_method" if value != "heap" => Err(setting
+            .invalid(&value)
+            .hint("The only table access method is heap.")),
+        "default_tablespace" if !is_tablespace(&value) => {
+            Err(setting.invalid(&value).hint("The only tablespace is pg_default."))
         }
-        "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(&value) => Err(setting.invalid(&value)),
+        "temp_tablespaces" if !identifiers(&value).iter().flatten().all(is_tablespace) => Err(SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("tablespace \"{value}\" does not exist"),
+        )),
+        "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(&value) => {
+            Err(setting.invalid(&value))
+        }
         "role" if value == "none" => Ok(value),
         // Dumps ask for the user that the session has anyway.
         "role" | "session_authorization" if value != context.user => {
@@ -76,14 +103,17 @@ fn client_encoding(setting: &Setting, value: &str) -> SqlResult<String> {
 fn is_locale(name: &str) -> bool {
     let name = name.split(['.', '@']).next().unwrap_or_default();
     let parts = name.split_once(['_', '-']);
-    ["", "C", "POSIX"].contains(&name) || parts.is_some_and(|(_, territory)| territory.starts_with(char::is_uppercase))
+    ["", "C", "POSIX"].contains(&name)
+        || parts.is_some_and(|(_, territory)| territory.starts_with(char::is_uppercase))
 }
 
 /// The time zone that a text names, and its name.
 fn time_zone(value: &str) -> SqlResult<(TimeZone, String)> {
     // Some drivers quote the value in the startup message.
     let value = value.trim();
-    let value = value.strip_prefix('\'').map_or(value, |quoted| quoted.trim_matches('\''));
+    let value = value
+        .strip_prefix('\'')
+        .map_or(value, |quoted| quoted.trim_matches('\''));
     match value.eq_ignore_ascii_case("utc") {
         true => Ok((TimeZone::UTC, "UTC".to_owned())),
         false => zone::for_session(value),
@@ -91,7 +121,10 @@ fn time_zone(value: &str) -> SqlResult<(TimeZone, String)> {
 }
 
 fn truncated(name: &str) -> &str {
-    (0..=MAX_NAME).rev().find_map(|end| name.get(..end)).unwrap_or_default()
+    (0..=MAX_NAME)
+        .rev()
+        .find_map(|end| name.get(..end))
+        .unwrap_or_default()
 }
 
 /// The names in a list with commas: unquoted, or else in lower case. `None`: it is malformed.
@@ -109,7 +142,9 @@ pub(super) fn identifiers(list: &str) -> Option<Vec<String>> {
         }
         let mut name = parts.join("\"");
         if parts.is_empty() {
-            let end = rest.find(|c: char| c == ',' || c.is_whitespace()).unwrap_or(rest.len());
+            let end = rest
+                .find(|c: char| c == ',' || c.is_whitespace())
+                .unwrap_or(rest.len());
             let (word, after) = (end > 0).then(|| rest.split_at(end))?;
             (name, rest) = (word.to_ascii_lowercase(), after);
         }

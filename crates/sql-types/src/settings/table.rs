@@ -8,12 +8,32 @@ use super::units::Unit::{self, Blocks, Bytes, Kilobytes, Milliseconds, Seconds};
 
 /// The settings besides `search_path` on which a bound statement can depend, mostly through its
 /// constants. A change of one invalidates cached plans.
-pub(super) const READ_BY_BINDER: [&str; 9] = ["array_nulls", "bytea_output", "datestyle", "extra_float_digits", "intervalstyle", "quote_all_identifiers", "session_replication_role", "timezone", "transform_null_equals"];
+pub(super) const READ_BY_BINDER: [&str; 9] = [
+    "array_nulls",
+    "bytea_output",
+    "datestyle",
+    "extra_float_digits",
+    "intervalstyle",
+    "quote_all_identifiers",
+    "session_replication_role",
+    "timezone",
+    "transform_null_equals",
+];
 
 const MAX: i32 = i32::MAX;
-const ISOLATION_LEVELS: &[&str] = &["serializable", "repeatable read", "read committed", "read uncommitted"];
-const CLIENT_LEVELS: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
-const LOG_LEVELS: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "info", "notice", "warning", "error", "log", "fatal", "panic"];
+const ISOLATION_LEVELS: &[&str] = &[
+    "serializable",
+    "repeatable read",
+    "read committed",
+    "read uncommitted",
+];
+const CLIENT_LEVELS: &[&str] = &[
+    "debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error",
+];
+const LOG_LEVELS: &[&str] = &[
+    "debug5", "debug4", "debug3", "debug2", "debug1", "info", "notice", "warning", "error", "log", "fatal",
+    "panic",
+];
 const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
 const COMMIT_MODES: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
 
@@ -229,13 +249,26 @@ pub static SETTINGS: &[Setting] = &[
 
 /// The setting with this name, which is in lower case.
 pub fn find(name: &str) -> Option<&'static Setting> {
-    static BY_NAME: LazyLock<HashMap<String, &Setting>> =
-        LazyLock::new(|| SETTINGS.iter().map(|setting| (setting.name.to_ascii_lowercase(), setting)).collect());
+    static BY_NAME: LazyLock<HashMap<String, &Setting>> = LazyLock::new(|| {
+        SETTINGS
+            .iter()
+            .map(|setting| (setting.name.to_ascii_lowercase(), setting))
+            .collect()
+    });
     BY_NAME.get(name).copied()
 }
 
 const fn setting(name: &'static str, default: &'static str, ty: ValueType) -> Setting {
-    Setting { name, default, ty, unit: None, access: Access::User, effect: Effect::Applied, is_reported: false, is_hidden: false }
+    Setting {
+        name,
+        default,
+        ty,
+        unit: None,
+        access: Access::User,
+        effect: Effect::Applied,
+        is_reported: false,
+        is_hidden: false,
+    }
 }
 
 const fn switch(name: &'static str, default: &'static str) -> Setting {

@@ -19,8 +19,21 @@ pub enum Unit {
 type Scale = &'static [(&'static str, f64)];
 
 const KB: f64 = 1024.0;
-const MEMORY: Scale = &[("TB", KB * KB * KB * KB), ("GB", KB * KB * KB), ("MB", KB * KB), ("kB", KB), ("B", 1.0)];
-const TIME: Scale = &[("d", 86_400e6), ("h", 3_600e6), ("min", 60e6), ("s", 1e6), ("ms", 1e3), ("us", 1.0)];
+const MEMORY: Scale = &[
+    ("TB", KB * KB * KB * KB),
+    ("GB", KB * KB * KB),
+    ("MB", KB * KB),
+    ("kB", KB),
+    ("B", 1.0),
+];
+const TIME: Scale = &[
+    ("d", 86_400e6),
+    ("h", 3_600e6),
+    ("min", 60e6),
+    ("s", 1e6),
+    ("ms", 1e3),
+    ("us", 1.0),
+];
 
 impl Unit {
     /// Its name in `pg_settings`.
@@ -54,14 +67,21 @@ impl Unit {
         let (scale, base) = self.scale();
         let mut sizes = scale.iter().skip_while(|(known, _)| *known != suffix);
         let exact = number * sizes.next()?.1;
-        let rounded = sizes.next().map_or(exact, |(_, smaller)| (exact / smaller).round_ties_even() * smaller);
+        let rounded = sizes.next().map_or(exact, |(_, smaller)| {
+            (exact / smaller).round_ties_even() * smaller
+        });
         Some(rounded / base)
     }
 
     pub(super) fn show(self, number: f64) -> String {
         let (scale, base) = self.scale();
-        let whole = scale.iter().find(|(_, size)| number * base % size == 0.0).or(scale.last());
-        whole.map(|(suffix, size)| format!("{}{suffix}", number * base / size)).unwrap_or_default()
+        let whole = scale
+            .iter()
+            .find(|(_, size)| number * base % size == 0.0)
+            .or(scale.last());
+        whole
+            .map(|(suffix, size)| format!("{}{suffix}", number * base / size))
+            .unwrap_or_default()
     }
 }
 
@@ -88,6 +108,9 @@ pub(super) fn show_real(number: f64) -> String {
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     match exponent.parse().unwrap_or(0) {
         -4..6 => scientific.parse().unwrap_or(number).to_string(),
-        exponent => format!("{}e{exponent:+03}", mantissa.trim_end_matches('0').trim_end_matches('.')),
+        exponent => format!(
+            "{}e{exponent:+03}",
+            mantissa.trim_end_matches('0').trim_end_matches('.')
+        ),
     }
 }

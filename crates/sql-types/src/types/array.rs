@@ -14,10 +14,18 @@ pub fn parse(text: &str, element: Oid, parse_element: impl Fn(&str) -> SqlResult
 }
 
 /// The same under the setting `array_nulls`: without it, an unquoted NULL is a word like others.
-pub fn parse_with(text: &str, element: Oid, array_nulls: bool, parse_element: &dyn Fn(&str) -> SqlResult<Datum>) -> SqlResult<Array> {
+pub fn parse_with(
+    text: &str,
+    element: Oid,
+    array_nulls: bool,
+    parse_element: &dyn Fn(&str) -> SqlResult<Datum>,
+) -> SqlResult<Array> {
     let malformed = |detail: String| malformed(text, detail);
     let (bounds, contents) = parse_bounds(text, &malformed)?;
-    let mut scanner = Scanner { array_nulls, ..Scanner::default() };
+    let mut scanner = Scanner {
+        array_nulls,
+        ..Scanner::default()
+    };
     scanner.scan(contents)?;
     let lengths = scanner.lengths();
     if !bounds.is_empty()

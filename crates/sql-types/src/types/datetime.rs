@@ -40,7 +40,8 @@ use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
     if ty.oid == Oid::INTERVAL {
         let (range, _) = Range::of(ty.modifier);
-        let interval = interval::read_in(text, range, context.interval_style).map_err(|fault| fault.error(text, ty))??;
+        let interval = interval::read_in(text, range, context.interval_style)
+            .map_err(|fault| fault.error(text, ty))??;
         return Ok(round_to(Datum::Interval(interval), ty.modifier));
     }
     let moment = match ty.oid {

@@ -37,7 +37,10 @@ impl TypeDescriptor {
     /// A built-in type, or an array of one.
     pub fn built_in(oid: Oid) -> Option<Self> {
         if let Some(element) = oid.element() {
-            return Some(Self { array: oid.array(), ..Self::array(oid, element) });
+            return Some(Self {
+                array: oid.array(),
+                ..Self::array(oid, element)
+            });
         }
         let found = oid.built_in()?;
         Some(Self {
@@ -54,11 +57,23 @@ impl TypeDescriptor {
 
     /// An enum.
     pub fn enumeration(oid: Oid, array: Oid) -> Self {
-        Self { oid, kind: TypeKind::Enum, category: Category::Enum, is_preferred: false, array: Some(array) }
+        Self {
+            oid,
+            kind: TypeKind::Enum,
+            category: Category::Enum,
+            is_preferred: false,
+            array: Some(array),
+        }
     }
 
     /// An array.
     pub fn array(oid: Oid, element: Oid) -> Self {
-        Self { oid, kind: TypeKind::Array { element }, category: Category::Array, is_preferred: false, array: None }
+        Self {
+            oid,
+            kind: TypeKind::Array { element },
+            category: Category::Array,
+            is_preferred: false,
+            array: None,
+        }
     }
 }

@@ -81,7 +81,9 @@ pub fn parse(text: &str, ty: Oid) -> SqlResult<Inet> {
         Err(_) if is_cidr => short(address).ok_or_else(invalid)?,
         // The octets that are given must cover the mask.
         Err(_) => {
-            let covered = bits.map_or(Ok(32), str::parse::<usize>).is_ok_and(|bits| bits / 8 <= address.split('.').count());
+            let covered = bits
+                .map_or(Ok(32), str::parse::<usize>)
+                .is_ok_and(|bits| bits / 8 <= address.split('.').count());
             short(address).filter(|_| covered).ok_or_else(invalid)?
         }
     };

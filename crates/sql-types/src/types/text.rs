@@ -54,7 +54,12 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
                     oid: element,
                     modifier: ty.modifier,
                 };
-                Datum::Array(array::parse_with(text, element.oid, context.array_nulls, &|text| parse(text, element, context))?.into())
+                Datum::Array(
+                    array::parse_with(text, element.oid, context.array_nulls, &|text| {
+                        parse(text, element, context)
+                    })?
+                    .into(),
+                )
             }
             None => return Err(unknown_type(oid)),
         },

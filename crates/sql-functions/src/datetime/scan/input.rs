@@ -1,7 +1,7 @@
 //! The text that `to_date` and `to_timestamp` read.
 
-use meridian_sql_types::error::state;
 use crate::datetime::template::Pattern;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// The error for a text that does not fit its template.

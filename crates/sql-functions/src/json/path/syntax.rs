@@ -13,9 +13,9 @@ use bigdecimal::BigDecimal;
 
 use super::lexer::{Token, syntax_error, tokens};
 use super::tree::{Method, Node, Path, Step};
-use meridian_sql_types::error::state;
 use crate::regex::compile;
 use crate::regex_syntax::Options;
+use meridian_sql_types::error::state;
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{SqlError, SqlResult};
 

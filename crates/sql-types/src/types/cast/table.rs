@@ -46,7 +46,10 @@ pub fn is_immutable(from: Oid, to: Oid) -> bool {
     let has_stable_text = |ty: Oid| {
         ty.built_in().is_none()
             || ty.is_oid() && ty != Oid::OID
-            || matches!(ty, Oid::DATE | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL | Oid::RECORD | Oid::ACLITEM)
+            || matches!(
+                ty,
+                Oid::DATE | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL | Oid::RECORD | Oid::ACLITEM
+            )
     };
     !(has_stable_text(from) || has_stable_text(to) || matches!(to, Oid::TIME | Oid::TIMETZ))
 }

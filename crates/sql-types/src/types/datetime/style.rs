@@ -45,23 +45,33 @@ impl DateStyle {
             SqlError::new(state::INVALID_PARAMETER_VALUE, what).detail(detail)
         };
         let (mut format, mut order) = (None, None);
-        for word in value.split_terminator(',').map(|word| word.trim().trim_matches('"')) {
-            let conflicts = if let Some((_, new)) = FORMATS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word)) {
-                format.replace(*new).is_some_and(|old| old != *new)
-            } else if let Some(new) = FieldOrder::named(word) {
-                order.replace(new).is_some_and(|old| old != new)
-            } else if word.eq_ignore_ascii_case("default") {
-                self = Self::default();
-                false
-            } else {
-                return Err(invalid(format!("Unrecognized key word: \"{}\".", word.to_lowercase())));
-            };
+        for word in value
+            .split_terminator(',')
+            .map(|word| word.trim().trim_matches('"'))
+        {
+            let conflicts =
+                if let Some((_, new)) = FORMATS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word)) {
+                    format.replace(*new).is_some_and(|old| old != *new)
+                } else if let Some(new) = FieldOrder::named(word) {
+                    order.replace(new).is_some_and(|old| old != new)
+                } else if word.eq_ignore_ascii_case("default") {
+                    self = Self::default();
+                    false
+                } else {
+                    return Err(invalid(format!(
+                        "Unrecognized key word: \"{}\".",
+                        word.to_lowercase()
+                    )));
+                };
             if conflicts {
                 return Err(invalid("Conflicting \"datestyle\" specifications.".to_owned()));
             }
         }
         let implied = (format == Some(DateFormat::German)).then_some(FieldOrder::Dmy);
-        Ok(Self { format: format.unwrap_or(self.format), order: order.or(implied).unwrap_or(self.order) })
+        Ok(Self {
+            format: format.unwrap_or(self.format),
+            order: order.or(implied).unwrap_or(self.order),
+        })
     }
 }
 

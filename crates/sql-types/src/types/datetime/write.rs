@@ -48,7 +48,11 @@ fn year_of_era(year: i64) -> i64 {
 
 fn date(year: i64, month: i64, day: i64, style: DateStyle, out: &mut String) -> std::fmt::Result {
     let year = year_of_era(year);
-    let (first, second) = if style.order == FieldOrder::Dmy { (day, month) } else { (month, day) };
+    let (first, second) = if style.order == FieldOrder::Dmy {
+        (day, month)
+    } else {
+        (month, day)
+    };
     match style.format {
         DateFormat::Iso => write!(out, "{year:04}-{month:02}-{day:02}"),
         DateFormat::Sql => write!(out, "{first:02}/{second:02}/{year:04}"),

@@ -14,7 +14,14 @@ const UNITS: [&str; 5] = ["year", "mon", "day", "hour", "min"];
 
 pub(super) fn write(value: Interval, style: IntervalStyle, out: &mut String) -> Result {
     let (months, micros) = (i64::from(value.months), value.micros);
-    let fields = [months / 12, months % 12, value.days.into(), micros / HOUR, micros / MINUTE % 60, micros % MINUTE];
+    let fields = [
+        months / 12,
+        months % 12,
+        value.days.into(),
+        micros / HOUR,
+        micros / MINUTE % 60,
+        micros % MINUTE,
+    ];
     match (style, fields == [0; 6]) {
         (IntervalStyle::Postgres, _) => postgres(fields, out),
         (IntervalStyle::PostgresVerbose, true) => out.write_str("@ 0"),
@@ -28,7 +35,10 @@ pub(super) fn write(value: Interval, style: IntervalStyle, out: &mut String) -> 
 
 /// The sign of the first field that is not 0.
 fn sign(fields: &[i64]) -> i64 {
-    fields.iter().find(|field| **field != 0).map_or(0, |field| field.signum())
+    fields
+        .iter()
+        .find(|field| **field != 0)
+        .map_or(0, |field| field.signum())
 }
 
 fn plural(number: i64) -> &'static str {
@@ -44,7 +54,12 @@ fn clock([.., hours, minutes, micros]: Fields, width: usize, out: &mut String) -
 fn postgres(fields: Fields, out: &mut String) -> Result {
     // A positive field has a sign only after a negative one.
     let (mut space, mut plus) = ("", "");
-    for (number, unit) in fields.into_iter().zip(UNITS).take(3).filter(|(number, _)| *number != 0) {
+    for (number, unit) in fields
+        .into_iter()
+        .zip(UNITS)
+        .take(3)
+        .filter(|(number, _)| *number != 0)
+    {
         let sign = if number > 0 { plus } else { "" };
         write!(out, "{space}{sign}{number} {unit}{}", plural(number))?;
         (space, plus) = (" ", if number < 0 { "+" } else { "" });

@@ -1,33 +1,48 @@
-//! The catalogue: descriptors of schemas, tables, indexes, sequences, views and enums.
+//! The catalog: descriptors of schemas, tables, indexes, sequences, views and enums.
 //!
 //! Each object is one record in the store. A [`Catalog`] is the state of all of them in one
 //! snapshot; it never changes, so statements share it without locks. Objects refer to each other by
-//! number, so a rename changes one record.
+//! number.
 
-pub(crate) mod databases;
-mod descriptors;
+pub mod databases;
+mod column;
+mod definitions;
+mod protection;
+mod constraint;
+mod index;
+mod object;
+pub mod operator_classes;
+mod sequence;
+mod stored;
+mod table;
+mod view;
 mod enums;
 mod jobs;
 pub mod keys;
 mod load;
-pub(crate) mod owned;
+pub mod owned;
 mod view_options;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use databases::Database;
-pub use descriptors::{
-    Action, Check, Column, EnumType, ForeignKey, Identity, Index, IndexColumn, Object, PartComment, Schema,
-    Sequence, Table, View,
-};
+pub use column::{Column, Identity};
+pub use constraint::{Action, Check, ForeignKey};
+pub use definitions::*;
+pub use index::{Index, IndexColumn};
+pub use object::{EnumType, Extension, Object, Schema};
+pub use sequence::Sequence;
+pub use table::{PartComment, StorageParameters, Table};
+pub use view::View;
 pub use jobs::{Job, JobState};
-pub(crate) use load::touch_at;
-pub use load::{Loaded, is_current, load, store, touch};
+pub use load::{Loaded, is_current, load, store, touch, touch_at};
 
 use meridian_sql_types::error::state;
-use crate::privileges::{self, Acl, DATABASE_OWNER, Granted, Privilege};
+use meridian_sql_types::types::TypeDescriptor;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+
+use crate::acl::{self, Acl, DATABASE_OWNER, Granted, Privilege};
 
 /// The schema in which new objects are created by default.
 pub const PUBLIC: Oid = Oid(2200);
@@ -54,10 +69,12 @@ pub struct Catalog {
     relations: BTreeMap<(Oid, String), Oid>,
     types: BTreeMap<(Oid, String), Oid>,
     schemas: BTreeMap<String, Oid>,
+    /// The element types of the array types that users have created.
+    elements: BTreeMap<Oid, Oid>,
 }
 
 impl Catalog {
-    /// A catalogue with these objects and the built-in schemas.
+    /// A catalog with these objects and the built-in schemas.
     pub fn new(version: u64, objects: impl IntoIterator<Item = Object>) -> Self {
         let mut catalog = Self {
             version,
@@ -74,17 +91,22 @@ impl Catalog {
                 name: name.to_owned(),
                 owner: DATABASE_OWNER.to_owned(),
                 acl: Acl(vec![Granted::new(
-                    privileges::PUBLIC,
+                    acl::PUBLIC,
                     DATABASE_OWNER,
                     [Privilege::Usage].into_iter().collect(),
                 )]),
                 database_owner: None,
                 default_grants: Vec::new(),
+                extensions: Vec::new(),
+                is_dropped: false,
                 comment: Some(comment.to_owned()).filter(|comment| !comment.is_empty()),
             }));
         }
         for object in objects {
-            catalog.insert(object);
+            match object {
+                Object::Schema(schema) if schema.is_dropped => drop(catalog.remove(schema.oid)),
+                object => catalog.insert(object),
+            }
         }
         // Stored sequences may have missed an OWNER TO of their table.
         let behind = catalog.objects().filter_map(|object| {
@@ -101,8 +123,8 @@ impl Catalog {
         catalog
     }
 
-    /// What a process knows of a database before it has read the catalogue.
-    pub(crate) fn unread(database: Database) -> Self {
+    /// What a process knows of a database before it has read the catalog.
+    pub fn unread(database: Database) -> Self {
         Self {
             database,
             ..Self::default()
@@ -110,7 +132,7 @@ impl Catalog {
     }
 
     /// Replaces the record of its database.
-    pub(crate) fn set_database(&mut self, database: Database) {
+    pub fn set_database(&mut self, database: Database) {
         self.database = database;
         for oid in self.schemas.values() {
             if let Some(Object::Schema(schema)) = self.objects.get_mut(oid).map(Arc::make_mut) {
@@ -120,7 +142,7 @@ impl Catalog {
     }
 
     /// The sequences that belong to columns of a table.
-    pub(crate) fn sequences_of(&self, table: Oid) -> impl Iterator<Item = &Sequence> {
+    pub fn sequences_of(&self, table: Oid) -> impl Iterator<Item = &Sequence> {
         self.objects().filter_map(move |object| match &**object {
             Object::Sequence(found) if found.owned_by.is_some_and(|(owner, _)| owner == table) => Some(found),
             _ => None,
@@ -128,12 +150,12 @@ impl Catalog {
     }
 
     /// Whether a schema holds the temporary relations of a session.
-    pub(crate) fn is_temporary_schema(&self, schema: Oid) -> bool {
+    pub fn is_temporary_schema(&self, schema: Oid) -> bool {
         self.schema_name(schema).starts_with("pg_temp_")
     }
 
     /// Whether it holds those of another session.
-    pub(crate) fn is_of_other_session(&self, schema: Oid, context: &Context) -> bool {
+    pub fn is_of_other_session(&self, schema: Oid, context: &Context) -> bool {
         self.is_temporary_schema(schema) && context.temporary_schema != Some(schema)
     }
 
@@ -150,9 +172,12 @@ impl Catalog {
             }
             Object::Enum(found) => {
                 self.types.insert((found.schema, found.name.clone()), oid);
+                self.elements.insert(found.array, oid);
             }
             Object::Table(table) => {
-                for index in &table.indexes {
+                // The index of a hidden key has no name that statements could use.
+                let hidden = table.columns.iter().any(|column| column.is_hidden);
+                for index in table.indexes.iter().skip(hidden.into()) {
                     self.relations
                         .insert((table.schema, index.name.clone()), index.oid);
                 }
@@ -170,6 +195,7 @@ impl Catalog {
         let removed = self.objects.remove(&oid)?;
         self.schemas.retain(|_, known| *known != oid);
         self.types.retain(|_, known| *known != oid);
+        self.elements.retain(|_, known| *known != oid);
         let indexes: Vec<Oid> = match &*removed {
             Object::Table(table) => table.indexes.iter().map(|index| index.oid).collect(),
             _ => Vec::new(),
@@ -204,6 +230,17 @@ impl Catalog {
         match &**self.objects.get(&oid)? {
             Object::Enum(found) => Some(found),
             _ => None,
+        }
+    }
+
+    /// The descriptor of a built-in or user-defined type.
+    pub fn type_descriptor(&self, oid: Oid) -> Option<TypeDescriptor> {
+        if oid.0 < FIRST_OID {
+            return TypeDescriptor::built_in(oid);
+        }
+        match self.enum_type(oid) {
+            Some(found) => Some(TypeDescriptor::enumeration(oid, found.array)),
+            None => Some(TypeDescriptor::array(oid, *self.elements.get(&oid)?)),
         }
     }
 

@@ -1,8 +1,15 @@
 //! What the binder, the optimizer and the executor share.
+//!
+//! The binder turns a statement into a [`logical`] plan over the objects of the [`catalog`]. The
+//! optimizer turns that into a physical [`plan`], which the executor runs against a [`store`].
 #![forbid(unsafe_code)]
 
+mod acl;
 pub mod catalog;
 pub mod expr;
+pub mod function;
+pub mod logical;
 pub mod plan;
 pub mod privileges;
 pub mod store;
+pub mod system;

@@ -1,5 +1,7 @@
 //! What the engine needs of a store: transactions over ordered keys.
 
+use std::task::Poll;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -88,29 +90,22 @@ pub async fn read_range(txn: &dyn Transaction, (start, end): (Bytes, Bytes)) -> 
 
 /// A transaction. Writes take effect for its own reads at once. An error of a write may be reported
 /// by a later call.
+///
+/// The default methods are for simple stores. A wrapper must forward every method, which
+/// `#[deny(clippy::missing_trait_methods)]` on its implementation ensures.
 pub trait Transaction: Send + Sync {
     /// The values of keys, in their order. With `for_update`, the commit fails if another
     /// transaction has written one of them.
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>>;
     /// Lets the commit fail if another transaction has written the key since the snapshot.
     fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async move { self.get(vec![key], true).await.map(drop) })
+        check_by_get(self, key)
     }
     /// The same for all keys of a range, also for those that do not exist yet.
     fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async move {
-            let scan = Scan {
-                start,
-                end,
-                for_update: true,
-                ..Scan::default()
-            };
-            let mut pages = self.scan(scan).await?;
-            while !pages.next().await?.is_empty() {}
-            Ok(())
-        })
-    }
-    /// Begins a scan. It does not see later writes.
+        check_by_scan(self, start, end)
+}
+/// Begins a scan. It does not see later writes.
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
     /// Sets a key.
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>>;
@@ -164,16 +159,46 @@ pub trait Store: Send + Sync {
     }
     /// Lets about a second pass, before the engine looks again for what others do.
     fn wait(&self) -> BoxFuture<'_, ()> {
-        Box::pin(meridian_sql_executor::pause())
+        Box::pin(pause())
     }
     /// Waits for about this long.
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
         let _ = millis;
-        Box::pin(meridian_sql_executor::pause())
+        Box::pin(pause())
     }
     /// What became of the transaction with this token. If it is not committed, it never will be
     /// after this call.
     fn outcome(&self, token: String) -> BoxFuture<'_, SqlResult<Outcome>> {
         Box::pin(async move { Err(SqlError::unsupported(format!("the outcome of {token}"))) })
     }
+}
+
+/// [`Transaction::check_at_commit`] by reading the key for update.
+pub fn check_by_get<T: Transaction + ?Sized>(txn: &T, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move { txn.get(vec![key], true).await.map(drop) })
+}
+
+/// [`Transaction::check_range`] by reading the range for update.
+pub fn check_by_scan<T: Transaction + ?Sized>(txn: &T, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move {
+        let scan = Scan { start, end, for_update: true, ..Scan::default() };
+        let mut pages = txn.scan(scan).await?;
+        while !pages.next().await?.is_empty() {}
+        Ok(())
+    })
+}
+
+/// Lets other tasks of the process run. Operators that compute for long call it between batches,
+/// so that one client's query does not stop the others.
+pub async fn pause() {
+    let mut has_paused = false;
+    std::future::poll_fn(|context| {
+        if has_paused {
+            return Poll::Ready(());
+        }
+        has_paused = true;
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

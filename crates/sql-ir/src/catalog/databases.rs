@@ -4,15 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use super::load::touch_at;
 use super::{INFORMATION_SCHEMA, Object, PG_CATALOG, keys};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
-use crate::privileges::{Acl, DATABASE_OWNER, Granted, Privilege, Privileges, Protected};
+use crate::acl::{Acl, DATABASE_OWNER, Granted, Privilege, Privileges, Protected};
 use crate::store::{Transaction, read_range};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 /// The name of the database that every cluster has.
-pub(crate) const FIRST: &str = "meridian";
+pub const FIRST: &str = "meridian";
 /// Another name of it, because many programs connect to this one to create theirs.
-pub(crate) const MAINTENANCE: &str = "postgres";
+pub const MAINTENANCE: &str = "postgres";
 
 /// A database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,8 +30,37 @@ pub struct Database {
     pub allows_connections: bool,
     /// CONNECTION LIMIT
     pub connection_limit: Option<u32>,
+    /// Its locale, its comment and the like.
+    pub properties: Properties,
     /// Whether the record lacks a list. CREATE is then kept with the schema `pg_catalog`.
     lacks_acl: bool,
+}
+
+/// The options of a database that most leave at their defaults.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Properties {
+    /// LC_COLLATE, unless it is `C`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collate: Option<String>,
+    /// LC_CTYPE, unless it is `C.UTF-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ctype: Option<String>,
+    /// ICU_LOCALE, if the locale provider is ICU.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub icu_locale: Option<String>,
+    /// The name of the collation that `"default"` stands for, unless it is the built-in one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collation: Option<String>,
+    /// IS_TEMPLATE
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_template: bool,
+    /// ALTER DATABASE … SET: the names and values with which sessions begin.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<(String, String)>,
+    /// The text of COMMENT ON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
 }
 
 impl Default for Database {
@@ -54,11 +84,13 @@ struct Record {
     is_closed: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     connection_limit: Option<u32>,
+    #[serde(flatten)]
+    properties: Properties,
 }
 
 impl Database {
     /// A database with the default options, before it has a number.
-    pub(crate) fn new(name: &str, owner: &str) -> Self {
+    pub fn new(name: &str, owner: &str) -> Self {
         Self {
             name: name.to_owned(),
             number: 0,
@@ -66,8 +98,28 @@ impl Database {
             acl: Acl::default(),
             allows_connections: true,
             connection_limit: None,
+properties: Properties::default(),
             lacks_acl: false,
         }
+    }
+
+    /// Its identifier in `pg_database`.
+    pub fn oid(&self) -> Oid {
+        match self.number {
+            0 => Oid(5),
+            number => Oid(super::FIRST_OID.saturating_add(number)),
+        }
+    }
+
+    /// How it orders texts that have the collation `"default"`.
+    pub fn collation(&self) -> Collation {
+        let name = self.properties.collation.as_deref();
+        name.and_then(Collation::named).unwrap_or(Collation::DEFAULT)
+    }
+
+    /// Whether only ASCII letters of such texts have a case.
+    pub fn has_ascii_ctype(&self) -> bool {
+        self.properties.icu_locale.is_none() && matches!(self.properties.ctype.as_deref(), Some("C" | "POSIX"))
     }
 
     /// Decodes the record of a database.
@@ -83,6 +135,7 @@ impl Database {
             acl: record.acl.unwrap_or_default(),
             allows_connections: !record.is_closed,
             connection_limit: record.connection_limit,
+properties: record.properties,
         })
     }
 
@@ -93,6 +146,7 @@ impl Database {
             acl: (!self.lacks_acl).then(|| self.acl.clone()),
             is_closed: !self.allows_connections,
             connection_limit: self.connection_limit,
+properties: self.properties.clone(),
         };
         let record = serde_json::to_vec(&record).map_err(|error| SqlError::internal(error.to_string()))?;
         let key = match self.number {
@@ -102,9 +156,9 @@ impl Database {
         txn.put(key, record.into()).await
     }
 
-    /// Stores a changed record, and raises the version of the database's catalogue, so that its
+    /// Stores a changed record, and raises the version of the database's catalog, so that its
     /// sessions follow. `from`: the number of the transaction's database. Returns that version.
-    pub(crate) async fn store(&self, txn: &dyn Transaction, from: u32) -> SqlResult<u64> {
+    pub async fn store(&self, txn: &dyn Transaction, from: u32) -> SqlResult<u64> {
         self.put(txn).await?;
         let key = |key| keys::across(from, self.number, &key);
         let touched = touch_at(txn, 0, key(keys::catalog_version()), key(keys::next_oid()));
@@ -112,7 +166,7 @@ impl Database {
     }
 
     /// Gives it to another user, together with what the old owner has and has granted.
-    pub(crate) fn set_owner(&mut self, owner: String) {
+    pub fn set_owner(&mut self, owner: String) {
         self.acl = Protected::database(self).given_to(&owner);
         self.owner = owner;
     }
@@ -139,7 +193,7 @@ impl Database {
     }
 
     /// The database with all of its privileges. `from`: the number of the transaction's database.
-    pub(crate) async fn completed(mut self, txn: &dyn Transaction, from: u32) -> SqlResult<Self> {
+    pub async fn completed(mut self, txn: &dyn Transaction, from: u32) -> SqlResult<Self> {
         if self.lacks_acl {
             let key = keys::across(from, self.number, &keys::descriptor(PG_CATALOG));
             if let Some(value) = txn.get(vec![key], false).await?.pop().flatten() {
@@ -152,7 +206,7 @@ impl Database {
     }
 
     /// As [`Self::find`], but it also finds the first database.
-    pub(crate) async fn named(
+    pub async fn named(
         txn: &dyn Transaction,
         name: &str,
         for_update: bool,
@@ -167,7 +221,7 @@ impl Database {
     }
 
     /// The first database and all others, [completed](Self::completed).
-    pub(crate) async fn listed(txn: &dyn Transaction, from: u32) -> SqlResult<Vec<Self>> {
+    pub async fn listed(txn: &dyn Transaction, from: u32) -> SqlResult<Vec<Self>> {
         let first = Self::named(txn, FIRST, false).await?;
         let all = first.into_iter().chain(Self::load_all(txn).await?);
         futures::future::try_join_all(all.map(|database| database.completed(txn, from))).await
@@ -193,7 +247,7 @@ impl Database {
     }
 
     /// Creates this database, with the next number.
-    pub(crate) async fn add(mut self, txn: &dyn Transaction) -> SqlResult<()> {
+    pub async fn add(mut self, txn: &dyn Transaction) -> SqlResult<()> {
         if Self::named(txn, &self.name, true).await?.is_some() {
             return Err(exists(&self.name));
         }
@@ -227,14 +281,16 @@ impl Database {
     }
 }
 
-pub(crate) fn exists(name: &str) -> SqlError {
+/// The error for a name that is taken.
+pub fn exists(name: &str) -> SqlError {
     SqlError::new(
         state::DUPLICATE_DATABASE,
         format!("database \"{name}\" already exists"),
     )
 }
 
-pub(crate) fn unknown(name: &str) -> SqlError {
+/// The error for a database that does not exist.
+pub fn unknown(name: &str) -> SqlError {
     SqlError::new(
         state::INVALID_CATALOG_NAME,
         format!("database \"{name}\" does not exist"),

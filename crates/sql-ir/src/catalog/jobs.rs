@@ -1,10 +1,10 @@
-//! Jobs: changes of the catalogue that take longer than one transaction. They build indexes.
+//! Jobs: changes of the catalog that take longer than one transaction. They build indexes.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, keys};
 use meridian_sql_types::error::state;
-use crate::privileges::owns;
+use crate::acl::Protected;
 use crate::store::{Transaction, read_range};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
@@ -84,12 +84,12 @@ impl Job {
     }
 
     /// Whether a user may know of it. It tells the number of rows, and its error shows values.
-    pub(crate) fn is_visible(&self, catalog: &Catalog, context: &Context) -> bool {
+    pub fn is_visible(&self, catalog: &Catalog, context: &Context) -> bool {
         let (roles, user) = (&context.roles, &context.user);
         roles.is_superuser(user)
             || catalog
                 .object(self.table)
-                .is_some_and(|table| owns(roles, user, table))
+                .is_some_and(|table| Protected::object(table).is_owned_by(roles, user))
     }
 
     /// Ends it because of an error that will not go away.

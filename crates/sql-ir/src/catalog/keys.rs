@@ -5,7 +5,7 @@
 //! PREFIX 'b' 0                            the time of the last removal of a user or role that was applied
 //! PREFIX 'b' 0 0                          the owner and the privileges of the first database
 //! PREFIX 'b' name                         a database that CREATE DATABASE has made
-//! PREFIX 'c'                              the version of the catalogue, and the format
+//! PREFIX 'c'                              the version of the catalog, and the format
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
 //! PREFIX 'n'                              the next number for an object
@@ -153,7 +153,7 @@ pub fn inner(number: u32, key: &Bytes) -> Bytes {
     }
 }
 
-/// The version of the catalogue.
+/// The version of the catalog.
 pub fn catalog_version() -> Bytes {
     // Every transaction reads it, so it is not allocated.
     const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'c'];

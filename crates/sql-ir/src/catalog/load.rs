@@ -1,4 +1,4 @@
-//! Reads the catalogue, and stores changes of it.
+//! Reads the catalog, and stores changes of it.
 
 use std::sync::Arc;
 
@@ -10,18 +10,18 @@ use crate::store::{Scan, Transaction, read_range};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 /// The format of everything that the engine stores: descriptors, keys and rows. It stands behind
-/// the version of the catalogue. Code for older formats must stay.
+/// the version of the catalog. Code for older formats must stay.
 const FORMAT: u32 = 1;
 
-/// The catalogue as a process last read it.
+/// The catalog as a process last read it.
 pub type Loaded = Arc<Catalog>;
 
-/// Whether `known` is the catalogue with this record of its version.
+/// Whether `known` is the catalog with this record of its version.
 pub fn is_current(known: &Catalog, record: Option<&Bytes>) -> bool {
     record.is_some_and(|record| catalog_version(record) == Ok(known.version))
 }
 
-/// The catalogue in the transaction's snapshot. Reads only its version if `known` is still the
+/// The catalog in the transaction's snapshot. Reads only its version if `known` is still the
 /// current one.
 pub async fn load(txn: &dyn Transaction, known: &Loaded) -> SqlResult<Loaded> {
     let found = txn.get(vec![keys::catalog_version()], false).await?;
@@ -67,14 +67,14 @@ pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> 
     }
 }
 
-/// Raises the version of the catalogue, and returns the new one and `count` numbers for new
+/// Raises the version of the catalog, and returns the new one and `count` numbers for new
 /// objects.
 pub async fn touch(txn: &dyn Transaction, count: u32) -> SqlResult<(u64, Oid)> {
     touch_at(txn, count, keys::catalog_version(), keys::next_oid()).await
 }
 
-/// The same for the catalogue with these two keys, which may be that of another database.
-pub(crate) async fn touch_at(
+/// The same for the catalog with these two keys, which may be that of another database.
+pub async fn touch_at(
     txn: &dyn Transaction,
     count: u32,
     version_key: Bytes,
@@ -125,7 +125,7 @@ async fn check_unused(txn: &dyn Transaction) -> SqlResult<()> {
     Ok(())
 }
 
-/// The version of the catalogue, if this program can read its format.
+/// The version of the catalog, if this program can read its format.
 fn catalog_version(bytes: &[u8]) -> SqlResult<u64> {
     let wrong = || damaged("its version has the wrong length");
     let (version, format) = bytes.split_at_checked(8).ok_or_else(wrong)?;
@@ -147,5 +147,5 @@ fn number(bytes: &[u8]) -> SqlResult<u64> {
 }
 
 fn damaged(what: &str) -> SqlError {
-    SqlError::internal(format!("the catalogue cannot be read or written: {what}"))
+    SqlError::internal(format!("the catalog cannot be read or written: {what}"))
 }

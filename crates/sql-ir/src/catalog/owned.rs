@@ -3,24 +3,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Catalog, Database, Object};
-use crate::privileges::{Acl, DefaultGrant, Protected};
+use super::{Catalog, Database, Extension, Object};
+use crate::acl::{Acl, DefaultGrant, Protected};
 
 /// What a removed user or role has left belongs to its name with this suffix, which the cluster
 /// reserves. One owner for all would not do, because a view reads with the privileges of its owner.
-pub(crate) const REMOVED_SUFFIX: &str = " (removed)";
+pub const REMOVED_SUFFIX: &str = " (removed)";
 
 /// Something with an owner and privileges.
-pub(crate) trait Owned: Clone + PartialEq {
+pub trait Owned: Clone + PartialEq {
+    /// Its owner and privileges.
     fn protected(&self) -> Protected<'_>;
 
     /// Its stored privileges, and the default privileges that it keeps.
     fn lists(&self) -> (Option<&Acl>, &[DefaultGrant]);
 
+    /// As [`Self::lists`], to change them.
     fn lists_mut(&mut self) -> (Option<&mut Acl>, Option<&mut Vec<DefaultGrant>>);
 
     /// Gives it to another role, with the privileges that its owner held and granted.
     fn reassign(&mut self, to: String);
+
+    /// The extensions that it holds, which have owners of their own.
+    fn extensions(&self) -> &[Extension];
+
+    /// Gives those of one role to another.
+    fn reassign_extensions(&mut self, from: &str, to: &str);
 
     /// Every role that it names, some of them several times.
     fn roles(&self) -> impl Iterator<Item = &str> {
@@ -28,7 +36,8 @@ pub(crate) trait Owned: Clone + PartialEq {
         let entries = acl.into_iter().flat_map(|acl| &acl.0);
         let entries = entries.chain(defaults.iter().map(|default| &default.granted));
         let named = entries.flat_map(|entry| [entry.to.as_str(), entry.by.as_str()]);
-        named.chain([self.protected().owner])
+        let extensions = self.extensions().iter().map(|extension| extension.owner.as_str());
+named.chain(extensions).chain([self.protected().owner])
     }
 
     /// Whether it names this role.
@@ -66,6 +75,7 @@ pub(crate) trait Owned: Clone + PartialEq {
             if self.protected().owner == *role {
                 self.reassign((*heir).clone());
             }
+self.reassign_extensions(role, heir);
             self.revoke_all(role, |_| true);
         }
         !named.is_empty()
@@ -73,6 +83,18 @@ pub(crate) trait Owned: Clone + PartialEq {
 }
 
 impl Owned for Object {
+    fn extensions(&self) -> &[Extension] {
+        self.as_schema().map_or(&[], |schema| &schema.extensions)
+    }
+
+    fn reassign_extensions(&mut self, from: &str, to: &str) {
+        if let Self::Schema(schema) = self {
+            for extension in schema.extensions.iter_mut().filter(|found| found.owner == from) {
+                to.clone_into(&mut extension.owner);
+            }
+        }
+    }
+
     fn protected(&self) -> Protected<'_> {
         Protected::object(self)
     }
@@ -97,6 +119,12 @@ impl Owned for Object {
 }
 
 impl Owned for Database {
+    fn extensions(&self) -> &[Extension] {
+        &[]
+    }
+
+    fn reassign_extensions(&mut self, _: &str, _: &str) {}
+
     fn protected(&self) -> Protected<'_> {
         Protected::database(self)
     }
@@ -117,7 +145,7 @@ impl Owned for Database {
 impl Catalog {
     /// The owners of its objects and databases. Not all are users or roles: an owner may have been
     /// removed, or have connected before the cluster had users.
-    pub(crate) fn owners(&self) -> impl Iterator<Item = &str> {
+    pub fn owners(&self) -> impl Iterator<Item = &str> {
         let databases = self.databases.iter().map(|database| database.owner.as_str());
         self.objects().map(|object| object.owner()).chain(databases)
     }

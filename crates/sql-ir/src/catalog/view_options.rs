@@ -10,12 +10,12 @@ const CHECK_OPTION: &str = "check_option";
 
 impl View {
     /// Whether this is the name of an option that only views have.
-    pub(crate) fn is_option(name: &str) -> bool {
+    pub fn is_option(name: &str) -> bool {
         [BARRIER, INVOKER, CHECK_OPTION].contains(&name)
     }
 
     /// Gives an option a value, in lower case.
-    pub(crate) fn set_option(&mut self, name: String, value: String) -> SqlResult<()> {
+    pub fn set_option(&mut self, name: String, value: String) -> SqlResult<()> {
         let wrong = match name.as_str() {
             BARRIER | INVOKER if boolean(&value).is_none() => {
                 format!("invalid value for boolean option \"{name}\": {value}")
@@ -33,7 +33,8 @@ impl View {
         Err(SqlError::new(state::INVALID_PARAMETER_VALUE, wrong))
     }
 
-    pub(crate) fn reset_option(&mut self, name: &str) {
+    /// Removes an option.
+    pub fn reset_option(&mut self, name: &str) {
         self.options.retain(|(known, _)| known != name);
     }
 
@@ -43,17 +44,17 @@ impl View {
     }
 
     /// Whether conditions of queries must not see the rows that it leaves out.
-    pub(crate) fn is_security_barrier(&self) -> bool {
+    pub fn is_security_barrier(&self) -> bool {
         self.option(BARRIER).and_then(boolean) == Some(true)
     }
 
     /// Whether its query needs the privileges of the session's user instead of its owner's.
-    pub(crate) fn is_security_invoker(&self) -> bool {
+    pub fn is_security_invoker(&self) -> bool {
         self.option(INVOKER).and_then(boolean) == Some(true)
     }
 
-    /// `local` or `cascaded`. No statement writes through a view, so none can violate it.
-    pub(crate) fn check_option(&self) -> Option<&str> {
+    /// WITH CHECK OPTION: `local` or `cascaded`.
+    pub fn check_option(&self) -> Option<&str> {
         self.option(CHECK_OPTION)
     }
 }

@@ -1,102 +1,101 @@
 //! Builds arrays, and takes elements and slices of them.
 
-use std::sync::Arc;
-
-use super::{Env, Expr, Subscript};
 use meridian_sql_types::error::state;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-/// An array of these values. Arrays become the next dimension.
-pub(super) fn array_of(values: Vec<Datum>, ty: Oid) -> SqlResult<Datum> {
-    let mut inner: Option<Array> = None;
-    for value in &values {
-        if let Datum::Array(array) = value {
-            let lengths = |array: &Array| {
-                array
-                    .dimensions
-                    .iter()
-                    .map(|(_, length)| *length)
-                    .collect::<Vec<_>>()
-            };
-            match &mut inner {
-                None => inner = Some((**array).clone()),
-                Some(inner) if lengths(inner) == lengths(array) => {
-                    inner.values.extend(array.values.iter().cloned())
-                }
-                Some(_) => {
-                    return Err(SqlError::new(
-                        state::ARRAY_SUBSCRIPT_ERROR,
-                        "multidimensional arrays must have array expressions with matching dimensions",
-                    ));
-                }
-            }
-        }
+use super::{Env, Subscript};
+
+/// How many dimensions an array can have.
+const MAX_DIMENSIONS: usize = 6;
+
+/// ARRAY[…] of type `ty`. If the values have that type, too, they become the next dimension.
+pub(super) fn construct(values: Vec<Datum>, value_type: Option<Oid>, ty: Oid, env: &Env) -> SqlResult<Datum> {
+    let element = ty.element().or_else(|| env.catalog.enum_array(ty)).unwrap_or(ty);
+    if value_type != Some(ty) {
+        return Ok(Datum::Array(Array::new(element, values).into()));
     }
-    let element = ty.element().unwrap_or(ty);
-    Ok(Datum::Array(Arc::new(match inner {
-        Some(mut inner) if !inner.values.is_empty() => {
-            inner.dimensions.insert(0, (1, values.len()));
-            inner
+    let mut scratch = env.context.memory.scratch();
+    let empty = Array::new(element, Vec::new());
+    let mut result = empty.clone();
+    for (index, value) in values.iter().enumerate() {
+        let array = match value {
+            Datum::Array(array) => &**array,
+            _ => &empty,
+        };
+        if index == 0 {
+            result.dimensions.clone_from(&array.dimensions);
+        } else if result.dimensions != array.dimensions {
+            let message = "multidimensional arrays must have array expressions with matching dimensions";
+            return Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
         }
-        Some(_) => Array::new(element, Vec::new()),
-        None => Array::new(element, values),
-    })))
+        scratch.add(2 * size::buffer(&array.values))?;
+        result.values.extend_from_slice(&array.values);
+    }
+    if !result.values.is_empty() {
+        result.dimensions.insert(0, (1, values.len()));
+    }
+    check_dimensions(result.dimensions.len())?;
+    Ok(Datum::Array(result.into()))
 }
 
-pub(super) fn subscript(array: &Array, indexes: &[Subscript], row: &[Datum], env: &Env) -> SqlResult<Datum> {
-    let number = |expr: &Expr| Ok::<_, SqlError>(expr.eval(row, env)?.as_int());
-    let is_slice = indexes.iter().any(|index| matches!(index, Subscript::Slice(..)));
-    if !is_slice {
-        if indexes.len() != array.dimensions.len() {
-            return Ok(Datum::Null);
-        }
-        let mut at = 0;
-        for (index, (lower, length)) in indexes.iter().zip(&array.dimensions) {
-            let Subscript::Index(index) = index else { continue };
-            let offset = number(index)?.and_then(|index| usize::try_from(index - i64::from(*lower)).ok());
-            match offset.filter(|offset| offset < length) {
-                Some(offset) => at = at * length + offset,
-                None => return Ok(Datum::Null),
-            }
-        }
-        return Ok(array.values.get(at).cloned().unwrap_or_default());
+/// Refuses an array with too many dimensions.
+pub fn check_dimensions(count: usize) -> SqlResult<()> {
+    if count <= MAX_DIMENSIONS {
+        return Ok(());
     }
-    let mut bounds = Vec::new();
-    for (position, (lower, length)) in array.dimensions.iter().enumerate() {
-        let last = i64::from(*lower) + i64::try_from(*length).unwrap_or(i64::MAX) - 1;
-        let (from, to) = match indexes.get(position) {
-            None => (i64::from(*lower), last),
-            // Beside slices, a single index means the part from 1 to it.
-            Some(Subscript::Index(index)) => match number(index)? {
-                Some(to) => (1, to),
-                None => return Ok(Datum::Null),
-            },
-            Some(Subscript::Slice(from, to)) => {
-                let bound = |expr: &Option<Expr>, default| match expr {
-                    None => Ok(Some(default)),
-                    Some(expr) => number(expr),
-                };
-                match (bound(from, lower.to_owned().into())?, bound(to, last)?) {
-                    (Some(from), Some(to)) => (from, to),
-                    _ => return Ok(Datum::Null),
-                }
-            }
+    let message = format!("number of array dimensions ({count}) exceeds the maximum allowed ({MAX_DIMENSIONS})");
+    Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message))
+}
+
+/// An element or a slice; `None` is NULL. `bounds` has the values of the expressions in `indexes`.
+pub(super) fn subscript(array: &Array, indexes: &[Subscript], bounds: &[Datum]) -> Option<Datum> {
+    let bounds: Vec<i64> = bounds.iter().map(Datum::as_int).collect::<Option<_>>()?;
+    if indexes.iter().any(|index| matches!(index, Subscript::Slice(..))) {
+        let slice = slice(array, indexes, &bounds).unwrap_or_else(|| Array::new(array.element, Vec::new()));
+        return Some(Datum::Array(slice.into()));
+    }
+    if bounds.len() != array.dimensions.len() {
+        return None;
+    }
+    let mut position = 0;
+    for (index, (lower, length)) in bounds.iter().zip(&array.dimensions) {
+        let offset = usize::try_from(index - i64::from(*lower)).ok();
+        position = position * length + offset.filter(|offset| offset < length)?;
+    }
+    array.values.get(position).cloned()
+}
+
+/// `None` if the slice is empty.
+fn slice(array: &Array, indexes: &[Subscript], bounds: &[i64]) -> Option<Array> {
+    if indexes.len() > array.dimensions.len() {
+        return None;
+    }
+    let mut bounds = bounds.iter().copied();
+    let mut ranges = Vec::new();
+    for (dimension, (lower, length)) in array.dimensions.iter().enumerate() {
+        let first = i64::from(*lower);
+        let last = first + i64::try_from(*length).ok()? - 1;
+        let (from, to) = match indexes.get(dimension) {
+            None => (first, last),
+            // Beside slices, a single index means the slice from 1 to it.
+            Some(Subscript::Index(_)) => (1, bounds.next()?),
+            Some(Subscript::Slice(from, to)) => (
+                if from.is_some() { bounds.next()? } else { first },
+                if to.is_some() { bounds.next()? } else { last },
+            ),
         };
-        let (from, to) = (from.max(i64::from(*lower)), to.min(last));
-        if from > to {
-            return Ok(Datum::Array(Arc::new(Array::new(array.element, Vec::new()))));
-        }
-        let offset = usize::try_from(from - i64::from(*lower)).unwrap_or_default();
-        bounds.push((offset, usize::try_from(to - from + 1).unwrap_or_default()));
+        let (from, to) = (from.max(first), to.min(last));
+        ranges.push((usize::try_from(from - first).ok()?, usize::try_from(to - from).ok()? + 1));
     }
     let mut values = Vec::new();
-    cut(&array.values, &array.dimensions, &bounds, &mut values);
-    Ok(Datum::Array(Arc::new(Array {
+    cut(&array.values, &array.dimensions, &ranges, &mut values);
+    Some(Array {
         element: array.element,
-        dimensions: bounds.iter().map(|(_, length)| (1, *length)).collect(),
+        dimensions: ranges.iter().map(|(_, length)| (1, *length)).collect(),
         values,
-    })))
+    })
 }
 
 /// Copies the part of an array that lies within the bounds of each dimension: offset and length.

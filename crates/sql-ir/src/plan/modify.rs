@@ -2,76 +2,58 @@
 
 use std::sync::Arc;
 
-use super::{Plan, Subquery};
+use super::{CheckOption, Plan, TableRules};
 use crate::catalog::Table;
 use crate::expr::Expr;
 
-/// INSERT, UPDATE or DELETE. Its rows have the columns of the table, then those of the other tables
-/// of the statement.
+/// INSERT, UPDATE or DELETE. It returns the rows as they were written or deleted.
 #[derive(Clone, Debug)]
 pub struct Modify {
     /// The table.
     pub table: Arc<Table>,
     /// Its constraints.
     pub rules: Arc<TableRules>,
+    /// Rows that begin with the columns of the table: the new ones for INSERT, else the old ones.
+    pub input: Plan,
+    /// How many of the input's further columns are appended to the returned rows.
+    pub others: usize,
     /// What to do.
     pub operation: Operation,
-    /// Whether anything uses the rows.
+    /// Conditions over each new row.
+    pub check_options: Vec<CheckOption>,
+    /// Whether it has RETURNING.
     pub returns_rows: bool,
-    /// Whether another part of the statement writes the table, too.
-    pub shares_table: bool,
-    /// How many columns follow those of the table.
-    pub others: usize,
+    /// Whether the command tag counts its rows. Not so in a WITH query.
+    pub sets_tag: bool,
 }
 
 /// How a table is written.
 #[derive(Clone, Debug)]
 pub enum Operation {
-    /// Inserts the rows of the input, which have all columns of the table.
-    Insert {
-        /// The rows.
-        input: Plan,
-        /// What to do if a row exists already.
-        conflict: Option<OnConflict>,
-    },
-    /// The input has the columns of the table, then others.
-    Update {
-        /// The rows.
-        input: Plan,
-        /// The places of the changed columns, and their new values over the row of the input.
-        set: Vec<(usize, Expr)>,
-    },
-    /// The input has the columns of the table, then others.
-    Delete {
-        /// The rows.
-        input: Plan,
-    },
+    /// INSERT
+    Insert(Option<OnConflict>),
+    /// UPDATE: the positions of the changed columns, with their values over the input.
+    Update(Vec<(usize, Expr)>),
+    /// DELETE
+    Delete,
 }
 
-/// The expressions that belong to a table, over its rows.
-#[derive(Clone, Debug, Default)]
-pub struct TableRules {
-    /// The places of generated columns with their values.
-    pub generated: Vec<(usize, Expr)>,
-    /// The names of CHECK constraints with their conditions.
-    pub checks: Vec<(String, Expr)>,
-    /// For each index its columns, and the condition of the rows that are in it.
-    pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,
-    /// The places of the columns to which the statement gives values. Errors show only these to a
-    /// user who may not read the table.
-    pub assigned: Vec<usize>,
-}
-
-/// ON CONFLICT.
+/// ON CONFLICT
 #[derive(Clone, Debug)]
 pub struct OnConflict {
-    /// The places of the unique indexes that it concerns; `None`: all of them.
+    /// The positions of the arbiter indexes; `None`: all unique ones.
     pub indexes: Option<Vec<usize>>,
-    /// DO UPDATE: the changed columns with their new values, over the old row and then the new one.
     /// `None`: DO NOTHING.
-    pub set: Option<Vec<(usize, Expr)>>,
-    /// The condition of DO UPDATE.
+    pub update: Option<ConflictUpdate>,
+}
+
+/// DO UPDATE. Its expressions are over the existing row, followed by the proposed one.
+#[derive(Clone, Debug)]
+pub struct ConflictUpdate {
+    /// WHERE
     pub filter: Option<Expr>,
-    /// The subqueries of both, whose values follow the two rows.
-    pub subqueries: Vec<Subquery>,
+    /// Values that are appended to the two rows before `set` is evaluated.
+    pub shared: Vec<Expr>,
+    /// The positions of the changed columns, with their values.
+    pub set: Vec<(usize, Expr)>,
 }

@@ -5,45 +5,42 @@
 //! the complete list, which is the one that PostgreSQL shows.
 
 use super::{Acl, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, refusal};
-use crate::catalog::{Database, Object, PG_CATALOG, Schema};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// Objects for which the same privileges can be granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Class {
+pub enum Class {
     /// Tables and views.
     Table,
+    /// Sequences.
     Sequence,
+    /// Types and languages.
     Type,
+    /// Functions and procedures.
+    Function,
+    /// Schemas.
     Schema,
+    /// Databases.
     Database,
 }
 
 impl Class {
-    pub(crate) fn of(object: &Object) -> Self {
-        match object {
-            Object::Table(_) | Object::View(_) => Self::Table,
-            Object::Sequence(_) => Self::Sequence,
-            Object::Enum(_) => Self::Type,
-            Object::Schema(_) => Self::Schema,
-        }
-    }
-
     /// Its name in errors, and in stored default privileges.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Table => "table",
             Self::Sequence => "sequence",
             Self::Type => "type",
+Self::Function => "function",
             Self::Schema => "schema",
             Self::Database => "database",
         }
     }
 
     /// What can be granted.
-    pub(crate) fn all(self) -> Privileges {
+    pub fn all(self) -> Privileges {
         use Privilege as P;
         let all: &[Privilege] = match self {
             Self::Table => &[
@@ -57,6 +54,7 @@ impl Class {
             ],
             Self::Sequence => &[P::Select, P::Update, P::Usage],
             Self::Type => &[P::Usage],
+Self::Function => &[P::Execute],
             Self::Schema => &[P::Usage, P::Create],
             Self::Database => &[P::Create, P::Temporary, P::Connect],
         };
@@ -64,9 +62,9 @@ impl Class {
     }
 
     /// The complete list of a new object.
-    fn defaults(self, owner: &str) -> Acl {
+    pub fn defaults(self, owner: &str) -> Acl {
         let of_everyone = match self {
-            Self::Type => Some(self.all()),
+            Self::Type | Self::Function => Some(self.all()),
             Self::Database => Some([Privilege::Temporary, Privilege::Connect].into_iter().collect()),
             Self::Table | Self::Sequence | Self::Schema => None,
         };
@@ -76,7 +74,7 @@ impl Class {
     }
 
     /// What is stored of a complete list.
-    pub(crate) fn stored(self, owner: &str, mut listed: Acl) -> Acl {
+    pub fn stored(self, owner: &str, mut listed: Acl) -> Acl {
         for default in self.defaults(owner).0 {
             let is_it = |entry: &&mut Granted| entry.to == default.to && entry.by == default.by;
             match listed.0.iter_mut().find(is_it) {
@@ -100,20 +98,23 @@ impl Class {
 
 /// Something with an owner and privileges.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Protected<'a> {
-    pub(crate) class: Class,
+pub struct Protected<'a> {
+    /// Which privileges apply.
+    pub class: Class,
     /// What errors call it.
-    pub(crate) kind: &'static str,
-    pub(crate) name: &'a str,
-    pub(crate) owner: &'a str,
+    pub kind: &'static str,
+    /// Its name.
+    pub name: &'a str,
+    /// Its owner.
+    pub owner: &'a str,
     /// The role that [`DATABASE_OWNER`] stands for.
-    database_owner: Option<&'a str>,
-    acl: &'a Acl,
+    pub(crate) database_owner: Option<&'a str>,
+    pub(crate) acl: &'a Acl,
 }
 
 impl<'a> Protected<'a> {
     /// An object without a name, with its stored list.
-    pub(crate) fn new(class: Class, owner: &'a str, acl: &'a Acl) -> Self {
+    pub fn new(class: Class, owner: &'a str, acl: &'a Acl) -> Self {
         Self {
             class,
             kind: class.name(),
@@ -124,33 +125,13 @@ impl<'a> Protected<'a> {
         }
     }
 
-    pub(crate) fn object(object: &'a Object) -> Self {
-        static NONE: Acl = Acl(Vec::new());
-        Self {
-            kind: object.kind(),
-            name: object.name(),
-            database_owner: match object {
-                Object::Schema(schema) => schema.database_owner.as_deref(),
-                _ => None,
-            },
-            ..Self::new(Class::of(object), object.owner(), object.acl().unwrap_or(&NONE))
-        }
-    }
-
-    pub(crate) fn database(database: &'a Database) -> Self {
-        Self {
-            name: &database.name,
-            ..Self::new(Class::Database, &database.owner, &database.acl)
-        }
-    }
-
     /// Whether its privileges are still those of a new object.
-    pub(crate) fn is_default(&self) -> bool {
+    pub fn is_default(&self) -> bool {
         self.acl.is_empty()
     }
 
     /// The complete list.
-    pub(crate) fn listed(&self) -> Acl {
+    pub fn listed(&self) -> Acl {
         let mut listed = self.class.defaults(self.owner);
         for entry in &self.acl.0 {
             // Stored lists may name a former owner as the grantor.
@@ -170,7 +151,7 @@ impl<'a> Protected<'a> {
     }
 
     /// The stored list after OWNER TO: the new owner takes the place of the old one everywhere.
-    pub(crate) fn given_to(&self, owner: &str) -> Acl {
+    pub fn given_to(&self, owner: &str) -> Acl {
         let mut listed = Acl::default();
         for mut entry in self.listed().0 {
             for name in [&mut entry.to, &mut entry.by] {
@@ -192,14 +173,14 @@ impl<'a> Protected<'a> {
     }
 
     /// Whether a user owns it, itself or as a member of a role.
-    pub(crate) fn is_owned_by(&self, roles: &Roles, user: &str) -> bool {
+    pub fn is_owned_by(&self, roles: &Roles, user: &str) -> bool {
         roles.is_superuser(user) || (self.owner != PUBLIC && self.is_member(roles, user, self.owner))
     }
 
     /// What a user may do, and what it may grant. An owner may always grant everything.
-    pub(crate) fn held(&self, roles: &Roles, user: &str) -> (Privileges, Privileges) {
+    pub fn held(&self, roles: &Roles, user: &str) -> (Privileges, Privileges) {
         let all = self.class.all();
-        if roles.is_superuser(user) {
+        if user != PUBLIC && roles.is_superuser(user) {
             return (all, all);
         }
         let (mut held, mut grantable) = (Privileges::default(), Privileges::default());
@@ -211,16 +192,14 @@ impl<'a> Protected<'a> {
         }
         (
             held,
-            if self.is_owned_by(roles, user) {
-                all
-            } else {
+            if user != PUBLIC && self.is_owned_by(roles, user) { all } else {
                 grantable
             },
         )
     }
 
     /// The role in whose name a user grants or revokes, and which of these privileges it may.
-    pub(crate) fn grantor(&self, roles: &Roles, user: &str, asked: Privileges) -> (String, Privileges) {
+    pub fn grantor(&self, roles: &Roles, user: &str, asked: Privileges) -> (String, Privileges) {
         if self.is_owned_by(roles, user) {
             return (self.owner.to_owned(), asked);
         }
@@ -235,7 +214,7 @@ impl<'a> Protected<'a> {
     }
 
     /// Refuses a user of a session who lacks a privilege.
-    pub(crate) fn require(&self, context: &Context, privilege: Privilege) -> SqlResult<()> {
+    pub fn require(&self, context: &Context, privilege: Privilege) -> SqlResult<()> {
         match self.held(&context.roles, &context.user).0.has(privilege) {
             true => Ok(()),
             false => Err(self.denied(context, privilege)),
@@ -243,7 +222,7 @@ impl<'a> Protected<'a> {
     }
 
     /// Refuses a user of a session who does not own it.
-    pub(crate) fn require_owner(&self, context: &Context) -> SqlResult<()> {
+    pub fn require_owner(&self, context: &Context) -> SqlResult<()> {
         match self.is_owned_by(&context.roles, &context.user) {
             true => Ok(()),
             false => Err(refusal(
@@ -254,25 +233,11 @@ impl<'a> Protected<'a> {
     }
 
     /// The error for a missing privilege.
-    pub(crate) fn denied(&self, context: &Context, privilege: Privilege) -> SqlError {
+    pub fn denied(&self, context: &Context, privilege: Privilege) -> SqlError {
         let Self { kind, name, .. } = self;
         context.refused(&format!("{} on {kind} {name}", privilege.name()));
         let what = format!("permission denied for {kind} {name}");
         SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
-    }
-}
-
-impl Schema {
-    /// The default privileges that it keeps for the new objects of an owner: for `pg_catalog` the
-    /// complete list, and for other schemas what is added to that.
-    pub(crate) fn default_acl(&self, class: Class, owner: &str) -> Acl {
-        let all = self.default_grants.iter();
-        let own = all.filter(|known| known.owner == owner && known.kind == class.name());
-        let acl = Acl(own.map(|known| known.granted.clone()).collect());
-        match self.oid {
-            PG_CATALOG => Protected::new(class, owner, &acl).listed(),
-            _ => acl,
-        }
     }
 }
 
@@ -285,7 +250,7 @@ fn grant_options(acl: &Acl, role: &str) -> Privileges {
 impl Acl {
     /// Removes from a complete list what was granted with a grant option that is gone. Returns
     /// whether there was any.
-    pub(crate) fn revoke_dependent(&mut self, owner: &str) -> bool {
+    pub fn revoke_dependent(&mut self, owner: &str) -> bool {
         let mut has_changed = false;
         loop {
             let mut others = self.0.iter().filter(|entry| entry.by != owner);
@@ -303,7 +268,7 @@ impl Acl {
 
     /// Whether the grantor of a new entry has its grant options only through the grantee. No REVOKE
     /// of the owner could reach such a circle.
-    pub(crate) fn is_circular(&self, owner: &str, new: &Granted) -> bool {
+    pub fn is_circular(&self, owner: &str, new: &Granted) -> bool {
         if new.by == owner || new.grantable.is_empty() {
             return false;
         }

@@ -1,0 +1,83 @@
+//! The descriptor of a column.
+
+use meridian_sql_types::Type;
+use serde::{Deserialize, Serialize};
+
+use super::StorageParameters;
+use super::stored::type_as_numbers;
+
+/// A column.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Column {
+    /// Its id in stored rows, and its attnum. Never used again after the column was dropped.
+    pub id: u32,
+    /// Its name.
+    pub name: String,
+    /// Its type.
+    #[serde(with = "type_as_numbers")]
+    pub ty: Type,
+    /// Whether NULL is refused.
+    #[serde(default)]
+    pub not_null: bool,
+    /// The expression for rows that do not give a value, as SQL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default: Option<String>,
+    /// GENERATED … AS IDENTITY.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
+    /// GENERATED ALWAYS AS (…) STORED, as SQL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generated: Option<String>,
+    /// The value of rows that are older than the column, in the encoding of rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<Vec<u8>>,
+    /// Whether users see it. A table without a primary key has a hidden column for one.
+    #[serde(default)]
+    pub is_hidden: bool,
+    /// The text of COMMENT ON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// The name of its collation, unless that is the default of its type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collation: Option<String>,
+    /// SET STATISTICS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statistics_target: Option<i32>,
+    /// SET STORAGE, as the letter of `attstorage`. It has no effect on how values are stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<char>,
+    /// COMPRESSION, as the letter of `attcompression`. It has no effect either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compression: Option<char>,
+    /// SET (…): `attoptions`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: StorageParameters,
+}
+
+/// Whether INSERT may give a value for an identity column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Identity {
+    /// Only with OVERRIDING SYSTEM VALUE.
+    Always,
+    /// Yes.
+    ByDefault,
+}
+
+impl Column {
+    /// A column without default and constraints.
+    pub fn new(id: u32, name: String, ty: Type) -> Self {
+        Self {
+            id,
+            name,
+            ty,
+            not_null: false,
+            default: None,
+            identity: None,
+            generated: None,
+            missing: None,
+            is_hidden: false,
+            comment: None, collation: None, statistics_target: None, storage: None, compression: None, options: Vec::new(),
+        }
+    }
+}

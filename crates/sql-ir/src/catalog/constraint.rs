@@ -1,0 +1,85 @@
+//! The descriptors of CHECK constraints and foreign keys.
+
+use meridian_sql_types::{Datum, Oid};
+use serde::{Deserialize, Serialize};
+
+use super::stored::is_false;
+
+/// A CHECK constraint.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Check {
+    /// Its number.
+    pub oid: Oid,
+    /// Its name.
+    pub name: String,
+    /// The condition, as SQL.
+    pub condition: String,
+    /// NOT VALID: whether older rows may break it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_unchecked: bool,
+    /// NO INHERIT.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_no_inherit: bool,
+}
+
+/// A foreign key.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ForeignKey {
+    /// Its number.
+    pub oid: Oid,
+    /// Its name.
+    pub name: String,
+    /// The ids of the referring columns.
+    pub columns: Vec<u32>,
+    /// The table that it refers to.
+    pub to: Oid,
+    /// The ids of the columns there.
+    pub to_columns: Vec<u32>,
+    /// MATCH FULL: the referring columns are all NULL, or none is.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_match_full: bool,
+    /// What happens to rows whose target is deleted.
+    pub on_delete: Action,
+    /// What happens to rows whose target gets other values.
+    pub on_update: Action,
+    /// Whether it may be checked at the end of the transaction.
+    #[serde(default)]
+    pub is_deferrable: bool,
+    /// Whether it is checked at the end of the transaction unless SET CONSTRAINTS says otherwise.
+    #[serde(default)]
+    pub is_deferred: bool,
+    /// NOT VALID: whether older rows may break it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_unchecked: bool,
+    /// The ids of the columns that ON DELETE SET NULL or SET DEFAULT sets. Empty: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_delete_columns: Vec<u32>,
+}
+
+impl ForeignKey {
+    /// Whether a row with these values needs no referenced row.
+    pub fn is_exempt(&self, values: &[Datum]) -> bool {
+        match self.is_match_full {
+            true => values.iter().all(Datum::is_null),
+            false => values.iter().any(Datum::is_null),
+        }
+    }
+}
+
+/// What a foreign key does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(clippy::enum_variant_names)] // NO ACTION
+pub enum Action {
+    /// Refuse, at the end of the statement or transaction.
+    #[default]
+    NoAction,
+    /// Refuse at once.
+    Restrict,
+    /// Delete the row, or give it the new values.
+    Cascade,
+    /// Set the columns to NULL.
+    SetNull,
+    /// Set the columns to their defaults.
+    SetDefault,
+}

@@ -1,0 +1,131 @@
+//! The descriptor of an index.
+
+use meridian_sql_types::Oid;
+use serde::{Deserialize, Serialize};
+
+use super::StorageParameters;
+use super::stored::is_false;
+
+/// An index.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Index {
+    /// Its number as a relation.
+    pub oid: Oid,
+    /// Its name.
+    pub name: String,
+    /// Its number in keys.
+    pub id: u32,
+    /// Its columns.
+    pub columns: Vec<IndexColumn>,
+    /// Whether two rows never have the same values. False for a deferrable constraint.
+    pub is_unique: bool,
+    /// Whether it belongs to a PRIMARY KEY or UNIQUE constraint of the same name.
+    #[serde(default)]
+    pub is_constraint: bool,
+    /// Whether NULLs count as equal.
+    #[serde(default)]
+    pub nulls_not_distinct: bool,
+    /// Only rows for which this is true are in the index, as SQL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predicate: Option<String>,
+    /// Whether it belongs to the PRIMARY KEY without holding the rows: USING INDEX.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_primary: bool,
+    /// Whether entries of older rows are still missing. Writers keep the index, and nobody reads
+    /// it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_building: bool,
+    /// The number in keys of an index that gets its entries when it is complete: REINDEX.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u32>,
+    /// INCLUDE: columns that the index names, although queries take them from the row.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub included: Vec<u32>,
+    /// Whether it belongs to a DEFERRABLE constraint. Duplicates may exist until that is checked,
+    /// so its entries are those of a non-unique index.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_deferrable: bool,
+    /// INITIALLY DEFERRED.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_deferred: bool,
+    /// USING hash. Its entries are ordered all the same.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_hash: bool,
+    /// WITH (…): `reloptions`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: StorageParameters,
+    /// CLUSTER ON.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_clustered: bool,
+    /// REPLICA IDENTITY USING INDEX.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_replica_identity: bool,
+}
+
+/// A column of an index. Of its options, only `is_descending` changes the order of the entries:
+/// texts are in byte order, and NULL is the largest value.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct IndexColumn {
+    /// The id of the table's column; 0 for an expression.
+    pub column: u32,
+    /// The expression, as SQL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expression: Option<String>,
+    /// Whether the order is descending.
+    #[serde(default)]
+    pub is_descending: bool,
+    /// NULLS FIRST or LAST, if that is not the default of its direction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nulls_first: Option<bool>,
+    /// The name after COLLATE, unless the column has that collation anyway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collation: Option<String>,
+    /// The name of its operator class, unless that is the default of its type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operator_class: Option<String>,
+    /// SET STATISTICS, for an expression.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statistics_target: Option<i32>,
+}
+
+impl Index {
+    /// A non-unique index over all rows.
+    pub fn new(oid: Oid, name: String, id: u32, columns: Vec<IndexColumn>) -> Self {
+        Self { oid, name, id, columns, is_unique: false, is_constraint: false, nulls_not_distinct: false, predicate: None, is_primary: false, is_building: false, replaces: None, included: Vec::new(), is_deferrable: false, is_deferred: false, is_hash: false, options: Vec::new(), is_clustered: false, is_replica_identity: false }
+    }
+
+    /// Whether every row of the table can be found through it.
+    pub fn has_all_rows(&self) -> bool {
+        self.predicate.is_none() && !self.is_building
+    }
+
+    /// Whether committed rows have distinct values: `indisunique`.
+    pub fn is_declared_unique(&self) -> bool {
+        self.is_unique || self.is_deferrable
+    }
+
+    /// The name of its access method.
+    pub fn method(&self) -> &'static str {
+        if self.is_hash { "hash" } else { "btree" }
+    }
+
+    /// The ids of its key columns; 0 for an expression.
+    pub fn column_ids(&self) -> Vec<u32> {
+        self.columns.iter().map(|key| key.column).collect()
+    }
+
+    /// Whether its keys are exactly these columns, in any order, and it has all rows.
+    pub fn is_over(&self, columns: &[u32]) -> bool {
+        self.has_all_rows()
+            && self.columns.len() == columns.len()
+            && self.columns.iter().all(|key| columns.contains(&key.column))
+            && columns.iter().all(|id| self.columns.iter().any(|key| key.column == *id))
+    }
+}
+
+impl IndexColumn {
+    /// The table's column with this id, in ascending order.
+    pub fn new(column: u32) -> Self {
+        Self { column, ..Self::default() }
+    }
+}

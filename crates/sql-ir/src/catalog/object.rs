@@ -1,0 +1,287 @@
+//! What the descriptors of all kinds of objects have in common, and those of schemas and enums.
+
+use meridian_sql_types::Oid;
+use serde::{Deserialize, Serialize};
+
+use super::stored::is_false;
+use super::{Column, Sequence, Table, View};
+use crate::acl::{Acl, DefaultGrant, Protected};
+
+/// An object of the catalog.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Object {
+    /// A schema.
+    Schema(Schema),
+    /// A table with its indexes and constraints.
+    Table(Table),
+    /// A view.
+    View(View),
+    /// A sequence.
+    Sequence(Sequence),
+    /// An enum type.
+    Enum(EnumType),
+}
+
+/// A schema.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Schema {
+    /// Its number.
+    pub oid: Oid,
+    /// Its name.
+    pub name: String,
+    /// The user who owns it.
+    pub owner: String,
+    /// What was granted to others.
+    #[serde(default, skip_serializing_if = "Acl::is_empty")]
+    pub acl: Acl,
+    /// What is granted for objects that are created in it. Those of `pg_catalog` count for all
+    /// schemas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub default_grants: Vec<DefaultGrant>,
+    /// The owner of the database, who has the rights of `pg_database_owner`. The catalog sets it.
+    #[serde(skip)]
+    pub database_owner: Option<String>,
+    /// The text of COMMENT ON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// The extensions that were created in it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extensions: Vec<Extension>,
+    /// Whether this is the tombstone of a built-in schema, which exists unless it has one.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_dropped: bool,
+}
+
+impl Schema {
+    /// An empty schema with the default privileges.
+    pub fn new(oid: Oid, name: String, owner: String) -> Self {
+        Self { oid, name, owner, acl: Acl::default(), default_grants: Vec::new(), database_owner: None, comment: None, extensions: Vec::new(), is_dropped: false }
+    }
+}
+
+/// An extension.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Extension {
+    /// Its number.
+    pub oid: Oid,
+    /// Its name.
+    pub name: String,
+    /// Its version. Empty in the tombstone of an extension that new databases have.
+    pub version: String,
+    /// The user who owns it.
+    pub owner: String,
+    /// The text of COMMENT ON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+}
+
+/// An enum type.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct EnumType {
+    /// Its number.
+    pub oid: Oid,
+    /// The number of the type of its arrays.
+    pub array: Oid,
+    /// Its schema.
+    pub schema: Oid,
+    /// Its name.
+    pub name: String,
+    /// The user who owns it.
+    pub owner: String,
+    /// Its labels with their ordinals, in order.
+    pub labels: Vec<(i64, String)>,
+    /// What was granted to others, or revoked from everyone.
+    #[serde(default, skip_serializing_if = "Acl::is_empty")]
+    pub acl: Acl,
+    /// The text of COMMENT ON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// The ordinals of the labels that the open transaction has added.
+    #[serde(skip)]
+    pub uncommitted: Vec<i64>,
+}
+
+impl Object {
+    /// What it is.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Schema(_) => "schema",
+            Self::Table(_) => "table",
+            Self::View(_) => "view",
+            Self::Sequence(_) => "sequence",
+            Self::Enum(_) => "type",
+        }
+    }
+
+    /// Gives it another name.
+    pub fn set_name(&mut self, name: String) {
+        match self {
+            Self::Schema(found) => found.name = name,
+            Self::Table(found) => found.name = name,
+            Self::View(found) => found.name = name,
+            Self::Sequence(found) => found.name = name,
+            Self::Enum(found) => found.name = name,
+        }
+    }
+
+    /// The user who owns it.
+    pub fn owner(&self) -> &str {
+        match self {
+            Self::Schema(found) => &found.owner,
+            Self::Table(found) => &found.owner,
+            Self::View(found) => &found.owner,
+            Self::Sequence(found) => &found.owner,
+            Self::Enum(found) => &found.owner,
+        }
+    }
+
+    /// Gives it to another user, together with what the old owner has and has granted.
+    pub fn set_owner(&mut self, owner: String) {
+        let given = Protected::object(self).given_to(&owner);
+        if let Some(acl) = self.acl_mut() {
+            *acl = given;
+        }
+        match self {
+            Self::Schema(found) => found.owner = owner,
+            Self::Table(found) => found.owner = owner,
+            Self::View(found) => found.owner = owner,
+            Self::Sequence(found) => found.owner = owner,
+            Self::Enum(found) => found.owner = owner,
+        }
+    }
+
+    /// What was granted to others.
+    pub fn acl(&self) -> Option<&Acl> {
+        match self {
+            Self::Schema(found) => Some(&found.acl),
+            Self::Table(found) => Some(&found.acl),
+            Self::View(found) => Some(&found.acl),
+            Self::Sequence(found) => Some(&found.acl),
+            Self::Enum(found) => Some(&found.acl),
+        }
+    }
+
+    /// As [`Self::acl`], to change it.
+    pub fn acl_mut(&mut self) -> Option<&mut Acl> {
+        match self {
+            Self::Schema(found) => Some(&mut found.acl),
+            Self::Table(found) => Some(&mut found.acl),
+            Self::View(found) => Some(&mut found.acl),
+            Self::Sequence(found) => Some(&mut found.acl),
+            Self::Enum(found) => Some(&mut found.acl),
+        }
+    }
+
+    /// Sets or removes its comment.
+    pub fn set_comment(&mut self, comment: Option<String>) {
+        match self {
+            Self::Schema(found) => found.comment = comment,
+            Self::Table(found) => found.comment = comment,
+            Self::View(found) => found.comment = comment,
+            Self::Sequence(found) => found.comment = comment,
+            Self::Enum(found) => found.comment = comment,
+        }
+    }
+
+    /// Its number.
+    pub fn oid(&self) -> Oid {
+        match self {
+            Self::Schema(found) => found.oid,
+            Self::Table(found) => found.oid,
+            Self::View(found) => found.oid,
+            Self::Sequence(found) => found.oid,
+            Self::Enum(found) => found.oid,
+        }
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Schema(found) => &found.name,
+            Self::Table(found) => &found.name,
+            Self::View(found) => &found.name,
+            Self::Sequence(found) => &found.name,
+            Self::Enum(found) => &found.name,
+        }
+    }
+
+    /// Its schema; for a schema, itself.
+    pub fn schema(&self) -> Oid {
+        match self {
+            Self::Schema(found) => found.oid,
+            Self::Table(found) => found.schema,
+            Self::View(found) => found.schema,
+            Self::Sequence(found) => found.schema,
+            Self::Enum(found) => found.schema,
+        }
+    }
+
+    /// The text of COMMENT ON.
+    pub fn comment(&self) -> Option<&str> {
+        match self {
+            Self::Schema(found) => found.comment.as_deref(),
+            Self::Table(found) => found.comment.as_deref(),
+            Self::View(found) => found.comment.as_deref(),
+            Self::Sequence(found) => found.comment.as_deref(),
+            Self::Enum(found) => found.comment.as_deref(),
+        }
+    }
+
+    /// The columns that users see of a table or view.
+    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+        let all = match self {
+            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns.as_slice(),
+            Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => &[],
+        };
+        all.iter().filter(|column| !column.is_hidden)
+    }
+
+    /// The column of a table or view with this id.
+    pub fn column_mut(&mut self, id: u32) -> Option<&mut Column> {
+        match self {
+            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns.iter_mut().find(|column| column.id == id),
+            Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => None,
+        }
+    }
+
+    /// The schema, if it is one.
+    pub fn as_schema(&self) -> Option<&Schema> {
+        match self {
+            Self::Schema(found) => Some(found),
+            _ => None,
+        }
+    }
+
+    /// The view, if it is one.
+    pub fn as_view(&self) -> Option<&View> {
+        match self {
+            Self::View(found) => Some(found),
+            _ => None,
+        }
+    }
+
+    /// The sequence, if it is one.
+    pub fn as_sequence(&self) -> Option<&Sequence> {
+        match self {
+            Self::Sequence(found) => Some(found),
+            _ => None,
+        }
+    }
+
+    /// The enum, if it is one.
+    pub fn as_enum(&self) -> Option<&EnumType> {
+        match self {
+            Self::Enum(found) => Some(found),
+            _ => None,
+        }
+    }
+
+    /// The table, if it is one.
+    pub fn as_table(&self) -> Option<&Table> {
+        match self {
+            Self::Table(table) => Some(table),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The descriptor of a table.
+
+use meridian_sql_types::Oid;
+use serde::{Deserialize, Serialize};
+
+use super::stored::is_false;
+use super::{Check, Column, ForeignKey, Index};
+use crate::acl::Acl;
+
+/// Names and values of tuning hints, in the order in which they were set.
+pub type StorageParameters = Vec<(String, String)>;
+
+/// A table.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Table {
+    /// Its number.
+    pub oid: Oid,
+    /// Its schema.
+    pub schema: Oid,
+    /// Its name.
+    pub name: String,
+    /// The user who owns it.
+    pub owner: String,
+    /// The number under which its rows are stored. TRUNCATE gives it a new one.
+    pub storage: u32,
+    /// Its columns, in their order.
+    pub columns: Vec<Column>,
+    /// The id of the next column.
+    pub next_column: u32,
+    /// Its indexes. The first one is the primary key, under which the rows are stored. If none was
+    /// declared, its only column is a hidden one.
+    pub indexes: Vec<Index>,
+    /// The number of the next index.
+    pub next_index: u32,
+    /// Its CHECK constraints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<Check>,
+    /// Its foreign keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_keys: Vec<ForeignKey>,
+    /// Foreign keys from and to it that do not apply to changes of its rows: DISABLE TRIGGER ALL.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled_keys: Vec<Oid>,
+    /// The comments on its indexes and constraints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub part_comments: Vec<PartComment>,
+    /// What was granted to others.
+    #[serde(default, skip_serializing_if = "Acl::is_empty")]
+    pub acl: Acl,
+    /// The text of COMMENT ON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// WITH (…): `reloptions`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: StorageParameters,
+    /// UNLOGGED. Its rows are as durable as all others.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_unlogged: bool,
+    /// ON COMMIT DELETE ROWS, for a temporary table.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub deletes_rows_on_commit: bool,
+    /// REPLICA IDENTITY, as the letter of `relreplident`, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_identity: Option<char>,
+}
+
+/// A comment on an index or a constraint of a table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartComment {
+    /// The number of the index or constraint.
+    pub oid: Oid,
+    /// Whether it is on the constraint. An index may have the same number.
+    pub is_constraint: bool,
+    /// The text.
+    pub text: String,
+}
+
+impl Table {
+    /// A table that has no columns and no index yet.
+    pub fn new(oid: Oid, schema: Oid, name: String, owner: String) -> Self {
+        Self { oid, schema, name, owner, storage: oid.0, columns: Vec::new(), next_column: 1, indexes: Vec::new(), next_index: 1, checks: Vec::new(), foreign_keys: Vec::new(), disabled_keys: Vec::new(), part_comments: Vec::new(), acl: Acl::default(), comment: None, options: Vec::new(), is_unlogged: false, deletes_rows_on_commit: false, replica_identity: None }
+    }
+
+    /// The names and numbers of its constraints. PRIMARY KEY and UNIQUE have those of their index.
+    pub fn constraints(&self) -> impl Iterator<Item = (&str, Oid)> {
+        let indexes = self.indexes.iter().filter(|index| index.is_constraint);
+        let indexes = indexes.map(|index| (index.name.as_str(), index.oid));
+        let checks = self.checks.iter().map(|check| (check.name.as_str(), check.oid));
+        let keys = self.foreign_keys.iter().map(|key| (key.name.as_str(), key.oid));
+        indexes.chain(checks).chain(keys)
+    }
+
+    /// The number of the constraint with this name.
+    pub fn constraint_named(&self, name: &str) -> Option<Oid> {
+        self.constraints().find_map(|(known, oid)| (known == name).then_some(oid))
+    }
+
+    /// Whether a constraint is INITIALLY DEFERRED. `None`: it is not deferrable.
+    pub fn initially_deferred(&self, constraint: Oid) -> Option<bool> {
+        let mut keys = self.foreign_keys.iter().filter(|key| key.is_deferrable);
+        let mut indexes = self.indexes.iter().filter(|index| index.is_deferrable);
+        keys.find_map(|key| (key.oid == constraint).then_some(key.is_deferred))
+            .or_else(|| indexes.find_map(|index| (index.oid == constraint).then_some(index.is_deferred)))
+    }
+
+    /// The column with this id.
+    pub fn column(&self, id: u32) -> Option<&Column> {
+        self.columns.iter().find(|column| column.id == id)
+    }
+
+    /// The position of the column with this id.
+    pub fn position(&self, id: u32) -> Option<usize> {
+        self.columns.iter().position(|column| column.id == id)
+    }
+
+    /// The position of the visible column with this name.
+    pub fn named(&self, name: &str) -> Option<usize> {
+        self.columns
+            .iter()
+            .position(|column| !column.is_hidden && column.name == name)
+    }
+
+    /// The columns that users see.
+    pub fn visible(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| !column.is_hidden)
+    }
+
+    /// The index under which the rows are stored.
+    pub fn primary(&self) -> Option<&Index> {
+        self.indexes.first()
+    }
+
+    /// The index of the PRIMARY KEY constraint, if there is one.
+    pub fn primary_key(&self) -> Option<&Index> {
+        let mut constraints = self.index_constraints();
+        constraints.find_map(|(index, is_primary)| is_primary.then_some(index))
+    }
+
+    /// The indexes that enforce a constraint for all rows, and whether it is the PRIMARY KEY.
+    pub fn index_constraints(&self) -> impl Iterator<Item = (&Index, bool)> {
+        let all = self.indexes.iter().enumerate();
+        let constraints = all.filter(|(_, index)| index.is_constraint && !index.is_building);
+        constraints.map(|(position, index)| (index, position == 0 || index.is_primary))
+    }
+
+    /// Says that all indexes are complete: the rows were written anew, or there are none.
+    pub fn set_built(&mut self) {
+        self.indexes.retain(|index| index.replaces.is_none());
+        self.indexes
+            .iter_mut()
+            .for_each(|index| index.is_building = false);
+    }
+
+    /// Says that an index is complete. One that was built for another one gives it its entries, and
+    /// is gone. Returns the number in keys whose entries nothing needs any more.
+    pub fn complete(&mut self, index: Oid) -> Option<u32> {
+        let position = self.indexes.iter().position(|known| known.oid == index)?;
+        let found = self.indexes.get_mut(position)?;
+        found.is_building = false;
+        let replaced = found.replaces?;
+        let new = self.indexes.remove(position);
+        self.part_comments
+            .retain(|comment| comment.is_constraint || comment.oid != index);
+        match self.indexes.iter_mut().find(|known| known.id == replaced) {
+            Some(old) => Some(std::mem::replace(&mut old.id, new.id)),
+            // It was dropped meanwhile.
+            None => Some(new.id),
+        }
+    }
+
+    /// The position of the index that finds the row with these columns, as a foreign key needs
+    /// it: unique, and over all rows.
+    pub fn unique_over(&self, columns: &[u32]) -> Option<usize> {
+        self.indexes.iter().position(|index| index.is_unique && index.is_over(columns))
+    }
+}

@@ -1,0 +1,296 @@
+//! Evaluation of lowered expressions that do not wait.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Scratch, size};
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::{cast, order};
+use meridian_sql_types::value::Record;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
+
+use super::{Expr, Kind, Row, arrays, quantified};
+use crate::catalog::Catalog;
+use crate::function::Descriptor;
+
+/// What an expression may use besides its row.
+#[derive(Clone, Debug)]
+pub struct Env {
+    /// The session.
+    pub context: Arc<Context>,
+    /// The objects, for functions that look them up.
+    pub catalog: Arc<Catalog>,
+    /// The values of the parameters.
+    pub params: Arc<[Datum]>,
+    /// The rows of the enclosing queries, the nearest one last.
+    pub outer: Vec<Arc<Row>>,
+}
+
+impl Env {
+    /// The environment of a subquery that belongs to this row.
+    #[must_use]
+    pub fn inside(&self, row: Arc<Row>) -> Self {
+        let mut inner = self.clone();
+        inner.outer.push(row);
+        inner
+    }
+}
+
+/// The values of several expressions for a row.
+pub fn eval_all(exprs: &[Expr], row: &[Datum], env: &Env) -> SqlResult<Row> {
+    let operand = &Datum::Null;
+    Evaluator { row, env, operand }.values(exprs, &mut env.context.memory.scratch())
+}
+
+impl Expr {
+    /// The value for a row.
+    #[inline]
+    pub fn eval(&self, row: &[Datum], env: &Env) -> SqlResult<Datum> {
+        self.eval_with_operand(row, env, &Datum::Null)
+    }
+
+    /// The value of an expression within the body of a [`Kind::Let`].
+    #[inline]
+    pub fn eval_with_operand(&self, row: &[Datum], env: &Env, operand: &Datum) -> SqlResult<Datum> {
+        Evaluator { row, env, operand }.value(self)
+    }
+
+    /// The value for a row. Its memory is accounted for while further values are computed.
+    #[inline]
+    pub fn eval_counted(&self, row: &[Datum], env: &Env, scratch: &mut Scratch<'_>) -> SqlResult<Datum> {
+        let value = self.eval(row, env)?;
+        scratch.add(size::owned(&value))?;
+        Ok(value)
+    }
+
+    /// The value, if it need not be computed.
+    #[inline]
+    pub fn at_hand<'a>(&'a self, row: &'a [Datum], env: &'a Env) -> Option<&'a Datum> {
+        match &self.kind {
+            Kind::Const(value) => Some(value),
+            Kind::Column(index) => row.get(*index),
+            Kind::Param(index) => env.params.get(*index),
+            _ => None,
+        }
+    }
+
+    /// Whether the condition is true for the row. NULL is not.
+    pub fn holds(&self, row: &[Datum], env: &Env) -> SqlResult<bool> {
+        Ok(self.eval(row, env)?.as_bool() == Some(true))
+    }
+
+    /// The value of this node, given those of its [children](Self::children). Not for leaves, for
+    /// nodes that wait, or for those that choose what to evaluate: AND, OR, CASE, COALESCE and
+    /// [`Kind::Let`].
+    pub fn apply(&self, mut values: Vec<Datum>, env: &Env) -> SqlResult<Datum> {
+        Ok(match (&self.kind, values.as_slice()) {
+            (Kind::Call { function, .. }, args) => call(function, args, self.ty.oid, env)?,
+            (Kind::VariadicCall { function, .. }, _) => call_variadic(function, values, self.ty.oid, env)?,
+            (Kind::IsDistinct(..), [a, b]) => Datum::Bool(match (a.is_null(), b.is_null()) {
+                (false, false) => order::compare(a, b).is_ne(),
+                (a, b) => a != b,
+            }),
+            (Kind::Extreme(_, wanted), _) => extreme(values, *wanted, self.ty.oid),
+            (Kind::Array(elements), _) => {
+                let element = elements.first().map(|element| element.ty.oid);
+                arrays::construct(values, element, self.ty.oid, env)?
+            }
+            (Kind::Row(_), _) => Datum::Record(values.into()),
+            (Kind::NamedRow(_, names), _) => Datum::Record(Record::named(values, names.clone())),
+            (Kind::Quantified { function, is_all, .. }, [left, Datum::Array(array)]) => {
+                quantified(left, &array.values, function, *is_all, env)?
+            }
+            (Kind::Subscript { indexes, .. }, [Datum::Array(array), bounds @ ..]) => {
+                arrays::subscript(array, indexes, bounds).unwrap_or_default()
+            }
+            (Kind::Quantified { .. } | Kind::Subscript { .. }, _) => Datum::Null,
+            _ => self.apply_unary(values.pop().unwrap_or_default(), env)?,
+        })
+    }
+
+    fn apply_unary(&self, value: Datum, env: &Env) -> SqlResult<Datum> {
+        Ok(match (&self.kind, value) {
+            (Kind::IsNull(_), Datum::Record(fields)) => Datum::Bool(fields.iter().all(Datum::is_null)),
+            (Kind::IsNull(_), value) => Datum::Bool(value.is_null()),
+            (Kind::Is(_, wanted), value) => Datum::Bool(value.as_bool() == Some(*wanted)),
+            (Kind::Not(_), Datum::Bool(value)) => Datum::Bool(!value),
+            (Kind::ToEnum(_), Datum::Text(label)) => env.catalog.read_text(&label, self.ty, &env.context)?,
+            (Kind::Cast { input, is_explicit }, value) => {
+                let _scratch = cast_scratch(&value, input.ty, self.ty, env)?;
+                cast::cast(value, input.ty, self.ty, *is_explicit, &env.context)?
+            }
+            (Kind::Field(_, index), Datum::Record(fields)) => fields.get(*index).cloned().ok_or_else(missing)?,
+            (Kind::Collate(..) | Kind::Not(_) | Kind::ToEnum(_) | Kind::Field(..), value) => value,
+            _ => return Err(SqlError::internal("an expression cannot be computed from its children")),
+        })
+    }
+}
+
+/// What the leaves of an expression refer to.
+struct Evaluator<'a> {
+    row: &'a [Datum],
+    env: &'a Env,
+    operand: &'a Datum,
+}
+
+impl Evaluator<'_> {
+    #[inline]
+    fn value(&self, expr: &Expr) -> SqlResult<Datum> {
+        // Without optimization, the frames of 100 levels fill the stack of a thread.
+        match cfg!(debug_assertions) {
+            true => with_stack(|| self.compute(expr)),
+            false => self.compute(expr),
+        }
+    }
+
+    fn values(&self, exprs: &[Expr], scratch: &mut Scratch<'_>) -> SqlResult<Row> {
+        // `collect` would not know the length.
+        let mut values = Vec::with_capacity(exprs.len());
+        for expr in exprs {
+            values.push(match expr.at_hand(self.row, self.env) {
+                Some(value) => value.clone(),
+                None => {
+                    let value = self.value(expr)?;
+                    scratch.add(size::owned(&value))?;
+                    value
+                }
+            });
+        }
+        Ok(values)
+    }
+
+    fn compute(&self, expr: &Expr) -> SqlResult<Datum> {
+        let Self { row, env, operand } = *self;
+        match &expr.kind {
+            Kind::Const(value) => Ok(value.clone()),
+            Kind::Column(index) => row.get(*index).cloned().ok_or_else(missing),
+            Kind::Outer(level, index) => {
+                let row = env.outer.iter().rev().nth(*level);
+                row.and_then(|row| row.get(*index)).cloned().ok_or_else(missing)
+            }
+            Kind::Param(index) => env.params.get(*index).cloned().ok_or_else(|| {
+                let message = format!("there is no parameter ${}", index + 1);
+                SqlError::new(state::UNDEFINED_PARAMETER, message)
+            }),
+            Kind::Operand => Ok(operand.clone()),
+            Kind::Var(_) | Kind::Subquery(_) => Err(SqlError::internal("an expression was not lowered")),
+            Kind::SubPlan(_) => Err(SqlError::internal("a subquery was evaluated outside the executor")),
+            Kind::Call { function, args } => self.call(function, args, expr.ty.oid),
+            Kind::Let { value, body } => {
+                let (value, mut scratch) = (self.value(value)?, env.context.memory.scratch());
+                scratch.add(size::owned(&value))?;
+                body.eval_with_operand(row, env, &value)
+            }
+            Kind::And(operands) => self.connective(operands, false),
+            Kind::Or(operands) => self.connective(operands, true),
+            Kind::Case(branches, otherwise) => {
+                for (condition, result) in branches {
+                    if self.value(condition)?.as_bool() == Some(true) {
+                        return self.value(result);
+                    }
+                }
+                self.value(otherwise)
+            }
+            Kind::Coalesce(args) => {
+                let mut values = args.iter().map(|arg| self.value(arg));
+                values.find(|value| !matches!(value, Ok(Datum::Null))).unwrap_or(Ok(Datum::Null))
+            }
+            Kind::Cast { input, .. }
+            | Kind::Collate(input, _)
+            | Kind::ToEnum(input)
+            | Kind::Not(input)
+            | Kind::IsNull(input)
+            | Kind::Is(input, _)
+            | Kind::Field(input, _) => expr.apply_unary(self.value(input)?, env),
+            Kind::VariadicCall { args, .. }
+            | Kind::Extreme(args, _)
+            | Kind::Array(args)
+            | Kind::Row(args)
+            | Kind::NamedRow(args, _) => expr.apply(self.values(args, &mut env.context.memory.scratch())?, env),
+            Kind::IsDistinct(a, b) | Kind::Quantified { left: a, array: b, .. } => {
+                expr.apply(vec![self.value(a)?, self.value(b)?], env)
+            }
+            Kind::Subscript { .. } => {
+                let values = expr.children().into_iter().map(|child| self.value(child));
+                expr.apply(values.collect::<SqlResult<_>>()?, env)
+            }
+        }
+    }
+
+    fn call(&self, function: &Descriptor, args: &[Expr], result: Oid) -> SqlResult<Datum> {
+        // Most calls combine two columns or constants, which needs no allocation.
+        if let [a, b] = args
+            && let (Some(a), Some(b)) = (a.at_hand(self.row, self.env), b.at_hand(self.row, self.env))
+        {
+            return call(function, &[a.clone(), b.clone()], result, self.env);
+        }
+        // PostgreSQL folds such a call while planning, so its other arguments cannot fail.
+        if function.is_strict && args.iter().any(|arg| matches!(arg.kind, Kind::Const(Datum::Null))) {
+            return Ok(Datum::Null);
+        }
+        let mut scratch = self.env.context.memory.scratch();
+        call(function, &self.values(args, &mut scratch)?, result, self.env)
+    }
+
+    /// AND or OR. An operand with the value `deciding` makes the others irrelevant.
+    fn connective(&self, operands: &[Expr], deciding: bool) -> SqlResult<Datum> {
+        let mut result = Datum::Bool(!deciding);
+        for operand in operands {
+            match self.value(operand)?.as_bool() {
+                Some(value) if value == deciding => return Ok(Datum::Bool(deciding)),
+                Some(_) => {}
+                None => result = Datum::Null,
+            }
+        }
+        Ok(result)
+    }
+}
+
+/// Calls a function, after reserving the memory that it works with.
+#[inline]
+fn call(function: &Descriptor, args: &[Datum], result: Oid, env: &Env) -> SqlResult<Datum> {
+    let mut scratch = env.context.memory.scratch();
+    let work = args.iter().map(|value| size::work(function.name, value, result));
+    scratch.add(work.fold(0, usize::saturating_add))?;
+    function.invoke(args, env)
+}
+
+fn call_variadic(function: &Descriptor, mut args: Vec<Datum>, result: Oid, env: &Env) -> SqlResult<Datum> {
+    let Some(Datum::Array(array)) = args.pop() else {
+        return Ok(Datum::Null);
+    };
+    let mut scratch = env.context.memory.scratch();
+    scratch.add(size::buffer(&array.values))?;
+    args.extend_from_slice(&array.values);
+    call(function, &args, result, env)
+}
+
+fn extreme(values: Vec<Datum>, wanted: Ordering, ty: Oid) -> Datum {
+    let compare = |a: &Datum, b: &Datum| match (a, b) {
+        (Datum::Text(a), Datum::Text(b)) if ty == Oid::BPCHAR => a.trim_end_matches(' ').cmp(b.trim_end_matches(' ')),
+        _ => order::compare(a, b),
+    };
+    let better = |best, value| if compare(&value, &best) == wanted { value } else { best };
+    values.into_iter().filter(|value| !value.is_null()).reduce(better).unwrap_or_default()
+}
+
+fn missing() -> SqlError {
+    SqlError::internal("an expression uses a column that its row does not have")
+}
+
+/// Reserves the memory that a cast needs.
+#[inline]
+fn cast_scratch<'a>(value: &Datum, from: Type, to: Type, env: &'a Env) -> SqlResult<Scratch<'a>> {
+    let mut scratch = env.context.memory.scratch();
+    if from.oid != to.oid || to.modifier >= 0 {
+        scratch.add(size::owned(value).saturating_add(size::work("", value, to.oid)))?;
+    }
+    if let Datum::Array(array) = value
+        && to.oid.element() == Some(Oid::BPCHAR)
+    {
+        let padding = usize::try_from(to.modifier).unwrap_or(0);
+        scratch.add(array.values.len().saturating_mul(padding))?;
+    }
+    Ok(scratch)
+}

@@ -1,0 +1,77 @@
+//! All functions and operators, by name and by id.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use meridian_sql_functions as built_in;
+use meridian_sql_types::Oid;
+
+use super::{Descriptor, FunctionId, window};
+
+/// Above the OIDs that PostgreSQL assigns by hand, and far below those of users' objects.
+const FIRST_ID: u32 = 7_000;
+
+/// The operand types of each built-in operator, as descriptors refer to them.
+static OPERANDS: LazyLock<Vec<Vec<Oid>>> = LazyLock::new(|| {
+    let operands = |operator: &built_in::Operator| operator.left.into_iter().chain([operator.right]).collect();
+    built_in::operators().map(operands).collect()
+});
+
+/// The functions behind `||` on arrays, the only operators that accept NULL.
+const CONCATENATIONS: [&str; 3] = ["array_cat", "array_append", "array_prepend"];
+
+/// All functions and operators. Expressions borrow from it, so it is kept in a static.
+#[derive(Debug)]
+pub struct Registry {
+    /// In the order of their ids. Overloads are adjacent.
+    descriptors: Vec<Descriptor>,
+    by_name: HashMap<&'static str, Range<usize>>,
+}
+
+impl Registry {
+    /// The built-in functions, and `extra`: those that higher layers implement.
+    pub fn new(extra: Vec<Descriptor>) -> Self {
+        let mut descriptors = extra;
+        for function in built_in::all().map(Descriptor::of_function) {
+            descriptors.push(function);
+            if CONCATENATIONS.contains(&function.name) {
+                descriptors.push(Descriptor { name: "||", is_operator: true, ..function });
+            }
+        }
+        descriptors.extend(built_in::sets().map(Descriptor::of_set));
+        descriptors.extend(built_in::aggregates().map(Descriptor::of_aggregate));
+        descriptors.extend_from_slice(window::FUNCTIONS);
+        let operators = built_in::operators().zip(OPERANDS.iter());
+        descriptors.extend(operators.map(|(operator, args)| Descriptor::of_operator(operator, args)));
+        descriptors.sort_by_key(|descriptor| descriptor.name);
+
+        let mut by_name = HashMap::new();
+        for ((index, descriptor), id) in descriptors.iter_mut().enumerate().zip(FIRST_ID..) {
+            descriptor.id = FunctionId(id);
+            by_name.entry(descriptor.name).or_insert(index..index).end += 1;
+        }
+        Self { descriptors, by_name }
+    }
+
+    /// All of them in the order of their ids, including operators and internal functions.
+    pub fn all(&self) -> &[Descriptor] {
+        &self.descriptors
+    }
+
+    /// The overloads of a function name or an operator symbol, in all schemas.
+    pub fn named(&self, name: &str) -> &[Descriptor] {
+        let range = self.by_name.get(name).cloned().unwrap_or_default();
+        self.descriptors.get(range).unwrap_or_default()
+    }
+
+    /// The one with exactly this signature.
+    pub fn exact(&self, name: &str, args: &[Oid]) -> Option<&Descriptor> {
+        self.named(name).iter().find(|descriptor| descriptor.args == args)
+    }
+
+    /// The one with this id.
+    pub fn get(&self, id: FunctionId) -> Option<&Descriptor> {
+        self.descriptors.get(usize::try_from(id.0.checked_sub(FIRST_ID)?).ok()?)
+    }
+}

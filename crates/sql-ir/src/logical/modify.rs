@@ -1,0 +1,99 @@
+//! INSERT, UPDATE and DELETE.
+
+use std::sync::Arc;
+
+use super::{ColumnId, Plan};
+use crate::catalog::Table;
+use crate::expr::Expr;
+
+/// INSERT, UPDATE or DELETE. RETURNING is a projection above it. UPDATE and DELETE pass on the
+/// columns of their input; INSERT does not.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Modify {
+    /// The table.
+    pub table: Arc<Table>,
+    /// Its constraints.
+    pub rules: Arc<TableRules>,
+    /// One row for each row to write.
+    pub input: Plan,
+    /// What to do.
+    pub operation: Operation,
+    /// New ids for all columns of the table: the row as it was written or deleted.
+    pub columns: Vec<ColumnId>,
+    /// Conditions over `columns`, in the order in which they are checked.
+    pub check_options: Vec<CheckOption>,
+    /// Whether it has RETURNING.
+    pub returns_rows: bool,
+}
+
+/// How a table is written.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Operation {
+    /// INSERT
+    Insert {
+        /// A value over the input for each column of the table; NULL for hidden and generated ones.
+        values: Vec<Expr>,
+        /// What to do if a row exists already.
+        conflict: Option<OnConflict>,
+    },
+    /// UPDATE
+    Update {
+        /// The columns of the table's scan in the input.
+        old: Vec<ColumnId>,
+        /// The positions of the changed columns, with their values over the input.
+        set: Vec<(usize, Expr)>,
+    },
+    /// DELETE
+    Delete {
+        /// The columns of the table's scan in the input.
+        old: Vec<ColumnId>,
+    },
+}
+
+/// ON CONFLICT
+#[derive(Clone, Debug, PartialEq)]
+pub struct OnConflict {
+    /// The positions of the arbiter indexes; `None`: all unique ones.
+    pub indexes: Option<Vec<usize>>,
+    /// `None`: DO NOTHING.
+    pub update: Option<Box<ConflictUpdate>>,
+}
+
+/// ON CONFLICT DO UPDATE
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConflictUpdate {
+    /// New ids for all columns of the existing row.
+    pub existing: Vec<ColumnId>,
+    /// New ids for all columns of the row that was proposed for insertion.
+    pub excluded: Vec<ColumnId>,
+    /// WHERE
+    pub filter: Option<Expr>,
+    /// Values that several assignments share, as in `SET (a, b) = (SELECT …)`. They are computed
+    /// once for each row that passes the filter.
+    pub shared: Vec<(ColumnId, Expr)>,
+    /// The positions of the changed columns, with their values.
+    pub set: Vec<(usize, Expr)>,
+}
+
+/// WITH CHECK OPTION of a view through which a table is written.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CheckOption {
+    /// The name of the view.
+    pub view: String,
+    /// What must be true, and not NULL, for each new row.
+    pub condition: Expr,
+}
+
+/// The expressions that belong to a table. They name the columns of its row by position.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TableRules {
+    /// The positions of generated columns with their values.
+    pub generated: Vec<(usize, Expr)>,
+    /// The names of CHECK constraints with their conditions.
+    pub checks: Vec<(String, Expr)>,
+    /// For each index its columns, and the condition of the rows that are in it.
+    pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,
+    /// The positions of the columns to which the statement gives values. Errors show only these to
+    /// a user who may not read the table.
+    pub assigned: Vec<usize>,
+}

@@ -1,0 +1,88 @@
+//! Plans that run for the rows of an enclosing query, and what they keep between runs.
+
+use std::sync::Arc;
+
+use super::Plan;
+use crate::expr::Expr;
+
+/// A lowered subquery.
+#[derive(Clone, Debug)]
+pub struct SubPlan {
+    /// Its rows. The row of the expression is its nearest enclosing one.
+    pub plan: Arc<Plan>,
+    /// What its value is.
+    pub kind: SubPlanKind,
+    /// Where its result is kept. `None`: it is correlated, and runs for each row.
+    pub cache: Option<CacheKey>,
+    /// Whether it calls a volatile function.
+    pub is_volatile: bool,
+}
+
+/// The value of a subquery. A test is evaluated for the subquery's rows, as a part of its plan.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SubPlanKind {
+    /// The value in its only row.
+    Scalar,
+    /// Its only row as a record.
+    Row,
+    /// Whether it has rows.
+    Exists,
+    /// An array with the values of its column.
+    Array,
+    /// The OR of a test over all rows.
+    Any(Expr),
+    /// The AND of a test over all rows.
+    All(Expr),
+    /// A test for its only row.
+    Compare(Expr),
+    /// IN through a hash table: whether one of its rows has these values.
+    Hashed(Vec<Expr>),
+}
+
+/// Names a result that is computed once and then kept.
+#[derive(Clone, Debug)]
+pub struct CacheKey {
+    /// Its address is the name, so that plans that were optimized apart can share an execution.
+    pub identity: Arc<()>,
+    /// The innermost enclosing row that the result depends on, counted from the outermost. It is
+    /// computed again when that row changes.
+    pub depends_on: Option<usize>,
+}
+
+/// A filter that equates an uncorrelated input with enclosing rows. If it runs more than once, it
+/// keeps the input in a hash table.
+#[derive(Clone, Debug)]
+pub struct HashLookup {
+    /// The input.
+    pub input: Plan,
+    /// Expressions over the input.
+    pub keys: Vec<Expr>,
+    /// What they must equal: expressions over enclosing rows.
+    pub values: Vec<Expr>,
+    /// Where the hash table is kept.
+    pub cache: CacheKey,
+}
+
+impl SubPlan {
+    /// Its children as a node of an expression.
+    pub fn operands(&self) -> &[Expr] {
+        match &self.kind {
+            SubPlanKind::Hashed(values) => values,
+            _ => &[],
+        }
+    }
+
+    /// Its children as a node of an expression.
+    pub fn operands_mut(&mut self) -> &mut [Expr] {
+        match &mut self.kind {
+            SubPlanKind::Hashed(values) => values,
+            _ => &mut [],
+        }
+    }
+}
+
+impl PartialEq for SubPlan {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.plan, &other.plan) && self.kind == other.kind
+    }
+}

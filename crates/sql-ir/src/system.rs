@@ -1,0 +1,115 @@
+//! What every database has without storing it: system relations and functions.
+//!
+//! They come from all layers, so the `sql` crate assembles them and hands them to the binder.
+
+use std::collections::BTreeMap;
+
+use meridian_sql_types::{Datum, Oid, SqlResult};
+
+use crate::expr::{Env, Row};
+use crate::function::Registry;
+
+/// The schema of `sys.jobs`. It is not in the catalog, so that users may have one of that name.
+pub const SYS: Oid = Oid(12_999);
+
+/// A relation whose rows are computed from the catalog.
+pub struct Relation {
+    /// Its object identifier.
+    pub oid: u32,
+    /// `pg_catalog`, `information_schema` or [`SYS`].
+    pub schema: Oid,
+    /// Its name.
+    pub name: &'static str,
+    /// The names and types of its columns.
+    pub columns: &'static [(&'static str, Oid)],
+    /// Whether only superusers may read it.
+    pub is_restricted: bool,
+    /// What the executor reads from the store for it.
+    pub needs: Needs,
+    /// Computes its rows.
+    pub rows: fn(&Env) -> SqlResult<Vec<Row>>,
+}
+
+/// Records that a system relation shows, and that a cached catalog does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// None.
+    Nothing,
+    /// `Catalog::jobs` is filled in.
+    Jobs,
+    /// `Catalog::databases` is filled in.
+    Databases,
+    /// The last column holds the identifier of a sequence, which its last value replaces.
+    LastValues,
+}
+
+impl Relation {
+    /// Whether PostgreSQL has it as a view. Its tables have identifiers that never change.
+    pub fn is_view(&self) -> bool {
+        self.oid >= 10_000
+    }
+}
+
+impl PartialEq for Relation {
+    fn eq(&self, other: &Self) -> bool {
+        self.oid == other.oid
+    }
+}
+
+impl std::fmt::Debug for Relation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name)
+    }
+}
+
+/// Reads the text form of an object identifier type, such as `regclass`, or of an array of one.
+/// The arguments are where to look, the text, and the type.
+pub type ReadIdentifier = fn(&Lookup<'_>, &str, Oid) -> SqlResult<Datum>;
+
+/// Where the names of objects are looked up.
+#[derive(Clone, Copy)]
+pub struct Lookup<'a> {
+    /// The objects.
+    pub catalog: &'a crate::catalog::Catalog,
+    /// The session.
+    pub context: &'a meridian_sql_types::Context,
+    /// The schemas for unqualified names.
+    pub search_path: &'a [Oid],
+    /// Whether the user needs USAGE on a schema. Names in stored definitions do not.
+    pub checks_usage: bool,
+}
+
+/// The system relations and the functions.
+pub struct Builtins {
+    /// All functions, aggregates and operators.
+    pub functions: Registry,
+    /// Reads literals like `'public.t'::regclass`.
+    pub read_identifier: ReadIdentifier,
+    relations: BTreeMap<Oid, BTreeMap<&'static str, &'static Relation>>,
+}
+
+impl Builtins {
+    /// Indexes the relations by name.
+    pub fn new(functions: Registry, all: &[&'static Relation], read_identifier: ReadIdentifier) -> Self {
+        let mut relations = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for relation in all {
+            relations.entry(relation.schema).or_default().insert(relation.name, *relation);
+        }
+        Self { functions, read_identifier, relations }
+    }
+
+    /// The system relation with this name in a schema.
+    pub fn relation(&self, schema: Oid, name: &str) -> Option<&'static Relation> {
+        self.relations.get(&schema)?.get(name).copied()
+    }
+
+    /// The system relation with this identifier.
+    pub fn relation_by_oid(&self, oid: Oid) -> Option<&'static Relation> {
+        self.relations().find(|relation| relation.oid == oid.0)
+    }
+
+    /// All system relations, by schema and name.
+    pub fn relations(&self) -> impl Iterator<Item = &'static Relation> {
+        self.relations.values().flat_map(BTreeMap::values).copied()
+    }
+}

@@ -2,9 +2,13 @@
 
 use meridian_sql_types::Oid;
 use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_types::stack::with_stack;
+
+use crate::properties::widened;
 
 /// Types whose comparisons cannot fail.
-const COMPARABLE: [Oid; 15] = [
+const COMPARABLE: [Oid; 17] = [Oid::OID, Oid::NAME, Oid::CHAR,
     Oid::BOOL,
     Oid::INT2,
     Oid::INT4,
@@ -13,7 +17,6 @@ const COMPARABLE: [Oid; 15] = [
     Oid::FLOAT8,
     Oid::NUMERIC,
     Oid::TEXT,
-    Oid::VARCHAR,
     Oid::BPCHAR,
     Oid::BYTEA,
     Oid::UUID,
@@ -21,52 +24,28 @@ const COMPARABLE: [Oid; 15] = [
     Oid::TIMESTAMP,
     Oid::TIMESTAMPTZ,
 ];
-/// From narrow to wide.
-const INTEGERS: [Oid; 3] = [Oid::INT2, Oid::INT4, Oid::INT8];
 
 /// Whether no row can make an expression fail or have an effect. Parts without columns must be so,
 /// too: whether they are reached tells something about the row.
-pub(super) fn is_leakproof(expr: &Expr) -> bool {
-    match &expr.kind {
-        Kind::Const(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Param(_) => true,
-        Kind::And(parts) | Kind::Or(parts) => parts.iter().all(is_leakproof),
-        Kind::Not(part) | Kind::IsNull(part) | Kind::Is(part, _) => is_leakproof(part),
-        Kind::Cast { input, .. } => is_widening(input, expr) && is_leakproof(input),
-        Kind::Call {
-            name: "=" | "<>" | "<" | "<=" | ">" | ">=",
-            args,
-            ..
-        } => {
-            matches!(args.as_slice(), [a, b] if are_comparable(a.ty.oid, b.ty.oid))
-                && args.iter().all(is_leakproof)
-        }
-        Kind::Quantified {
-            left,
-            array,
-            symbol: "=",
-            ..
-        } => {
+pub(crate) fn is_leakproof(expr: &Expr) -> bool {
+    with_stack(|| match &expr.kind {
+        Kind::Const(_) | Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Param(_) => true,
+        Kind::And(operands) | Kind::Or(operands) => operands.iter().all(is_leakproof),
+        Kind::Not(input) | Kind::IsNull(input) | Kind::Is(input, _) => is_leakproof(input),
+        Kind::Cast { .. } => widened(expr).is_some_and(is_leakproof),
+        Kind::Call { function, args } => is_safe_comparison(function) && args.iter().all(is_leakproof),
+        Kind::Quantified { left, array, function, .. } => {
             let is_plain = match &array.kind {
-                Kind::Array(values) => values.iter().all(is_leakproof),
+                // An array of arrays fails if their dimensions differ.
+                Kind::Array(values) => values.iter().all(|value| value.ty.oid != array.ty.oid && is_leakproof(value)),
                 _ => is_leakproof(array),
             };
-            let element = array.ty.oid.element();
-            is_plain
-                && is_leakproof(left)
-                && element.is_some_and(|element| are_comparable(left.ty.oid, element))
+            is_plain && is_safe_comparison(function) && is_leakproof(left)
         }
         _ => false,
-    }
+    })
 }
 
-fn are_comparable(a: Oid, b: Oid) -> bool {
-    (a == b && COMPARABLE.contains(&a)) || (INTEGERS.contains(&a) && INTEGERS.contains(&b))
-}
-
-fn is_widening(from: &Expr, to: &Expr) -> bool {
-    let rank = |expr: &Expr| INTEGERS.iter().position(|oid| *oid == expr.ty.oid);
-    match (rank(from), rank(to)) {
-        (Some(from), Some(to)) => from <= to,
-        _ => (from.ty.oid, to.ty.oid) == (Oid::VARCHAR, Oid::TEXT),
-    }
+fn is_safe_comparison(function: &Descriptor) -> bool {
+    function.comparison.is_some() && function.args.iter().all(|ty| COMPARABLE.contains(ty))
 }

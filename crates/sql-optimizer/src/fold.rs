@@ -1,0 +1,160 @@
+//! Constant folding.
+//!
+//! Users can tell what PostgreSQL folds: `1 / 0` fails even for an empty table, and
+//! `1 / x > 0 AND false` never does. So this follows its rules: immutable nodes with constant
+//! arguments are evaluated, except in branches that a constant makes unreachable.
+
+use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::function::{Implementation, Volatility};
+use meridian_sql_ir::logical::Plan;
+use meridian_sql_types::memory::size;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, SqlResult};
+
+/// A result that exceeds its arguments by more is computed at run time, where its memory counts.
+const MAX_GROWTH_BYTES: usize = 1 << 10;
+
+pub(crate) fn constants(plan: &mut Plan, env: &Env) -> SqlResult<()> {
+    let mut result = Ok(());
+    plan.exprs_mut(&mut |expr| {
+        if result.is_ok() {
+            result = expression(expr, env);
+        }
+    });
+    plan.for_each_input_mut(&mut |input| {
+        if result.is_ok() {
+            result = constants(input, env);
+        }
+    });
+    result
+}
+
+pub(crate) fn expression(expr: &mut Expr, env: &Env) -> SqlResult<()> {
+    Folder { env, operand: None }.fold(expr)
+}
+
+struct Folder<'a> {
+    env: &'a Env,
+    /// The value of the nearest `Let`, if it is constant.
+    operand: Option<&'a Datum>,
+}
+
+impl Folder<'_> {
+    fn fold(&self, expr: &mut Expr) -> SqlResult<()> {
+        if matches!(expr.kind, Kind::Const(_) | Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Param(_)) {
+            return Ok(());
+        }
+        if let Some(simpler) = with_stack(|| self.simplify(expr))? {
+            *expr = simpler;
+        }
+        Ok(())
+    }
+
+    /// Folds the children, and returns what replaces the node.
+    fn simplify(&self, expr: &mut Expr) -> SqlResult<Option<Expr>> {
+        let ty = expr.ty;
+        match &mut expr.kind {
+            Kind::Operand => Ok(self.operand.map(|value| Expr::constant(value.clone(), ty))),
+            Kind::Collate(input, _) => self.fold(input).map(|()| Some(input.take())),
+            Kind::And(operands) => self.connective(operands, false),
+            Kind::Or(operands) => self.connective(operands, true),
+            Kind::Case(branches, otherwise) => self.case(branches, otherwise),
+            Kind::Coalesce(args) => {
+                self.coalesce(args)?;
+                Ok((args.len() <= 1).then(|| args.pop().unwrap_or_else(|| Expr::null(ty))))
+            }
+            Kind::Let { value, body } => {
+                self.fold(value)?;
+                let operand = constant(value);
+                Folder { env: self.env, operand }.fold(body)?;
+                Ok(operand.map(|_| body.take()))
+            }
+            Kind::Subquery(subquery) => {
+                subquery.operands_mut().iter_mut().try_for_each(|test| self.fold(test))?;
+                constants(&mut subquery.query.plan, self.env).map(|()| None)
+            }
+            _ => Ok(self.evaluate(expr)?.map(|value| Expr::constant(value, ty))),
+        }
+    }
+
+    /// The value of a node that needs all of its children.
+    fn evaluate(&self, expr: &mut Expr) -> SqlResult<Option<Datum>> {
+        let (mut result, mut is_constant, mut has_null, mut bytes) = (Ok(()), true, false, 0);
+        expr.for_each_child_mut(&mut |child| {
+            if result.is_ok() {
+                result = self.fold(child);
+            }
+            let value = constant(child);
+            is_constant &= value.is_some();
+            has_null |= value.is_some_and(Datum::is_null);
+            bytes += size_of::<Expr>() + value.map_or(0, size::heap);
+        });
+        result?;
+        if let Kind::Call { function, .. } | Kind::VariadicCall { function, .. } = &expr.kind {
+            if function.is_strict && has_null && !function.returns_set() {
+                return Ok(Some(Datum::Null));
+            }
+            is_constant &= matches!(function.implementation, Implementation::Pure(_));
+        }
+        if !is_constant || expr.own_volatility() != Volatility::Immutable {
+            return Ok(None);
+        }
+        let value = expr.eval(&[], self.env)?;
+        Ok((size::heap(&value) <= bytes + MAX_GROWTH_BYTES).then_some(value))
+    }
+
+    /// AND or OR. An operand with the value `deciding` makes the others irrelevant.
+    fn connective(&self, operands: &mut Vec<Expr>, deciding: bool) -> SqlResult<Option<Expr>> {
+        let is = |expr: &Expr, wanted: bool| constant(expr).and_then(Datum::as_bool) == Some(wanted);
+        for operand in operands.iter_mut() {
+            self.fold(operand)?;
+            if is(operand, deciding) {
+                return Ok(Some(Expr::boolean(deciding)));
+            }
+        }
+        operands.retain(|operand| !is(operand, !deciding));
+        let is_trivial = operands.len() <= 1 || operands.iter().all(|operand| constant(operand).is_some());
+        Ok(is_trivial.then(|| operands.pop().unwrap_or_else(|| Expr::boolean(!deciding))))
+    }
+
+    fn case(&self, branches: &mut Vec<(Expr, Expr)>, otherwise: &mut Expr) -> SqlResult<Option<Expr>> {
+        for (mut condition, mut result) in std::mem::take(branches) {
+            self.fold(&mut condition)?;
+            match constant(&condition) {
+                Some(Datum::Bool(true)) => {
+                    *otherwise = result;
+                    break;
+                }
+                Some(_) => {}
+                None => {
+                    self.fold(&mut result)?;
+                    branches.push((condition, result));
+                }
+            }
+        }
+        self.fold(otherwise)?;
+        Ok(branches.is_empty().then(|| otherwise.take()))
+    }
+
+    fn coalesce(&self, args: &mut Vec<Expr>) -> SqlResult<()> {
+        for mut arg in std::mem::take(args) {
+            self.fold(&mut arg)?;
+            match constant(&arg) {
+                Some(Datum::Null) => {}
+                Some(_) => {
+                    args.push(arg);
+                    break;
+                }
+                None => args.push(arg),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn constant(expr: &Expr) -> Option<&Datum> {
+    match &expr.kind {
+        Kind::Const(value) => Some(value),
+        _ => None,
+    }
+}

@@ -1,0 +1,225 @@
+//! Lowering: turns a logical plan into a physical one, and column ids into positions.
+
+mod expr;
+mod filter;
+mod join;
+mod layout;
+mod modify;
+
+use std::collections::BTreeMap;
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{self, ColumnId, CteId, Plan as Logical, Relation, visit_deep};
+use meridian_sql_ir::plan::{Bound, FunctionCall, FunctionScan, Grouping, Limit, Plan, SortKey, WindowCall};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::stack::with_stack;
+
+use self::layout::Lowered;
+use crate::ordering;
+use crate::properties::is_volatile;
+
+pub(crate) fn statement(relation: Relation) -> SqlResult<Plan> {
+    let needs_snapshot = modify::reads_after_writing(&relation.plan);
+    let plan = Lowering::default().relation(relation)?;
+    Ok(if needs_snapshot { Plan::Snapshot(Box::new(plan)) } else { plan })
+}
+
+pub(crate) fn standalone(mut expr: Expr) -> SqlResult<Expr> {
+    Lowering::default().expr(&mut expr, &[])?;
+    Ok(expr)
+}
+
+#[derive(Default)]
+struct Lowering {
+    /// The enclosing rows, the nearest one last, as the executor will have them.
+    outer: Vec<OuterRow>,
+    /// The columns that the operators above the current one use.
+    live: Vec<ColumnId>,
+    /// The innermost enclosing row that each WITH query and working table depends on.
+    ctes: BTreeMap<CteId, Option<usize>>,
+    is_in_cte: bool,
+}
+
+struct OuterRow {
+    columns: Vec<ColumnId>,
+    /// How often it has been referred to.
+    references: usize,
+}
+
+impl Lowering {
+    /// A plan with exactly the columns of the relation.
+    fn relation(&mut self, relation: Relation) -> SqlResult<Plan> {
+        let above = self.live.len();
+        self.live.extend(&relation.columns);
+        let lowered = self.plan(relation.plan)?;
+        self.live.truncate(above);
+        lowered.arrange(&relation.columns)
+    }
+
+    /// A plan that has at least the live columns.
+    fn plan(&mut self, plan: Logical) -> SqlResult<Lowered> {
+        let above = self.live.len();
+        plan.exprs(&mut |expr| {
+            visit_deep(expr, &mut |node| {
+                if let Kind::Var(id) = node.kind {
+                    self.live.push(id);
+                }
+            });
+        });
+        let lowered = with_stack(|| self.operator(plan, above));
+        self.live.truncate(above);
+        lowered
+    }
+
+    /// `above`: how many of the live columns are used above the operator rather than by it.
+    fn operator(&mut self, mut plan: Logical, above: usize) -> SqlResult<Lowered> {
+        let input = self.only_input(&mut plan)?;
+        Ok(match plan {
+            Logical::Values(rows, columns) => Lowered::new(Plan::Values(rows), columns),
+            Logical::Scan(..) => self.filter(plan, Vec::new())?,
+            Logical::System(relation, columns) => Lowered::new(Plan::System(relation), columns),
+            Logical::Input(columns) => Lowered::new(Plan::Input, columns),
+            Logical::Cte(id, columns) => {
+                let level = self.ctes.get(&id).copied().flatten();
+                if let Some(row) = level.and_then(|level| self.outer.get_mut(level)) {
+                    row.references += 1;
+                }
+                Lowered::new(Plan::Cte(id, columns.len()), columns)
+            }
+            Logical::Functions(calls, ordinality) => {
+                let (scan, columns) = function_scan(calls, ordinality);
+                Lowered::new(Plan::Function(scan), columns)
+            }
+            Logical::ProjectSet(_, calls) => {
+                let (scan, columns) = function_scan(calls, None);
+                Lowered::new(Plan::ProjectSet(Box::new(input.plan), scan), [input.columns, columns].concat())
+            }
+            Logical::Project(_, columns) => input.project(self.live_above(above), columns),
+            Logical::Filter(input, condition) => self.filter(*input, condition.conjuncts())?,
+            Logical::Join(join) => self.join(*join)?,
+            Logical::Aggregate(grouping) => aggregate(input, *grouping),
+            Logical::Window(_, calls) => window(input, calls),
+            Logical::Sort(_, keys) => sort(input, keys),
+            Logical::Distinct(_, mut keys) => input.precompute(&mut keys).wrap(|input| Plan::Distinct(input, keys)),
+            Logical::Limit(_, clause) => limit(input, clause),
+            // No condition moves any more.
+            Logical::Barrier(_) => input,
+            Logical::Lock(_, locks) => input.wrap(|input| Plan::Lock(input, locks)),
+            Logical::Set(set) => {
+                let inputs = set.inputs.into_iter().map(|input| self.relation(input)).collect::<SqlResult<_>>()?;
+                Lowered::new(Plan::Set { operation: set.operation, all: set.all, inputs }, set.columns)
+            }
+            Logical::With(cte, body) => self.with(*cte, *body)?,
+            Logical::Recursive(recursive) => self.recursive(*recursive)?,
+            Logical::Modify(modify) => self.modify(*modify, above)?,
+        })
+    }
+
+    /// For an operator whose expressions are all over one input or none: lowers both. Other
+    /// operators are left as they are.
+    fn only_input(&mut self, plan: &mut Logical) -> SqlResult<Lowered> {
+        let none = Lowered::new(Plan::Values(Vec::new()), Vec::new());
+        let input = match plan {
+            Logical::Values(..) | Logical::Functions(..) => none,
+            // These keep all rows in memory.
+            Logical::Sort(input, _) | Logical::Window(input, _) => self.plan(input.take())?.narrow(&self.live),
+            Logical::Project(input, _) | Logical::ProjectSet(input, _) | Logical::Distinct(input, _) | Logical::Limit(input, _) | Logical::Barrier(input) | Logical::Lock(input, _) => self.plan(input.take())?,
+            Logical::Aggregate(aggregate) => self.plan(aggregate.input.take())?,
+            _ => return Ok(none),
+        };
+        let mut result = Ok(());
+        plan.exprs_mut(&mut |expr| {
+            if result.is_ok() {
+                result = self.expr(expr, &input.columns);
+            }
+        });
+        result.map(|()| input)
+    }
+
+    fn live_above(&self, above: usize) -> &[ColumnId] {
+        self.live.get(..above).unwrap_or_default()
+    }
+
+    /// Lowers something that runs inside a row with these columns.
+    fn inside<T>(&mut self, columns: &[ColumnId], lower: impl FnOnce(&mut Self) -> T) -> T {
+        self.outer.push(OuterRow { columns: columns.to_vec(), references: 0 });
+        let lowered = lower(self);
+        self.outer.pop();
+        lowered
+    }
+
+    /// Lowers something, and finds the innermost enclosing row that it refers to.
+    fn tracked<T>(&mut self, lower: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<(T, Option<usize>)> {
+        let before: Vec<usize> = self.outer.iter().map(|row| row.references).collect();
+        let lowered = lower(self)?;
+        Ok((lowered, self.outer.iter().zip(before).rposition(|(row, before)| row.references > before)))
+    }
+
+    fn with(&mut self, cte: logical::Cte, body: Logical) -> SqlResult<Lowered> {
+        let was_in_cte = std::mem::replace(&mut self.is_in_cte, true);
+        let (query, depends_on) = self.tracked(|this| this.relation(cte.query))?;
+        self.is_in_cte = was_in_cte;
+        self.ctes.insert(cte.id, depends_on);
+        Ok(self.plan(body)?.wrap(|body| Plan::With { id: cte.id, query: Box::new(query), body }))
+    }
+
+    fn recursive(&mut self, recursive: logical::Recursive) -> SqlResult<Lowered> {
+        let logical::Recursive { working_table: id, first, step, all, columns } = recursive;
+        let first = Box::new(self.relation(first)?);
+        self.ctes.insert(id, Some(self.outer.len()));
+        let step = Box::new(self.inside(&[], |this| this.relation(step))?);
+        Ok(Lowered::new(Plan::Recursive { id, first, step, all }, columns))
+    }
+}
+
+fn function_scan(calls: Vec<FunctionCall>, ordinality: Option<ColumnId>) -> (FunctionScan, Vec<ColumnId>) {
+    let columns = calls.iter().flat_map(|call| &call.columns).copied().chain(ordinality).collect();
+    (FunctionScan { calls, with_ordinality: ordinality.is_some() }, columns)
+}
+
+fn aggregate(input: Lowered, aggregate: logical::Aggregate) -> Lowered {
+    let (mut columns, mut keys): (Vec<_>, Vec<_>) = aggregate.keys.into_iter().unzip();
+    let mut input = input.precompute(&mut keys);
+    let mut aggregates = Vec::new();
+    for (id, mut call) in aggregate.aggregates {
+        let args = call.args.iter_mut().chain(call.order.iter_mut().map(|key| &mut key.expr));
+        input = input.precompute_filtered(args.collect(), call.filter.as_mut());
+        columns.push(id);
+        aggregates.push(call);
+    }
+    columns.extend(aggregate.groupings.iter().map(|(id, _)| *id));
+    let groupings = aggregate.groupings.into_iter().map(|(_, keys)| keys).collect();
+    let grouping = Grouping { input: input.plan, keys, sets: aggregate.sets, aggregates, groupings };
+    Lowered::new(Plan::Aggregate(Box::new(grouping)), columns)
+}
+
+fn window(mut input: Lowered, calls: Vec<(ColumnId, WindowCall)>) -> Lowered {
+    let (ids, mut calls): (Vec<_>, Vec<_>) = calls.into_iter().unzip();
+    for call in &mut calls {
+        let offsets = [&mut call.frame.start, &mut call.frame.end].into_iter().filter_map(|bound| match bound {
+            Bound::Preceding(offset) | Bound::Following(offset) => Some(offset),
+            Bound::Start | Bound::Current | Bound::End => None,
+        });
+        let order = call.order.iter_mut().map(|key| &mut key.expr);
+        input = input.precompute(call.partition.iter_mut().chain(order).chain(offsets));
+        input = input.precompute_filtered(call.args.iter_mut().collect(), call.filter.as_mut());
+    }
+    input.columns.extend(ids);
+    input.wrap(|input| Plan::Window(input, calls))
+}
+
+fn sort(mut input: Lowered, mut keys: Vec<SortKey>) -> Lowered {
+    if ordering::provide(&mut input.plan, &keys) {
+        return input;
+    }
+    input.precompute(keys.iter_mut().map(|key| &mut key.expr)).wrap(|input| Plan::Sort(input, keys))
+}
+
+fn limit(mut input: Lowered, mut limit: Box<Limit>) -> Lowered {
+    let counts = limit.count.iter().chain(&limit.offset);
+    // The scan evaluates them once more.
+    if limit.count.is_some() && counts.clone().all(|count| !count.can_wait() && !is_volatile(count)) {
+        ordering::limit_scan(&mut input.plan, counts.cloned().collect());
+    }
+    input.precompute(limit.with_ties.iter_mut().flatten().map(|key| &mut key.expr)).wrap(|input| Plan::Limit(input, limit))
+}

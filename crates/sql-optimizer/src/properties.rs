@@ -1,0 +1,100 @@
+//! What the passes need to know about expressions and plans.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::{Comparison, Volatility};
+use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns, visit_deep};
+use meridian_sql_ir::plan::SubPlanKind;
+use meridian_sql_types::Oid;
+
+/// From narrow to wide.
+const INTEGERS: [Oid; 3] = [Oid::INT2, Oid::INT4, Oid::INT8];
+
+fn is_volatile_node(node: &Expr) -> bool {
+    match &node.kind {
+        Kind::SubPlan(subplan) => subplan.is_volatile,
+        _ => node.own_volatility() == Volatility::Volatile,
+    }
+}
+
+/// Whether it matters how often an expression is evaluated.
+pub(crate) fn is_volatile(expr: &Expr) -> bool {
+    let mut found = false;
+    visit_deep(expr, &mut |node| found |= is_volatile_node(node));
+    found
+}
+
+/// Whether a plan calls a volatile function.
+pub(crate) fn calls_volatile(plan: &Plan) -> bool {
+    let mut found = false;
+    plan.visit_exprs(&mut |node| found |= is_volatile_node(node));
+    found
+}
+
+/// Whether it matters how often a plan runs, and for which rows.
+pub(crate) fn has_effects(plan: &Plan) -> bool {
+    contains(plan, &|plan| matches!(plan, Plan::Lock(..) | Plan::Modify(_))) || calls_volatile(plan)
+}
+
+/// Whether `test` is true for an operator of the plan or of its subqueries.
+pub(crate) fn contains(plan: &Plan, test: &dyn Fn(&Plan) -> bool) -> bool {
+    let mut found = false;
+    plan.visit(&mut |plan| found |= test(plan));
+    found
+}
+
+pub(crate) fn has_subquery(expr: &Expr) -> bool {
+    expr.any(&mut |node| matches!(node.kind, Kind::Subquery(_)))
+}
+
+/// Whether a lowered expression has the same value for all rows of its operator.
+pub(crate) fn is_row_independent(expr: &Expr) -> bool {
+    !expr.any(&mut |node| match &node.kind {
+        Kind::Column(_) => true,
+        // A test may refer to the row even if the plan does not.
+Kind::SubPlan(subplan) => subplan.cache.is_none() || matches!(subplan.kind, SubPlanKind::Any(_) | SubPlanKind::All(_) | SubPlanKind::Compare(_)),
+        _ => is_volatile_node(node),
+    })
+}
+
+/// The operator and the operands of a comparison.
+pub(crate) fn comparison(expr: &Expr) -> Option<(Comparison, &Expr, &Expr)> {
+    let Kind::Call { function, args } = &expr.kind else { return None };
+    match args.as_slice() {
+        [a, b] => Some((function.comparison?, a, b)),
+        _ => None,
+    }
+}
+
+/// The operands of `=` as keys of a hash table: first the one for whose columns `is_first` holds,
+/// then the one for whose columns `is_second` does.
+pub(crate) fn hash_keys(condition: &Expr, is_first: &dyn Fn(&ColumnSet) -> bool, is_second: &dyn Fn(&ColumnSet) -> bool) -> Option<(Expr, Expr)> {
+    let (Comparison::Equal, a, b) = comparison(condition)? else { return None };
+    let (of_a, of_b) = (free_columns(a), free_columns(b));
+    let (first, second) = if is_first(&of_a) && is_second(&of_b) {
+        (a, b)
+    } else if is_first(&of_b) && is_second(&of_a) {
+        (b, a)
+    } else {
+        return None;
+    };
+    Some((hash_key(first.clone()), hash_key(second.clone())))
+}
+
+/// Values of type `character` are equal whatever their padding, which the cast to `text` removes.
+pub(crate) fn hash_key(expr: Expr) -> Expr {
+    match expr.ty.oid {
+        Oid::BPCHAR => Expr::new(Kind::Cast { input: Box::new(expr), is_explicit: false }, Oid::TEXT),
+        _ => expr,
+    }
+}
+
+/// The input of a cast that cannot fail, and changes neither equality nor order.
+pub(crate) fn widened(expr: &Expr) -> Option<&Expr> {
+    let Kind::Cast { input, .. } = &expr.kind else { return None };
+    let rank = |oid| INTEGERS.iter().position(|integer| *integer == oid);
+    let is_widening = match (input.ty.oid, expr.ty.oid) {
+        (Oid::VARCHAR | Oid::TEXT | Oid::NAME, Oid::VARCHAR | Oid::TEXT) => true,
+        (from, to) => from == to || rank(from).zip(rank(to)).is_some_and(|(from, to)| from <= to),
+    };
+    (is_widening && expr.ty.modifier < 0).then_some(input)
+}

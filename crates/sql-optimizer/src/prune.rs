@@ -1,0 +1,121 @@
+//! Column pruning: what nothing uses is not computed, and so cannot fail. Volatile calls stay.
+
+use std::collections::BTreeMap;
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{ColumnId, ColumnSet, Plan, Relation, Set, SetOperation, SubqueryKind, visit_deep};
+use meridian_sql_types::stack::with_stack;
+
+use crate::properties::{has_subquery, is_volatile};
+
+/// Projections are not merged into larger expressions, which bounds their depth.
+const MAX_MERGED_NODES: usize = 64;
+
+pub(crate) fn columns(relation: &mut Relation) {
+    prune(&mut relation.plan, &mut relation.columns.iter().copied().collect());
+}
+
+/// Every use of a column is visited before its definition, so one set serves the whole statement.
+fn prune(plan: &mut Plan, used: &mut ColumnSet) {
+    drop_unused(plan, used);
+    plan.listed_mut(&mut |id| {
+        used.insert(*id);
+    });
+    plan.exprs_mut(&mut |expr| {
+        expr.transform(&mut |node| match &mut node.kind {
+            Kind::Var(id) => {
+                used.insert(*id);
+            }
+            Kind::Subquery(subquery) => {
+                if subquery.kind == SubqueryKind::Exists {
+                    drop_select_list(&mut subquery.query);
+                }
+                used.extend(&subquery.query.columns);
+                with_stack(|| prune(&mut subquery.query.plan, used));
+            }
+            _ => {}
+        });
+    });
+    match plan {
+        // The right input may use the left one.
+        Plan::Join(join) => with_stack(|| {
+            prune(&mut join.right, used);
+            prune(&mut join.left, used);
+        }),
+        _ => plan.for_each_input_mut(&mut |input| prune(input, used)),
+    }
+    match plan {
+        Plan::Project(input, columns) if columns.is_empty() => *plan = input.take(),
+        Plan::Window(input, calls) if calls.is_empty() => *plan = input.take(),
+        _ => {}
+    }
+}
+
+fn drop_unused(plan: &mut Plan, used: &ColumnSet) {
+    match plan {
+        Plan::Project(input, columns) => {
+            columns.retain(|(id, expr)| used.contains(id) || is_volatile(expr));
+            if let Plan::Project(_, inner) = &mut **input {
+                merge(columns, inner, used);
+            }
+        }
+        Plan::Window(_, calls) => calls.retain(|(id, call)| used.contains(id) || call.args.iter().any(is_volatile)),
+        Plan::Aggregate(aggregate) => {
+            aggregate.aggregates.retain(|(id, call)| used.contains(id) || call.args.iter().chain(&call.filter).any(is_volatile));
+        }
+        Plan::Set(set) if set.operation == SetOperation::Union && set.all => narrow_union(set, used),
+        _ => {}
+    }
+}
+
+fn narrow_union(set: &mut Set, used: &ColumnSet) {
+    for input in &mut set.inputs {
+        let mut results = set.columns.iter();
+        input.columns.retain(|_| results.next().is_some_and(|id| used.contains(id)));
+    }
+    set.columns.retain(|id| used.contains(id));
+}
+
+/// EXISTS only asks for a row. Like PostgreSQL, it does not even make volatile calls for it.
+fn drop_select_list(query: &mut Relation) {
+    query.columns.clear();
+    while let Plan::Project(input, _) | Plan::Sort(input, _) | Plan::Distinct(input, _) = &mut query.plan {
+        query.plan = input.take();
+    }
+}
+
+/// Moves an inner expression to its only use, where a CASE may spare it.
+fn merge(outer: &mut [(ColumnId, Expr)], inner: &mut Vec<(ColumnId, Expr)>, used: &ColumnSet) {
+    let mut uses = BTreeMap::<ColumnId, usize>::new();
+    for (_, expr) in outer.iter() {
+        // A subquery may read a column any number of times.
+        let weight = if has_subquery(expr) || !is_small(expr) { 2 } else { 1 };
+        visit_deep(expr, &mut |node| {
+            if let Kind::Var(id) = node.kind {
+                *uses.entry(id).or_default() += weight;
+            }
+        });
+    }
+    let can_move = |(id, expr): &mut (ColumnId, Expr)| uses.get(id) == Some(&1) && !used.contains(id) && is_small(expr) && !is_volatile(expr);
+    let mut moved: BTreeMap<_, _> = inner.extract_if(.., can_move).collect();
+    for (_, expr) in outer {
+        expr.replace(&mut |node| match node.kind {
+            Kind::Var(id) => moved.remove(&id).map(|value| substitute(value, node)),
+            _ => None,
+        });
+    }
+}
+
+/// The definition of a column, to stand for a reference to it. A mere renaming may lack its type.
+pub(crate) fn substitute(definition: Expr, reference: &Expr) -> Expr {
+    match definition.kind {
+        Kind::Var(id) => Expr::var(id, reference.ty),
+        _ => definition,
+    }
+}
+
+fn is_small(expr: &Expr) -> bool {
+    let mut nodes = 0;
+    expr.walk(&mut |_| nodes += 1);
+    nodes <= MAX_MERGED_NODES
+}

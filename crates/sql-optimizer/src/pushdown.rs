@@ -1,0 +1,213 @@
+//! Predicate pushdown: moves each condition as close to its tables as it can get.
+//!
+//! Conditions keep their order, inner ones first, so that one can guard the next against an error.
+//! Volatile ones stay where they were written.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{ColumnId, ColumnSet, Join, JoinKind, Plan, Set, free_columns, visit_deep_mut};
+use meridian_sql_types::Datum;
+use meridian_sql_types::stack::with_stack;
+
+use crate::leakproof::is_leakproof;
+use crate::properties::{has_subquery, is_volatile};
+use crate::prune::substitute;
+use crate::pullup;
+
+pub(crate) fn predicates(plan: &mut Plan) {
+    push(plan, Vec::new());
+}
+
+/// Applies conditions, none of which is volatile, to a plan.
+fn push(plan: &mut Plan, conditions: Vec<Expr>) {
+    plan.subqueries_mut(&mut |subquery| predicates(&mut subquery.query.plan));
+    let remaining = with_stack(|| push_below(plan, conditions));
+    add_filter(plan, remaining);
+}
+
+fn add_filter(plan: &mut Plan, conditions: Vec<Expr>) {
+    if conditions.is_empty() {
+        return;
+    }
+    *plan = match plan.take() {
+        Plan::Project(input, columns) => {
+            let needed = conditions.iter().flat_map(free_columns).collect();
+            let (below, above) = pullup::split(columns, &needed);
+            input.project(below).filter(Expr::all(conditions)).project(above)
+        }
+        other => other.filter(Expr::all(conditions)),
+    };
+}
+
+/// Returns the conditions that must stay above the operator.
+fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>) -> Vec<Expr> {
+    let passing = match plan {
+        Plan::Filter(input, condition) => {
+            let mut all = conjuncts(Some(condition.take()));
+            all.append(&mut conditions);
+            let volatile = extract(&mut all, &is_volatile);
+            push(input, all);
+            *plan = input.take();
+            return volatile;
+        }
+        Plan::Join(join) => return push_join(join, conditions),
+        Plan::Set(set) => return push_set(set, conditions),
+        Plan::With(cte, body) => {
+            predicates(&mut cte.query.plan);
+            push(body, conditions);
+            return Vec::new();
+        }
+        Plan::Project(_, columns) => through_definitions(&mut conditions, columns, &ColumnSet::new()),
+        // Other grouping sets null their keys, or have a row even for an empty input.
+        Plan::Aggregate(aggregate) if !aggregate.keys.is_empty() && aggregate.sets.iter().all(|set| (0..aggregate.keys.len()).all(|key| set.contains(&key))) => {
+            let results = aggregate.aggregates.iter().map(|(id, _)| *id).chain(aggregate.groupings.iter().map(|(id, _)| *id));
+            let subqueries = extract(&mut conditions, &has_subquery);
+            let passing = through_definitions(&mut conditions, &aggregate.keys, &results.collect());
+            conditions.extend(subqueries);
+            passing
+        }
+        Plan::ProjectSet(_, calls) => {
+            let results = calls.iter().flat_map(|call| &call.columns).copied().collect();
+            through_definitions(&mut conditions, &[], &results)
+        }
+        Plan::Distinct(..) | Plan::Window(..) if !conditions.is_empty() => {
+            let varying = varying_columns(plan);
+            extract(&mut conditions, &|condition| !has_subquery(condition) && free_columns(condition).is_disjoint(&varying))
+        }
+        Plan::Barrier(_) => extract(&mut conditions, &is_leakproof),
+        // As in PostgreSQL, rows that the enclosing query leaves out are not locked, unless they
+        // count against a LIMIT.
+        Plan::Lock(input, _) if matches!(**input, Plan::Limit(..)) => Vec::new(),
+        Plan::Lock(..) | Plan::Sort(..) => std::mem::take(&mut conditions),
+        _ => Vec::new(),
+    };
+    let mut passing = Some(passing);
+    plan.for_each_input_mut(&mut |input| push(input, passing.take().unwrap_or_default()));
+    conditions
+}
+
+fn conjuncts(condition: Option<Expr>) -> Vec<Expr> {
+    let mut all = condition.map(Expr::conjuncts).unwrap_or_default();
+    all.retain(|condition| !matches!(condition.kind, Kind::Const(Datum::Bool(true))));
+    all
+}
+
+fn extract(conditions: &mut Vec<Expr>, test: &dyn Fn(&Expr) -> bool) -> Vec<Expr> {
+    conditions.extract_if(.., |condition| test(condition)).collect()
+}
+
+/// Takes the conditions that can be written over the input of an operator that computes `columns`
+/// and `opaque`.
+fn through_definitions(conditions: &mut Vec<Expr>, columns: &[(ColumnId, Expr)], opaque: &ColumnSet) -> Vec<Expr> {
+    let definition = |id: &ColumnId| columns.iter().find(|(known, _)| known == id).map(|(_, expr)| expr);
+    let can_pass = |id: &ColumnId| !opaque.contains(id) && definition(id).is_none_or(is_trivial);
+    let mut passing = extract(conditions, &|condition| free_columns(condition).iter().all(can_pass));
+    for condition in &mut passing {
+        visit_deep_mut(condition, &mut |node| {
+            if let Kind::Var(id) = &node.kind && let Some(value) = definition(id) {
+                *node = substitute(value.clone(), node);
+            }
+        });
+    }
+    passing
+}
+
+/// Whether an expression costs nothing to repeat, and cannot fail.
+fn is_trivial(expr: &Expr) -> bool {
+    let expr = crate::properties::widened(expr).unwrap_or(expr);
+    matches!(expr.kind, Kind::Var(_) | Kind::Const(_) | Kind::Param(_))
+}
+
+/// The columns that can differ within a group of DISTINCT or a partition of a window.
+fn varying_columns(plan: &Plan) -> ColumnSet {
+    let is_key = |keys: &[Expr], id: ColumnId| keys.iter().any(|key| matches!(key.kind, Kind::Var(known) if known == id));
+    let mut columns = plan.columns();
+    columns.retain(|id| match plan {
+        Plan::Distinct(_, keys) => !is_key(keys, *id),
+        Plan::Window(_, calls) => !calls.iter().all(|(_, call)| is_key(&call.partition, *id)),
+        _ => true,
+    });
+    columns
+}
+
+fn push_set(set: &mut Set, mut conditions: Vec<Expr>) -> Vec<Expr> {
+    // A copy of a subquery would run once more.
+    let remaining = extract(&mut conditions, &has_subquery);
+    for input in &mut set.inputs {
+        let mut copies = conditions.clone();
+        for copy in &mut copies {
+            copy.transform(&mut |node| {
+                if let Kind::Var(id) = &mut node.kind && let Some((_, source)) = set.columns.iter().zip(&input.columns).find(|(result, _)| *result == id) {
+                    *id = *source;
+                }
+            });
+        }
+        push(&mut input.plan, copies);
+    }
+    remaining
+}
+
+fn push_join(join: &mut Join, conditions: Vec<Expr>) -> Vec<Expr> {
+    use JoinKind::{Full, Inner, Left, Right};
+    let (left, right) = (join.left.columns(), join.right.columns());
+    // An outer join need not add rows with NULLs that a condition above it rejects.
+    let is_rejected = |side: &ColumnSet| conditions.iter().any(|condition| rejects_nulls(condition, side));
+    let keeps_left = matches!(join.kind, Left | Full) && !is_rejected(&right);
+    let keeps_right = matches!(join.kind, Right | Full) && !is_rejected(&left);
+    join.kind = match (keeps_left, keeps_right) {
+        (false, false) => Inner,
+        (true, false) => Left,
+        (false, true) => Right,
+        (true, true) => Full,
+    };
+    let own = conjuncts(join.condition.take()).into_iter().map(|condition| (condition, true));
+    let (mut to_left, mut to_right, mut on, mut above) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for (condition, is_own) in own.chain(conditions.into_iter().map(|condition| (condition, false))) {
+        // ON must not remove rows that the join keeps, and WHERE must see the NULLs that it adds.
+        let (may_left, may_right) = if is_own { (!keeps_left, !keeps_right) } else { (!keeps_right, !keeps_left) };
+        let columns = free_columns(&condition);
+        let is_cheap = !has_correlated_subquery(&condition);
+        let target = match (!columns.is_disjoint(&left), !columns.is_disjoint(&right)) {
+            _ if is_volatile(&condition) => &mut on,
+            (_, false) if may_left && is_cheap => &mut to_left,
+            (false, _) if may_right && is_cheap => &mut to_right,
+            (true, true) if join.kind == Inner => &mut on,
+            _ if is_own && join.kind != Inner => &mut on,
+            _ => &mut above,
+        };
+        target.push(condition);
+    }
+    join.condition = Expr::all(on);
+    push(&mut join.left, to_left);
+    push(&mut join.right, to_right);
+    above
+}
+
+/// Such a condition runs a plan for each row, so it waits until the joins have removed theirs.
+fn has_correlated_subquery(condition: &Expr) -> bool {
+    condition.any(&mut |node| matches!(&node.kind, Kind::Subquery(subquery) if !subquery.query.plan.free_columns().is_empty()))
+}
+
+/// Whether a condition cannot be true if all of these columns are NULL.
+fn rejects_nulls(condition: &Expr, columns: &ColumnSet) -> bool {
+    with_stack(|| match &condition.kind {
+        Kind::And(operands) => operands.iter().any(|operand| rejects_nulls(operand, columns)),
+        Kind::Or(operands) => operands.iter().all(|operand| rejects_nulls(operand, columns)),
+        Kind::Is(input, _) => propagates_nulls(input, columns),
+        Kind::Not(input) => match &input.kind {
+            Kind::IsNull(value) => propagates_nulls(value, columns),
+            _ => propagates_nulls(input, columns),
+        },
+        Kind::Quantified { left, function, is_all: false, .. } => function.is_strict && propagates_nulls(left, columns),
+        _ => propagates_nulls(condition, columns),
+    })
+}
+
+/// Whether an expression is NULL if all of these columns are.
+fn propagates_nulls(expr: &Expr, columns: &ColumnSet) -> bool {
+    with_stack(|| match &expr.kind {
+        Kind::Var(id) => columns.contains(id),
+        Kind::Cast { input, .. } | Kind::Not(input) => propagates_nulls(input, columns),
+        Kind::Call { function, args } => function.is_strict && args.iter().any(|arg| propagates_nulls(arg, columns)),
+        _ => false,
+    })
+}

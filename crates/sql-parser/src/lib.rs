@@ -1,2 +1,82 @@
-//! PostgreSQL's grammar.
+//! A lexer, parser and printer for the grammar of PostgreSQL 15, with the `ASYNC` forms of Aurora
+//! DSQL.
+//!
+//! The parser descends recursively and never backtracks, so it takes linear time. It knows no
+//! catalog: whether names exist and types agree is for the binder.
 #![forbid(unsafe_code)]
+
+pub mod ast;
+pub mod legacy;
+mod lexer;
+mod limits;
+mod parser;
+mod print;
+mod redact;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use meridian_sql_types::{SqlError, SqlResult};
+
+use lexer::Lexer;
+pub use limits::count_tokens;
+use parser::Parser;
+pub use redact::{redact, redact_with};
+
+/// One statement of a text.
+#[derive(Debug, Clone)]
+pub struct Parsed {
+    /// Its locations are offsets in the whole text.
+    pub statement: ast::Statement,
+    /// From its first token to its last one.
+    pub source: Range<usize>,
+    /// What to tell the client. A truncated name (42622) is a notice, and the others are warnings.
+    pub notices: Vec<SqlError>,
+}
+
+/// The settings that change how strings are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Options {
+    /// Whether a backslash in `'…'` is an ordinary character.
+    pub standard_conforming_strings: bool,
+    /// Whether `\'` may stand for a quote.
+    pub backslash_quote: bool,
+    /// Whether an escape in `'…'` causes a warning.
+    pub escape_string_warning: bool,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { standard_conforming_strings: true, backslash_quote: true, escape_string_warning: true }
+    }
+}
+
+/// Parses the statements of a text.
+pub fn parse(text: &str) -> SqlResult<Vec<Parsed>> {
+    parse_with(text, Options::default())
+}
+
+/// Parses the statements of a text under the settings of a session.
+pub fn parse_with(text: &str, options: Options) -> SqlResult<Vec<Parsed>> {
+    Parser::new(Lexer::new(text, options).tokenize()?, limits::MAX_DEPTH).statements()
+}
+
+/// Parses a stored expression.
+pub fn parse_expression(text: &str) -> SqlResult<ast::Expr> {
+    fragment(text, limits::MAX_STORED_DEPTH)?.whole(Parser::expr)
+}
+
+/// Parses a stored query.
+pub fn parse_query(text: &str) -> SqlResult<ast::Query> {
+    fragment(text, limits::MAX_STORED_DEPTH)?.whole(Parser::query)
+}
+
+/// Parses the name of a type, as the input of `regtype` has it.
+pub fn parse_type_name(text: &str) -> SqlResult<ast::TypeName> {
+    fragment(text, limits::MAX_DEPTH)?.whole(Parser::type_name)
+}
+
+fn fragment(text: &str, max_depth: usize) -> SqlResult<Parser<'_>> {
+    Ok(Parser::new(Lexer::new(text, Options::default()).tokenize()?, max_depth))
+}

@@ -1,0 +1,102 @@
+//! Locations, names and type names.
+
+use super::Expr;
+
+/// A byte offset in the text that was parsed. All locations are equal, so that trees compare by
+/// their structure.
+#[derive(Debug, Clone, Copy)]
+pub struct Location(pub u32);
+
+impl Location {
+    /// For nodes that come from no text.
+    pub const NONE: Self = Self(u32::MAX);
+
+    /// The position for `SqlError::at`, in characters from 1. It takes linear time.
+    pub fn position(self, text: &str) -> Option<u32> {
+        let before = text.get(..self.0 as usize)?;
+        u32::try_from(before.chars().count() + 1).ok()
+    }
+}
+
+impl Default for Location {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
+impl PartialEq for Location {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+/// An identifier. `Display` quotes it where necessary.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Ident {
+    pub value: String,
+    pub location: Location,
+}
+
+impl Ident {
+    pub fn new(value: impl Into<String>) -> Self {
+        Self { value: value.into(), location: Location::NONE }
+    }
+}
+
+/// `[[database.]schema.]name`. `Display` quotes the parts where necessary.
+#[derive(Debug, Clone, PartialEq)]
+pub struct QualifiedName {
+    pub database: Option<String>,
+    pub schema: Option<String>,
+    pub name: String,
+    pub location: Location,
+}
+
+impl QualifiedName {
+    pub fn new(schema: Option<&str>, name: impl Into<String>) -> Self {
+        Self { database: None, schema: schema.map(str::to_owned), name: name.into(), location: Location::NONE }
+    }
+
+    /// The parts joined by dots and without quotes, as messages show them.
+    pub fn dotted(&self) -> String {
+        let parts = [self.database.as_deref(), self.schema.as_deref(), Some(&self.name)];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(".")
+    }
+}
+
+/// `[ONLY] name [*]`
+#[derive(Debug, Clone, PartialEq)]
+pub struct Relation {
+    pub name: QualifiedName,
+    pub only: bool,
+}
+
+/// `AS name [(columns)]`
+#[derive(Debug, Clone, PartialEq)]
+pub struct Alias {
+    pub name: Ident,
+    pub columns: Vec<Ident>,
+}
+
+/// The name of a type. The standard's spellings become names in `pg_catalog`: `integer` is
+/// `pg_catalog.int4`, `float(10)` is `pg_catalog.float4`, and `char` is `pg_catalog.bpchar(1)`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct TypeName {
+    pub name: QualifiedName,
+    /// What stands in parentheses. For an interval, the precision of its seconds.
+    pub modifiers: Vec<Expr>,
+    /// The first and the last field of an interval, which are the same in `INTERVAL DAY`.
+    pub interval_fields: Option<(IntervalField, IntervalField)>,
+    /// One entry for each `[]` or `[n]`.
+    pub array_bounds: Vec<Option<i32>>,
+    pub setof: bool,
+}
+
+impl TypeName {
+    pub fn new(name: QualifiedName) -> Self {
+        Self { name, modifiers: Vec::new(), interval_fields: None, array_bounds: Vec::new(), setof: false }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IntervalField { Year, Month, Day, Hour, Minute, Second }

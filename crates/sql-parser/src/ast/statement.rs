@@ -1,0 +1,93 @@
+//! Statements.
+
+use super::*;
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Statement {
+    Dml(Dml),
+    Ddl(Box<Ddl>),
+    CreateDatabase(Box<CreateDatabase>),
+    DropDatabase(Box<DropDatabase>),
+    Transaction(Transaction),
+    /// `SET [LOCAL | SESSION] …`
+    Set { local: bool, setting: Setting },
+    /// `RESET name`, or `RESET ALL` without one. Names are as in [`Setting::Variable`].
+    Reset(Option<String>),
+    /// `SHOW name`, or `SHOW ALL` without one.
+    Show(Option<String>),
+    /// There are no names for `ALL`.
+    SetConstraints { names: Vec<QualifiedName>, deferred: bool },
+    Explain(Box<Explain>),
+    Copy(Box<CopyStatement>),
+    Prepare(Box<Prepare>),
+    Execute(Box<Execute>),
+    /// There is no name for `ALL`.
+    Deallocate(Option<Ident>),
+    Declare(Box<Declare>),
+    /// `FETCH` or `MOVE`
+    Fetch { cursor: Ident, direction: Direction, is_move: bool },
+    /// There is no name for `ALL`.
+    Close(Option<Ident>),
+    Discard(Discard),
+    Lock(Box<Lock>),
+    /// `VACUUM` or `ANALYZE`
+    Vacuum(Box<Vacuum>),
+    Cluster(Box<Cluster>),
+    Checkpoint,
+    Call(Box<Call>),
+    /// There is no channel for `*`.
+    Unlisten(Option<Ident>),
+    Unsupported(Box<Unsupported>),
+}
+
+/// A statement that changes the catalog of the current database.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Ddl {
+    CreateTable(CreateTable),
+    CreateTableAs(CreateTableAs),
+    CreateIndex(CreateIndex),
+    CreateView(CreateView),
+    CreateSequence(CreateSequence),
+    CreateEnum(CreateEnum),
+    CreateSchema(CreateSchema),
+    CreateExtension(CreateExtension),
+    AlterTable(AlterTable),
+    AlterObject(AlterObject),
+    AlterSequence(AlterSequence),
+    AlterEnum(AlterEnum),
+    AlterDatabase(AlterDatabase),
+    /// `ALTER EXTENSION name UPDATE [TO version]`
+    UpdateExtension { name: Ident, version: Option<String> },
+    Drop(DropObjects),
+    Truncate(Truncate),
+    Comment(Comment),
+    Reindex(Reindex),
+    /// `GRANT` or `REVOKE`
+    Grant(Grant),
+    AlterDefaultPrivileges(AlterDefaultPrivileges),
+    DropOwned { roles: Vec<Role>, cascade: bool },
+    ReassignOwned { roles: Vec<Role>, to: Role },
+}
+
+/// A well-formed statement of a feature that Meridian lacks. [`Unsupported::outcome`] says what
+/// running it does.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Unsupported {
+    /// The command tag, which names the feature: `MERGE`, `LISTEN`, `CREATE FUNCTION`. Statements
+    /// about roles, users and groups have `CREATE`, `ALTER`, `DROP`, `GRANT` or `REVOKE ROLE`.
+    pub tag: String,
+    /// The object that it is about.
+    pub object: Option<UnsupportedObject>,
+}
+
+/// An object of a kind that Meridian lacks.
+#[derive(Debug, Clone, PartialEq)]
+pub struct UnsupportedObject {
+    /// In lower case, such as `materialized view`.
+    pub kind: &'static str,
+    /// With its schema, and with the arguments of a routine.
+    pub name: String,
+    /// The table of a trigger, rule or policy.
+    pub table: Option<String>,
+    pub if_exists: bool,
+}

@@ -1,0 +1,40 @@
+//! What statements of missing features do.
+
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::{Unsupported, UnsupportedObject};
+
+impl Unsupported {
+    /// The command tag and a notice if `IF EXISTS` lets the statement do nothing, and otherwise its
+    /// error.
+    pub fn outcome(&self) -> SqlResult<(String, SqlError)> {
+        let Some(UnsupportedObject { kind, name, table, if_exists }) = &self.object else {
+            return Err(SqlError::unsupported(&self.tag));
+        };
+        let (code, name) = match *kind {
+            "function" | "procedure" | "routine" | "aggregate" | "operator" => (state::UNDEFINED_FUNCTION, name.clone()),
+            "cast" => (state::UNDEFINED_OBJECT, name.clone()),
+            "materialized view" | "foreign table" => (state::UNDEFINED_TABLE, format!("\"{name}\"")),
+            _ => (state::UNDEFINED_OBJECT, format!("\"{name}\"")),
+        };
+        if self.tag.starts_with("CREATE") {
+            let error = SqlError::unsupported(format!("the {kind} {name}"));
+            return Err(match *kind {
+                "materialized view" => error.hint("Use a view, or CREATE TABLE AS."),
+                "domain" => error.hint("Use its type, and a CHECK constraint of each table."),
+                "collation" => error.hint("Use one of those in pg_collation."),
+                _ => error,
+            });
+        }
+        let message = match table {
+            Some(table) if *kind == "rule" => format!("rule {name} for relation \"{table}\" does not exist"),
+            Some(table) => format!("{kind} {name} for table \"{table}\" does not exist"),
+            None => format!("{kind} {name} does not exist"),
+        };
+        if !if_exists {
+            return Err(SqlError::new(code, message));
+        }
+        Ok((self.tag.clone(), SqlError::new("00000", format!("{message}, skipping"))))
+    }
+}

@@ -1,0 +1,143 @@
+//! `CREATE TABLE` and `CREATE INDEX`.
+
+use meridian_sql_types::SqlResult;
+
+use super::Parser;
+use crate::ast::*;
+
+impl Parser<'_> {
+    pub(super) fn create_table(&mut self, persistence: Persistence) -> SqlResult<Ddl> {
+        self.expect("table")?;
+        let if_not_exists = self.eat_phrase("if not exists");
+        let name = self.qualified_name()?;
+        let mut unsupported = self.choice(&[("of", "CREATE TABLE OF"), ("partition of", "PARTITION OF")]);
+        let mut elements = Vec::new();
+        if unsupported.is_some() {
+            self.qualified_name()?;
+            self.when(self.at("("), Self::skip_parentheses)?;
+            self.when(unsupported == Some("PARTITION OF"), Self::partition_bounds)?;
+        } else if !self.at("(") || self.is_name(1) && matches!(self.peek(2), "," | ")") {
+            return self.create_table_as(name, persistence, if_not_exists);
+        } else {
+            self.advance();
+            elements = self.list_until(")", Self::table_element)?;
+            if !self.tuple_after("inherits", Self::qualified_name)?.is_empty() {
+                unsupported = Some("INHERITS");
+            }
+        }
+        if self.after("partition by", Self::name)?.is_some() {
+            self.tuple(Self::index_element)?;
+            unsupported = unsupported.or(Some("PARTITION BY"));
+        }
+        let options = self.table_options()?;
+        Ok(Ddl::CreateTable(CreateTable { name, persistence, if_not_exists, elements, options, unsupported }))
+    }
+
+    /// Checks the syntax only.
+    pub(super) fn partition_bounds(&mut self) -> SqlResult<()> {
+        if self.eat("default") {
+            return Ok(());
+        }
+        self.expect("for values")?;
+        if self.eat("with") {
+            return self.skip_parentheses();
+        }
+        let is_list = self.tuple_after("from", Self::expr)?.is_empty();
+        self.expect(if is_list { "in" } else { "to" })?;
+        self.tuple(Self::expr).map(drop)
+    }
+
+    fn create_table_as(&mut self, name: QualifiedName, persistence: Persistence, if_not_exists: bool) -> SqlResult<Ddl> {
+        let columns = self.optional_tuple(Self::name)?;
+        let options = self.table_options()?;
+        self.expect("as")?;
+        let source = if self.at("execute") { TableSource::Execute(self.execute()?) } else { TableSource::Query(Box::new(self.query()?)) };
+        let with_data = self.eat_phrase("with data") || !self.eat_phrase("with no data");
+        Ok(Ddl::CreateTableAs(CreateTableAs { name, persistence, if_not_exists, columns, options, source, with_data }))
+    }
+
+    fn table_options(&mut self) -> SqlResult<TableOptions> {
+        Ok(TableOptions {
+            access_method: self.after("using", Self::name)?,
+            parameters: if self.eat_phrase("without oids") { Vec::new() } else { self.storage_parameters()? },
+            on_commit: self.choice(&[
+                ("on commit drop", OnCommit::Drop),
+                ("on commit delete rows", OnCommit::DeleteRows),
+                ("on commit preserve rows", OnCommit::PreserveRows),
+            ]),
+            tablespace: self.after("tablespace", Self::name)?,
+        })
+    }
+
+    fn table_element(&mut self) -> SqlResult<TableElement> {
+        Ok(if self.eat("like") {
+            TableElement::Like { table: self.qualified_name()?, including: self.like_options()? }
+        } else if self.at_table_constraint() {
+            TableElement::Constraint(self.table_constraint()?)
+        } else {
+            TableElement::Column(self.column_definition()?)
+        })
+    }
+
+    fn like_options(&mut self) -> SqlResult<LikeOptions> {
+        let mut options = LikeOptions::default();
+        while let Some(is_included) = self.choice(&[("including", true), ("excluding", false)]) {
+            let flags = [
+                ("comments", &mut options.comments), ("compression", &mut options.compression),
+                ("constraints", &mut options.constraints), ("defaults", &mut options.defaults),
+                ("generated", &mut options.generated), ("identity", &mut options.identity),
+                ("indexes", &mut options.indexes), ("statistics", &mut options.statistics), ("storage", &mut options.storage),
+            ];
+            let is_meant = |name: &str| self.at(name) || self.at("all");
+            self.require(flags.iter().any(|(name, _)| is_meant(name)))?;
+            for (_, flag) in flags.into_iter().filter(|(name, _)| is_meant(name)) {
+                *flag = is_included;
+            }
+            self.advance();
+        }
+        Ok(options)
+    }
+
+    pub(super) fn create_index(&mut self) -> SqlResult<Ddl> {
+        let unique = self.eat("unique");
+        self.expect("index")?;
+        let concurrently = self.eat("concurrently");
+        let is_async = !concurrently && self.at_plain_word("async");
+        if is_async {
+            self.advance();
+        }
+        let if_not_exists = self.eat_phrase("if not exists");
+        let name = self.when(if_not_exists || !self.at("on"), Self::name)?;
+        self.expect("on")?;
+        Ok(Ddl::CreateIndex(CreateIndex {
+            name, unique, concurrently, is_async, if_not_exists,
+            table: self.relation()?,
+            access_method: self.after("using", Self::name)?,
+            elements: self.tuple(Self::index_element)?,
+            include: self.tuple_after("include", Self::index_element)?,
+            nulls_not_distinct: self.nulls_not_distinct(),
+            parameters: self.storage_parameters()?,
+            tablespace: self.after("tablespace", Self::name)?,
+            predicate: self.after("where", Self::expr)?,
+        }))
+    }
+
+    pub(super) fn nulls_not_distinct(&mut self) -> bool {
+        !self.eat_phrase("nulls distinct") && self.eat_phrase("nulls not distinct")
+    }
+
+    pub(super) fn index_element(&mut self) -> SqlResult<IndexElement> {
+        let key = match self.plain_call()? {
+            Some(call) => IndexKey::Expr(call),
+            None if self.at("(") => IndexKey::Expr(self.enclosed(Self::expr)?),
+            None => IndexKey::Column(self.name()?),
+        };
+        let collation = self.after("collate", Self::qualified_name)?;
+        let operator_class = self.when(self.is_name(0), Self::qualified_name)?;
+        let operator_class_parameters = match operator_class {
+            Some(_) => self.optional_tuple(Self::storage_parameter)?,
+            None => Vec::new(),
+        };
+        Ok(IndexElement { key, collation, operator_class, operator_class_parameters, descending: self.descending(), nulls_first: self.nulls_first() })
+    }
+}

@@ -1,0 +1,115 @@
+//! Finds the rule for a statement by its first words.
+
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::Parser;
+use crate::ast::*;
+
+pub(super) fn ddl(statement: Ddl) -> Statement {
+    Statement::Ddl(Box::new(statement))
+}
+
+impl Parser<'_> {
+    pub(super) fn statement(&mut self) -> SqlResult<Statement> {
+        match self.peek(0) {
+            "select" | "insert" | "update" | "delete" | "with" | "values" | "table" | "(" | "merge" => self.dml_statement(),
+            "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint" | "release" => self.transaction(),
+            "set" => self.set(),
+            "reset" => self.setting_or_all("reset").map(Statement::Reset),
+            "show" => self.setting_or_all("show").map(Statement::Show),
+            "create" => self.create(),
+            "alter" => self.alter(),
+            "drop" => self.drop_statement(),
+            "truncate" => self.truncate().map(ddl),
+            "comment" => self.comment(),
+            "reindex" => self.reindex().map(ddl),
+            "grant" | "revoke" => self.grant(),
+            "reassign" => self.reassign_owned().map(ddl),
+            "explain" => self.explain(),
+            "copy" => self.copy(),
+            "prepare" => self.prepare(),
+            "execute" => Ok(Statement::Execute(Box::new(self.execute()?))),
+            "deallocate" => self.deallocate(),
+            "declare" => self.declare(),
+            "fetch" | "move" => self.fetch(),
+            "close" => self.expect("close").and_then(|()| self.name_or_all()).map(Statement::Close),
+            "discard" => self.discard(),
+            "lock" => self.lock(),
+            "vacuum" | "analyze" | "analyse" => self.vacuum(),
+            "cluster" => self.cluster(),
+            "checkpoint" => self.expect("checkpoint").map(|()| Statement::Checkpoint),
+            "call" => {
+                self.advance();
+                let name = self.function_name()?;
+                self.call(name).map(Statement::Call)
+            }
+            "unlisten" if self.eat_phrase("unlisten *") => Ok(Statement::Unlisten(None)),
+            "unlisten" => self.after("unlisten", Self::name).map(Statement::Unlisten),
+            _ => self.unsupported_statement(),
+        }
+    }
+
+    /// DML in a place where `SELECT INTO` is allowed.
+    pub(super) fn dml_statement(&mut self) -> SqlResult<Statement> {
+        let mut query = match self.dml()? {
+            Dml::Query(query) => query,
+            other => return Ok(Statement::Dml(other)),
+        };
+        Ok(match take_into(&mut query) {
+            None => Statement::Dml(Dml::Query(query)),
+            Some(into) => ddl(Ddl::CreateTableAs(CreateTableAs {
+                name: into.name,
+                persistence: into.persistence,
+                if_not_exists: false,
+                columns: Vec::new(),
+                options: TableOptions::default(),
+                source: TableSource::Query(query),
+                with_data: true,
+            })),
+        })
+    }
+
+    fn create(&mut self) -> SqlResult<Statement> {
+        self.advance();
+        let or_replace = self.eat_phrase("or replace");
+        let persistence = self.persistence();
+        match self.peek(0) {
+            "view" | "recursive" => self.create_view(or_replace, persistence).map(ddl),
+            "table" if !or_replace => self.create_table(persistence).map(ddl),
+            "sequence" if !or_replace => self.create_sequence(persistence).map(ddl),
+            "materialized" if persistence == Persistence::Unlogged => self.create_unsupported(),
+            _ if persistence != Persistence::Permanent => Err(self.unexpected()),
+            _ if or_replace => self.create_unsupported(),
+            "index" | "unique" => self.create_index().map(ddl),
+            "type" => self.create_type(),
+            "schema" => self.create_schema().map(ddl),
+            "extension" => self.create_extension().map(ddl),
+            "database" => self.create_database(),
+            _ => self.create_unsupported(),
+        }
+    }
+
+    pub(super) fn persistence(&mut self) -> Persistence {
+        if self.eat("unlogged") {
+            return Persistence::Unlogged;
+        }
+        let location = self.location();
+        let has_scope = matches!(self.peek(1), "temp" | "temporary") && matches!(self.peek(0), "local" | "global");
+        if has_scope && self.advance() == "global" {
+            let warning = SqlError::new("01000", "GLOBAL is deprecated in temporary table creation");
+            self.tokens.notices.push((location.0 as usize, warning));
+        }
+        if self.eat_any(&["temp", "temporary"]) { Persistence::Temporary } else { Persistence::Permanent }
+    }
+}
+
+/// Removes `INTO` from the leftmost `SELECT`.
+fn take_into(mut query: &mut Query) -> Option<Box<SelectInto>> {
+    loop {
+        match &mut query.body {
+            QueryBody::Select(select) => return select.into.take(),
+            QueryBody::Values(_) => return None,
+            QueryBody::SetOperation { operands, .. } => query = operands.first_mut()?,
+        }
+    }
+}

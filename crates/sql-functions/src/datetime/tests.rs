@@ -74,7 +74,11 @@ fn evaluate(operation: &str, arguments: &[&str], context: &Context) -> SqlResult
     }
     let function = FUNCTIONS
         .iter()
-        .find(|function| function.name == operation && function.args == types)
+        .find(|function| {
+            function.name == operation
+                && function.args.starts_with(&types)
+                && function.args.len() <= types.len() + function.defaults.len()
+        })
         .map(|function| (function.call, function.is_strict));
     let operator = OPERATORS
         .iter()

@@ -19,7 +19,7 @@ use super::args::jsonb;
 use super::invalid;
 use crate::Rows;
 use crate::args::{boolean, text};
-use evaluate::{Failure, Items, MAX_VISITS, evaluate};
+use evaluate::{Failure, Goal, Items, MAX_VISITS, evaluate};
 use meridian_sql_types::types::json::datum;
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
@@ -47,6 +47,7 @@ fn path(text: &str) -> SqlResult<Arc<Path>> {
 /// there was one, and the error unless it is silenced.
 fn with_items<T>(
     args: &[Datum],
+    goal: Goal,
     is_silent: bool,
     convert: impl FnOnce(&Path, Items<'_>, Option<SqlError>, bool) -> SqlResult<T>,
 ) -> SqlResult<T> {
@@ -63,7 +64,7 @@ fn with_items<T>(
     let is_silent = is_silent || args.len() > 3 && boolean(args, 3)?;
     let visits = Cell::new(MAX_VISITS);
     let mut items = Vec::new();
-    let error = match evaluate(&path, jsonb(args, 0)?, variables, &visits, &mut items) {
+    let error = match evaluate(&path, goal, jsonb(args, 0)?, variables, &visits, &mut items) {
         Ok(()) => None,
         Err(Failure::Data(error)) => Some(error),
         Err(Failure::Query(error)) => return Err(error),
@@ -79,23 +80,28 @@ fn check(error: Option<SqlError>, is_silent: bool) -> SqlResult<()> {
 }
 
 fn exists_with(args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
-    with_items(args, is_silent, |path, items, error, is_silent| {
-        // In lax mode the first value decides, and what comes after it is not looked at.
-        if path.is_lax && !items.is_empty() {
-            return Ok(Datum::Bool(true));
-        }
-        let has_failed = error.is_some();
-        check(error, is_silent)?;
-        Ok(if has_failed {
-            Datum::Null
-        } else {
-            Datum::Bool(!items.is_empty())
-        })
-    })
+    with_items(
+        args,
+        Goal::Existence,
+        is_silent,
+        |path, items, error, is_silent| {
+            // In lax mode the first value decides, and what comes after it is not looked at.
+            if path.is_lax && !items.is_empty() {
+                return Ok(Datum::Bool(true));
+            }
+            let has_failed = error.is_some();
+            check(error, is_silent)?;
+            Ok(if has_failed {
+                Datum::Null
+            } else {
+                Datum::Bool(!items.is_empty())
+            })
+        },
+    )
 }
 
 fn matches_with(args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
-    with_items(args, is_silent, |_, items, error, is_silent| {
+    with_items(args, Goal::Values, is_silent, |_, items, error, is_silent| {
         check(error, is_silent)?;
         match items.as_slice() {
             [item] if matches!(**item, Json::Bool(true)) => Ok(Datum::Bool(true)),
@@ -108,7 +114,7 @@ fn matches_with(args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
 }
 
 fn values(args: &[Datum]) -> SqlResult<Vec<Json>> {
-    with_items(args, false, |_, items, error, is_silent| {
+    with_items(args, Goal::Values, false, |_, items, error, is_silent| {
         check(error, is_silent)?;
         Ok(items.into_iter().map(|item| item.into_owned()).collect())
     })

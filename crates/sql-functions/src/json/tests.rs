@@ -100,7 +100,8 @@ fn call(name: &str, types: &[Oid], args: &[Datum]) -> SqlResult<Value> {
         let is_polymorphic = |ty| [Oid::ANY, Oid::ANYARRAY, Oid::ANYELEMENT].contains(ty);
         let mut pairs = types.iter().zip(found.args);
         found.name == name
-            && (found.args.len() == types.len() || found.is_variadic && found.args.len() < types.len())
+            && ((found.args.len() - found.defaults.len()..=found.args.len()).contains(&types.len())
+                || found.is_variadic && found.args.len() < types.len())
             && pairs.all(|(ty, declared)| ty == declared || is_polymorphic(declared))
     };
     let (call, is_strict) = match FUNCTIONS.iter().find(|found| takes(found)) {

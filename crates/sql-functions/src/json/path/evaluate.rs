@@ -2,9 +2,6 @@
 //!
 //! Values are followed one by one to the end of the path, as in PostgreSQL, so that the values
 //! before an error are known.
-//!
-//! Caveat: where only existence is asked for, PostgreSQL passes over operands of a sign that are no
-//! numbers. Here they are an error, as elsewhere.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -34,6 +31,15 @@ pub enum Failure {
     Data(SqlError),
     /// The query is wrong.
     Query(SqlError),
+}
+
+/// What the caller wants to know.
+#[derive(Clone, Copy)]
+pub enum Goal {
+    /// All values.
+    Values,
+    /// Whether there is one.
+    Existence,
 }
 
 /// Values that a path leads to.
@@ -66,6 +72,7 @@ pub fn fail<T>(code: &'static str, message: impl Into<String>) -> Result<T, Fail
 /// how many values may be looked at, see [`MAX_VISITS`].
 pub fn evaluate<'a>(
     path: &'a Path,
+    goal: Goal,
     root: &'a Json,
     variables: &'a Json,
     visits: &'a Cell<usize>,
@@ -80,7 +87,10 @@ pub fn evaluate<'a>(
         skips_missing: path.is_lax,
         visits,
     };
-    scope.evaluate(&path.root, found)
+    match goal {
+        Goal::Values => scope.evaluate(&path.root, found),
+        Goal::Existence => scope.probe(&path.root, found),
+    }
 }
 
 /// The elements of an array; another value as it is.
@@ -154,6 +164,21 @@ impl<'a> Scope<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Evaluates for a test of existence. In lax mode, a sign then skips what is no number.
+    fn probe(self, node: &'a Node, found: &mut Items<'a>) -> Outcome {
+        match node {
+            Node::Sign(_, operand) if self.is_lax => {
+                found.extend(
+                    self.operands(operand)?
+                        .into_iter()
+                        .filter(|item| matches!(**item, Json::Number(_))),
+                );
+                Ok(())
+            }
+            _ => self.evaluate(node, found),
+        }
     }
 
     fn visit(self, values: usize) -> Outcome {
@@ -378,7 +403,7 @@ impl<'a> Scope<'a> {
             Node::IsUnknown(inner) => Some(self.test(inner)?.is_none()),
             Node::Exists(inner) => {
                 let mut items = Vec::new();
-                match self.evaluate(inner, &mut items) {
+                match self.probe(inner, &mut items) {
                     Err(Failure::Query(error)) => return Err(Failure::Query(error)),
                     Err(Failure::Data(_)) if items.is_empty() || !self.is_lax => None,
                     _ => Some(!items.is_empty()),
@@ -454,7 +479,7 @@ mod tests {
         let value = json::parse("[1, 2, 3]").unwrap();
         let run = |path, visits| {
             let (path, visits) = (parse(path).unwrap(), Cell::new(visits));
-            evaluate(&path, &value, &Json::Null, &visits, &mut Vec::new()).is_ok()
+            evaluate(&path, Goal::Values, &value, &Json::Null, &visits, &mut Vec::new()).is_ok()
         };
         assert!(run("$[*]", 4));
         assert!(!run("$[*]", 3));

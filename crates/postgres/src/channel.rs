@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use meridian_sql::error::state;
-use meridian_sql::session::{
-    CopyFormat, Execution, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{
+    CopyFormat, Execution, Portal, Prepared, ResultColumn, Session, Statement, StatementKind, TransactionStatus,
 };
-use meridian_sql::{Datum, Oid, SqlError};
-use sqlparser::ast;
+use meridian_sql_types::{Datum, Oid, SqlError};
 
 use crate::io::Io;
 use crate::stop::Stop;
@@ -69,12 +68,7 @@ impl Channel {
 
     /// After an error in a transaction block, only its end is possible.
     pub(crate) fn check_transaction(&self, statement: &Statement) -> Result<(), Stop> {
-        let is_end = statement.is_empty()
-            || matches!(
-                statement.tree,
-                Some(ast::Statement::Commit { .. } | ast::Statement::Rollback { .. })
-            );
-        if self.session.status() != TransactionStatus::Failed || is_end {
+        if self.session.status() != TransactionStatus::Failed || statement.runs_after_failure() {
             return Ok(());
         }
         Err(Stop::Failed(SqlError::new(
@@ -96,8 +90,12 @@ impl Channel {
             Execution::Done(tag) => Ok(tag),
             Execution::Rows(portal) => {
                 let columns = prepared.columns.as_deref().unwrap_or_default();
-                self.io.responses.columns(columns, &[]).map_err(Stop::Refused)?;
-                let sent = self.send_rows(portal, columns, &[], 0).await?;
+                let formats = match &statement.kind {
+                    StatementKind::Fetch { cursor, .. } => self.cursor_formats(cursor, columns.len()),
+                    _ => Vec::new(),
+                };
+                self.io.responses.columns(columns, &formats).map_err(Stop::Refused)?;
+                let sent = self.send_rows(portal, columns, &formats, 0).await?;
                 Ok(sent.done.unwrap_or_default())
             }
             Execution::CopyIn(format) => self.copy_in(format).await,
@@ -105,18 +103,26 @@ impl Channel {
         }
     }
 
-    /// Sends up to `most` rows of a portal; 0: all. Reads more only when the socket has taken the
+    /// The formats in which the simple protocol returns the columns of a cursor.
+    fn cursor_formats(&self, name: &str, columns: usize) -> Vec<Format> {
+        match self.session.context().objects.cursors().get(name) {
+            Some(cursor) if cursor.is_binary => vec![Format::Binary; columns],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Sends up to `limit` rows of a portal; 0: all. Reads more only when the socket has taken the
     /// last ones.
     pub(crate) async fn send_rows(
         &mut self,
         portal: Portal,
         columns: &[ResultColumn],
         formats: &[Format],
-        most: usize,
+        limit: usize,
     ) -> Result<Sent, Stop> {
         let mut rows = 0;
         loop {
-            let rest = most.saturating_sub(rows);
+            let rest = limit.saturating_sub(rows);
             let batch = self.io.attend(self.session.fetch(portal, rest)).await??;
             for row in &batch.rows {
                 let responses = &mut self.io.responses;
@@ -130,7 +136,7 @@ impl Channel {
             if done.is_some() {
                 self.session.close(portal);
             }
-            if done.is_some() || (most > 0 && rows >= most) {
+            if done.is_some() || (limit > 0 && rows >= limit) {
                 return Ok(Sent { rows, done });
             }
         }
@@ -217,5 +223,5 @@ impl Channel {
 /// Whether the statement ends a transaction block. It must not be interrupted: the client would not
 /// know whether the transaction is committed.
 pub(crate) fn is_commit(statement: &Statement) -> bool {
-    matches!(statement.tree, Some(ast::Statement::Commit { .. }))
+    statement.kind == StatementKind::Commit
 }

@@ -4,15 +4,20 @@ mod cursors;
 mod extended;
 mod simple;
 
-use meridian_sql::SqlError;
-use meridian_sql::session::Statement;
-use sqlparser::ast::Statement as Tree;
+use std::time::Duration;
+
+use meridian_sql_types::SqlError;
+use meridian_sql_types::session::{Statement, StatementKind};
+use tokio::time::{Instant, timeout_at};
 
 use crate::channel::Channel;
 use crate::interrupts::Interrupts;
-use crate::statements::{Named, executed};
+use crate::statements::Named;
 use crate::stop::Stop;
 use crate::wire::request::Request;
+
+/// The SQLSTATE of `transaction_timeout`, from PostgreSQL 17.
+const TRANSACTION_TIMEOUT: &str = "25P04";
 
 /// A client with a session.
 pub(crate) struct Connection {
@@ -28,6 +33,8 @@ pub(crate) struct Connection {
     is_ready: bool,
     /// Whether the client waits for the responses.
     is_due: bool,
+    /// When `transaction_timeout` ends the connection, unless the transaction ends first.
+    deadline: Option<Instant>,
 }
 
 impl Connection {
@@ -39,7 +46,7 @@ impl Connection {
             completed: None,
             is_skipping: false,
             is_ready: false,
-            is_due: false,
+            is_due: false, deadline: None,
         }
     }
 
@@ -73,7 +80,8 @@ impl Connection {
     }
 
     fn ready(&mut self) {
-        self.channel.ready();
+        if self.channel.is_idle() { self.deadline = None; }
+ self.channel.ready();
         self.is_ready = true;
         self.is_due = true;
     }
@@ -86,11 +94,11 @@ impl Connection {
         {
             return Ok(request);
         }
-        let is_in_transaction = session.status() != meridian_sql::session::TransactionStatus::Idle;
-        let timeout_ms = if self.is_ready && is_in_transaction {
-            session.timeout_ms("idle_in_transaction_session_timeout")
-        } else {
-            0
+        let is_in_transaction = session.status() != meridian_sql_types::session::TransactionStatus::Idle;
+        let timeout_ms = match (self.is_ready, is_in_transaction) {
+            (true, true) => session.timeout_ms("idle_in_transaction_session_timeout"),
+            (true, false) => session.timeout_ms("idle_session_timeout"),
+            (false, _) => 0,
         };
         let is_due = std::mem::take(&mut self.is_due);
         let next = async {
@@ -102,17 +110,31 @@ impl Connection {
             io.request().await
         };
         match self.is_ready && !is_in_transaction {
-            true => self.interrupts.between_transactions(next).await,
+            true => self.interrupts.between_transactions(timeout_ms, next).await,
             false => self.interrupts.idle(timeout_ms, next).await,
         }
     }
 
     /// Handles one message. Fails when the connection ends.
     async fn step(&mut self) -> Result<(), Stop> {
-        let request = self.next().await?;
+        let request = match self.deadline {
+            None => self.next().await?,
+            Some(deadline) => until(deadline, Box::pin(self.next())).await?,
+        };
         if std::mem::take(&mut self.is_ready) {
             self.interrupts.forget();
+            self.deadline = match self.channel.session.timeout_ms("transaction_timeout") {
+                0 => None,
+                ms => self.deadline.or_else(|| Some(Instant::now() + Duration::from_millis(ms))),
+            };
         }
+        match self.deadline {
+            None => self.handle(request).await,
+            Some(deadline) => until(deadline, Box::pin(self.handle(request))).await,
+        }
+    }
+
+    async fn handle(&mut self, request: Request) -> Result<(), Stop> {
         match request {
             Request::Terminate => return Err(Stop::Gone),
             Request::Sync => self.sync().await,
@@ -165,9 +187,10 @@ impl Connection {
                 self.channel.session.abort();
                 error
             }
-            Stop::Fatal(_) | Stop::Gone => return Err(stop),
-        };
-        self.channel.send_notices();
+            Stop::Fatal(_) | Stop::Gone => return Err(stop), }; self.channel.send_notices();
+        if self.channel.session.context().settings.is_on("exit_on_error") {
+            return Err(Stop::Fatal(error));
+        }
         self.channel.io.responses.error("ERROR", &error);
         Ok(())
     }
@@ -194,34 +217,26 @@ impl Connection {
         }
     }
 
-    /// Forgets the portals if this statement has ended their transaction, even if another began.
+    /// Forgets the portals if this statement has closed them or ended their transaction, even if
+    /// another began.
     fn end_portals_with(&mut self, statement: &Statement) {
-        if matches!(
-            statement.tree,
-            Some(Tree::Commit { .. } | Tree::Rollback { savepoint: None, .. })
-        ) {
-            self.named.remove_portals(self.channel.session.as_mut());
+        match statement.kind {
+            StatementKind::Commit | StatementKind::Rollback => self.deadline = None,
+            StatementKind::Close(None) => {}
+            _ => return,
         }
-    }
-
-    /// Forgets the prepared statements if the statement with this tag removes them all.
-    fn end_statements(&mut self, tag: &str) {
-        if matches!(tag, "DEALLOCATE ALL" | "DISCARD ALL") {
-            self.named.remove_statements();
-        }
-    }
-
-    /// EXECUTE may mean a statement that the client has prepared by the protocol.
-    fn lend_statement(&mut self, statement: &Statement) {
-        if let Some(name) = executed(statement.tree.as_ref()) {
-            let prepared = self.named.statement(&name).ok().cloned();
-            self.channel
-                .session
-                .lend(prepared.map(|prepared| (name, prepared)));
-        }
+        self.named.remove_portals(self.channel.session.as_mut());
     }
 
     fn statement_timeout_ms(&self) -> u64 {
         self.channel.session.timeout_ms("statement_timeout")
     }
+}
+
+/// Does a part of a transaction that must end at this time.
+async fn until<T>(deadline: Instant, work: impl Future<Output = Result<T, Stop>>) -> Result<T, Stop> {
+    timeout_at(deadline, work).await.unwrap_or_else(|_| {
+        let what = "terminating connection due to transaction timeout";
+        Err(Stop::Fatal(SqlError::new(TRANSACTION_TIMEOUT, what)))
+    })
 }

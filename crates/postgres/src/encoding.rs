@@ -1,7 +1,7 @@
 //! The encoding of texts. It is always UTF-8.
 
-use meridian_sql::error::state;
-use meridian_sql::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The text, which must be UTF-8 and cannot contain the character 0.
 pub(crate) fn utf8(bytes: &[u8]) -> SqlResult<&str> {

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use meridian_sql::error::state;
-use meridian_sql::session::Session;
-use meridian_sql::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::Session;
+use meridian_sql_types::{SqlError, SqlResult};
 use meridian_tls::{NodeTls, Peer, TLS_FIRST_BYTE};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
-use meridian_sql::error::state;
+use meridian_sql_types::error::state;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -117,14 +117,17 @@ impl Interrupts {
     }
 
     /// Waits for the first message of a transaction, unless the server drains.
-    pub(crate) async fn between_transactions<T>(
-        &self,
+    pub(crate) async fn between_transactions<T>(&self, timeout_ms: u64,
         wait: impl Future<Output = Result<T, Stop>>,
     ) -> Result<T, Stop> {
         tokio::select! {
             biased;
             () = self.shutdown.draining.cancelled() => Err(Stop::shutdown()),
             done = wait => done,
+            () = after(timeout_ms) => Err(Stop::Fatal(meridian_sql_types::SqlError::new(
+                state::IDLE_SESSION_TIMEOUT,
+                "terminating connection due to idle-session timeout",
+            ))),
         }
     }
 
@@ -138,7 +141,7 @@ impl Interrupts {
             biased;
             () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
             done = wait => done,
-            () = after(transaction_timeout_ms) => Err(Stop::Fatal(meridian_sql::SqlError::new(
+            () = after(transaction_timeout_ms) => Err(Stop::Fatal(meridian_sql_types::SqlError::new(
                 state::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
                 "terminating connection due to idle-in-transaction timeout",
             ))),

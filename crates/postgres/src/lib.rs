@@ -40,8 +40,8 @@ mod wire;
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
-use meridian_sql::SqlResult;
-use meridian_sql::session::Session;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::session::Session;
 
 pub use server::{Limits, serve, serve_and_drain, serve_within};
 

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The connections that have not logged in yet, by their source, the oldest first.
 pub(crate) struct Logins {
-    most: usize,
+    limit: usize,
     open: Mutex<BTreeMap<IpAddr, VecDeque<CancellationToken>>>,
 }
 
@@ -32,9 +32,9 @@ fn source(address: IpAddr) -> IpAddr {
 }
 
 impl Logins {
-    pub(crate) fn new(most: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self {
-            most,
+            limit,
             open: Mutex::default(),
         }
     }
@@ -48,7 +48,7 @@ impl Logins {
         let source = source(address);
         let ended = CancellationToken::new();
         let mut open = self.lock();
-        if open.values().map(VecDeque::len).sum::<usize>() >= self.most {
+        if open.values().map(VecDeque::len).sum::<usize>() >= self.limit {
             let fullest = open.values_mut().max_by_key(|open| open.len());
             if let Some(oldest) = fullest.and_then(VecDeque::pop_front) {
                 oldest.cancel();

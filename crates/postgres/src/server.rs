@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use meridian_sql::SqlError;
-use meridian_sql::error::state;
+use meridian_sql_types::SqlError;
+use meridian_sql_types::error::state;
 use meridian_tls::NodeTls;
 use ring::hmac;
 use socket2::{SockRef, TcpKeepalive};

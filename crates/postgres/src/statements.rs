@@ -3,17 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_sql::Datum;
-use meridian_sql::bind::ident;
-use meridian_sql::error::state;
-use meridian_sql::session::{Portal, Prepared, Session};
-use sqlparser::ast;
+use meridian_sql_types::{Context, Datum};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{CursorDeclaration, CursorName, Portal, Prepared, Session};
 
 use crate::stop::Stop;
 use crate::values::Format;
 
 /// Bounds the memory of a session.
-const MAX_STATEMENTS: usize = 10_000;
 const MAX_PORTALS: usize = 1_000;
 
 /// A statement with its parameters.
@@ -36,47 +33,43 @@ pub(crate) enum Progress {
 }
 
 /// The prepared statements and portals of a client. The one without a name is replaced silently.
+/// The others share their names with those of PREPARE and DECLARE, in the session's context.
 #[derive(Default)]
 pub(crate) struct Named {
-    statements: BTreeMap<String, Arc<Prepared>>,
-    portals: BTreeMap<String, Bound>,
+    unnamed: Option<Arc<Prepared>>,
+    portals: BTreeMap<String, (Bound, Option<CursorName>)>,
 }
 
 impl Named {
-    /// Fails if a statement of this name cannot be added.
-    pub(crate) fn check_statement(&self, name: &str) -> Result<(), Stop> {
-        if !name.is_empty() && self.statements.contains_key(name) {
-            return Err(Stop::refused(
-                state::DUPLICATE_PREPARED_STATEMENT,
-                format!("prepared statement \"{name}\" already exists"),
-            ));
+    pub(crate) fn add_statement(&mut self, name: String, prepared: Arc<Prepared>, context: &Context) -> Result<(), Stop> {
+        if name.is_empty() {
+            self.unnamed = Some(prepared);
+            return Ok(());
         }
-        if self.statements.len() >= MAX_STATEMENTS {
-            return Err(too_many("prepared statements"));
+        context.objects.add_statement(name, prepared, false, context.clock_time()).map_err(Stop::Refused)
+    }
+
+    pub(crate) fn statement(&self, name: &str, context: &Context) -> Result<Arc<Prepared>, Stop> {
+        match name {
+            "" => self.unnamed.clone().ok_or_else(|| {
+                Stop::refused(state::INVALID_SQL_STATEMENT_NAME, "unnamed prepared statement does not exist")
+            }),
+            _ => context.objects.statement(name).map_err(Stop::Refused),
         }
-        Ok(())
     }
 
-    pub(crate) fn add_statement(&mut self, name: String, prepared: Arc<Prepared>) {
-        self.statements.insert(name, prepared);
+    pub(crate) fn statement_to_execute(&self, name: &str, context: &Context) -> Result<Arc<Prepared>, Stop> {
+        match name {
+            "" => self.statement(name, context),
+            _ => context.objects.statement_to_execute(name).map_err(Stop::Refused),
+        }
     }
 
-    pub(crate) fn statement(&self, name: &str) -> Result<&Arc<Prepared>, Stop> {
-        self.statements.get(name).ok_or_else(|| {
-            let message = match name {
-                "" => "unnamed prepared statement does not exist".to_owned(),
-                _ => format!("prepared statement \"{name}\" does not exist"),
-            };
-            Stop::refused(state::INVALID_SQL_STATEMENT_NAME, message)
-        })
-    }
-
-    pub(crate) fn remove_statement(&mut self, name: &str) -> bool {
-        self.statements.remove(name).is_some()
-    }
-
-    pub(crate) fn remove_statements(&mut self) {
-        self.statements.clear();
+    pub(crate) fn remove_statement(&mut self, name: &str, context: &Context) {
+        match name {
+            "" => self.unnamed = None,
+            _ => drop(context.objects.statements().remove(name)),
+        }
     }
 
     /// Adds a portal. One without a name replaces the last.
@@ -86,23 +79,29 @@ impl Named {
         bound: Bound,
         session: &mut dyn Session,
     ) -> Result<(), Stop> {
-        if name.is_empty() {
+        let registered = if name.is_empty() {
             self.remove_portal("", session);
-        } else if self.portals.contains_key(&name) {
-            return Err(Stop::refused(
-                state::DUPLICATE_CURSOR,
-                format!("cursor \"{name}\" already exists"),
-            ));
-        }
+            None
+        } else {
+            let context = session.context();
+            let declaration = CursorDeclaration {
+                statement: bound.prepared.statement.clone(),
+                is_holdable: false,
+                is_binary: false,
+                is_scrollable: false,
+                created_at: context.clock_time(),
+            };
+            Some(context.objects.add_cursor(&name, declaration).map_err(Stop::Refused)?)
+        };
         if self.portals.len() >= MAX_PORTALS {
-            return Err(too_many("portals"));
+            return Err(Stop::refused(state::PROGRAM_LIMIT_EXCEEDED, "the session has too many portals"));
         }
-        self.portals.insert(name, bound);
+        self.portals.insert(name, (bound, registered));
         Ok(())
     }
 
     pub(crate) fn portal(&mut self, name: &str) -> Result<&mut Bound, Stop> {
-        self.portals.get_mut(name).ok_or_else(|| {
+        self.portals.get_mut(name).map(|(bound, _)| bound).ok_or_else(|| {
             Stop::refused(
                 state::INVALID_CURSOR_NAME,
                 format!("portal \"{name}\" does not exist"),
@@ -111,14 +110,14 @@ impl Named {
     }
 
     pub(crate) fn remove_portal(&mut self, name: &str, session: &mut dyn Session) {
-        if let Some(bound) = self.portals.remove(name) {
+        if let Some((bound, _)) = self.portals.remove(name) {
             close(&bound, session);
         }
     }
 
     /// Forgets all portals: they live no longer than their transaction.
     pub(crate) fn remove_portals(&mut self, session: &mut dyn Session) {
-        for bound in std::mem::take(&mut self.portals).values() {
+        for (bound, _) in std::mem::take(&mut self.portals).values() {
             close(bound, session);
         }
     }
@@ -130,53 +129,27 @@ fn close(bound: &Bound, session: &mut dyn Session) {
     }
 }
 
-fn too_many(what: &str) -> Stop {
-    Stop::refused(
-        state::PROGRAM_LIMIT_EXCEEDED,
-        format!("the session has too many {what}"),
-    )
-}
-
-/// The name in `DEALLOCATE name`. Drivers remove statements so that they prepared by the protocol.
-pub(crate) fn deallocated(statement: Option<&ast::Statement>) -> Option<String> {
-    match statement {
-        Some(ast::Statement::Deallocate { name, .. }) => Some(ident(name)),
-        _ => None,
-    }
-}
-
-/// The name in `EXECUTE name`, also after EXPLAIN.
-pub(crate) fn executed(statement: Option<&ast::Statement>) -> Option<String> {
-    match statement? {
-        ast::Statement::Explain { statement, .. } => executed(Some(statement)),
-        ast::Statement::Execute { name: Some(name), .. } => name.0.last()?.as_ident().map(ident),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use meridian_sql::session::Statement;
+    use meridian_sql_types::session::{MAX_STATEMENTS, Statement};
 
     use super::*;
 
     #[test]
     fn statements_are_limited() {
-        let statement = Statement::new("", None);
+        let statement = Statement::empty("");
         let prepared = Arc::new(Prepared {
             statement: Arc::new(statement),
             parameters: Vec::new(),
             columns: None,
         });
-        let mut named = Named::default();
+        let (mut named, context) = (Named::default(), Context::default());
         for number in 0..MAX_STATEMENTS {
-            let name = number.to_string();
-            assert!(named.check_statement(&name).is_ok());
-            named.add_statement(name, prepared.clone());
+            assert!(named.add_statement(number.to_string(), prepared.clone(), &context).is_ok());
         }
-        let refused = named.check_statement("one more");
+        let refused = named.add_statement("one more".to_owned(), prepared.clone(), &context);
         assert!(matches!(refused, Err(Stop::Refused(error)) if error.code == "54000"));
-        assert!(named.remove_statement("7"));
-        assert!(named.check_statement("one more").is_ok());
+        named.remove_statement("7", &context);
+        assert!(named.add_statement("one more".to_owned(), prepared, &context).is_ok());
     }
 }

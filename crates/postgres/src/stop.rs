@@ -1,7 +1,7 @@
 //! Why the work for a client stops early.
 
-use meridian_sql::SqlError;
-use meridian_sql::error::state;
+use meridian_sql_types::SqlError;
+use meridian_sql_types::error::state;
 
 use crate::wire::violation;
 

@@ -1,10 +1,10 @@
 //! Values in the formats that the client chose.
 
 use bytes::{Bytes, BytesMut};
-use meridian_sql::error::state;
-use meridian_sql::session::{Prepared, ResultColumn};
-use meridian_sql::types::{binary, text};
-use meridian_sql::{Context, Datum, Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{Prepared, ResultColumn};
+use meridian_sql_types::types::{binary, text};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::encoding::utf8;
 use crate::wire::request::Bind;
@@ -173,12 +173,12 @@ impl RowWriter {
 mod tests {
     use std::sync::Arc;
 
-    use meridian_sql::session::Statement;
+    use meridian_sql_types::session::Statement;
 
     use super::*;
 
     fn prepared(parameters: Vec<Oid>) -> Prepared {
-        let statement = Statement::new("", None);
+        let statement = Statement::empty("");
         Prepared {
             statement: Arc::new(statement),
             parameters,

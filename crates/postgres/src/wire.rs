@@ -8,8 +8,8 @@ pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod scram;
 
-use meridian_sql::SqlError;
-use meridian_sql::error::state;
+use meridian_sql_types::SqlError;
+use meridian_sql_types::error::state;
 use pgwire::messages::{DecodeContext, ProtocolVersion};
 
 /// How pgwire shall read the messages after the first ones.

@@ -1,11 +1,9 @@
-//! FETCH and MOVE for portals that the client has bound by name: they are cursors, too.
+//! FETCH, MOVE and CLOSE for portals that the client has bound by name: they are cursors, too.
 
 use std::sync::Arc;
 
-use meridian_sql::bind::ident;
-use meridian_sql::error::state;
-use meridian_sql::session::{Execution, Portal, Statement};
-use meridian_sql::syntax::{Direction, Extension};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{Execution, Portal, Statement, StatementKind};
 
 use super::Connection;
 use crate::channel::Channel;
@@ -13,28 +11,29 @@ use crate::statements::Progress;
 use crate::stop::Stop;
 
 impl Connection {
+    /// Runs CLOSE for a portal, and returns the tag. `None`: it is another statement, or the
+    /// session has the cursor.
+    pub(super) fn close_portal(&mut self, statement: &Statement) -> Option<String> {
+        let StatementKind::Close(Some(name)) = &statement.kind else {
+            return None;
+        };
+        self.named.portal(name).ok()?;
+        self.named.remove_portal(name, self.channel.session.as_mut());
+        Some("CLOSE CURSOR".to_owned())
+    }
+
     /// Runs FETCH or MOVE for a portal, and returns the tag. `None`: it is another statement, or
     /// the session has the cursor.
     pub(super) async fn step_portal(&mut self, statement: &Arc<Statement>) -> Result<Option<String>, Stop> {
-        let Some(Extension::Fetch {
-            cursor,
-            direction,
-            is_move,
-        }) = &statement.extension
-        else {
+        let StatementKind::Fetch { cursor: name, forward, is_move } = &statement.kind else {
             return Ok(None);
         };
-        let name = ident(cursor);
-        let Ok(bound) = self.named.portal(&name) else {
+                let Ok(bound) = self.named.portal(name) else {
             return Ok(None);
         };
-        let most = match direction {
-            Direction::AllForward => usize::MAX,
-            Direction::By(count) if *count > 0 => usize::try_from(*count).unwrap_or(usize::MAX),
-            _ => {
-                let what = "cursor can only scan forward";
-                return Err(Stop::refused(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
-            }
+        let Some(limit) = *forward else {
+            let what = "cursor can only scan forward";
+            return Err(Stop::refused(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
         };
         let prepared = bound.prepared.clone();
         let progress = std::mem::replace(&mut bound.progress, Progress::Used);
@@ -51,7 +50,7 @@ impl Connection {
             };
             let columns = prepared.columns.as_deref().unwrap_or_default();
             let (rows, done) = if *is_move {
-                skip_rows(channel, portal, most).await?
+                skip_rows(channel, portal, limit).await?
             } else {
                 channel
                     .io
@@ -59,14 +58,14 @@ impl Connection {
                     .columns(columns, &[])
                     .map_err(Stop::Refused)?;
                 // Without a limit, it would be 0.
-                let most = if most == usize::MAX { 0 } else { most };
-                let sent = channel.send_rows(portal, columns, &[], most).await?;
+                let limit = if limit == usize::MAX { 0 } else { limit };
+                let sent = channel.send_rows(portal, columns, &[], limit).await?;
                 (sent.rows, sent.done)
             };
             Ok((rows, done.map_or(Progress::Open(portal), Progress::Ended)))
         };
         let (rows, progress) = self.interrupts.guard(timeout_ms, running).await?;
-        if let Ok(bound) = self.named.portal(&name) {
+        if let Ok(bound) = self.named.portal(name) {
             bound.progress = progress;
         }
         let word = if *is_move { "MOVE" } else { "FETCH" };
@@ -78,11 +77,11 @@ impl Connection {
 async fn skip_rows(
     channel: &mut Channel,
     portal: Portal,
-    most: usize,
+    limit: usize,
 ) -> Result<(usize, Option<String>), Stop> {
     let mut rows = 0;
-    while rows < most {
-        let rest = if most == usize::MAX { 0 } else { most - rows };
+    while rows < limit {
+        let rest = if limit == usize::MAX { 0 } else { limit - rows };
         let batch = channel.io.attend(channel.session.fetch(portal, rest)).await??;
         rows += batch.rows.len();
         if batch.done.is_some() {

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use meridian_sql::Oid;
-use meridian_sql::error::state;
-use meridian_sql::session::{Execution, Portal, Prepared, Statement};
+use meridian_sql_types::Oid;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{Execution, Portal, Prepared, Statement};
 
 use super::Connection;
 use crate::channel::{Sent, is_commit};
-use crate::statements::{Bound, Progress, deallocated};
+use crate::statements::{Bound, Progress};
 use crate::stop::Stop;
 use crate::values::{Format, parameters, result_formats};
 use crate::wire::request::{Bind, Request, Target};
@@ -21,11 +21,11 @@ impl Connection {
             Request::Parse { name, text, types } => self.parse(name, &text, types).await,
             Request::Bind(bind) => self.bind(bind),
             Request::Describe(target) => self.describe(target),
-            Request::Execute { portal, most } => self.execute(&portal, most).await,
+            Request::Execute { portal, limit } => self.execute(&portal, limit).await,
             Request::Close(target) => {
                 match target {
                     Target::Statement(name) => {
-                        self.named.remove_statement(&name);
+                        self.named.remove_statement(&name, self.channel.session.context());
                     }
                     Target::Portal(name) => {
                         self.named.remove_portal(&name, self.channel.session.as_mut());
@@ -41,10 +41,9 @@ impl Connection {
 
     async fn parse(&mut self, name: String, text: &str, types: Vec<Oid>) -> Result<(), Stop> {
         if name.is_empty() {
-            self.named.remove_statement("");
+            self.named.remove_statement("", self.channel.session.context());
         }
-        self.named.check_statement(&name)?;
-        let mut statements = self.channel.session.parse(text)?;
+                let mut statements = self.channel.session.parse(text)?;
         statements.retain(|statement| !statement.is_empty());
         let statement = match statements.as_slice() {
             [] => None,
@@ -58,24 +57,23 @@ impl Connection {
         };
         let prepared = match statement {
             Some(statement) => {
-                self.lend_statement(statement);
-                let timeout_ms = self.statement_timeout_ms();
+                                let timeout_ms = self.statement_timeout_ms();
                 let preparing = self.channel.prepare(statement, &types);
                 self.interrupts.guard(timeout_ms, preparing).await?
             }
             None => Arc::new(Prepared {
-                statement: Arc::new(Statement::new(text, None)),
+                statement: Arc::new(Statement::empty(text)),
                 parameters: types,
                 columns: None,
             }),
         };
-        self.named.add_statement(name, prepared);
+        self.named.add_statement(name, prepared, self.channel.session.context())?;
         self.channel.io.responses.parsed();
         Ok(())
     }
 
     fn bind(&mut self, bind: Bind) -> Result<(), Stop> {
-        let prepared = self.named.statement(&bind.statement)?.clone();
+        let prepared = self.named.statement_to_execute(&bind.statement, self.channel.session.context())?;
         self.channel.check_transaction(&prepared.statement)?;
         let session = self.channel.session.as_mut();
         let parameters = parameters(&bind, &prepared, session.context()).map_err(Stop::Refused)?;
@@ -95,7 +93,7 @@ impl Connection {
         let bound;
         let (prepared, formats) = match target {
             Target::Statement(name) => {
-                let prepared = self.named.statement(&name)?;
+                let prepared = self.named.statement(&name, self.channel.session.context())?;
                 responses
                     .parameters(&prepared.parameters)
                     .map_err(Stop::Refused)?;
@@ -105,7 +103,7 @@ impl Connection {
             Target::Portal(name) => match self.named.portal(&name) {
                 Ok(found) => {
                     bound = found;
-                    (&bound.prepared, bound.formats.as_slice())
+                    (bound.prepared.clone(), bound.formats.as_slice())
                 }
                 // DECLARE has opened it.
                 Err(unknown) => {
@@ -123,7 +121,7 @@ impl Connection {
         }
     }
 
-    async fn execute(&mut self, name: &str, most: usize) -> Result<(), Stop> {
+    async fn execute(&mut self, name: &str, limit: usize) -> Result<(), Stop> {
         let bound = self.named.portal(name)?;
         let prepared = bound.prepared.clone();
         let progress = std::mem::replace(&mut bound.progress, Progress::Used);
@@ -136,17 +134,17 @@ impl Connection {
                 if self.channel.io.is_sync_next() {
                     self.channel.session.expect_sync();
                 }
-                self.start(&prepared, parameters, &formats, most).await?
+                self.start(&prepared, parameters, &formats, limit).await?
             }
             Progress::Open(portal) => {
                 self.channel.check_transaction(&prepared.statement)?;
                 let formats = bound.formats.clone();
                 let timeout_ms = self.statement_timeout_ms();
                 let columns = prepared.columns.as_deref().unwrap_or_default();
-                let sending = self.channel.send_rows(portal, columns, &formats, most);
+                let sending = self.channel.send_rows(portal, columns, &formats, limit);
                 let sent = self.interrupts.guard(timeout_ms, sending).await?;
                 let rows = sent.rows;
-                let (progress, tag) = pause(portal, sent, most);
+                let (progress, tag) = pause(portal, sent, limit);
                 (progress, tag.map(|tag| with_count(&tag, rows)))
             }
             Progress::Ended(tag) => {
@@ -165,10 +163,7 @@ impl Connection {
         }
         self.end_portals_with(&prepared.statement);
         match tag {
-            Some(tag) => {
-                self.end_statements(&tag);
-                self.completed = Some(tag);
-            }
+            Some(tag) => self.completed = Some(tag),
             None => self.channel.io.responses.suspended(),
         }
         Ok(())
@@ -178,25 +173,20 @@ impl Connection {
     async fn start(
         &mut self,
         prepared: &Arc<Prepared>,
-        parameters: Vec<meridian_sql::Datum>,
+        parameters: Vec<meridian_sql_types::Datum>,
         formats: &[Format],
-        most: usize,
+        limit: usize,
     ) -> Result<(Progress, Option<String>), Stop> {
-        if let Some(name) = deallocated(prepared.statement.tree.as_ref())
-            && self.named.remove_statement(&name)
-        {
-            return Ok((Progress::Used, Some("DEALLOCATE".to_owned())));
-        }
-        self.lend_statement(&prepared.statement);
-        let timeout_ms = self.statement_timeout_ms();
+        if let Some(tag) = self.close_portal(&prepared.statement) { return Ok((Progress::Used, Some(tag))); }
+let timeout_ms = self.statement_timeout_ms();
         let channel = &mut self.channel;
         let running = async {
             Ok(match channel.execute(prepared.clone(), parameters).await? {
                 Execution::Done(tag) => (Progress::Used, Some(tag)),
                 Execution::Rows(portal) => {
                     let columns = prepared.columns.as_deref().unwrap_or_default();
-                    let sent = channel.send_rows(portal, columns, formats, most).await?;
-                    pause(portal, sent, most)
+                    let sent = channel.send_rows(portal, columns, formats, limit).await?;
+                    pause(portal, sent, limit)
                 }
                 Execution::CopyIn(format) => (Progress::Used, Some(channel.copy_in(format).await?)),
                 Execution::CopyOut(format, portal) => {
@@ -214,8 +204,8 @@ impl Connection {
 
 /// What follows after some rows. As in PostgreSQL, a portal that has sent as many rows as it may is
 /// suspended even if there are no more.
-fn pause(portal: Portal, sent: Sent, most: usize) -> (Progress, Option<String>) {
-    let is_full = most > 0 && sent.rows >= most;
+fn pause(portal: Portal, sent: Sent, limit: usize) -> (Progress, Option<String>) {
+    let is_full = limit > 0 && sent.rows >= limit;
     match sent.done {
         Some(tag) if is_full => (Progress::Ended(tag), None),
         Some(tag) => (Progress::Ended(tag.clone()), Some(tag)),

@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
-use meridian_sql::session::Statement;
+use meridian_sql_types::session::Statement;
 
 use super::Connection;
 use crate::channel::is_commit;
-use crate::statements::deallocated;
 use crate::stop::Stop;
 
 impl Connection {
     /// Runs the statements of a text, and returns the tag of the last one. It is sent only after
     /// the commit, which may fail.
     pub(super) async fn query(&mut self, text: &str) -> Result<String, Stop> {
-        self.named.remove_statement("");
+        self.named.remove_statement("", self.channel.session.context());
         self.named.remove_portal("", self.channel.session.as_mut());
         let statements = self.channel.session.parse(text)?;
         if statements.len() > 1 {
@@ -32,16 +31,11 @@ impl Connection {
 
     async fn run_statement(&mut self, statement: &Arc<Statement>) -> Result<String, Stop> {
         self.channel.check_transaction(statement)?;
-        if let Some(name) = deallocated(statement.tree.as_ref())
-            && self.named.remove_statement(&name)
-        {
-            return Ok("DEALLOCATE".to_owned());
-        }
-        if let Some(tag) = self.step_portal(statement).await? {
+        if let Some(tag) = self.close_portal(statement) { return Ok(tag); }
+if let Some(tag) = self.step_portal(statement).await? {
             return Ok(tag);
         }
-        self.lend_statement(statement);
-        let timeout_ms = self.statement_timeout_ms();
+                let timeout_ms = self.statement_timeout_ms();
         let running = self.channel.run(statement);
         let tag = if is_commit(statement) {
             running.await?
@@ -49,8 +43,7 @@ impl Connection {
             self.interrupts.guard(timeout_ms, running).await?
         };
         self.end_portals_with(statement);
-        self.end_statements(&tag);
-        Ok(tag)
+                Ok(tag)
     }
 
     /// Sends the tag or the error, and waits for the next command.

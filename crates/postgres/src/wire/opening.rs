@@ -1,8 +1,8 @@
 //! What a client may send first. These messages have no type, only a length and a code.
 
 use bytes::BytesMut;
-use meridian_sql::error::state;
-use meridian_sql::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 use pgwire::messages::Message;
 use pgwire::messages::cancel::CancelRequest;
 use pgwire::messages::startup::{GssEncRequest, SecretKey, SslRequest, Startup};

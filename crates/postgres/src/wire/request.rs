@@ -1,7 +1,7 @@
 //! What a client sends once it has a session.
 
 use bytes::{Bytes, BytesMut};
-use meridian_sql::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::error::PgWireError;
 use pgwire::messages::PgWireFrontendMessage as Message;
 use pgwire::messages::extendedquery::{TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT};
@@ -43,7 +43,7 @@ pub(crate) enum Request {
         /// Its name.
         portal: String,
         /// The number of rows after which to pause; 0: none.
-        most: usize,
+        limit: usize,
     },
     /// Forget a statement or portal.
     Close(Target),
@@ -151,9 +151,9 @@ pub(crate) fn next_of_login(input: &mut BytesMut) -> SqlResult<Option<BytesMut>>
     Ok(frame(input, [a, b, c, d], MAX_LOGIN_LENGTH)?.map(|mut frame| frame.split_off(HEADER)))
 }
 
-fn frame(input: &mut BytesMut, length: [u8; 4], most: usize) -> SqlResult<Option<BytesMut>> {
+fn frame(input: &mut BytesMut, length: [u8; 4], limit: usize) -> SqlResult<Option<BytesMut>> {
     let length = u32::from_be_bytes(length) as usize;
-    if !(4..=most).contains(&length) {
+    if !(4..=limit).contains(&length) {
         return Err(violation("invalid message length"));
     }
     Ok((input.len() > length).then(|| input.split_to(length + 1)))
@@ -189,7 +189,7 @@ fn decode(kind: u8, mut frame: BytesMut) -> SqlResult<Request> {
         Message::Close(close) => Request::Close(target("CLOSE", close.target_type, close.name)?),
         Message::Execute(execute) => Request::Execute {
             portal: execute.name.unwrap_or_default(),
-            most: usize::try_from(execute.max_rows).unwrap_or(0),
+            limit: usize::try_from(execute.max_rows).unwrap_or(0),
         },
         Message::Flush(_) => Request::Flush,
         Message::Sync(_) => Request::Sync,

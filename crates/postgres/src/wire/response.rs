@@ -1,9 +1,9 @@
 //! What the server sends.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use meridian_sql::error::state;
-use meridian_sql::session::{CopyFormat, Notice, ResultColumn, TransactionStatus};
-use meridian_sql::{Oid, SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{CopyFormat, Notice, ResultColumn, TransactionStatus};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyInResponse, CopyOutResponse};
 use pgwire::messages::data::{DataRow, FieldDescription, NoData, ParameterDescription, RowDescription};
@@ -297,7 +297,7 @@ fn fields(severity: &str, error: &SqlError) -> Vec<(u8, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_sql::error::ErrorNames;
+    use meridian_sql_types::error::ErrorNames;
 
     #[test]
     fn errors_have_all_fields() {

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
-use meridian_sql::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 use pgwire::api::auth::sasl::scram::{
     ScramSecret, ScramServerAuth, ScramServerAuthWaitingForClientFinal as Waiting,
 };

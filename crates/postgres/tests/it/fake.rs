@@ -8,16 +8,13 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending, ready};
 use meridian_postgres::{Gate, Limits, serve_within};
-use meridian_sql::error::{ErrorNames, state};
-use meridian_sql::session::{
-    Batch, CopyFormat, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement,
+use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::session::{
+    Batch, CopyFormat, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, StatementKind,
     TransactionStatus,
 };
-use meridian_sql::{Context, Datum, Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 use meridian_tls::NodeTls;
-use sqlparser::ast;
-use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::parser::Parser;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -197,7 +194,8 @@ impl FakeSession {
                 self.status = TransactionStatus::Idle;
                 done(text)
             }
-            "SELECT error" => {
+            "DEALLOCATE s" => self.context.objects.deallocate("s").and_then(|()| done("DEALLOCATE")),
+"SELECT error" => {
                 let names = ErrorNames {
                     schema: Some("public".to_owned()),
                     table: Some("t".to_owned()),
@@ -271,13 +269,20 @@ impl Drop for FakeSession {
 
 impl Session for FakeSession {
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
-        let trees = match Parser::parse_sql(&PostgreSqlDialect {}, text) {
-            Ok(trees) => trees,
-            Err(error) => return self.fail(SqlError::new(state::SYNTAX_ERROR, error.to_string())),
+        if text.matches('\'').count() % 2 == 1 {
+            return self.fail(SqlError::new(state::SYNTAX_ERROR, "unterminated string"));
+        }
+        let statement = |part: &str| {
+            let words = part.split_whitespace().collect::<Vec<_>>().join(" ");
+            let kind = match words.as_str() {
+                "" => return None,
+                "COMMIT" => StatementKind::Commit,
+                "ROLLBACK" => StatementKind::Rollback,
+                _ => StatementKind::Other,
+            };
+            Some(Statement::new(part.into(), 0..part.len(), kind, Box::new(words)))
         };
-        let text: Arc<str> = text.into();
-        let statement = |tree| Statement::new(text.clone(), Some(tree));
-        Ok(trees.into_iter().map(statement).map(Arc::new).collect())
+        Ok(text.split(';').filter_map(statement).map(Arc::new).collect())
     }
 
     fn prepare<'a>(
@@ -285,7 +290,7 @@ impl Session for FakeSession {
         statement: &'a Arc<Statement>,
         parameters: &'a [Oid],
     ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>> {
-        let text = statement.tree.as_ref().unwrap().to_string();
+        let text = statement.tree::<String>().unwrap().clone();
         let known = parameters.first().filter(|oid| oid.0 != 0);
         let own = if text.ends_with("::INT") {
             Oid::INT4
@@ -298,7 +303,7 @@ impl Session for FakeSession {
             ty: Type::from(ty),
             source: (Oid(0), 0),
         };
-        let has_rows = matches!(statement.tree, Some(ast::Statement::Query(_)))
+        let has_rows = text.starts_with("SELECT")
             && !matches!(
                 text.as_str(),
                 "SELECT notice" | "SELECT quick_timeout" | "SELECT quick_idle_timeout"
@@ -318,7 +323,7 @@ impl Session for FakeSession {
         parameters: Vec<Datum>,
     ) -> BoxFuture<'_, SqlResult<Execution>> {
         self.log.executed.fetch_add(1, SeqCst);
-        let text = prepared.statement.tree.as_ref().unwrap().to_string();
+        let text = prepared.statement.tree::<String>().unwrap().clone();
         if text == "SELECT sleep" {
             return pending().boxed();
         }
@@ -413,6 +418,7 @@ impl Session for FakeSession {
         match name {
             "statement_timeout" => self.statement_timeout_ms,
             "idle_in_transaction_session_timeout" => self.idle_timeout_ms,
+            "idle_session_timeout" | "transaction_timeout" => 0,
             _ => panic!("{name}"),
         }
     }

@@ -29,84 +29,113 @@ fn wrong(what: &str) -> SqlError {
     SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, what)
 }
 
-/// A subscript; `None` if it is NULL.
-fn subscript(value: &Datum) -> Option<i32> {
-    value.as_int().and_then(|value| i32::try_from(value).ok())
+/// The subscripts; `None` for an omitted bound.
+fn subscripts(args: &[Datum]) -> SqlResult<Vec<Option<i32>>> {
+    let subscripts = args.iter().skip(3).map(|value| match value {
+        Datum::Null => Err(SqlError::new(
+            state::NULL_VALUE_NOT_ALLOWED,
+            "array subscript in assignment must not be null",
+        )),
+        Datum::Int4(subscript) => Ok(Some(*subscript)),
+        _ => Ok(None),
+    });
+    subscripts.collect()
 }
 
 /// Sets one element.
 pub fn set_element(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let value = any(args, 1)?;
-    let mut subscripts = Vec::new();
-    for given in args.iter().skip(3) {
-        subscripts.push(subscript(given).ok_or_else(|| {
-            let what = "array subscript in assignment must not be null";
-            SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what)
-        })?);
-    }
-    let Some(old) = old(args)? else {
-        return Ok(Datum::Array(Arc::new(Array {
-            element: element(args),
-            dimensions: subscripts.into_iter().map(|lower| (lower, 1)).collect(),
-            values: vec![value.clone()],
-        })));
-    };
-    if old.dimensions.len() != subscripts.len() {
-        return Err(wrong("wrong number of array subscripts"));
-    }
-    if let [at] = *subscripts {
-        return replace(context, old, at, std::slice::from_ref(value));
-    }
-    let mut place = 0;
-    for (at, (lower, length)) in subscripts.iter().zip(&old.dimensions) {
-        let offset = usize::try_from(i64::from(*at) - i64::from(*lower)).ok();
-        let offset = offset.filter(|offset| offset < length);
-        place = place * length + offset.ok_or_else(|| wrong("array subscript out of range"))?;
-    }
-    let mut new = (**old).clone();
-    if let Some(slot) = new.values.get_mut(place) {
-        *slot = value.clone();
-    }
-    Ok(Datum::Array(Arc::new(new)))
+    let slice = subscripts(args)?
+        .into_iter()
+        .flatten()
+        .map(|index| (index, 1))
+        .collect();
+    assign(context, args, slice, std::slice::from_ref(any(args, 1)?))
 }
 
-/// Sets a slice of an array with one dimension.
+/// Sets a slice. It takes two bounds for each dimension, of which an omitted one is `false`.
 pub fn set_slice(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let Datum::Array(values) = any(args, 1)? else {
+    let bounds = subscripts(args)?;
+    let Datum::Array(source) = any(args, 1)? else {
         // As in PostgreSQL, nothing changes.
         return any(args, 0).cloned();
     };
     let old = old(args)?;
-    let known = match old.map(|old| old.dimensions.as_slice()) {
-        None => None,
-        Some([dimension]) => Some((dimension.0, upper(*dimension))),
-        Some(_) => return Err(wrong("wrong number of array subscripts")),
-    };
-    let bound = |place: usize, default: Option<i32>| {
-        let given = args.get(place).and_then(subscript);
-        given.or(default).ok_or_else(|| {
-            wrong("array slice subscript must provide both boundaries").detail(
-                "When assigning to a slice of an empty array value, slice boundaries must be fully specified.",
-            )
-        })
-    };
-    let from = bound(3, known.map(|(lower, _)| lower))?;
-    let to = bound(4, known.map(|(_, upper)| upper))?;
-    let count = usize::try_from(i64::from(to) - i64::from(from) + 1).unwrap_or(0);
-    if count == 0 {
-        return Err(wrong("upper bound cannot be less than lower bound"));
-    }
-    let values = values
+    let slice = slice_dimensions(&bounds, old.map_or(&[], |old| &old.dimensions))?;
+    let count = slice
+        .iter()
+        .map(|(_, length)| *length)
+        .fold(1, usize::saturating_mul);
+    check_size(count)?;
+    let values = source
         .values
         .get(..count)
         .ok_or_else(|| wrong("source array too small"))?;
-    match old {
-        Some(old) => replace(context, old, from, values),
-        None => Ok(Datum::Array(Arc::new(Array {
+    assign(context, args, slice, values)
+}
+
+/// The lower bound and the length of a slice in each dimension of an array.
+fn slice_dimensions(bounds: &[Option<i32>], array: &[(i32, usize)]) -> SqlResult<Vec<(i32, usize)>> {
+    let dimensions = (0..array.len().max(bounds.len() / 2)).map(|index| {
+        let (given, known) = (|index: usize| bounds.get(index).copied().flatten(), array.get(index).copied());
+        let from = given(2 * index).or(known.map(|(lower, _)| lower));
+        let (from, to) = from.zip(given(2 * index + 1).or(known.map(upper))).ok_or_else(|| {
+            wrong("array slice subscript must provide both boundaries").detail(
+                "When assigning to a slice of an empty array value, slice boundaries must be fully specified.",
+            )
+        })?;
+        let distance = usize::try_from(i64::from(to) - i64::from(from));
+        Ok((from, distance.map_err(|_| wrong("upper bound cannot be less than lower bound"))? + 1))
+    });
+    dimensions.collect()
+}
+
+/// Stores values in a slice. Only an array with one dimension can grow.
+fn assign(context: &Context, args: &[Datum], slice: Vec<(i32, usize)>, values: &[Datum]) -> SqlResult<Datum> {
+    if let Some((lower, _)) = slice.iter().find(|dimension| upper(**dimension) == i32::MAX) {
+        return Err(SqlError::new(
+            state::PROGRAM_LIMIT_EXCEEDED,
+            format!("array lower bound is too large: {lower}"),
+        ));
+    }
+    let Some(old) = old(args)? else {
+        return Ok(Datum::Array(Arc::new(Array {
             element: element(args),
-            dimensions: vec![(from, count)],
+            dimensions: slice,
             values: values.to_vec(),
-        }))),
+        })));
+    };
+    if old.dimensions.len() != slice.len() {
+        return Err(wrong("wrong number of array subscripts"));
+    }
+    if let [(from, _)] = *slice {
+        return replace(context, old, from, values);
+    }
+    let mut positions = vec![0];
+    for (&(from, count), &(lower, length)) in slice.iter().zip(&old.dimensions) {
+        let offset = usize::try_from(i64::from(from) - i64::from(lower)).ok();
+        let offset = offset
+            .filter(|offset| offset + count <= length)
+            .ok_or_else(|| wrong("array subscript out of range"))?;
+        let starts = positions.into_iter().map(|outer| outer * length + offset);
+        positions = starts.flat_map(|start| start..start + count).collect();
+    }
+    let mut new = (**old).clone();
+    for (position, value) in positions.into_iter().zip(values) {
+        if let Some(slot) = new.values.get_mut(position) {
+            *slot = value.clone();
+        }
+    }
+    Ok(Datum::Array(Arc::new(new)))
+}
+
+fn check_size(count: usize) -> SqlResult<()> {
+    const MAX_ELEMENTS: usize = (1 << 27) - 1;
+    match count {
+        ..=MAX_ELEMENTS => Ok(()),
+        _ => Err(SqlError::new(
+            state::PROGRAM_LIMIT_EXCEEDED,
+            format!("array size exceeds the maximum allowed ({MAX_ELEMENTS})"),
+        )),
     }
 }
 

@@ -317,11 +317,6 @@ macro_rules! extremes {
     };
 }
 
-/// The least sort key.
-pub static MIN_KEY: Aggregate = extremes!("min", BYTEA, Less);
-/// The greatest sort key.
-pub static MAX_KEY: Aggregate = extremes!("max", BYTEA, Greater);
-
 /// min and max.
 pub const EXTREMES: &[Aggregate] = extremes! {
     INT2 INT4 INT8 OID FLOAT4 FLOAT8 NUMERIC TEXT BPCHAR DATE TIME TIMETZ TIMESTAMP TIMESTAMPTZ INTERVAL

@@ -10,17 +10,10 @@ use meridian_sql_types::collation::Collation;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::Function;
-pub use crate::aggregates::{MAX_KEY, MIN_KEY};
-use crate::args::{any, bytea, reserve, text};
+use crate::args::{any, reserve, text};
 
 /// Bytes that sort as a text, or an array of texts, does under the named collation.
 pub static SORT_KEY: Function = Function::new("sort_key", &[Oid::ANY, Oid::TEXT], Oid::BYTEA, sort_key);
-
-/// The text of a sort key.
-pub static OF_SORT_KEY: Function = Function::new("of_sort_key", &[Oid::BYTEA], Oid::TEXT, |_, args| {
-    let text = bytea(args, 0)?.rsplit(|byte| *byte == 0).next();
-    Ok(Datum::text(String::from_utf8_lossy(text.unwrap_or_default())))
-});
 
 /// Case mapping under the collation C.
 pub static ASCII_ONLY: &[Function] = &[

@@ -7,11 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_sql::engine::{Engine, EngineSession};
 use meridian_sql::error::state;
-use meridian_sql::session::{Execution, Prepared, Session as _, Statement, TransactionStatus};
+use meridian_sql::session::{Execution, Prepared, Session as _, Statement, StatementKind, TransactionStatus};
 use meridian_sql::{Datum, SqlError, SqlResult};
 use rand::Rng;
 use rand::rngs::StdRng;
-use sqlparser::ast;
 
 /// A row of a result.
 pub(super) type Row = Vec<Datum>;
@@ -145,10 +144,9 @@ impl Session {
 }
 
 fn ends_transaction(statement: &Statement) -> bool {
-    let tree = &statement.tree;
     matches!(
-        tree,
-        Some(ast::Statement::Commit { .. } | ast::Statement::Rollback { .. })
+        statement.kind,
+        StatementKind::Commit | StatementKind::Rollback | StatementKind::RollbackToSavepoint
     )
 }
 

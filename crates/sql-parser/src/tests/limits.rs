@@ -1,0 +1,70 @@
+use meridian_sql_types::error::state;
+
+use super::{code, statement};
+use crate::count_tokens;
+
+#[test]
+fn long_texts_and_long_chains_are_refused() {
+    for part in [
+        "+1",
+        " OR true",
+        "::int",
+        " UNION SELECT 1",
+        " UNION TABLE t EXCEPT TABLE t",
+    ] {
+        let text = format!("SELECT 1{}", part.repeat(10_000));
+        assert_eq!(code(&text), Some(state::STATEMENT_TOO_COMPLEX), "{part}");
+    }
+    // Quotes in comments and escapes hide nothing.
+    let start = "SELECT /* /* */ ' */ date'\\', -- '\n E'\\'', $$'$$, $1, 1";
+    for part in [", 1", "+-"] {
+        let text = start.to_owned() + &part.repeat(400_000);
+        assert_eq!(code(&text), Some(state::PROGRAM_LIMIT_EXCEEDED));
+        assert!(!count_tokens(&text).is_ok_and(|count| count <= 500_000));
+    }
+}
+
+#[test]
+fn long_lists_are_no_chains() {
+    for text in [
+        format!("SELECT a IN ({} 1)", "1, ".repeat(100_000)),
+        format!("SELECT CASE {} END", "WHEN a = 1 THEN 'x' ".repeat(20_000)),
+        format!("SELECT '{}'", "x,".repeat(4 << 20)),
+        format!("SELECT 1{}", " UNION ALL SELECT 1 + 1".repeat(9_000)),
+        format!("SELECT a{}", " OR a = 1 AND b".repeat(9_000)),
+    ] {
+        assert_eq!(code(&text), None);
+    }
+}
+
+#[test]
+fn every_tree_that_is_accepted_fits_the_stack() {
+    let chain = " + 1".repeat(100) + ")";
+    for (start, open, middle, close) in [
+        ("select ", "(", "1", ")"),
+        ("select ", "(", "1", chain.as_str()),
+        ("select ", "f(", "1", ")"),
+        ("select ", "not ", "a", ""),
+        ("select array", "[", "1", "]"),
+        ("select ", "((select ", "1", ") + 1)"),
+        ("select ", "1::t(", "1", ")"),
+        ("select ", "f() over (order by ", "1", ")"),
+        ("select from ", "", "t", " cross join t"),
+        ("select from ", "t join ", "t", " on a"),
+        ("select group by ", "grouping sets (", "a", ")"),
+        ("", "select from (", "table t", ") t"),
+        ("", "with t as (", "table t", ") delete from t"),
+    ] {
+        let text = |depth| format!("{start}{}{middle}{}", open.repeat(depth), close.repeat(depth));
+        let depths: Vec<usize> = (1..=1_000).collect();
+        let deepest = depths.partition_point(|depth| code(&text(*depth)).is_none());
+        assert_eq!(
+            code(&text(deepest + 1)),
+            Some(state::STATEMENT_TOO_COMPLEX),
+            "{open}"
+        );
+        let tree = statement(&text(deepest));
+        let copy = tree.clone();
+        assert!(copy == tree);
+    }
+}

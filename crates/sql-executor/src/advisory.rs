@@ -21,10 +21,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::Run;
+use super::waiting::{WaitingFunction, declare, void};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::random::Random;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_types::error::state;
 use meridian_sql_ir::store::{Begin, Store};
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// How long a lock is held after it was taken or prolonged.
 const LEASE_MICROS: i64 = 30_000_000;
@@ -50,7 +53,7 @@ struct Held {
 }
 
 /// A lock of a session that has ended.
-pub(crate) struct LeftLock {
+pub struct LeftLock {
     owner: [u8; 16],
     lock: AdvisoryLock,
 }
@@ -66,9 +69,10 @@ fn is_free(owner: &[u8], holder: Option<&Bytes>, until: Option<&Bytes>, now: i64
 }
 
 impl SessionLocks {
-    pub(crate) fn new(left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
+    /// For a new session. `left`: where its locks go when it ends.
+pub fn new(left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
         Self {
-            owner: rand::random(),
+            owner: Random::default().bytes(),
             held: Mutex::default(),
             left,
         }
@@ -79,12 +83,12 @@ impl SessionLocks {
     }
 
     /// The locks that the session holds now.
-    pub(crate) fn all(&self) -> Vec<AdvisoryLock> {
+    pub fn all(&self) -> Vec<AdvisoryLock> {
         self.held().keys().copied().collect()
     }
 
     /// Lets the process release all locks soon.
-    pub(crate) fn leave_all(&self) {
+    pub fn leave_all(&self) {
         let held = std::mem::take(&mut *self.held());
         let owner = self.owner;
         let left = held.into_keys().map(|lock| LeftLock { owner, lock });
@@ -95,7 +99,7 @@ impl SessionLocks {
     }
 
     /// Fails if another session has taken one of these locks from this one.
-    pub(crate) async fn check(
+    pub async fn check(
         &self,
         txn: &dyn meridian_sql_ir::store::Transaction,
         locks: &[AdvisoryLock],
@@ -138,7 +142,7 @@ impl SessionLocks {
         loop {
             let txn = store.begin(Begin::default()).await?;
             let found = txn.get(vec![holder.clone(), until.clone()], true).await?;
-            let known = |place: usize| found.get(place).and_then(Option::as_ref);
+            let known = |position: usize| found.get(position).and_then(Option::as_ref);
             if !is_free(&self.owner, known(0), known(1), now) {
                 txn.rollback().await;
                 return Ok(false);
@@ -187,12 +191,12 @@ impl SessionLocks {
         let parts = vec![keys::advisory(lock, b'h'), keys::advisory(lock, b'u')];
         let found = txn.get(parts, false).await?;
         txn.rollback().await;
-        let known = |place: usize| found.get(place).and_then(Option::as_ref);
+        let known = |position: usize| found.get(position).and_then(Option::as_ref);
         Ok(is_free(&self.owner, known(0), known(1), now))
     }
 
     /// Prolongs the locks that would end soon.
-    pub(crate) async fn prolong(&self, store: &dyn Store, now: i64) -> SqlResult<()> {
+    pub async fn prolong(&self, store: &dyn Store, now: i64) -> SqlResult<()> {
         let due: Vec<AdvisoryLock> = {
             let held = self.held();
             let due = held
@@ -246,7 +250,7 @@ async fn release(store: &dyn Store, owner: &[u8; 16], lock: AdvisoryLock) -> Sql
 }
 
 /// Releases the locks of sessions that have ended.
-pub(crate) async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
+pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
     loop {
         let next = left.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let Some(next) = next else { return Ok(()) };
@@ -258,58 +262,66 @@ pub(crate) async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>)
     }
 }
 
+pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
+WaitingFunction { descriptor: declare("pg_advisory_lock", &[Oid::INT8], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_lock(named_lock(args), env)) },
+WaitingFunction { descriptor: declare("pg_advisory_lock", &[Oid::INT4, Oid::INT4], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_lock(named_lock(args), env)) },
+WaitingFunction { descriptor: declare("pg_advisory_xact_lock", &[Oid::INT8], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_xact_lock(named_lock(args), env)) },
+WaitingFunction { descriptor: declare("pg_advisory_xact_lock", &[Oid::INT4, Oid::INT4], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_xact_lock(named_lock(args), env)) },
+WaitingFunction { descriptor: declare("pg_try_advisory_lock", &[Oid::INT8], Oid::BOOL), call: |run, _, args| Box::pin(run.try_advisory_lock(named_lock(args))) },
+WaitingFunction { descriptor: declare("pg_try_advisory_lock", &[Oid::INT4, Oid::INT4], Oid::BOOL), call: |run, _, args| Box::pin(run.try_advisory_lock(named_lock(args))) },
+WaitingFunction { descriptor: declare("pg_advisory_unlock", &[Oid::INT8], Oid::BOOL), call: |run, _, args| Box::pin(run.advisory_unlock(named_lock(args))) },
+WaitingFunction { descriptor: declare("pg_advisory_unlock", &[Oid::INT4, Oid::INT4], Oid::BOOL), call: |run, _, args| Box::pin(run.advisory_unlock(named_lock(args))) },
+WaitingFunction { descriptor: declare("pg_advisory_unlock_all", &[], Oid::VOID), call: |run, _, _| Box::pin(run.advisory_unlock_all()) },
+];
+
+/// The lock that one `bigint` or two `integer`s name.
+fn named_lock(args: &[Datum]) -> AdvisoryLock {
+let numbers = args.iter().filter_map(Datum::as_int);
+AdvisoryLock { has_two_parts: args.len() == 2, number: numbers.reduce(|high, low| (high << 32) | (low & 0xffff_ffff)).unwrap_or_default() }
+}
+
+// A transaction that is replayed has already changed the locks of its session.
 impl Run {
-    /// One of the functions `pg_advisory_…`.
-    pub(crate) async fn advisory(&self, name: &str, args: &[Datum]) -> SqlResult<Datum> {
-        let void = Datum::text("");
-        let number = |place: usize| args.get(place).and_then(Datum::as_int);
-        if name == "pg_advisory_unlock_all" {
-            if !self.is_repeated {
-                self.locks.release_all(&*self.store).await?;
-            }
-            return Ok(void);
-        }
-        let lock = match (number(0), number(1)) {
-            (Some(number), None) if args.len() == 1 => AdvisoryLock {
-                has_two_parts: false,
-                number,
-            },
-            (Some(first), Some(second)) => AdvisoryLock {
-                has_two_parts: true,
-                number: (first << 32) | (second & 0xffff_ffff),
-            },
-            _ => return Ok(Datum::Null),
-        };
-        if name == "pg_advisory_xact_lock" {
-            while !self.locks.is_free(&*self.store, lock, (self.clock)()).await? {
-                self.store.sleep(WAIT_MS).await;
-            }
-            self.txn.get(vec![keys::advisory(lock, b'h')], true).await?;
-            self.txn.delete(keys::advisory(lock, b'x')).await?;
-            return Ok(void);
-        }
-        // A transaction that runs again has changed the locks already.
-        if self.is_repeated {
-            return Ok(if name == "pg_advisory_lock" {
-                void
-            } else {
-                Datum::Bool(true)
-            });
-        }
-        match name {
-            "pg_try_advisory_lock" => {
-                let is_taken = self.locks.take(&*self.store, lock, (self.clock)()).await?;
-                Ok(Datum::Bool(is_taken))
-            }
-            "pg_advisory_unlock" => Ok(Datum::Bool(self.locks.release(&*self.store, lock).await?)),
-            _ => {
-                while !self.locks.take(&*self.store, lock, (self.clock)()).await? {
-                    self.store.sleep(WAIT_MS).await;
-                }
-                Ok(void)
-            }
-        }
-    }
+async fn take_advisory(&self, lock: AdvisoryLock) -> SqlResult<bool> {
+Ok(self.is_repeated || self.session.locks.take(&*self.session.store, lock, self.now()).await?)
+}
+
+async fn try_advisory_lock(&self, lock: AdvisoryLock) -> SqlResult<Datum> {
+self.take_advisory(lock).await.map(Datum::Bool)
+}
+
+async fn advisory_lock(&self, lock: AdvisoryLock, env: &Env) -> SqlResult<Datum> {
+let began = self.now();
+while !self.take_advisory(lock).await? { self.wait_for_lock(began, env).await?; }
+Ok(void())
+}
+
+async fn advisory_xact_lock(&self, lock: AdvisoryLock, env: &Env) -> SqlResult<Datum> {
+let began = self.now();
+while !self.session.locks.is_free(&*self.session.store, lock, self.now()).await? { self.wait_for_lock(began, env).await?; }
+self.txn.get(vec![keys::advisory(lock, b'h')], true).await?;
+self.txn.delete(keys::advisory(lock, b'x')).await?;
+Ok(void())
+}
+
+/// Waits before the next attempt, unless `lock_timeout` has passed since `began`.
+async fn wait_for_lock(&self, began: i64, env: &Env) -> SqlResult<()> {
+let timeout_ms = env.context.settings.integer("lock_timeout");
+if timeout_ms > 0 && (self.now() - began) / 1_000 >= timeout_ms {
+return Err(SqlError::new(state::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+}
+self.session.store.sleep(WAIT_MS).await;
+Ok(())
+}
+
+async fn advisory_unlock(&self, lock: AdvisoryLock) -> SqlResult<Datum> {
+Ok(Datum::Bool(self.is_repeated || self.session.locks.release(&*self.session.store, lock).await?))
+}
+
+async fn advisory_unlock_all(&self) -> SqlResult<Datum> {
+if !self.is_repeated { self.session.locks.release_all(&*self.session.store).await?; }
+Ok(void())
+}
 }
 
 #[cfg(test)]

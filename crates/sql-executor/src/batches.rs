@@ -13,13 +13,13 @@ use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::{Datum, SqlResult};
 
 /// A batch ends with the row that brings it to this size.
-pub(crate) const BATCH_BYTES: usize = 512 << 10;
+pub const BATCH_BYTES: usize = 512 << 10;
 /// How many rows are read by their keys at once: at first, at most, and about how many bytes.
 const FIRST_KEYS: usize = 32;
 const MAX_KEYS: usize = 512;
 const FETCH_BYTES: usize = 4 << 20;
 
-/// What a step makes of a stored row.
+/// What an operator makes of a stored row.
 pub(super) trait Made {
     /// The memory that it keeps of the decoded row, and beside it.
     fn bytes_beside(&self, decoded: &mut Row) -> usize;
@@ -39,7 +39,7 @@ impl Made for () {
     }
 }
 
-/// Collects the rows that a step computes, and sends them batch by batch.
+/// Collects the rows that an operator computes, and sends them batch by batch.
 pub(super) struct Batch {
     rows: Vec<Row>,
     bytes: usize,
@@ -48,6 +48,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+pub(super) fn len(&self) -> usize { self.rows.len() }
+
     /// Adds a row. Returns whether the batch must be sent now.
     pub(super) fn push(&mut self, row: Row) -> SqlResult<bool> {
         self.bytes = self.bytes.saturating_add(size::owned_row(&row));
@@ -60,7 +62,8 @@ impl Batch {
     }
 
     pub(super) async fn send(&mut self, out: &mut Output) -> SqlResult<()> {
-        self.held.set(std::mem::take(&mut self.bytes))?;
+        if self.rows.is_empty() { return Ok(()); }
+self.held.set(std::mem::take(&mut self.bytes))?;
         out.send(std::mem::take(&mut self.rows)).await;
         Ok(())
     }
@@ -75,8 +78,14 @@ impl Batch {
 }
 
 impl Output {
-    /// Hands on the rows that a step has kept, and counts them no longer.
-    pub(crate) async fn send_held(&mut self, rows: impl IntoIterator<Item = Row>, held: &mut Held) {
+/// Hands on all rows of a stream.
+pub(crate) async fn forward(&mut self, mut rows: Rows<'_>) -> SqlResult<()> {
+while let Some(batch) = rows.try_next().await? { self.send(batch).await; }
+Ok(())
+}
+
+    /// Hands on the rows that an operator has kept, and counts them no longer.
+    pub async fn send_held(&mut self, rows: impl IntoIterator<Item = Row>, held: &mut Held) {
         let (mut batch, mut bytes, mut sent) = (Vec::new(), 0, 0);
         for row in rows {
             bytes += size::owned_row(&row);
@@ -129,7 +138,8 @@ impl Run {
         }
     }
 
-    /// What `map` makes of each row, with its size.
+    /// What `map` makes of each row, with its size. An error follows the rows before it, so a
+/// reader that is content with these never sees it.
     pub(super) fn mapped<'a, I: Send + 'a, R: Send + 'a>(
         &self,
         mut input: Rows<'a, I>,
@@ -137,22 +147,22 @@ impl Run {
     ) -> Rows<'a, R> {
         let mut held = self.memory.hold();
         let mut rest = Vec::new().into_iter();
-        let batches = stream::poll_fn(move |context| {
+        let mut failure = None;
+let batches = stream::poll_fn(move |context| {
             loop {
                 let (mut results, mut bytes) = (Vec::with_capacity(rest.len().min(BATCH)), 0_usize);
-                while bytes < BATCH_BYTES
-                    && let Some(row) = rest.next()
-                {
-                    if let Some((result, size)) = map(row)? {
-                        bytes = bytes.saturating_add(size);
-                        results.push(result);
-                    }
-                }
-                if !results.is_empty() {
+                while bytes < BATCH_BYTES && failure.is_none() && let Some(row) = rest.next() {
+match map(row) {
+Ok(Some((result, size))) => { bytes = bytes.saturating_add(size); results.push(result); }
+Ok(None) => {}
+Err(error) => failure = Some(error),
+}}
+if !results.is_empty() {
                     held.set(bytes)?;
                     return Poll::Ready(Some(Ok(results)));
                 }
-                match ready!(input.poll_next_unpin(context)) {
+                if let Some(error) = failure.take() { return Poll::Ready(Some(Err(error))); }
+match ready!(input.poll_next_unpin(context)) {
                     Some(batch) => rest = batch?.into_iter(),
                     None => return Poll::Ready(None),
                 }
@@ -162,7 +172,7 @@ impl Run {
     }
 
     /// The rows of a plan, in batches that stay small when they are written as text.
-    pub(crate) fn rows_to_write<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
+    pub fn rows_to_write<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         self.mapped(self.rows(plan, env), |row| {
             let bytes = size::written_row(&row).saturating_mul(size::COPIES);
             Ok(Some((row, bytes)))
@@ -170,12 +180,12 @@ impl Run {
     }
 
     /// All rows of a plan, which count as long as `held` does.
-    pub(crate) async fn all_rows(&self, plan: &Plan, env: Arc<Env>, held: &mut Held) -> SqlResult<Vec<Row>> {
+    pub async fn all_rows(&self, plan: &Plan, env: Arc<Env>, held: &mut Held) -> SqlResult<Vec<Row>> {
         collect(self.rows(plan, env), held).await
     }
 
     /// All rows of a statement now, to be read later.
-    pub(crate) async fn buffered(&self, rows: Rows<'_>) -> SqlResult<Rows<'static>> {
+    pub async fn buffered(&self, rows: Rows<'_>) -> SqlResult<Rows<'static>> {
         let mut held = self.memory.hold();
         let all = collect(rows, &mut held).await?;
         Ok(produce(move |mut out| async move {

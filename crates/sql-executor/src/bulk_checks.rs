@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::PoisonError;
 
 use meridian_types::limits::MAX_TXN_READS;
-
-use super::sort::HashKey;
-use super::{PendingCheck, Run};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Oid, SqlResult};
 
+use super::sort::HashKey;
+use super::{PendingCheck, Run};
+
 /// How many referenced rows are locked one by one. A transaction has a limited number of locks.
-const MOST_LOCKS: usize = MAX_TXN_READS * 4 / 5;
+const MAX_LOCKS: usize = MAX_TXN_READS * 4 / 5;
 /// How many of them are read at once.
 const CHUNK: usize = 1_000;
 
@@ -25,7 +25,7 @@ pub struct PostponedChecks {
 
 impl Run {
     /// From now on, [`Self::postpone`] keeps checks.
-    pub(crate) fn begin_postponing(&self) {
+    pub fn begin_postponing(&self) {
         *self.postponed.lock().unwrap_or_else(PoisonError::into_inner) = Some(PostponedChecks::default());
     }
 
@@ -37,13 +37,13 @@ impl Run {
         };
         kept.extend(checks.into_iter().filter(|check| match check {
             PendingCheck::Parent { key, values, .. } => seen.insert((*key, HashKey(values.clone()))),
-            PendingCheck::Children { .. } => true,
+            _ => true,
         }));
         Vec::new()
     }
 
     /// Returns the checks that were postponed.
-    pub(crate) fn end_postponing(&self) -> Vec<PendingCheck> {
+    pub fn end_postponing(&self) -> Vec<PendingCheck> {
         let postponed = self
             .postponed
             .lock()
@@ -59,7 +59,7 @@ impl Run {
         checks: Vec<PendingCheck>,
         env: &Env,
     ) -> SqlResult<Vec<PendingCheck>> {
-        if checks.len() <= MOST_LOCKS {
+        if checks.len() <= MAX_LOCKS {
             return Ok(checks);
         }
         let mut wanted: BTreeMap<(Oid, Oid), Vec<Row>> = BTreeMap::new();
@@ -72,8 +72,8 @@ impl Run {
             }
         }
         // Small tables, which many rows refer to, keep their row locks.
-        let most = MOST_LOCKS / wanted.len().max(1);
-        wanted.retain(|_, values| open.len() > MOST_LOCKS && values.len() > most);
+        let limit = MAX_LOCKS / wanted.len().max(1);
+        wanted.retain(|_, values| open.len() > MAX_LOCKS && values.len() > limit);
         for ((table, oid), values) in wanted {
             let Some(child) = env.catalog.table(table) else {
                 continue;
@@ -97,7 +97,7 @@ impl Run {
         }
         let is_left = |check: &PendingCheck| match check {
             PendingCheck::Parent { key, values, .. } => open.contains(&(*key, HashKey(values.clone()))),
-            PendingCheck::Children { .. } => true,
+            _ => true,
         };
         Ok(checks.into_iter().filter(is_left).collect())
     }

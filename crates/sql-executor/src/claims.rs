@@ -24,7 +24,7 @@ pub(super) type Write = (Bytes, Option<Bytes>);
 struct Claim {
     /// The rows that give it up.
     leaving: Vec<Bytes>,
-    /// The rows that want it, with their places among the changes.
+    /// The rows that want it, with their positions among the changes.
     coming: Vec<(Entry, usize)>,
 }
 
@@ -34,13 +34,13 @@ impl Claims {
         self.0.entry(entry.key).or_default().leaving.push(entry.value);
     }
 
-    /// A row gets this entry. `change`: the place of the row among the changes.
+    /// A row gets this entry. `change`: the position of the row among the changes.
     pub(super) fn come(&mut self, entry: Entry, change: usize) {
         let claim = self.0.entry(entry.key.clone()).or_default();
         // Nothing changes for a row that keeps its values.
         match claim.leaving.iter().position(|row| *row == entry.value) {
-            Some(place) => {
-                claim.leaving.swap_remove(place);
+            Some(position) => {
+                claim.leaving.swap_remove(position);
             }
             None => claim.coming.push((entry, change)),
         }
@@ -54,7 +54,7 @@ impl Claims {
     }
 
     /// What to write. `holders`: the rows that hold the keys now. Fails with the first entry that
-    /// another row has, and the place of its change.
+    /// another row has, and the position of its change.
     ///
     /// Each key is written, even if nothing changes: the builder may be adding an entry for a row
     /// that leaves, and then one of both must fail.
@@ -100,13 +100,13 @@ mod tests {
         leaving
             .iter()
             .for_each(|(key, row)| claims.leave(entry(key, row)));
-        for (place, (key, row)) in coming.iter().enumerate() {
-            claims.come(entry(key, row), place);
+        for (position, (key, row)) in coming.iter().enumerate() {
+            claims.come(entry(key, row), position);
         }
         let holders = holders
             .iter()
             .map(|(key, row)| (Bytes::from(*key), Bytes::from(*row)));
-        claims.decide(&holders.collect()).map_err(|(_, place)| place)
+        claims.decide(&holders.collect()).map_err(|(_, position)| position)
     }
 
     #[test]

@@ -4,24 +4,22 @@
 //! another one checks the key of that row, and a row that is deleted or gets another key checks the
 //! range in which rows could refer to it. So two transactions cannot break the rule together.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table, keys};
+use meridian_sql_types::error::state;
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::Run;
-use super::duplicates::shown;
+use super::duplicates::{constraint_names, shown};
 use super::key_types::KeyTypes;
 use super::referring::referring_index;
 use super::rows::{append, decode, row_key};
 use super::sort::HashKey;
 use super::write::Writer;
-use meridian_sql_binder::rules;
-use meridian_sql_ir::catalog::{Action, ForeignKey, Table, keys};
-use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// A check that waits for the end of the statement or the transaction.
 #[derive(Clone, Debug)]
@@ -46,289 +44,167 @@ pub enum PendingCheck {
         /// The values.
         values: Row,
     },
+    /// No row may refer to these values, even if a row has them again. Never deferred.
+    Restrict {
+        /// The referring table.
+        table: Oid,
+        /// The foreign key.
+        key: Oid,
+        /// The values.
+        values: Row,
+    },
+    /// At most one row may have these values of a deferrable unique constraint.
+    Unique {
+        /// The table.
+        table: Oid,
+        /// The index of the constraint.
+        key: Oid,
+        /// The values.
+        values: Row,
+    },
 }
 
 impl PendingCheck {
-    /// The referring table and the foreign key.
-    pub(crate) fn key(&self) -> (Oid, Oid) {
+    /// The table whose change has caused it.
+    pub fn changed_table(&self, catalog: &Catalog) -> Option<Oid> {
         match self {
-            Self::Parent { table, key, .. } | Self::Children { table, key, .. } => (*table, *key),
+            Self::Parent { table, .. } | Self::Unique { table, .. } => Some(*table),
+            Self::Children { .. } | Self::Restrict { .. } => Some(resolve(catalog, self.key())?.1.to),
+        }
+    }
+
+    /// The table that has the constraint, and the constraint.
+    pub fn key(&self) -> (Oid, Oid) {
+        match self {
+            Self::Parent { table, key, .. } | Self::Children { table, key, .. } | Self::Restrict { table, key, .. } | Self::Unique { table, key, .. } => (*table, *key),
         }
     }
 }
 
-/// The places of columns in the rows of a table.
-pub(super) fn places(table: &Table, ids: &[u32]) -> Vec<usize> {
+/// The positions of columns in the rows of a table.
+pub(super) fn positions(table: &Table, ids: &[u32]) -> Vec<usize> {
     ids.iter()
         .filter_map(|id| table.columns.iter().position(|column| column.id == *id))
         .collect()
 }
 
-pub(super) fn values(row: &Row, places: &[usize]) -> Row {
-    places
+pub(super) fn values(row: &Row, positions: &[usize]) -> Row {
+    positions
         .iter()
-        .map(|place| row.get(*place).cloned().unwrap_or_default())
+        .map(|position| row.get(*position).cloned().unwrap_or_default())
         .collect()
 }
 
-fn is_same(a: &Row, b: &Row) -> bool {
+pub(super) fn is_same(a: &Row, b: &Row) -> bool {
     HashKey(a.clone()) == HashKey(b.clone())
 }
 
+/// The referring table, the foreign key and the referenced table, unless one was dropped.
+pub(super) fn resolve(catalog: &Catalog, (table, key): (Oid, Oid)) -> Option<(&Table, &ForeignKey, &Table)> {
+    let child = catalog.table(table)?;
+    let key = child.foreign_keys.iter().find(|known| known.oid == key)?;
+    Some((child, key, catalog.table(key.to)?))
+}
+
 impl Writer<'_> {
-    /// Remembers which rows a new row refers to.
+    /// Whether a foreign key applies to the changes of this table.
+    pub(super) fn enforces(&self, key: &ForeignKey) -> bool {
+        !self.table.disabled_keys.contains(&key.oid)
+            && self.env.context.settings.text("session_replication_role") != "replica"
+    }
+
+    /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
     pub(crate) fn check_parents(&mut self, old: Option<&Row>, row: &Row) {
-        let primary = self.table.primary().map(|index| {
-            index
-                .columns
-                .iter()
-                .map(|column| column.column)
-                .collect::<Vec<_>>()
-        });
+        self.check_deferrable(old, row);
         for key in &self.table.foreign_keys {
-            let places = places(&self.table, &key.columns);
-            let new = values(row, &places);
-            let is_unchanged = old.is_some_and(|old| is_same(&values(old, &places), &new));
-            if is_unchanged || key.is_exempt(&new) || self.table.disabled_keys.contains(&key.oid) {
+            let referring = positions(&self.table, &key.columns);
+            let new = values(row, &referring);
+            let is_unchanged = old.is_some_and(|old| is_same(&values(old, &referring), &new));
+            if is_unchanged || key.is_exempt(&new) || !self.enforces(key) {
                 continue;
             }
+            let primary = self.table.primary().map(Index::column_ids).unwrap_or_default();
             self.checks.push(PendingCheck::Parent {
                 table: self.table.oid,
                 key: key.oid,
                 values: new,
-                row: values(
-                    row,
-                    &self::places(&self.table, primary.as_deref().unwrap_or_default()),
-                ),
+                row: values(row, &positions(&self.table, &primary)),
             });
         }
     }
 
-    /// What happens to the rows that refer to deleted ones.
-    pub(crate) async fn children_of_deleted(&mut self, rows: &[Row]) -> SqlResult<()> {
-        let catalog = self.env.catalog.clone();
-        for (child, key) in catalog.references_to(self.table.oid) {
-            let places = places(&self.table, &key.to_columns);
-            let gone: Vec<Row> = rows.iter().map(|row| values(row, &places)).collect();
-            self.children(child, key, gone, None, key.on_delete).await?;
+    /// Runs the referential actions, and the checks that are due at the end of the statement.
+    pub(crate) async fn finish(mut self) -> SqlResult<()> {
+        if !self.actions.is_empty() {
+            Box::pin(self.run_actions()).await?;
         }
-        Ok(())
-    }
-
-    /// What happens to the rows that refer to changed ones.
-    pub(crate) async fn children_of_updated(&mut self, changes: &[(Row, Row)]) -> SqlResult<()> {
-        let catalog = self.env.catalog.clone();
-        for (child, key) in catalog.references_to(self.table.oid) {
-            let places = places(&self.table, &key.to_columns);
-            let (mut gone, mut new) = (Vec::new(), Vec::new());
-            for (old, changed) in changes {
-                let (before, after) = (values(old, &places), values(changed, &places));
-                if !is_same(&before, &after) {
-                    gone.push(before);
-                    new.push(after);
-                }
-            }
-            self.children(child, key, gone, Some(new), key.on_update).await?;
-        }
-        Ok(())
-    }
-
-    /// Applies the action of a foreign key to the rows that refer to values that are gone. `new`:
-    /// the values that replace them.
-    async fn children(
-        &mut self,
-        child: &Table,
-        key: &ForeignKey,
-        gone: Vec<Row>,
-        new: Option<Vec<Row>>,
-        action: Action,
-    ) -> SqlResult<()> {
-        let gone_values = gone.iter().filter(|values| !values.iter().any(Datum::is_null));
-        if gone_values.clone().next().is_none() || self.table.disabled_keys.contains(&key.oid) {
+        if self.checks.is_empty() {
             return Ok(());
         }
-        if action == Action::NoAction || action == Action::Restrict {
-            for values in gone_values {
-                self.checks.push(PendingCheck::Children {
-                    table: child.oid,
-                    key: key.oid,
-                    values: values.clone(),
-                });
-            }
-            return Ok(());
-        }
-        let types = KeyTypes::new(child, &self.table, key);
-        let found = self.run.referring(child, key, &types, &gone, &self.env).await?;
-        if found.is_empty() {
-            return Ok(());
-        }
-        let table = Arc::new(child.clone());
-        let rules = Arc::new(rules(&self.env.catalog, &self.env.context, child)?);
-        let mut writer = Writer::new(self.run, self.env.clone(), table, rules).await?;
-        let places = places(child, &key.columns);
-        if action == Action::SetDefault {
-            // The default may be a value that is gone, too.
-            self.checks
-                .extend(gone_values.map(|values| PendingCheck::Children {
-                    table: child.oid,
-                    key: key.oid,
-                    values: values.clone(),
-                }));
-        }
-        if action == Action::Cascade && new.is_none() {
-            writer.cascade(Vec::new(), found).await?;
-        } else {
-            let mut changes = Vec::new();
-            for old in found {
-                let before = types.referenced(&values(&old, &places), &self.env.context);
-                let replacement = gone.iter().position(|values| is_same(values, &before));
-                let replacement = match replacement.and_then(|at| new.as_ref()?.get(at)) {
-                    Some(values) if action == Action::Cascade => {
-                        types.referring(values, &self.env.context)?
-                    }
-                    _ => Row::new(),
-                };
-                let mut changed = old.clone();
-                for (at, place) in places.iter().enumerate() {
-                    let value = match action {
-                        Action::Cascade => replacement.get(at).cloned().unwrap_or_default(),
-                        Action::SetDefault => self.default_value(child, *place)?,
-                        _ => Datum::Null,
-                    };
-                    if let Some(slot) = changed.get_mut(*place) {
-                        *slot = value;
-                    }
-                }
-                writer.complete(&mut changed)?;
-                changes.push((old, changed));
-            }
-            writer.cascade(changes, Vec::new()).await?;
-        }
-        self.checks.append(&mut writer.checks);
-        Ok(())
-    }
-
-    /// Boxed, because actions can lead to further actions.
-    fn cascade(&mut self, changes: Vec<(Row, Row)>, deleted: Vec<Row>) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async move {
-            if !changes.is_empty() {
-                self.update(changes).await?;
-            }
-            if !deleted.is_empty() {
-                self.delete(deleted).await?;
-            }
-            Ok(())
-        })
-    }
-
-    fn default_value(&self, table: &Table, place: usize) -> SqlResult<Datum> {
-        let Some(column) = table.columns.get(place) else {
-            return Ok(Datum::Null);
+        let transaction = &self.run.transaction;
+        let (later, now): (Vec<_>, Vec<_>) = {
+            let modes = transaction.constraints.lock().unwrap_or_else(PoisonError::into_inner);
+            self.checks.into_iter().partition(|check| modes.defers(check, &self.env.catalog))
         };
-        let expr = meridian_sql_binder::constant_default(&self.env.catalog, &self.env.context, column)?;
-        expr.eval(&[], &self.env)
-    }
-
-    /// Checks the foreign keys at the end of a statement.
-    pub(crate) async fn finish(self) -> SqlResult<()> {
-        let mut now = Vec::new();
-        for check in self.checks {
-            let (table, oid) = check.key();
-            let key = self
-                .env
-                .catalog
-                .table(table)
-                .and_then(|table| table.foreign_keys.iter().find(|key| key.oid == oid));
-            match key {
-                Some(key) if self.run.is_deferred(key) => {
-                    self.run
-                        .deferred
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .push(check);
-                }
-                _ => now.push(check),
-            }
-        }
+        transaction.deferred.lock().unwrap_or_else(PoisonError::into_inner).extend(later);
         self.run.check(self.run.postpone(now), &self.env).await
     }
 }
 
 impl Run {
-    fn is_deferred(&self, key: &ForeignKey) -> bool {
-        match &*self.constraints.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(is_deferred) => *is_deferred && key.is_deferrable,
-            None => key.is_deferred,
-        }
-    }
-
-    /// Checks foreign keys.
+    /// Runs checks that are due.
     pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
-        let mut seen = HashSet::new();
+        let (mut seen, mut escalated) = (HashSet::new(), BTreeSet::new());
         for check in self.check_in_bulk(checks, env).await? {
-            let (table, oid) = check.key();
-            // Tables and constraints may have been dropped since.
-            let Some(child) = env.catalog.table(table) else {
-                continue;
-            };
-            let Some(key) = child.foreign_keys.iter().find(|key| key.oid == oid) else {
-                continue;
-            };
-            let Some(parent) = env.catalog.table(key.to) else {
-                continue;
-            };
-            let types = KeyTypes::new(child, parent, key);
+            let key = check.key();
             match check {
-                PendingCheck::Parent {
-                    values: wanted, row, ..
-                } => {
-                    if seen.contains(&(oid, HashKey(wanted.clone())))
-                        || self
-                            .has_parent(parent, key, &types.referenced(&wanted, &env.context))
-                            .await?
-                    {
-                        seen.insert((oid, HashKey(wanted)));
-                        continue;
+                PendingCheck::Parent { values, row, .. } => {
+                    if seen.insert((key, HashKey(values.clone()))) {
+                        self.check_parent(key, &values, &row, env).await?;
                     }
-                    if !self.still_refers(child, key, &row, &wanted, env).await? {
-                        continue;
-                    }
-                    let what = format!(
-                        "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
-                        child.name, key.name
-                    );
-                    if wanted.iter().any(Datum::is_null) {
-                        let detail = "MATCH FULL does not allow mixing of null and nonnull key values.";
-                        return Err(violation(what, detail.to_owned(), child, key, env));
-                    }
-                    let detail = format!(
-                        "{} is not present in table \"{}\".",
-                        named(child, &key.columns, &wanted, env),
-                        parent.name
-                    );
-                    return Err(violation(what, detail, child, key, env));
                 }
-                PendingCheck::Children { values: gone, .. } => {
-                    let children = self
-                        .referring(child, key, &types, std::slice::from_ref(&gone), env)
-                        .await?;
-                    if children.is_empty() || self.has_parent(parent, key, &gone).await? {
-                        continue;
-                    }
-                    let what = format!(
-                        "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
-                        parent.name, key.name, child.name
-                    );
-                    let detail = format!(
-                        "{} is still referenced from table \"{}\".",
-                        named(parent, &key.to_columns, &gone, env),
-                        child.name
-                    );
-                    return Err(violation(what, detail, child, key, env));
-                }
+                PendingCheck::Children { values, .. } => self.check_children(key, &values, Action::NoAction, env).await?,
+                PendingCheck::Restrict { values, .. } => self.check_children(key, &values, Action::Restrict, env).await?,
+                PendingCheck::Unique { values, .. } => self.check_unique(key, &values, &mut escalated, env).await?,
             }
         }
         Ok(())
+    }
+
+    async fn check_parent(&self, key: (Oid, Oid), wanted: &Row, row: &Row, env: &Arc<Env>) -> SqlResult<()> {
+        let Some((child, key, parent)) = resolve(&env.catalog, key) else {
+            return Ok(());
+        };
+        let referenced = KeyTypes::new(child, parent, key).referenced(wanted, &env.context);
+        if self.has_parent(parent, key, &referenced).await? || !self.still_refers(child, key, row, wanted, env).await? {
+            return Ok(());
+        }
+        let what = format!(
+            "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
+            child.name, key.name
+        );
+        let detail = match wanted.iter().any(Datum::is_null) {
+            true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
+            false => format!("{} is not present in table \"{}\".", described_key(child, &key.columns, wanted, env), parent.name),
+        };
+        Err(violation(what, detail, child, key, env))
+    }
+
+    async fn check_children(&self, key: (Oid, Oid), gone: &Row, action: Action, env: &Arc<Env>) -> SqlResult<()> {
+        let Some((child, key, parent)) = resolve(&env.catalog, key) else {
+            return Ok(());
+        };
+        let types = KeyTypes::new(child, parent, key);
+        let children = self.referring(child, key, &types, std::slice::from_ref(gone), env).await?;
+        if children.is_empty() || action == Action::NoAction && self.has_parent(parent, key, gone).await? {
+            return Ok(());
+        }
+        let what = format!(
+            "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
+            parent.name, key.name, child.name
+        );
+        let detail = format!("{} is still referenced from table \"{}\".", described_key(parent, &key.to_columns, gone, env), child.name);
+        Err(violation(what, detail, child, key, env))
     }
 
     /// Whether a row still has these values. The one that was written, with the primary key `row`,
@@ -344,7 +220,7 @@ impl Run {
         let found = self.txn.get(vec![row_key(child, row)], false).await?;
         if let Some(bytes) = found.into_iter().next().flatten() {
             let now = decode(child, &bytes, &env.catalog)?;
-            if is_same(&values(&now, &places(child, &key.columns)), wanted) {
+            if is_same(&values(&now, &positions(child, &key.columns)), wanted) {
                 return Ok(true);
             }
         }
@@ -370,7 +246,7 @@ impl Run {
 
     /// The first of these values whose row does not exist. With `for_update`, the commit fails if
     /// one of the others is deleted meanwhile.
-    pub(crate) async fn first_orphan(
+    pub async fn first_orphan(
         &self,
         (child, parent): (&Table, &Table),
         key: &ForeignKey,
@@ -380,10 +256,10 @@ impl Run {
     ) -> SqlResult<Option<usize>> {
         let types = KeyTypes::new(child, parent, key);
         let mut keys = Vec::with_capacity(wanted.len());
-        for (place, wanted) in wanted.iter().enumerate() {
+        for (position, wanted) in wanted.iter().enumerate() {
             match parent_key(parent, key, &types.referenced(wanted, context))? {
                 Some(key) => keys.push(key),
-                None => return Ok(Some(place)),
+                None => return Ok(Some(position)),
             }
         }
         if keys.is_empty() {
@@ -397,9 +273,9 @@ impl Run {
     }
 
     /// Lets the commit fail if others change which rows a foreign key can refer to.
-    pub(crate) async fn lock_parents(&self, parent: &Table, key: &ForeignKey) -> SqlResult<()> {
+    pub async fn lock_parents(&self, parent: &Table, key: &ForeignKey) -> SqlResult<()> {
         let index = parent.unique_over(&key.to_columns);
-        let Some(index) = index.and_then(|place| parent.indexes.get(place)) else {
+        let Some(index) = index.and_then(|position| parent.indexes.get(position)) else {
             return Ok(());
         };
         self.keep_definition(parent).await?;
@@ -411,9 +287,9 @@ impl Run {
 /// The key under which the row must be that a foreign key means. `None`: no row can have these
 /// values.
 fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Option<Bytes>> {
-    let place = parent.unique_over(&key.to_columns);
-    let index = place.and_then(|place| Some((place, parent.indexes.get(place)?)));
-    let Some((place, index)) = index else {
+    let position = parent.unique_over(&key.to_columns);
+    let index = position.and_then(|position| Some((position, parent.indexes.get(position)?)));
+    let Some((position, index)) = index else {
         let what = format!("no unique index for the foreign key {}", key.name);
         return Err(SqlError::internal(what));
     };
@@ -432,18 +308,19 @@ fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Optio
         }
     }
     let mut out = keys::index(parent.storage, index.id);
-    append(&mut out, parent, place, &ordered);
+    append(&mut out, parent, position, &ordered);
     Ok(Some(out.into()))
 }
 
-fn named(table: &Table, ids: &[u32], values: &Row, env: &Env) -> String {
+/// `Key (a, b)=(1, 2)`, without the values for a user who may not read them.
+pub(super) fn described_key(table: &Table, ids: &[u32], values: &Row, env: &Env) -> String {
     if !super::may_read(table, env) {
         return "Key".to_owned();
     }
     let (mut names, mut shown_values) = (Vec::new(), Vec::new());
     for (id, value) in ids.iter().zip(values) {
         if let Some(column) = table.columns.iter().find(|column| column.id == *id) {
-            names.push(column.name.clone());
+            names.push(column.name.as_str());
             shown_values.push(shown(value, column.ty, env));
         }
     }
@@ -453,10 +330,5 @@ fn named(table: &Table, ids: &[u32], values: &Row, env: &Env) -> String {
 fn violation(what: String, detail: String, child: &Table, key: &ForeignKey, env: &Env) -> SqlError {
     SqlError::new(state::FOREIGN_KEY_VIOLATION, what)
         .detail(detail)
-        .names(meridian_sql_types::error::ErrorNames {
-            schema: Some(env.catalog.schema_name(child.schema).to_owned()),
-            table: Some(child.name.clone()),
-            constraint: Some(key.name.clone()),
-            ..meridian_sql_types::error::ErrorNames::default()
-        })
+        .names(constraint_names(child, &key.name, env))
 }

@@ -7,13 +7,14 @@ use indexmap::IndexMap;
 use indexmap::map::Entry;
 
 use super::set::insert_counted;
-use super::sort::{HashKey, compare};
-use super::{Rows, Run, eval_all, eval_keys, produce};
-use meridian_sql_ir::expr::{Env, Row};
+use super::sort::{HashKey, compare, eval_keys};
+use super::{Rows, Run, produce};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_functions::Accumulator;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_ir::plan::{AggregateCall, Grouping};
-use meridian_sql_types::{Datum, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// The state of one aggregate in one group.
 struct State {
@@ -32,22 +33,25 @@ struct Kept {
     ordered: Vec<(Row, Row)>,
 }
 
-impl State {
-    fn new(call: &AggregateCall) -> Self {
-        let types: Vec<_> = call.args.iter().map(|arg| arg.ty.oid).collect();
-        let accumulator = (call.function.begin)(&types);
-        Self {
-            bytes: accumulator.bytes(),
-            accumulator,
-            kept: None,
-        }
-    }
+/// The state of an aggregate before its first row.
+pub(crate) fn accumulator(function: &Descriptor, args: &[Expr]) -> SqlResult<Box<dyn Accumulator>> {
+let Implementation::Aggregate(aggregate) = function.implementation else {
+return Err(SqlError::internal(format!("{} is not an aggregate", function.name)));
+};
+Ok((aggregate.begin)(&args.iter().map(|arg| arg.ty.oid).collect::<Vec<_>>()))
+}
 
-    #[inline]
+impl State {
+fn new(call: &AggregateCall) -> SqlResult<Self> {
+let accumulator = accumulator(call.function, &call.args)?;
+Ok(Self { bytes: accumulator.bytes(), accumulator, kept: None })
+}
+
+#[inline]
     fn add(&mut self, call: &AggregateCall, row: &[Datum], env: &Env, held: &mut Held) -> SqlResult<()> {
         // Most aggregates take a column as it is, or nothing.
         let is_plain =
-            call.grouping.is_none() && call.filter.is_none() && !call.is_distinct && call.order.is_empty();
+             call.filter.is_none() && !call.is_distinct && call.order.is_empty();
         match call.args.as_slice() {
             [] if is_plain => self.accumulator.add(&[]),
             [arg] if is_plain => match arg.at_hand(row, env) {
@@ -66,9 +70,6 @@ impl State {
         env: &Env,
         held: &mut Held,
     ) -> SqlResult<()> {
-        if call.grouping.is_some() {
-            return Ok(());
-        }
         if let Some(filter) = &call.filter
             && !filter.holds(row, env)?
         {
@@ -124,17 +125,10 @@ impl State {
     fn result(
         &mut self,
         call: &AggregateCall,
-        set: &[usize],
+        
         env: &Env,
         held: &mut Held,
     ) -> SqlResult<Datum> {
-        if let Some(places) = &call.grouping {
-            // One bit for each argument: 1 if the group does not have it.
-            let bits = places
-                .iter()
-                .fold(0, |bits, place| bits << 1 | i32::from(!set.contains(place)));
-            return Ok(Datum::Int4(bits));
-        }
         let mut ordered = self.kept.take().map(|kept| kept.ordered).unwrap_or_default();
         ordered.sort_by(|(a, _), (b, _)| compare(a, b, &call.order));
         for (_, args) in ordered {
@@ -163,7 +157,7 @@ fn add(
 /// The groups in the order of their first rows, by the number of their grouping set and their keys.
 type Groups = IndexMap<(usize, HashKey), Box<[State]>>;
 
-/// The memory of a group in `Groups`: its entry with the hash, and its place in the hash table.
+/// The memory of a group in `Groups`: its entry with the hash, and its position in the hash table.
 const GROUP_SLOT: usize = size::slot::<(usize, (usize, HashKey), Box<[State]>)>() + size::slot::<usize>();
 
 /// The states of a group, which begins if it is new.
@@ -176,7 +170,7 @@ fn group<'a>(
     Ok(match groups.entry(key) {
         Entry::Occupied(found) => found.into_mut(),
         Entry::Vacant(new) => {
-            let states: Box<[State]> = grouping.aggregates.iter().map(State::new).collect();
+            let states: Box<[State]> = grouping.aggregates.iter().map(State::new).collect::<SqlResult<_>>()?;
             held.add_row(&new.key().1.0, GROUP_SLOT + states_bytes(&states))?;
             new.insert(states)
         }
@@ -203,7 +197,7 @@ impl Run {
                     let key = keys
                         .iter()
                         .enumerate()
-                        .map(|(place, value)| match set.contains(&place) {
+                        .map(|(position, value)| match set.contains(&position) {
                             true => value.clone(),
                             false => Datum::Null,
                         });
@@ -222,11 +216,15 @@ impl Run {
             for ((number, HashKey(mut row)), mut states) in groups {
                 let set = grouping.sets.get(number).map(Vec::as_slice).unwrap_or_default();
                 let key_bytes = size::owned_row(&row);
-                row.reserve_exact(states.len());
+                row.reserve_exact(states.len() + grouping.groupings.len());
                 for (state, call) in states.iter_mut().zip(&grouping.aggregates) {
-                    row.push(state.result(call, set, &env, &mut held)?);
+                    row.push(state.result(call, &env, &mut held)?);
                 }
-                held.release(key_bytes + states_bytes(&states));
+                for keys in &grouping.groupings {
+// One bit for each argument: 1 if the grouping set does not have it.
+row.push(Datum::Int4(keys.iter().fold(0, |bits, key| bits << 1 | i32::from(!set.contains(key)))));
+}
+held.release(key_bytes + states_bytes(&states));
                 drop(states);
                 batch.add(row, &mut out).await?;
             }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::batches::{Batch, collect};
+use super::eval::is_plain;
 use super::sort::HashKey;
 use super::{Output, Rows, Run, pause, produce};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_ir::plan::{Join, JoinKind};
+use meridian_sql_ir::plan::{Join, JoinKind, TableScan};
 use meridian_sql_types::{Datum, SqlResult};
 
 /// Up to this many left rows, the right rows are looked up through an index. Beyond, reading all of
@@ -28,48 +29,29 @@ impl Run {
             if join.is_lateral {
                 return self.lateral(join, env, &mut out).await;
             }
-            let mut left = self.rows(&join.left, env.clone());
+            let mut left = self.rows(&join.left, env.clone()).fuse();
             let mut first: Vec<Row> = Vec::new();
             let (mut held, mut batch) = (self.memory.hold(), self.batch());
-            if let Some(lookup) = &join.lookup {
-                let mut has_ended = true;
-                while let Some(rows) = left.try_next().await? {
-                    held.add_rows(&rows)?;
-                    first.extend(rows);
-                    if first.len() > LOOKUPS {
-                        has_ended = false;
-                        break;
-                    }
-                }
-                if has_ended {
-                    let mut lookups = Vec::new();
-                    for row in &first {
-                        let inside = Arc::new(env.inside(Arc::new(row.clone())));
-                        let found = self.scan(lookup, inside, false);
-                        let (found, mut held) = (self.measured(lookup, found), self.memory.hold());
-                        lookups.push(async move { collect(found, &mut held).await.map(|rows| (rows, held)) });
-                    }
-                    let mut all = stream::iter(lookups).buffered(CONCURRENT);
-                    for row in &first {
-                        let Some((right, mut held)) = all.try_next().await? else {
-                            break;
-                        };
-                        let mut table = Table::new(join, right, &env, &mut held)?;
-                        table
-                            .probe(std::slice::from_ref(row), &env, &mut batch, &mut out)
-                            .await?;
-                    }
-                    return Ok(());
-                }
-            }
-            let right = self.all_rows(&join.right, env.clone(), &mut held).await?;
-            let mut table = Table::new(join, right, &env, &mut held)?;
+            let keeps_right = matches!(join.kind, JoinKind::Right | JoinKind::Full);
+let few = if join.lookup.is_some() { LOOKUPS } else { 0 };
+while first.len() <= few && let Some(rows) = left.try_next().await? {
+held.add_rows(&rows)?;
+first.extend(rows);
+}
+match &join.lookup {
+Some(lookup) if first.len() <= few => return self.look_up(join, lookup, &first, &env, &mut out).await,
+None if first.is_empty() && !keeps_right => return Ok(()),
+_ => {}
+}
+let right = self.all_rows(&join.right, env.clone(), &mut held).await?;
+            if right.is_empty() && matches!(join.kind, JoinKind::Inner | JoinKind::Right) { return Ok(()); }
+let mut table = BuildSide::new(self, join, right, &env, &mut held)?;
             table.probe(&first, &env, &mut batch, &mut out).await?;
             while let Some(rows) = left.try_next().await? {
                 table.probe(&rows, &env, &mut batch, &mut out).await?;
                 pause().await;
             }
-            if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
+            if keeps_right {
                 let nulls = vec![Datum::Null; join.left_width];
                 for (row, is_matched) in table.rows.iter().zip(&table.matched) {
                     if !is_matched {
@@ -81,7 +63,24 @@ impl Run {
         })
     }
 
-    /// Runs the right input for each left row.
+    /// Finds the right rows for each left row through an index.
+async fn look_up(&self, join: &Join, lookup: &TableScan, left: &[Row], env: &Arc<Env>, out: &mut Output) -> SqlResult<()> {
+let mut lookups = Vec::new();
+for row in left {
+let found = self.scan(lookup, Arc::new(env.inside(Arc::new(row.clone()))), false);
+let (found, mut held) = (self.measured(lookup, found), self.memory.hold());
+lookups.push(async move { collect(found, &mut held).await.map(|rows| (rows, held)) });
+}
+let (mut all, mut batch) = (stream::iter(lookups).buffered(CONCURRENT), self.batch());
+for row in left {
+let Some((right, mut held)) = all.try_next().await? else { break };
+let mut table = BuildSide::new(self, join, right, env, &mut held)?;
+table.probe(std::slice::from_ref(row), env, &mut batch, out).await?;
+}
+Ok(())
+}
+
+/// Runs the right input for each left row.
     async fn lateral(&self, join: &Join, env: Arc<Env>, out: &mut Output) -> SqlResult<()> {
         let mut left = self.rows(&join.left, env.clone());
         while let Some(batch) = left.try_next().await? {
@@ -93,21 +92,15 @@ impl Run {
                     let mut both = Vec::new();
                     for other in batch {
                         let candidate = joined(&row, &other);
-                        if join
-                            .condition
-                            .as_ref()
-                            .map_or(Ok(true), |condition| condition.holds(&candidate, &env))?
-                        {
-                            both.push(candidate);
-                        }
-                    }
-                    is_alone &= both.is_empty();
+                        match &join.condition {
+Some(condition) if !self.holds(condition, &candidate, &env).await? => {}
+_ => both.push(candidate),
+}}
+is_alone &= both.is_empty();
                     out.send(both).await;
                 }
                 if is_alone && join.kind == JoinKind::Left {
-                    out.send(vec![joined(&row, &vec![Datum::Null; join.right_width])])
-                        .await;
-                }
+                    out.send(vec![joined(&row, &vec![Datum::Null; join.right_width])]).await; } else if is_alone { pause().await; }
             }
         }
         Ok(())
@@ -115,7 +108,8 @@ impl Run {
 }
 
 /// The right rows of a join, by their keys.
-struct Table<'a> {
+struct BuildSide<'a> {
+run: &'a Run,
     join: &'a Join,
     rows: Vec<Row>,
     by_key: HashMap<HashKey, Vec<usize>>,
@@ -125,29 +119,28 @@ struct Table<'a> {
     pairs: usize,
 }
 
-impl<'a> Table<'a> {
-    fn new(join: &'a Join, rows: Vec<Row>, env: &Env, held: &mut Held) -> SqlResult<Self> {
+impl<'a> BuildSide<'a> {
+    fn new(run: &'a Run, join: &'a Join, rows: Vec<Row>, env: &Env, held: &mut Held) -> SqlResult<Self> {
         let mut by_key: HashMap<HashKey, Vec<usize>> = HashMap::new();
         if !join.keys.is_empty() {
-            for (place, row) in rows.iter().enumerate() {
+            for (position, row) in rows.iter().enumerate() {
                 let key = key_of(join.keys.iter().map(|(_, right)| right), row, env)?;
                 // NULL equals nothing.
                 if !key.iter().any(Datum::is_null) {
                     held.add(size::slot::<usize>())?;
                     match by_key.entry(HashKey(key)) {
-                        Entry::Occupied(places) => places.into_mut().push(place),
-                        Entry::Vacant(places) => {
-                            let key = &places.key().0;
+                        Entry::Occupied(positions) => positions.into_mut().push(position),
+                        Entry::Vacant(positions) => {
+                            let key = &positions.key().0;
                             held.add(HashKey::SLOT + size::slot::<Row>() + size::owned_row(key))?;
-                            places.insert(vec![place]);
+                            positions.insert(vec![position]);
                         }
                     }
                 }
             }
         }
         let matched = vec![false; rows.len()];
-        Ok(Self {
-            join,
+        Ok(Self { run, join,
             rows,
             by_key,
             matched,
@@ -156,8 +149,9 @@ impl<'a> Table<'a> {
     }
 
     /// Sends the joined rows for these left rows. Notes which right rows were used.
-    async fn probe(&mut self, left: &[Row], env: &Env, batch: &mut Batch, out: &mut Output) -> SqlResult<()> {
+    async fn probe(&mut self, left: &[Row], env: &Arc<Env>, batch: &mut Batch, out: &mut Output) -> SqlResult<()> {
         let join = self.join;
+let is_lazy = !join.condition.iter().all(is_plain);
         for row in left {
             // Without keys, each left row meets all right ones.
             let (all, keyed) = match join.keys.is_empty() {
@@ -169,19 +163,20 @@ impl<'a> Table<'a> {
             };
             let keyed = keyed.map(Vec::as_slice).unwrap_or_default();
             let mut is_alone = true;
-            for place in all.chain(keyed.iter().copied()) {
-                let (Some(other), Some(is_matched)) = (self.rows.get(place), self.matched.get_mut(place))
+            for position in all.chain(keyed.iter().copied()) {
+                let (Some(other), Some(is_matched)) = (self.rows.get(position), self.matched.get_mut(position))
                 else {
                     continue;
                 };
                 let both = joined(row, other);
-                if join
-                    .condition
-                    .as_ref()
-                    .map_or(Ok(true), |condition| condition.holds(&both, env))?
-                {
-                    (is_alone, *is_matched) = (false, true);
-                    if batch.push(both)? {
+                let holds = match &join.condition {
+None => true,
+Some(condition) if is_lazy => self.run.holds(condition, &both, env).await?,
+Some(condition) => condition.holds(&both, env)?,
+};
+if holds {
+(is_alone, *is_matched) = (false, true);
+                    if batch.push(both)? || is_lazy {
                         batch.send(out).await?;
                     }
                 }

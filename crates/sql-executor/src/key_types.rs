@@ -1,12 +1,13 @@
 //! The two sides of a foreign key may have different types. Values are compared in those of the
 //! referenced columns.
 
-use super::rows::as_stored;
 use meridian_sql_ir::catalog::{ForeignKey, Table};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::types::cast::cast;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
+
+use super::rows::as_stored;
 
 /// For each column of a foreign key, the referring type and the referenced one.
 pub(super) struct KeyTypes(Vec<(Type, Type)>);

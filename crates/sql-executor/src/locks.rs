@@ -11,8 +11,8 @@ use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
 
 use super::Run;
 use super::rows::row_key;
-use meridian_sql_ir::expr::Row;
-use meridian_sql_ir::plan::RowLock;
+use meridian_sql_ir::expr::{Env, Row, eval_all};
+use meridian_sql_ir::plan::{RowLock, TableMode};
 use meridian_sql_types::{Datum, SqlResult};
 
 /// Beyond these, row locks escalate to table locks. The commit must be able to check every locked
@@ -21,18 +21,6 @@ const MAX_ROWS: usize = MAX_TXN_READS / 10 * 9;
 const MAX_KEY_BYTES: usize = MAX_TXN_READ_BYTES / 3;
 /// The same for the referenced rows of foreign keys that are validated.
 const MAX_PARENTS: usize = MAX_TXN_READS / 2;
-
-/// The modes of LOCK TABLE, as far as they differ at a commit. ACCESS SHARE needs no lock: a
-/// snapshot keeps what it reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum TableMode {
-    /// ROW SHARE and ROW EXCLUSIVE: conflicts with [`Self::Exclusive`] only.
-    RowExclusive,
-    /// SHARE UPDATE EXCLUSIVE: also with itself.
-    ShareUpdateExclusive,
-    /// SHARE and all stronger modes: conflicts with every lock and every writer.
-    Exclusive,
-}
 
 /// What a transaction has locked, and which tables it has read.
 #[derive(Default)]
@@ -70,7 +58,7 @@ impl Locks {
     }
 
     /// Locks the table that is stored under this number.
-    pub(crate) fn lock_table(&self, storage: u32, mode: TableMode) {
+    pub fn lock_table(&self, storage: u32, mode: TableMode) {
         self.state().lock_table(storage, mode);
     }
 
@@ -93,7 +81,7 @@ impl Locks {
     }
 
     /// Whether the commit can check so many more referenced rows one by one.
-    pub(crate) fn admit_parents(&self, count: usize) -> bool {
+    pub fn admit_parents(&self, count: usize) -> bool {
         let mut state = self.state();
         let fits = state.parents + count <= MAX_PARENTS;
         state.parents += if fits { count } else { 0 };
@@ -114,34 +102,34 @@ impl Locks {
 
     /// Whether the transaction has read rows of this table, also before a rollback to a savepoint:
     /// its client has seen them.
-    pub(crate) fn has_read(&self, storage: u32) -> bool {
+    pub fn has_read(&self, storage: u32) -> bool {
         self.state().read.contains(&storage)
     }
 
     /// Whether the row with this key is locked.
-    pub(crate) fn has_row(&self, key: &Bytes) -> bool {
+    pub fn has_row(&self, key: &Bytes) -> bool {
         self.state().rows.contains_key(key)
     }
 
     /// The locked rows that the transaction has not written.
-    pub(crate) fn unwritten_rows(&self) -> Vec<Bytes> {
+    pub fn unwritten_rows(&self) -> Vec<Bytes> {
         let state = self.state();
         let rows = state.rows.iter().filter(|(_, row)| !row.is_written);
         rows.map(|(key, _)| key.clone()).collect()
     }
 
     /// The locked tables.
-    pub(crate) fn tables(&self) -> Vec<(u32, TableMode)> {
+    pub fn tables(&self) -> Vec<(u32, TableMode)> {
         self.state().tables.keys().copied().collect()
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
-    pub(crate) fn mark(&self) -> usize {
+    pub fn mark(&self) -> usize {
         self.state().next
     }
 
     /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
-    pub(crate) fn release_since(&self, mark: usize) {
+    pub fn release_since(&self, mark: usize) {
         let mut state = self.state();
         state.tables.retain(|_, number| *number < mark);
         state.rows.retain(|_, row| {
@@ -154,16 +142,14 @@ impl Locks {
 
 impl Run {
     /// FOR UPDATE and FOR SHARE.
-    pub(super) async fn lock_rows(&self, rows: &[Row], locks: &[RowLock]) -> SqlResult<()> {
+    pub(super) async fn lock_rows(&self, rows: &[Row], locks: &[RowLock], env: &Env) -> SqlResult<()> {
         for lock in locks {
             self.keep_definition(&lock.table).await?;
             for row in rows {
-                let values = lock.key.iter().filter_map(|place| row.get(*place).cloned());
-                let values: Vec<Datum> = values.collect();
-                // The row of an outer join may be missing.
+                let values = eval_all(&lock.key, row, env)?;
+// The row of an outer join may be missing.
                 if !values.iter().any(Datum::is_null) {
-                    self.held
-                        .lock_row(lock.table.storage, row_key(&lock.table, &values));
+                    self.transaction.locks.lock_row(lock.table.storage, row_key(&lock.table, &values));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Measures the steps of a plan, for EXPLAIN ANALYZE.
+//! Measures the operators of a plan, for EXPLAIN ANALYZE.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 
 use super::{Rows, Run};
 
-/// What a step has done so far.
+/// What an operator has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Measure {
     /// How often it ran.
@@ -20,40 +20,40 @@ pub struct Measure {
     pub total_micros: i64,
 }
 
-/// What the steps of a running statement have done. They are known by their addresses, because a
+/// What the operators of a running statement have done. They are known by their addresses, because a
 /// plan does not move while it runs.
 #[derive(Debug, Default)]
 pub struct Measures(Mutex<HashMap<usize, Measure>>);
 
-/// The key of a step.
-pub(crate) fn key<T>(step: &T) -> usize {
-    std::ptr::from_ref(step).addr()
+/// The key of an operator.
+pub fn key<T>(operator: &T) -> usize {
+    std::ptr::from_ref(operator).addr()
 }
 
 impl Measures {
-    /// What a step has done; `None` if it has not run.
-    pub(crate) fn of(&self, key: usize) -> Option<Measure> {
-        let steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        steps.get(&key).copied()
+    /// What an operator has done; `None` if it has not run.
+    pub fn of(&self, key: usize) -> Option<Measure> {
+        let operators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        operators.get(&key).copied()
     }
 
     fn change(&self, key: usize, change: impl FnOnce(&mut Measure)) {
-        let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        change(steps.entry(key).or_default());
+        let mut operators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        change(operators.entry(key).or_default());
     }
 }
 
 impl Run {
-    /// The rows of a step, which are counted for EXPLAIN ANALYZE.
-    pub(crate) fn measured<'a, T>(&'a self, step: &T, rows: Rows<'a>) -> Rows<'a> {
+    /// The rows of an operator, which are counted for EXPLAIN ANALYZE.
+    pub(crate) fn measured<'a, T>(&'a self, operator: &T, rows: Rows<'a>) -> Rows<'a> {
         let Some(measures) = &self.measures else {
             return rows;
         };
-        let key = key(step);
+        let key = key(operator);
         let next = move |(mut rows, spent): (Rows<'a>, Option<i64>)| async move {
-            let began = (self.clock)();
+            let began = self.now();
             let batch = rows.next().await;
-            let micros = ((self.clock)() - began).max(0);
+            let micros = (self.now() - began).max(0);
             measures.change(key, |measure| {
                 measure.total_micros += micros;
                 if spent.is_none() {
@@ -66,6 +66,6 @@ impl Run {
             });
             batch.map(|batch| (batch, (rows, Some(micros))))
         };
-        stream::unfold((rows, None), next).boxed()
+        stream::unfold((rows, None), next).fuse().boxed()
     }
 }

@@ -5,17 +5,17 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-
-use super::Run;
-use super::foreign_keys::{places, values};
-use super::key_types::KeyTypes;
-use super::sort::HashKey;
 use meridian_sql_ir::catalog::{ForeignKey, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-/// The place of an index that begins with the columns of a foreign key.
+use super::Run;
+use super::foreign_keys::{positions, values};
+use super::key_types::KeyTypes;
+use super::sort::HashKey;
+
+/// The position of an index that begins with the columns of a foreign key.
 pub(super) fn referring_index(child: &Table, key: &ForeignKey) -> Option<usize> {
     child.indexes.iter().position(|index| {
         let first = index.columns.get(..key.columns.len()).unwrap_or_default();
@@ -55,19 +55,19 @@ impl Run {
         is_wanted: &(dyn Fn(Row) -> bool + Sync),
         env: &Arc<Env>,
     ) -> SqlResult<Vec<Row>> {
-        let places = places(child, &key.columns);
+        let positions = positions(child, &key.columns);
         let scan = TableScan::all(Arc::new(child.clone()));
         let mut rows = self.scan(&scan, env.clone(), true);
         let (mut found, mut held) = (Vec::new(), self.memory.hold());
         while let Some(mut batch) = rows.try_next().await? {
-            batch.retain(|row| is_wanted(values(row, &places)));
+            batch.retain(|row| is_wanted(values(row, &positions)));
             held.add_rows(&batch)?;
             found.extend(batch);
         }
         Ok(found)
     }
 
-    /// Looks up each of these values of the foreign key in the index at this place.
+    /// Looks up each of these values of the foreign key in the index at this position.
     pub(super) async fn through_index(
         &self,
         child: &Table,

@@ -7,22 +7,24 @@
 
 use bytes::Bytes;
 
-use super::eval_all;
+
 use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Table, keys};
 use meridian_sql_types::encoding::{key, row};
-use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 /// An entry of an index.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    /// The place of the index in the table's list.
-    pub(crate) index: usize,
-    pub(crate) key: Bytes,
-    pub(crate) value: Bytes,
+pub struct Entry {
+    /// The position of the index in the table's list.
+    pub index: usize,
+    /// Its key.
+pub key: Bytes,
+    /// The row, or the end of the row's key.
+pub value: Bytes,
     /// Whether another row with this key would break a rule.
-    pub(crate) is_unique: bool,
+    pub is_unique: bool,
 }
 
 /// Appends values to the beginning of a key.
@@ -38,7 +40,7 @@ pub(crate) fn append(out: &mut Vec<u8>, table: &Table, index: usize, values: &[D
 }
 
 /// The key of the row whose primary key has these values.
-pub(crate) fn row_key(table: &Table, values: &[Datum]) -> Bytes {
+pub fn row_key(table: &Table, values: &[Datum]) -> Bytes {
     let mut out = keys::index(table.storage, table.indexes.first().map_or(0, |index| index.id));
     append(&mut out, table, 0, values);
     out.into()
@@ -66,8 +68,13 @@ pub(super) fn row_keys_of(table: &Table, rests: &[Bytes]) -> Vec<Bytes> {
         .collect()
 }
 
+/// The error for an entry of an index without its row.
+pub(crate) fn missing_row(table: &Table) -> SqlError {
+SqlError::internal(format!("an index of {} names a row that is missing", table.name))
+}
+
 /// All entries for a row.
-pub(crate) fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> SqlResult<Vec<Entry>> {
+pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> SqlResult<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
     let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
     let key = row_key(table, &eval_all(primary.unwrap_or_default(), values, env)?);
@@ -79,28 +86,28 @@ pub(crate) fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env
         // A hidden key is new each time.
         is_unique: !table.columns.iter().any(|column| column.is_hidden),
     });
-    for place in 1..table.indexes.len() {
-        entries.extend(entry(table, rules, place, &rest, values, env)?);
+    for position in 1..table.indexes.len() {
+        entries.extend(entry(table, rules, position, &rest, values, env)?);
     }
     Ok(entries)
 }
 
 /// The part of a row's key that entries of other indexes hold.
-pub(crate) fn rest_of_key(key: &Bytes) -> Bytes {
+pub fn rest_of_key(key: &Bytes) -> Bytes {
     key.slice(keys::index(0, 0).len().min(key.len())..)
 }
 
 /// The entry for a row in an index that does not hold the rows. `None`: it lacks this row. `rest`:
 /// the end of the row's key.
-pub(crate) fn entry(
+pub fn entry(
     table: &Table,
     rules: &TableRules,
-    place: usize,
+    position: usize,
     rest: &Bytes,
     values: &Row,
     env: &Env,
 ) -> SqlResult<Option<Entry>> {
-    let (Some(index), Some((columns, predicate))) = (table.indexes.get(place), rules.indexes.get(place))
+    let (Some(index), Some((columns, predicate))) = (table.indexes.get(position), rules.indexes.get(position))
     else {
         return Ok(None);
     };
@@ -111,14 +118,14 @@ pub(crate) fn entry(
     }
     let indexed = eval_all(columns, values, env)?;
     let mut key = keys::index(table.storage, index.id);
-    append(&mut key, table, place, &indexed);
+    append(&mut key, table, position, &indexed);
     // NULLs differ from each other, unless the index says otherwise.
     let is_unique = index.is_unique && (index.nulls_not_distinct || !indexed.iter().any(Datum::is_null));
     if !is_unique {
         key.extend_from_slice(rest);
     }
     Ok(Some(Entry {
-        index: place,
+        index: position,
         key: key.into(),
         value: rest.clone(),
         is_unique,
@@ -174,8 +181,8 @@ pub(super) fn decode_into(
     };
     values.reserve_exact(table.columns.len() - values.len());
     values.resize_with(table.columns.len(), Datum::default);
-    for (place, (column, value)) in table.columns.iter().zip(values).enumerate() {
-        if needed.is_some_and(|needed| needed.get(place) != Some(&true)) {
+    for (position, (column, value)) in table.columns.iter().zip(values).enumerate() {
+        if needed.is_some_and(|needed| needed.get(position) != Some(&true)) {
             continue;
         }
         // Columns are stored and listed in the order of their ids. Those between were dropped, or
@@ -197,14 +204,14 @@ pub(super) fn decode_into(
 }
 
 /// Labels are not stored with values, because they can be renamed.
-pub(crate) fn add_labels(value: &mut Datum, catalog: &Catalog) {
+pub fn add_labels(value: &mut Datum, catalog: &Catalog) {
     match value {
         Datum::Enum(value) => {
             let labels = catalog
                 .enum_type(value.oid)
                 .map(|found| found.labels.as_slice())
                 .unwrap_or_default();
-            if let Some((_, label)) = labels.iter().find(|(place, _)| *place == value.ordinal) {
+            if let Some((_, label)) = labels.iter().find(|(position, _)| *position == value.ordinal) {
                 value.label = label.as_str().into();
             }
         }

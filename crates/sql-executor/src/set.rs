@@ -1,4 +1,4 @@
-//! DISTINCT, UNION, INTERSECT, EXCEPT and WITH RECURSIVE.
+//! DISTINCT, UNION, INTERSECT and EXCEPT.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -7,25 +7,21 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 
 use super::sort::HashKey;
-use super::{Rows, Run, eval_all, produce};
+use super::{Rows, Run, produce};
 use meridian_sql_types::SqlResult;
-use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_types::memory::Held;
 use meridian_sql_ir::plan::{Plan, SetOperation};
 
 impl Run {
-    pub(crate) fn distinct<'a>(&'a self, input: &'a Plan, on: Option<&'a [Expr]>, env: Arc<Env>) -> Rows<'a> {
+    pub(crate) fn distinct<'a>(&'a self, input: &'a Plan, keys: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut seen = Seen::new(self.memory.hold());
             let mut input = self.rows(input, env.clone());
             while let Some(batch) = input.try_next().await? {
                 let mut fresh = Vec::new();
                 for row in batch {
-                    let key = match on {
-                        Some(on) => eval_all(on, &row, &env)?,
-                        None => row.clone(),
-                    };
-                    if seen.insert(key)? {
+                    if seen.insert(eval_all(keys, &row, &env)?)? {
                         fresh.push(row);
                     }
                 }
@@ -96,48 +92,16 @@ impl Run {
         })
     }
 
-    pub(crate) fn recursive<'a>(
-        &'a self,
-        id: usize,
-        first: &'a Plan,
-        step: &'a Plan,
-        all: bool,
-        env: Arc<Env>,
-    ) -> Rows<'a> {
-        produce(move |mut out| async move {
-            // The rows of all iterations count, which also ends a recursion that never would.
-            let mut held = self.memory.hold();
-            let mut seen = Seen::new(self.memory.hold());
-            let mut plan = first;
-            loop {
-                let (mut new, mut rows) = (Vec::new(), self.rows(plan, env.clone()));
-                while let Some(mut batch) = rows.try_next().await? {
-                    match all {
-                        true => held.add_rows(&batch)?,
-                        false => batch = seen.fresh(batch)?,
-                    }
-                    new.extend(batch);
-                }
-                if new.is_empty() {
-                    return Ok(());
-                }
-                let new = Arc::new(new);
-                self.set_cte(id, new.clone());
-                out.send_all(new.iter().cloned()).await;
-                plan = step;
-            }
-        })
     }
-}
 
 /// The distinct rows so far.
-struct Seen {
+pub(super) struct Seen {
     rows: HashSet<HashKey>,
     held: Held,
 }
 
 impl Seen {
-    fn new(held: Held) -> Self {
+    pub(super) fn new(held: Held) -> Self {
         Self {
             rows: HashSet::new(),
             held,
@@ -150,7 +114,7 @@ impl Seen {
     }
 
     /// The rows that are new.
-    fn fresh(&mut self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
+    pub(super) fn fresh(&mut self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
         let mut fresh = Vec::new();
         for row in rows {
             if self.insert(row.clone())? {

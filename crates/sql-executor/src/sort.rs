@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 
-use super::{Rows, Run, eval_keys, produce};
+use super::{Rows, Run, produce};
 use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_types::memory::size;
-use meridian_sql_ir::plan::{Plan, SortKey};
+use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
@@ -19,7 +19,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 pub(crate) struct HashKey(pub(crate) Vec<Datum>);
 
 impl HashKey {
-    /// The memory for a key in a hash table, which has free places and grows by doubling.
+    /// The memory for a key in a hash table, which has free slots and grows by doubling.
     pub(crate) const SLOT: usize = 3 * size_of::<(Self, usize)>();
 }
 
@@ -49,6 +49,16 @@ impl Hash for HashKey {
             }
         }
     }
+}
+
+/// The values to sort a row by.
+pub(crate) fn eval_keys(keys: &[SortKey], row: &[Datum], env: &Env) -> SqlResult<Row> {
+    let mut values = Vec::with_capacity(keys.len());
+    let mut scratch = env.context.memory.scratch();
+    for key in keys {
+        values.push(key.expr.eval_counted(row, env, &mut scratch)?);
+    }
+    Ok(values)
 }
 
 /// Compares the values of sort keys.
@@ -94,22 +104,13 @@ impl Run {
     pub(crate) fn limit<'a>(
         &'a self,
         input: &'a Plan,
-        offset: Option<&'a Expr>,
-        limit: Option<&'a Expr>,
-        with_ties: Option<&'a [SortKey]>,
-        env: Arc<Env>,
-    ) -> Rows<'a> {
-        produce(move |mut out| async move {
-            let negative = |name: &str, code| SqlError::new(code, format!("{name} must not be negative"));
-            let mut skip = count(offset, &env, || {
-                negative("OFFSET", state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE)
-            })?
-            .unwrap_or(0);
-            let left = count(limit, &env, || {
-                negative("LIMIT", state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE)
-            })?;
-            let mut left = left.unwrap_or(u64::MAX);
-            let mut last: Option<Row> = None;
+        limit: &'a Limit, env: Arc<Env>) -> Rows<'a> {
+produce(move |mut out| async move {
+let offset = self.row_count(limit.offset.as_ref(), "OFFSET", state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE, &env);
+let mut skip = offset.await?.unwrap_or(0);
+let count = self.row_count(limit.count.as_ref(), "LIMIT", state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, &env);
+let mut left = count.await?.unwrap_or(u64::MAX);
+let mut last: Option<Row> = None;
             if left == 0 {
                 return Ok(());
             }
@@ -121,7 +122,7 @@ impl Run {
                 let taken = batch.len().min(usize::try_from(left).unwrap_or(usize::MAX));
                 left -= u64::try_from(taken).unwrap_or_default();
                 let rest = batch.split_off(taken);
-                if let Some(keys) = with_ties {
+                if let Some(keys) = &limit.with_ties {
                     if left == 0 && taken > 0 {
                         last = batch.last().map(|row| eval_keys(keys, row, &env)).transpose()?;
                     }
@@ -150,17 +151,11 @@ impl Run {
             Ok(())
         })
     }
-}
 
-/// The value of LIMIT or OFFSET; NULL means none.
-pub(crate) fn count(
-    expr: Option<&Expr>,
-    env: &Env,
-    negative: impl Fn() -> SqlError,
-) -> SqlResult<Option<u64>> {
-    let Some(expr) = expr else { return Ok(None) };
-    match expr.eval(&[], env)?.as_int() {
-        None => Ok(None),
-        Some(value) => u64::try_from(value).map(Some).map_err(|_| negative()),
-    }
+/// The value of LIMIT or OFFSET; NULL means none. `code`: the SQLSTATE for a negative one.
+async fn row_count(&self, expr: Option<&Expr>, clause: &str, code: &'static str, env: &Arc<Env>) -> SqlResult<Option<u64>> {
+let Some(expr) = expr else { return Ok(None) };
+let count = self.eval(expr, &[], env).await?.as_int().map(u64::try_from);
+count.transpose().map_err(|_| SqlError::new(code, format!("{clause} must not be negative")))
+}
 }

@@ -1,265 +1,191 @@
-//! Subqueries in expressions: their values are appended to the row.
+//! Subqueries in expressions. Each runs when its value is first needed, and again only if a row
+//! that it refers to has changed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::TryStreamExt;
-
-use super::sort::HashKey;
-use super::{Rows, Run, eval_all, produce};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
+use meridian_sql_ir::plan::{SubPlan, SubPlanKind};
 use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_ir::plan::{Plan, Subquery, SubqueryKind};
-use meridian_sql_ir::store::Outcome;
-use meridian_sql_types::value::Array;
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-/// What is kept of a subquery that does not depend on the row.
-pub(super) enum Kept {
-    /// Its value.
-    Value { value: Datum, _held: Held },
-    /// Its rows, for a comparison with the row.
-    Rows {
-        rows: Vec<Row>,
-        /// The rows without NULLs, to find equal ones quickly.
-        set: HashSet<HashKey>,
-        has_nulls: bool,
-        _held: Held,
-    },
-}
+use crate::batches::collect;
+use crate::eval::Evaluator;
+use crate::set::insert_counted;
+use crate::sort::HashKey;
+use crate::{BATCH, Rows, pause};
 
-impl Run {
-    pub(crate) fn apply<'a>(
-        &'a self,
-        input: &'a Plan,
-        subqueries: &'a [Subquery],
-        env: Arc<Env>,
-    ) -> Rows<'a> {
-        produce(move |mut out| async move {
-            let mut kept: Vec<Option<Kept>> = subqueries.iter().map(|_| None).collect();
-            let mut input = self.rows(input, env.clone());
-            let mut batch = self.batch();
-            while let Some(rows) = input.try_next().await? {
-                for mut row in rows {
-                    row.reserve_exact(subqueries.len());
-                    let mut held = self.memory.hold();
-                    for (subquery, kept) in subqueries.iter().zip(&mut kept) {
-                        let value = self.subquery(subquery, kept, &row, &env).await?;
-                        if subquery.is_correlated {
-                            // The next row needs another value.
-                            *kept = None;
-                        }
-                        held.add(size::owned(&value))?;
-                        row.push(value);
+impl<'a> Evaluator<'a> {
+    pub(crate) async fn subquery(self, subplan: &'a SubPlan, ty: Type) -> SqlResult<Datum> {
+        match &subplan.kind {
+            SubPlanKind::Hashed(values) => {
+                let set = match self.cached(subplan) {
+                    Some(set) => set,
+                    None => {
+                        let mut held = self.run.memory.hold();
+                        let set = RowSet::new(self.start(subplan).await, &mut held).await?;
+                        self.keep(subplan, set, held)
                     }
-                    drop(held);
-                    batch.add(row, &mut out).await?;
+                };
+                match set.complete.is_empty() && set.with_nulls.is_empty() {
+                    true => Ok(Datum::Bool(false)),
+                    false => Ok(set.contains(&HashKey(self.values(values).await?))),
                 }
-                batch.send(&mut out).await?;
             }
-            Ok(())
-        })
+            SubPlanKind::Any(test) => self.quantified(subplan, test, true).await,
+            SubPlanKind::All(test) => self.quantified(subplan, test, false).await,
+            SubPlanKind::Compare(test) => match self.single_value(subplan, ty).await? {
+                Datum::Record(row) => Evaluator { row: &row, env: &self.inside(), ..self }.value(test).await,
+                _ => Ok(Datum::Null),
+            },
+            _ => self.single_value(subplan, ty).await,
+        }
     }
 
-    /// The value of a subquery for a row. `kept`: what it keeps for the next row.
-    pub(super) async fn subquery(
-        &self,
-        subquery: &Subquery,
-        kept: &mut Option<Kept>,
-        row: &Row,
-        env: &Arc<Env>,
-    ) -> SqlResult<Datum> {
-        if let SubqueryKind::Sequence(name, args) = &subquery.kind {
-            let args = eval_all(args, row, env)?;
-            return self.sequence_function(name, &args, env).await;
+    fn inside(self) -> Arc<Env> {
+        Arc::new(self.env.inside(Arc::new(self.row.to_vec())))
+    }
+
+    async fn start(self, subplan: &'a SubPlan) -> Rows<'a> {
+        // Each of many short runs would end before its first pause.
+        pause().await;
+        self.run.rows(&subplan.plan, self.inside())
+    }
+
+    fn cached<T: Send + Sync + 'static>(self, subplan: &SubPlan) -> Option<Arc<T>> {
+        self.run.results.get(subplan.cache.as_ref()?, self.env)
+    }
+
+    fn keep<T: Send + Sync + 'static>(self, subplan: &SubPlan, result: T, held: Held) -> Arc<T> {
+        match &subplan.cache {
+            Some(key) => self.run.results.insert(key, self.env, result, held),
+            None => Arc::new(result),
         }
-        if let SubqueryKind::Sleep(seconds) = &subquery.kind {
-            return self.sleep(&eval_all(seconds, row, env)?).await;
+    }
+
+    /// What a subquery yields whose rows become one value.
+    async fn single_value(self, subplan: &'a SubPlan, ty: Type) -> SqlResult<Datum> {
+        if let Some(value) = self.cached::<Datum>(subplan) {
+            return Ok((*value).clone());
         }
-        if let SubqueryKind::Advisory(name, args) = &subquery.kind {
-            return self.advisory(name, &eval_all(args, row, env)?).await;
-        }
-        if let SubqueryKind::DatabasePrivilege(args) = &subquery.kind {
-            return Box::pin(self.has_database_privilege(&eval_all(args, row, env)?, env)).await;
-        }
-        if let SubqueryKind::Outcome(token) = &subquery.kind {
-            return self.outcome(&eval_all(token, row, env)?).await;
-        }
-        if subquery.is_correlated || kept.is_none() {
-            let inside = Arc::new(env.inside(Arc::new(row.clone())));
-            let mut held = self.memory.hold();
-            let found = match &subquery.kind {
-                SubqueryKind::Quantified { .. } => {
-                    let rows = self.all_rows(&subquery.plan, inside, &mut held).await?;
-                    if !subquery.is_correlated {
-                        held.add(rows.iter().map(|row| HashKey::SLOT + size::buffer(row)).sum())?;
-                    }
-                    let has_nulls = rows.iter().any(|row| row.iter().any(Datum::is_null));
-                    let set = match subquery.is_correlated {
-                        true => HashSet::new(),
-                        false => rows
-                            .iter()
-                            .filter(|row| !row.iter().any(Datum::is_null))
-                            .cloned()
-                            .map(HashKey)
-                            .collect(),
-                    };
-                    Kept::Rows {
-                        rows,
-                        set,
-                        has_nulls,
-                        _held: held,
-                    }
-                }
-                _ => {
-                    let value = self.value(subquery, inside).await?;
-                    held.add(size::owned(&value))?;
-                    Kept::Value { value, _held: held }
+        let (mut rows, mut held) = (self.start(subplan).await, self.run.memory.hold());
+        let value = match subplan.kind {
+            SubPlanKind::Exists => Datum::Bool(rows.try_next().await?.is_some()),
+            SubPlanKind::Array => array(rows, ty, self.env, &mut held).await?,
+            SubPlanKind::Scalar => only_row(rows).await?.and_then(|mut row| row.pop()).unwrap_or_default(),
+            _ => only_row(rows).await?.map_or(Datum::Null, |row| Datum::Record(row.into())),
+        };
+        held.set(size::owned(&value))?;
+        Ok(Arc::unwrap_or_clone(self.keep(subplan, value, held)))
+    }
+
+    /// ANY or ALL. A row whose test has the value `deciding` makes the others irrelevant.
+    async fn quantified(self, subplan: &'a SubPlan, test: &'a Expr, deciding: bool) -> SqlResult<Datum> {
+        let mut result = Some(!deciding);
+        if subplan.cache.is_none() {
+            let mut rows = self.start(subplan).await;
+            while result != Some(deciding) && let Some(batch) = rows.try_next().await? {
+                self.test_rows(&batch, test, deciding, &mut result).await?;
+            }
+        } else {
+            let rows = match self.cached(subplan) {
+                Some(rows) => rows,
+                None => {
+                    let mut held = self.run.memory.hold();
+                    let rows = collect(self.start(subplan).await, &mut held).await?;
+                    self.keep(subplan, rows, held)
                 }
             };
-            *kept = Some(found);
+            self.test_rows(&rows, test, deciding, &mut result).await?;
         }
-        match kept {
-            Some(Kept::Value { value, .. }) => Ok(value.clone()),
-            Some(Kept::Rows {
-                rows, set, has_nulls, ..
-            }) => {
-                let SubqueryKind::Quantified {
-                    left,
-                    is_equality,
-                    is_all,
-                    ..
-                } = &subquery.kind
-                else {
-                    return Ok(Datum::Null);
-                };
-                let left = eval_all(left, row, env)?;
-                let is_quick =
-                    *is_equality && !is_all && !subquery.is_correlated && !left.iter().any(Datum::is_null);
-                if is_quick {
-                    let key = HashKey(left);
-                    if set.contains(&key) {
-                        return Ok(Datum::Bool(true));
-                    }
-                    if !*has_nulls {
-                        return Ok(Datum::Bool(false));
-                    }
-                    return quantified(&key.0, rows, subquery, env);
-                }
-                quantified(&left, rows, subquery, env)
-            }
-            None => Ok(Datum::Null),
-        }
+        Ok(result.map_or(Datum::Null, Datum::Bool))
     }
 
-    /// pg_sleep()
-    async fn sleep(&self, seconds: &[Datum]) -> SqlResult<Datum> {
-        let Some(Datum::Float8(seconds)) = seconds.first() else {
-            return Ok(Datum::Null);
-        };
-        // Negative numbers mean none.
-        let wanted = Duration::try_from_secs_f64(*seconds).unwrap_or_default();
-        let wanted = i64::try_from(wanted.as_micros()).unwrap_or(i64::MAX);
-        let end = (self.clock)().saturating_add(wanted);
-        loop {
-            let rest = u64::try_from(end - (self.clock)()).unwrap_or(0);
-            if rest == 0 {
-                return Ok(Datum::text(""));
+    async fn test_rows(self, rows: &[Row], test: &Expr, deciding: bool, result: &mut Option<bool>) -> SqlResult<()> {
+        let (env, can_wait) = (&self.inside(), test.can_wait());
+        for (count, row) in (1_usize..).zip(rows) {
+            let value = match can_wait {
+                true => Evaluator { row, env, ..self }.value(test).await?,
+                false => test.eval_with_operand(row, env, self.operand)?,
+            };
+            if value.as_bool() != Some(!deciding) {
+                *result = value.as_bool();
             }
-            self.store.sleep(rest.div_ceil(1_000).min(1_000)).await;
-        }
-    }
-
-    /// What became of the transaction with this token.
-    async fn outcome(&self, token: &[Datum]) -> SqlResult<Datum> {
-        let Some(token) = token.first().and_then(Datum::as_text) else {
-            return Ok(Datum::Null);
-        };
-        let (name, time) = match self.store.outcome(token.to_owned()).await? {
-            Outcome::Committed(time) => ("committed", Datum::TimestampTz(time)),
-            Outcome::Aborted => ("aborted", Datum::Null),
-            Outcome::Forgotten => ("forgotten", Datum::Null),
-        };
-        Ok(Datum::Record([Datum::text(name), time].into()))
-    }
-
-    async fn value(&self, subquery: &Subquery, env: Arc<Env>) -> SqlResult<Datum> {
-        let mut rows = self.rows(&subquery.plan, env);
-        match &subquery.kind {
-            SubqueryKind::Exists => {
-                while let Some(batch) = rows.try_next().await? {
-                    if !batch.is_empty() {
-                        return Ok(Datum::Bool(true));
-                    }
-                }
-                Ok(Datum::Bool(false))
+            if *result == Some(deciding) {
+                break;
             }
-            SubqueryKind::Array(element) => {
-                let (mut values, mut held) = (Vec::new(), self.memory.hold());
-                while let Some(batch) = rows.try_next().await? {
-                    for value in batch.into_iter().filter_map(|mut row| row.drain(..).next()) {
-                        held.add_value(&value)?;
-                        values.push(value);
-                    }
-                }
-                Ok(Datum::Array(Arc::new(Array::new(*element, values))))
-            }
-            kind => {
-                let mut only: Option<Row> = None;
-                while let Some(batch) = rows.try_next().await? {
-                    for row in batch {
-                        if only.replace(row).is_some() {
-                            let what = "more than one row returned by a subquery used as an expression";
-                            return Err(SqlError::new(state::CARDINALITY_VIOLATION, what));
-                        }
-                    }
-                }
-                let Some(mut row) = only else {
-                    return Ok(Datum::Null);
-                };
-                Ok(match kind {
-                    SubqueryKind::Row => Datum::Record(row.into()),
-                    _ => row.drain(..).next().unwrap_or_default(),
-                })
+            if count.is_multiple_of(BATCH) {
+                pause().await;
             }
         }
+        Ok(())
     }
 }
 
-/// Compares the values on the left with all rows.
-fn quantified(left: &[Datum], rows: &[Row], subquery: &Subquery, env: &Env) -> SqlResult<Datum> {
-    let SubqueryKind::Quantified { calls, is_all, .. } = &subquery.kind else {
-        return Ok(Datum::Null);
-    };
-    let mut has_null = false;
-    for row in rows {
-        // All fields must compare as true. One that is false decides, whatever the others are.
-        let mut result = Some(true);
-        for ((left, right), call) in left.iter().zip(row).zip(calls) {
-            let found = match left.is_null() || right.is_null() {
-                true => None,
-                false => (call.0)(&env.context, &[left.clone(), right.clone()])?.as_bool(),
-            };
-            match found {
-                Some(true) => {}
-                Some(false) => {
-                    result = Some(false);
-                    break;
-                }
-                None => result = None,
+async fn only_row(mut rows: Rows<'_>) -> SqlResult<Option<Row>> {
+    let mut only = None;
+    while let Some(batch) = rows.try_next().await? {
+        for row in batch {
+            if only.replace(row).is_some() {
+                let message = "more than one row returned by a subquery used as an expression";
+                return Err(SqlError::new(state::CARDINALITY_VIOLATION, message));
             }
         }
-        match result {
-            Some(found) if found != *is_all => return Ok(Datum::Bool(!is_all)),
-            Some(_) => {}
-            None => has_null = true,
+    }
+    Ok(only)
+}
+
+/// ARRAY(subquery) of type `ty`. Arrays become its next dimension.
+async fn array(mut rows: Rows<'_>, ty: Type, env: &Env, held: &mut Held) -> SqlResult<Datum> {
+    let mut values = Vec::new();
+    while let Some(batch) = rows.try_next().await? {
+        for value in batch.into_iter().filter_map(|mut row| row.pop()) {
+            held.add_value(&value)?;
+            values.push(value);
         }
     }
-    Ok(if has_null {
-        Datum::Null
-    } else {
-        Datum::Bool(*is_all)
-    })
+    let has_vectors = matches!(ty.oid.element(), Some(Oid::INT2VECTOR | Oid::OIDVECTOR));
+    let is_nested = !has_vectors && values.iter().any(|value| matches!(value, Datum::Array(_)));
+    if is_nested && values.iter().any(Datum::is_null) {
+        return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
+    }
+    if is_nested && matches!(values.first(), Some(Datum::Array(first)) if first.values.is_empty()) {
+        return Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "cannot accumulate empty arrays"));
+    }
+    // A constructor nests the elements that have its own type.
+    let elements = is_nested.then(|| Expr::null(ty)).into_iter().collect();
+    Expr::new(Kind::Array(elements), ty).apply(values, env)
+}
+
+/// The distinct rows of a subquery, for IN.
+#[derive(Default)]
+struct RowSet {
+    complete: HashSet<HashKey>,
+    with_nulls: HashSet<HashKey>,
+}
+
+impl RowSet {
+    async fn new(mut rows: Rows<'_>, held: &mut Held) -> SqlResult<Self> {
+        let mut set = Self::default();
+        while let Some(batch) = rows.try_next().await? {
+            for row in batch {
+                let part = if row.iter().any(Datum::is_null) { &mut set.with_nulls } else { &mut set.complete };
+                insert_counted(part, row, held)?;
+            }
+        }
+        Ok(set)
+    }
+
+    /// NULL if no row equals the key, but one differs only where either is NULL.
+    fn contains(&self, key: &HashKey) -> Datum {
+        if self.complete.contains(key) {
+            return Datum::Bool(true);
+        }
+        let may_equal = |row: &HashKey| row.0.iter().zip(&key.0).all(|(a, b)| a.is_null() || b.is_null() || order::compare(a, b).is_eq());
+        let is_unknown = self.with_nulls.iter().any(may_equal) || (key.0.iter().any(Datum::is_null) && self.complete.iter().any(may_equal));
+        if is_unknown { Datum::Null } else { Datum::Bool(false) }
+    }
 }

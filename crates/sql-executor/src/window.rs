@@ -1,14 +1,16 @@
 //! Window functions.
 
+mod range;
+
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::sort::{HashKey, compare};
-use super::{Rows, Run, eval_all, eval_keys, produce};
-use meridian_sql_binder::check_offset;
-use meridian_sql_binder::registry::REGISTRY;
+use super::group::accumulator;
+use super::sort::{HashKey, compare, eval_keys};
+use super::{Rows, Run, pause, produce};
+use meridian_sql_ir::function::Implementation;
 use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{CallPointer, Env, Expr, Row};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, SortKey, WindowCall, WindowFunction};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -17,7 +19,8 @@ impl Run {
     pub(crate) fn window<'a>(&'a self, input: &'a Plan, calls: &'a [WindowCall], env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut held = self.memory.hold();
-            let rows = self.all_rows(input, env.clone(), &mut held).await?;
+            for call in calls { check_offsets(call, &env)?; }
+let rows = self.all_rows(input, env.clone(), &mut held).await?;
             let mut results: Vec<Vec<Datum>> = Vec::new();
             let mut order: Vec<usize> = (0..rows.len()).collect();
             for (number, call) in calls.iter().enumerate() {
@@ -32,20 +35,21 @@ impl Run {
                         rows: &rows,
                         partition,
                     };
-                    for (place, value) in partition.iter().zip(window.values(&mut held)?) {
-                        if let Some(slot) = values.get_mut(place.row) {
+                    for (member, value) in partition.iter().zip(window.values(&mut held)?) {
+                        if let Some(slot) = values.get_mut(member.row) {
                             *slot = value;
                         }
                     }
                 }
                 if number == 0 {
-                    order = sorted.0.iter().map(|place| place.row).collect();
+                    order = sorted.0.iter().map(|member| member.row).collect();
                 }
                 results.push(values);
+pause().await;
             }
-            let appended = order.into_iter().filter_map(|place| {
-                let mut row = rows.get(place)?.clone();
-                row.extend(results.iter().filter_map(|values| values.get(place).cloned()));
+            let appended = order.into_iter().filter_map(|position| {
+                let mut row = rows.get(position)?.clone();
+                row.extend(results.iter().filter_map(|values| values.get(position).cloned()));
                 Some(row)
             });
             out.send_all(appended).await;
@@ -55,14 +59,14 @@ impl Run {
 }
 
 /// A row in the order of its window.
-struct Place {
+struct Member {
     row: usize,
     partition: HashKey,
     keys: Row,
 }
 
 /// The rows in the order of a window.
-struct Sorted(Vec<Place>);
+struct Sorted(Vec<Member>);
 
 impl Sorted {
     fn new(rows: &[Row], call: &WindowCall, env: &Env, held: &mut Held) -> SqlResult<Self> {
@@ -72,52 +76,56 @@ impl Sorted {
             nulls_first: false,
         };
         let partition_keys: Vec<SortKey> = call.partition.iter().map(by).collect();
-        let mut places = Vec::with_capacity(rows.len());
-        for (place, row) in rows.iter().enumerate() {
+        let mut members = Vec::with_capacity(rows.len());
+        for (position, row) in rows.iter().enumerate() {
             let (partition, keys) = (
                 eval_all(&call.partition, row, env)?,
                 eval_keys(&call.order, row, env)?,
             );
-            // The place, room to sort it, and its peers and value while its partition is computed.
-            held.add_row(&partition, size::slot::<Place>() + size_of::<Datum>())?;
+            // The member, room to sort it, and its peers and value while its partition is computed.
+            held.add_row(&partition, size::slot::<Member>() + size_of::<Datum>())?;
             held.add_row(&keys, 0)?;
-            places.push(Place {
-                row: place,
+            members.push(Member {
+                row: position,
                 partition: HashKey(partition),
                 keys,
             });
         }
-        places.sort_by(|a, b| {
+        members.sort_by(|a, b| {
             compare(&a.partition.0, &b.partition.0, &partition_keys)
                 .then_with(|| compare(&a.keys, &b.keys, &call.order))
         });
-        Ok(Self(places))
+        Ok(Self(members))
     }
 
-    fn partitions(&self) -> impl Iterator<Item = &[Place]> {
+    fn partitions(&self) -> impl Iterator<Item = &[Member]> {
         self.0.chunk_by(|a, b| a.partition == b.partition)
     }
 }
+
+/// The rows that sort like a row: where they begin and end, and the number of their group.
+type Peers = (usize, usize, usize);
 
 /// One partition.
 struct Window<'a> {
     call: &'a WindowCall,
     env: &'a Env,
     rows: &'a [Row],
-    partition: &'a [Place],
+    partition: &'a [Member],
 }
 
 impl Window<'_> {
     /// The value for each row of the partition.
     fn values(&self, held: &mut Held) -> SqlResult<Vec<Datum>> {
         let count = self.partition.len();
-        let peers = self.peers();
+let peers = self.peers();
+let Implementation::Window(function) = self.call.function.implementation else { return self.aggregated(&peers, held) };
         let number = |value: usize| Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX));
         #[allow(clippy::cast_precision_loss)] // as PostgreSQL
         let share = |part: usize, all: usize| Datum::Float8(part as f64 / all as f64);
         let each = peers.iter().enumerate();
         let mut counted = |value: Datum| held.add(size::owned(&value)).map(|()| value);
-        Ok(match &self.call.function {
+        Ok(match function {
             WindowFunction::RowNumber => (1..=count).map(number).collect(),
             WindowFunction::Rank => peers.iter().map(|(start, _, _)| number(start + 1)).collect(),
             WindowFunction::DenseRank => peers.iter().map(|(_, _, group)| number(group + 1)).collect(),
@@ -134,24 +142,24 @@ impl Window<'_> {
             WindowFunction::CumeDist => peers.iter().map(|(_, end, _)| share(*end, count)).collect(),
             WindowFunction::Ntile => self.ntile()?,
             WindowFunction::Lag | WindowFunction::Lead => {
-                let is_lag = matches!(self.call.function, WindowFunction::Lag);
+                let is_lag = matches!(function, WindowFunction::Lag);
                 each.map(|(at, _)| counted(self.neighbour(at, is_lag)?))
                     .collect::<SqlResult<_>>()?
             }
             WindowFunction::FirstValue | WindowFunction::LastValue | WindowFunction::NthValue => each
-                .map(|(at, _)| counted(self.chosen(at, &peers)?))
+                .map(|(at, _)| counted(self.chosen(function, at, &peers)?))
                 .collect::<SqlResult<_>>()?,
-            WindowFunction::Aggregate(_) => self.aggregated(&peers, held)?,
+            
         })
     }
 
     fn row(&self, at: usize) -> &[Datum] {
-        let row = self.partition.get(at).and_then(|place| self.rows.get(place.row));
+        let row = self.partition.get(at).and_then(|member| self.rows.get(member.row));
         row.map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// For each row where its equals begin and end, and the number of their group.
-    fn peers(&self) -> Vec<(usize, usize, usize)> {
+    /// The peers of each row.
+    fn peers(&self) -> Vec<Peers> {
         let mut all = Vec::with_capacity(self.partition.len());
         let groups = self
             .partition
@@ -183,7 +191,7 @@ impl Window<'_> {
             .filter(|buckets| *buckets > 0)
             .ok_or_else(|| {
                 SqlError::new(
-                    state::INVALID_PARAMETER_VALUE,
+                    state::INVALID_ARGUMENT_FOR_NTILE_FUNCTION,
                     "argument of ntile must be greater than zero",
                 )
             })?;
@@ -216,10 +224,10 @@ impl Window<'_> {
         }
     }
 
-    fn chosen(&self, at: usize, peers: &[(usize, usize, usize)]) -> SqlResult<Datum> {
+    fn chosen(&self, function: WindowFunction, at: usize, peers: &[Peers]) -> SqlResult<Datum> {
         let (start, end) = self.frame(at, peers)?;
-        let mut seen = (start..end).filter(|place| self.sees(*place, at, peers));
-        let place = match self.call.function {
+        let mut seen = (start..end).filter(|position| self.sees(*position, at, peers));
+        let position = match function {
             WindowFunction::FirstValue => seen.next(),
             WindowFunction::LastValue => seen.next_back(),
             _ => {
@@ -228,37 +236,35 @@ impl Window<'_> {
                 };
                 let offset = usize::try_from(number - 1).map_err(|_| {
                     SqlError::new(
-                        state::INVALID_PARAMETER_VALUE,
+                        state::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
                         "argument of nth_value must be greater than zero",
                     )
                 })?;
                 seen.nth(offset)
             }
         };
-        match place {
-            Some(place) => Ok(self.arg(0, place)?.unwrap_or_default()),
+        match position {
+            Some(position) => Ok(self.arg(0, position)?.unwrap_or_default()),
             None => Ok(Datum::Null),
         }
     }
 
     /// Whether a row within the frame of the row `at` is not left out by EXCLUDE.
-    fn sees(&self, place: usize, at: usize, peers: &[(usize, usize, usize)]) -> bool {
+    fn sees(&self, position: usize, at: usize, peers: &[Peers]) -> bool {
         let (start, end, _) = peers.get(at).copied().unwrap_or_default();
         match self.call.frame.exclude {
             None => true,
-            Some(Exclude::Current) => place != at,
-            Some(Exclude::Group) => !(start..end).contains(&place),
-            Some(Exclude::Ties) => place == at || !(start..end).contains(&place),
+            Some(Exclude::Current) => position != at,
+            Some(Exclude::Group) => !(start..end).contains(&position),
+            Some(Exclude::Ties) => position == at || !(start..end).contains(&position),
         }
     }
 
-    fn aggregated(&self, peers: &[(usize, usize, usize)], held: &mut Held) -> SqlResult<Vec<Datum>> {
-        let WindowFunction::Aggregate(function) = &self.call.function else {
-            return Ok(Vec::new());
-        };
-        let types: Vec<_> = self.call.args.iter().map(|arg| arg.ty.oid).collect();
-        let mut accumulator = (function.begin)(&types);
-        let (mut from, mut to) = (0, 0);
+    fn aggregated(&self, peers: &[Peers], held: &mut Held) -> SqlResult<Vec<Datum>> {
+        let function = self.call.function;
+let begin = || accumulator(function, &self.call.args);
+let mut accumulator = begin()?;
+let (mut from, mut to) = (0, 0);
         let mut state = self.env.context.memory.scratch();
         let mut values: Vec<Datum> = Vec::with_capacity(self.partition.len());
         for at in 0..self.partition.len() {
@@ -271,11 +277,11 @@ impl Window<'_> {
             }
             // A frame that only grows goes on with the same accumulator.
             if !is_whole || start != from || end < to {
-                accumulator = (function.begin)(&types);
+                accumulator = begin()?;
                 (from, to) = (start, start);
             }
-            for place in (to..end).filter(|place| self.sees(*place, at, peers)) {
-                let row = self.row(place);
+            for position in (to..end).filter(|position| self.sees(*position, at, peers)) {
+                let row = self.row(position);
                 if let Some(filter) = &self.call.filter
                     && !filter.holds(row, self.env)?
                 {
@@ -296,119 +302,70 @@ impl Window<'_> {
     }
 
     /// Where the frame of a row begins and ends.
-    fn frame(&self, at: usize, peers: &[(usize, usize, usize)]) -> SqlResult<(usize, usize)> {
-        let count = self.partition.len();
-        let frame = &self.call.frame;
-        let (peers_start, peers_end, group) = peers.get(at).copied().unwrap_or_default();
-        let offset = |expr: &Expr, what: &str| {
-            let value = check_offset(&expr.eval(self.row(at), self.env)?, what)?;
-            Ok::<_, SqlError>(usize::try_from(value).unwrap_or(usize::MAX))
-        };
-        let group_start = |wanted: usize| {
-            peers
-                .iter()
-                .position(|(.., group)| *group >= wanted)
-                .unwrap_or(count)
-        };
-        let group_end = |wanted: usize| {
-            peers
-                .iter()
-                .rposition(|(.., group)| *group <= wanted)
-                .map_or(0, |last| last + 1)
-        };
-        let start = match (&frame.start, frame.unit) {
-            (Bound::Start, _) => 0,
-            (Bound::End, _) => count,
-            (Bound::Current, FrameUnit::Rows) => at,
-            (Bound::Current, _) => peers_start,
-            (Bound::Preceding(by), FrameUnit::Rows) => at.saturating_sub(offset(by, "starting")?),
-            (Bound::Following(by), FrameUnit::Rows) => at.saturating_add(offset(by, "starting")?),
-            (Bound::Preceding(by), FrameUnit::Groups) => {
-                group_start(group.saturating_sub(offset(by, "starting")?))
-            }
-            (Bound::Following(by), FrameUnit::Groups) => {
-                group_start(group.saturating_add(offset(by, "starting")?))
-            }
-            (Bound::Preceding(by), FrameUnit::Range) => self.range(at, by, true, true)?,
-            (Bound::Following(by), FrameUnit::Range) => self.range(at, by, false, true)?,
-        };
-        let end = match (&frame.end, frame.unit) {
-            (Bound::Start, _) => 0,
-            (Bound::End, _) => count,
-            (Bound::Current, FrameUnit::Rows) => at + 1,
-            (Bound::Current, _) => peers_end,
-            (Bound::Preceding(by), FrameUnit::Rows) => (at + 1).saturating_sub(offset(by, "ending")?),
-            (Bound::Following(by), FrameUnit::Rows) => (at + 1).saturating_add(offset(by, "ending")?),
-            (Bound::Preceding(by), FrameUnit::Groups) => match group.checked_sub(offset(by, "ending")?) {
-                Some(group) => group_end(group),
-                None => 0,
-            },
-            (Bound::Following(by), FrameUnit::Groups) => {
-                group_end(group.saturating_add(offset(by, "ending")?))
-            }
-            (Bound::Preceding(by), FrameUnit::Range) => self.range(at, by, true, false)?,
-            (Bound::Following(by), FrameUnit::Range) => self.range(at, by, false, false)?,
-        };
-        let start = start.min(count);
-        Ok((start, end.clamp(start, count)))
-    }
+fn frame(&self, at: usize, peers: &[Peers]) -> SqlResult<(usize, usize)> {
+let (frame, count) = (&self.call.frame, self.partition.len());
+let start = self.edge(&frame.start, true, at, peers)?.min(count);
+Ok((start, self.edge(&frame.end, false, at, peers)?.clamp(start, count)))
+}
 
-    /// The first row within a distance of the current value, or the first one beyond it.
-    fn range(&self, at: usize, by: &Expr, is_preceding: bool, is_start: bool) -> SqlResult<usize> {
-        let [key] = self.call.order.as_slice() else {
-            let what = "RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column";
-            return Err(SqlError::new(state::WINDOWING_ERROR, what));
-        };
-        let current = self
-            .partition
-            .get(at)
-            .and_then(|place| place.keys.first())
-            .cloned()
-            .unwrap_or_default();
-        if current.is_null() {
-            // NULLs are equal to each other only.
-            let is_null = |place: &Place| place.keys.first().is_some_and(Datum::is_null);
-            let first = self.partition.iter().position(is_null).unwrap_or_default();
-            let count = self.partition.iter().filter(|place| is_null(place)).count();
-            return Ok(if is_start { first } else { first + count });
-        }
-        let symbol = if is_preceding == key.is_descending {
-            "+"
-        } else {
-            "-"
-        };
-        let operators = REGISTRY
-            .operators
-            .get(symbol)
-            .map(Vec::as_slice)
-            .unwrap_or_default();
-        let found = operators
-            .iter()
-            .find(|operator| operator.left == Some(key.expr.ty.oid) && operator.right == by.ty.oid);
-        let operator = found.ok_or_else(|| {
-            let what = "RANGE with offset PRECEDING/FOLLOWING is not supported for these types";
-            SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
-                .hint("Cast the offset value to an appropriate type.")
-        })?;
-        let offset = by.eval(self.row(at), self.env)?;
-        let bound = CallPointer(operator.call).0(&self.env.context, &[current.clone(), offset])?;
-        let bound = [bound];
-        let keys = std::slice::from_ref(key);
-        let wrong_side = if is_preceding {
-            Ordering::Greater
-        } else {
-            Ordering::Less
-        };
-        if compare(&bound, &[current], keys) == wrong_side {
-            let what = "invalid preceding or following size in window function";
-            return Err(SqlError::new(state::INVALID_PRECEDING_OR_FOLLOWING_SIZE, what));
-        }
-        Ok(self
-            .partition
-            .partition_point(|place| match compare(&place.keys, &bound, keys) {
-                Ordering::Less => true,
-                Ordering::Equal => !is_start,
-                Ordering::Greater => false,
-            }))
-    }
+/// The first row of a frame, or the first one after it.
+fn edge(&self, bound: &Bound, is_start: bool, at: usize, peers: &[Peers]) -> SqlResult<usize> {
+let unit = self.call.frame.unit;
+let (first_peer, after_peers, group) = peers.get(at).copied().unwrap_or_default();
+let (of_peers, after) = if is_start { (first_peer, 0) } else { (after_peers, 1) };
+let (offset, is_preceding) = match bound {
+Bound::Start => return Ok(0),
+Bound::End => return Ok(self.partition.len()),
+Bound::Current if unit == FrameUnit::Rows => return Ok(at + after),
+Bound::Current => return Ok(of_peers),
+Bound::Preceding(offset) => (offset, true),
+Bound::Following(offset) => (offset, false),
+};
+let offset = offset.eval(self.row(at), self.env)?;
+check_offset(&offset, unit, is_start)?;
+let distance = offset.as_int().and_then(|offset| usize::try_from(offset).ok()).unwrap_or(usize::MAX);
+let moved = |from: usize| if is_preceding { from.saturating_sub(distance) } else { from.saturating_add(distance) };
+Ok(match unit {
+FrameUnit::Rows => moved(at + after),
+FrameUnit::Groups => peers.partition_point(|(.., other)| *other < moved(group + after)),
+FrameUnit::Range => self.range_edge(at, &offset, is_preceding, is_start)?.unwrap_or(of_peers),
+})
+}
+
+/// The same for a distance from the current value. `None`: that is NULL, which is near only to
+/// its peers.
+fn range_edge(&self, at: usize, offset: &Datum, is_preceding: bool, is_start: bool) -> SqlResult<Option<usize>> {
+let current = self.partition.get(at).and_then(|member| member.keys.first());
+let Some(current) = current.filter(|current| !current.is_null()) else { return Ok(None) };
+let is_descending = self.call.order.iter().any(|key| key.is_descending);
+let bound = [range::shifted(current, offset, is_preceding != is_descending, is_start == is_descending, &self.env.context)?];
+Ok(Some(self.partition.partition_point(|member| {
+let value = member.keys.first().map(range::widened);
+match compare(value.as_slice(), &bound, &self.call.order) {
+Ordering::Less => true,
+Ordering::Equal => !is_start,
+Ordering::Greater => false,
+}
+})))
+}
+}
+
+/// Invalid offsets are refused even if there are no rows.
+fn check_offsets(call: &WindowCall, env: &Env) -> SqlResult<()> {
+for (bound, is_start) in [(&call.frame.start, true), (&call.frame.end, false)] {
+if let Bound::Preceding(offset) | Bound::Following(offset) = bound && let Some(offset) = offset.at_hand(&[], env) {
+check_offset(offset, call.frame.unit, is_start)?;
+}
+}
+Ok(())
+}
+
+fn check_offset(offset: &Datum, unit: FrameUnit, is_start: bool) -> SqlResult<()> {
+let (code, fault) = match offset.as_int() {
+_ if offset.is_null() => (state::NULL_VALUE_NOT_ALLOWED, "null"),
+Some(..0) if unit != FrameUnit::Range => (state::INVALID_PRECEDING_OR_FOLLOWING_SIZE, "negative"),
+_ => return Ok(()),
+};
+let side = if is_start { "starting" } else { "ending" };
+Err(SqlError::new(code, format!("frame {side} offset must not be {fault}")))
 }

@@ -15,6 +15,7 @@ mod window;
 
 use std::sync::Arc;
 
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::{Oid, Type};
 pub use modify::{CheckOption, ConflictUpdate, Modify, OnConflict, Operation, TableRules};
 pub use subquery::{Subquery, SubqueryKind};
@@ -50,6 +51,8 @@ pub struct QueryColumn {
     pub ty: Type,
     /// The table and column that it comes from; both 0 for an expression.
     pub source: (Oid, i16),
+/// Its collation, if it has one.
+pub collation: Option<Collation>,
 }
 
 /// A plan whose consumer takes its columns by position.

@@ -41,7 +41,7 @@ impl PendingSequences {
     }
 
     /// Gives a new generation its first value.
-    pub(crate) fn restart(&self, sequence: &Sequence, value: i64) {
+    pub fn restart(&self, sequence: &Sequence, value: i64) {
         self.insert(sequence, Pending::Private(Position::before(value)));
     }
 
@@ -61,7 +61,7 @@ impl PendingSequences {
     }
 
     /// Adds the private positions to the writes of the transaction, just before its commit.
-    pub(crate) async fn publish(
+    pub async fn publish(
         &self,
         txn: &dyn Transaction,
         before: &Catalog,
@@ -74,7 +74,7 @@ impl PendingSequences {
     }
 
     /// Tidies up after the commit. No result depends on it, so its errors are ignored.
-    pub(crate) async fn settle(
+    pub async fn settle(
         &self,
         blocks: &Sequences,
         store: &dyn Store,

@@ -10,15 +10,15 @@ const BLOCK: i64 = 64;
 
 /// `last_value` and `is_called` of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Position {
-    pub(crate) value: i64,
+pub struct Position {
+    pub value: i64,
     /// Whether the next value follows this one instead of being the same.
-    pub(crate) is_called: bool,
+    pub is_called: bool,
 }
 
 impl Position {
     /// The next value is this one.
-    pub(crate) fn before(value: i64) -> Self {
+    pub fn before(value: i64) -> Self {
         let is_called = false;
         Self { value, is_called }
     }

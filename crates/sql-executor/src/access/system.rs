@@ -1,0 +1,88 @@
+//! System relations and functions that need records which a cached catalog does not hold.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
+use meridian_sql_ir::catalog::{Database, Job};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::privileges::inquiry::{Inquiry, SIGNATURES};
+use meridian_sql_ir::privileges::{Class, Protected};
+use meridian_sql_ir::system::{Needs, Relation};
+use meridian_sql_types::{Datum, Oid, SqlResult};
+
+use crate::Run;
+use crate::waiting::{WaitingFunction, declare};
+
+const fn database_privilege(args: &'static [Oid]) -> WaitingFunction {
+    WaitingFunction {
+        descriptor: declare("has_database_privilege", args, Oid::BOOL).stable(),
+        call: |run, env, args| Box::pin(run.has_database_privilege(args, env)),
+    }
+}
+
+pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
+database_privilege(SIGNATURES[0]),
+database_privilege(SIGNATURES[1]),
+database_privilege(SIGNATURES[2]),
+database_privilege(SIGNATURES[3]),
+database_privilege(SIGNATURES[4]),
+database_privilege(SIGNATURES[5]),
+
+    WaitingFunction {
+        descriptor: declare("shobj_description", &[Oid::OID, Oid::NAME], Oid::TEXT).stable(),
+        call: |run, env, args| Box::pin(run.shared_comment(args, env)),
+    },
+];
+
+impl Run {
+    /// The rows of a system relation.
+    pub(crate) async fn system_rows(&self, relation: &Relation, env: &Env) -> SqlResult<Vec<Row>> {
+        let mut env = env.clone();
+        match relation.needs {
+            Needs::Nothing | Needs::LastValues => {}
+            Needs::Jobs => {
+                let mut jobs = Job::load_all(&*self.txn).await?;
+                jobs.retain(|job| job.is_visible(&env.catalog, &env.context));
+                Arc::make_mut(&mut env.catalog).jobs = jobs;
+            }
+            Needs::Databases => Arc::make_mut(&mut env.catalog).databases = self.databases(&env).await?,
+        }
+        let mut rows = (relation.rows)(&env)?;
+        if relation.needs == Needs::LastValues {
+            for row in &mut rows {
+                if let Some(Datum::Oid(sequence)) = row.pop() {
+                    row.push(self.listed_last_value(sequence, &env).await?);
+                }
+            }
+        }
+        Ok(rows)
+    }
+
+    async fn databases(&self, env: &Env) -> SqlResult<Vec<Database>> {
+        Database::listed(&*self.txn, env.catalog.database.number).await
+    }
+
+    async fn has_database_privilege(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
+        let inquiry = Inquiry::new(&env.context, &env.catalog, args, Class::Database.all())?;
+        let databases = self.databases(env).await?;
+        let found = match inquiry.object {
+            Datum::Oid(oid) => databases.iter().find(|database| database.oid() == *oid),
+            other => {
+                let name = other.as_text().filter(|name| *name != MAINTENANCE).unwrap_or(FIRST);
+                Some(databases.iter().find(|database| database.name == name).ok_or_else(|| unknown(name))?)
+            }
+        };
+        Ok(inquiry.answer(&env.context, found.map(Protected::database)))
+    }
+
+    /// Of the objects that databases share, only they themselves can have comments.
+    async fn shared_comment(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
+        let found = match args {
+            [Datum::Oid(oid), class] if class.as_text() == Some("pg_database") => {
+                self.databases(env).await?.into_iter().find(|database| database.oid() == *oid)
+            }
+            _ => None,
+        };
+        Ok(found.and_then(|database| database.properties.comment).map_or(Datum::Null, Datum::text))
+    }
+}

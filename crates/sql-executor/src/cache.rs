@@ -1,0 +1,48 @@
+//! Results that a statement computes once: of uncorrelated subqueries, and hash tables.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::plan::CacheKey;
+use meridian_sql_types::memory::Held;
+
+use crate::run::lock;
+
+/// The results, by the addresses of their keys. Each key always has the same type of result.
+#[derive(Default)]
+pub(crate) struct ResultCache(Mutex<BTreeMap<usize, Entry>>);
+
+/// Owns what it compares by address, so that nothing else can get that address.
+struct Entry {
+    result: Arc<dyn Any + Send + Sync>,
+    /// The enclosing row for which it was computed.
+    outer: Option<Arc<Row>>,
+    _identity: Arc<()>,
+    _held: Held,
+}
+
+fn outer<'a>(key: &CacheKey, env: &'a Env) -> Option<&'a Arc<Row>> {
+    env.outer.get(key.depends_on?)
+}
+
+impl ResultCache {
+    pub(crate) fn get<T: Any + Send + Sync>(&self, key: &CacheKey, env: &Env) -> Option<Arc<T>> {
+        let (mut entries, address) = (lock(&self.0), Arc::as_ptr(&key.identity).addr());
+        let entry = entries.get(&address)?;
+        if entry.outer.as_ref().map(Arc::as_ptr) == outer(key, env).map(Arc::as_ptr) {
+            return entry.result.clone().downcast().ok();
+        }
+        entries.remove(&address);
+        None
+    }
+
+    /// Keeps a result, and `held` with it.
+    pub(crate) fn insert<T: Any + Send + Sync>(&self, key: &CacheKey, env: &Env, result: T, held: Held) -> Arc<T> {
+        let result = Arc::new(result);
+        let entry = Entry { result: result.clone(), outer: outer(key, env).cloned(), _identity: key.identity.clone(), _held: held };
+        lock(&self.0).insert(Arc::as_ptr(&key.identity).addr(), entry);
+        result
+    }
+}

@@ -1,0 +1,38 @@
+//! When deferrable constraints are checked.
+
+use std::collections::BTreeMap;
+
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_types::Oid;
+
+use super::PendingCheck;
+
+/// What SET CONSTRAINTS has said in a transaction.
+#[derive(Clone, Debug, Default)]
+pub struct ConstraintModes {
+    all: Option<bool>,
+    named: BTreeMap<Oid, bool>,
+}
+
+impl ConstraintModes {
+    /// SET CONSTRAINTS ALL.
+    pub fn set_all(&mut self, is_deferred: bool) {
+        self.all = Some(is_deferred);
+        self.named.clear();
+    }
+
+    /// SET CONSTRAINTS for one constraint.
+    pub fn set(&mut self, constraint: Oid, is_deferred: bool) {
+        self.named.insert(constraint, is_deferred);
+    }
+
+    /// Whether a check waits for the end of the transaction.
+    pub fn defers(&self, check: &PendingCheck, catalog: &Catalog) -> bool {
+        if matches!(check, PendingCheck::Restrict { .. }) {
+            return false;
+        }
+        let (table, constraint) = check.key();
+        let initially = catalog.table(table).and_then(|table| table.initially_deferred(constraint));
+        initially.is_some_and(|initially| self.named.get(&constraint).copied().or(self.all).unwrap_or(initially))
+    }
+}

@@ -1,0 +1,84 @@
+//! DEFERRABLE primary keys and unique constraints.
+//!
+//! Their indexes can hold duplicates. A writer counts the entries with its values when the
+//! constraint is due, and its commit fails if another transaction has added one meanwhile.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Index, Table, keys};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::store::Scan;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::Run;
+use super::duplicates::constraint_names;
+use super::foreign_keys::{PendingCheck, described_key, is_same, positions, values};
+use super::rows::append;
+use super::write::Writer;
+
+/// What the entries of a deferrable index begin with that would be duplicates of this row's. `None`:
+/// it can have none.
+pub fn deferrable_prefix(table: &Table, position: usize, row: &Row) -> Option<Bytes> {
+    let index = table.indexes.get(position)?;
+    Some(prefix(table, position, index, &key_values(table, index, row)?))
+}
+
+fn key_values(table: &Table, index: &Index, row: &Row) -> Option<Row> {
+    let key = index.is_deferrable.then(|| values(row, &positions(table, &index.column_ids())));
+    key.filter(|key| index.nulls_not_distinct || !key.iter().any(Datum::is_null))
+}
+
+fn prefix(table: &Table, position: usize, index: &Index, values: &Row) -> Bytes {
+    let mut prefix = keys::index(table.storage, index.id);
+    append(&mut prefix, table, position, values);
+    prefix.into()
+}
+
+impl Writer<'_> {
+    /// Queues the checks of a new or updated row.
+    pub(super) fn check_deferrable(&mut self, old: Option<&Row>, row: &Row) {
+        for index in &self.table.indexes {
+            let Some(values) = key_values(&self.table, index, row) else {
+                continue;
+            };
+            let old = old.and_then(|old| key_values(&self.table, index, old));
+            if old.is_none_or(|old| !is_same(&old, &values)) {
+                self.checks.push(PendingCheck::Unique { table: self.table.oid, key: index.oid, values });
+            }
+        }
+    }
+}
+
+impl Run {
+    /// Refuses a second row with these values. `escalated`: the indexes that the commit checks as a
+    /// whole.
+    pub(super) async fn check_unique(&self, (table, index): (Oid, Oid), values: &Row, escalated: &mut BTreeSet<Oid>, env: &Env) -> SqlResult<()> {
+        let Some(table) = env.catalog.table(table) else {
+            return Ok(());
+        };
+        let Some((position, index)) = table.indexes.iter().enumerate().find(|(_, known)| known.oid == index) else {
+            return Ok(());
+        };
+        let for_update = self.transaction.locks.admit_parents(1);
+        if !for_update && escalated.insert(index.oid) {
+            let (start, end) = keys::entries(table.storage, index.id);
+            self.txn.check_range(start, end).await?;
+        }
+        let start = prefix(table, position, index, values);
+        let scan = Scan { end: keys::prefix_end(&start), start, limit: 2, reverse: false, for_update };
+        let (mut pages, mut count) = (self.txn.scan(scan).await?, 0);
+        while count < 2 {
+            match pages.next().await?.len() {
+                0 => return Ok(()),
+                more => count += more,
+            }
+        }
+        let what = format!("duplicate key value violates unique constraint \"{}\"", index.name);
+        let key = described_key(table, &index.column_ids(), values, env);
+        Err(SqlError::new(state::UNIQUE_VIOLATION, what)
+            .detail(format!("{key} already exists."))
+            .names(constraint_names(table, &index.name, env)))
+    }
+}

@@ -1,0 +1,139 @@
+//! Evaluates expressions that can wait: those with subqueries or waiting functions.
+//!
+//! Only the nodes above such a call are evaluated here. All other subtrees go to the synchronous
+//! evaluator, and so does each node that merely combines the values of its children.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
+use meridian_sql_ir::function::{Implementation, Volatility};
+use meridian_sql_types::memory::size;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, SqlResult};
+
+use crate::{Run, waiting};
+
+pub(crate) fn is_volatile(expr: &Expr) -> bool {
+    expr.any(&mut |node| match &node.kind {
+        Kind::SubPlan(subplan) => subplan.is_volatile,
+        _ => node.own_volatility() == Volatility::Volatile,
+    })
+}
+
+/// Whether an expression can be evaluated for a whole batch, without waiting and without effects.
+pub(crate) fn is_plain(expr: &Expr) -> bool {
+    matches!(expr.kind, Kind::Column(_) | Kind::Const(_) | Kind::Param(_)) || !(expr.can_wait() || is_volatile(expr))
+}
+
+/// What the leaves of an expression refer to.
+#[derive(Clone, Copy)]
+pub(crate) struct Evaluator<'a> {
+    pub(crate) run: &'a Run,
+    pub(crate) row: &'a [Datum],
+    pub(crate) env: &'a Arc<Env>,
+    pub(crate) operand: &'a Datum,
+}
+
+impl Run {
+    fn evaluator<'a>(&'a self, row: &'a [Datum], env: &'a Arc<Env>) -> Evaluator<'a> {
+        Evaluator { run: self, row, env, operand: &Datum::Null }
+    }
+
+    /// The value of a lowered expression for a row.
+    pub async fn eval(&self, expr: &Expr, row: &[Datum], env: &Arc<Env>) -> SqlResult<Datum> {
+        self.evaluator(row, env).value(expr).await
+    }
+
+    /// Whether a condition is true for a row. NULL is not.
+    pub(crate) async fn holds(&self, condition: &Expr, row: &[Datum], env: &Arc<Env>) -> SqlResult<bool> {
+        Ok(self.eval(condition, row, env).await?.as_bool() == Some(true))
+    }
+
+    /// The values of several expressions, from first to last.
+    pub(crate) async fn eval_all(&self, exprs: &[Expr], row: &[Datum], env: &Arc<Env>) -> SqlResult<Row> {
+        self.evaluator(row, env).values(exprs).await
+    }
+}
+
+impl<'a> Evaluator<'a> {
+    pub(crate) async fn value(self, expr: &'a Expr) -> SqlResult<Datum> {
+        if !expr.can_wait() {
+            return expr.eval_with_operand(self.row, self.env, self.operand);
+        }
+        let mut value = with_stack(|| self.waiting(expr));
+        std::future::poll_fn(|context| with_stack(|| value.as_mut().poll(context))).await
+    }
+
+    pub(crate) async fn values(self, exprs: &'a [Expr]) -> SqlResult<Row> {
+        let mut values = Vec::with_capacity(exprs.len());
+        let mut scratch = self.env.context.memory.scratch();
+        for expr in exprs {
+            let value = match expr.at_hand(self.row, self.env) {
+                Some(value) => value.clone(),
+                None => self.value(expr).await?,
+            };
+            scratch.add(size::owned(&value))?;
+            values.push(value);
+        }
+        Ok(values)
+    }
+
+    fn waiting(self, expr: &'a Expr) -> BoxFuture<'a, SqlResult<Datum>> {
+        match &expr.kind {
+            Kind::SubPlan(subplan) => Box::pin(self.subquery(subplan, expr.ty)),
+            Kind::And(operands) => Box::pin(self.connective(operands, false)),
+            Kind::Or(operands) => Box::pin(self.connective(operands, true)),
+            Kind::Case(branches, otherwise) => Box::pin(async move {
+                for (condition, result) in branches {
+                    if self.value(condition).await?.as_bool() == Some(true) {
+                        return self.value(result).await;
+                    }
+                }
+                self.value(otherwise).await
+            }),
+            Kind::Coalesce(args) => Box::pin(async move {
+                for arg in args {
+                    match self.value(arg).await? {
+                        Datum::Null => {}
+                        value => return Ok(value),
+                    }
+                }
+                Ok(Datum::Null)
+            }),
+            Kind::Let { value, body } => Box::pin(async move {
+                let (operand, mut scratch) = (&self.value(value).await?, self.env.context.memory.scratch());
+                scratch.add(size::owned(operand))?;
+                Evaluator { operand, ..self }.value(body).await
+            }),
+            _ => Box::pin(self.combined(expr)),
+        }
+    }
+
+    /// AND or OR. An operand with the value `deciding` makes the others irrelevant.
+    async fn connective(self, operands: &'a [Expr], deciding: bool) -> SqlResult<Datum> {
+        let mut result = Datum::Bool(!deciding);
+        for operand in operands {
+            match self.value(operand).await?.as_bool() {
+                Some(value) if value == deciding => return Ok(Datum::Bool(deciding)),
+                Some(_) => {}
+                None => result = Datum::Null,
+            }
+        }
+        Ok(result)
+    }
+
+    /// A node that needs all of its children.
+    async fn combined(self, expr: &'a Expr) -> SqlResult<Datum> {
+        let (mut values, mut scratch) = (Vec::new(), self.env.context.memory.scratch());
+        for child in expr.children() {
+            let value = self.value(child).await?;
+            scratch.add(size::owned(&value))?;
+            values.push(value);
+        }
+        if let Kind::Call { function, .. } = &expr.kind && let Implementation::Waiting(index) = function.implementation {
+            return waiting::call(index, self.run, self.env, &values).await;
+        }
+        expr.apply(values, self.env)
+    }
+}

@@ -1,0 +1,103 @@
+//! Set-returning functions, in FROM and in select lists.
+
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use meridian_sql_functions::Rows as Results;
+use meridian_sql_ir::expr::{Env, Kind, Row};
+use meridian_sql_ir::plan::{FunctionCall, FunctionScan, Plan};
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::value::Record;
+use meridian_sql_types::{Datum, SqlResult};
+
+use crate::batches::Batch;
+use crate::eval::is_plain;
+use crate::{Output, Rows, Run, produce};
+
+impl Run {
+    pub(crate) fn function_scan<'a>(&'a self, scan: &'a FunctionScan, env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let mut batch = self.batch();
+            self.expand(scan, &[], &env, &mut batch, &mut out).await?;
+            batch.send(&mut out).await
+        })
+    }
+
+    pub(crate) fn project_set<'a>(&'a self, input: &'a Plan, scan: &'a FunctionScan, env: Arc<Env>) -> Rows<'a> {
+        let is_lazy = !scan.calls.iter().all(|call| is_plain(&call.call));
+        produce(move |mut out| async move {
+            let (mut input, mut batch) = (self.rows(input, env.clone()), self.batch());
+            while let Some(rows) = input.try_next().await? {
+                for row in rows {
+                    let result = self.expand(scan, &row, &env, &mut batch, &mut out).await;
+                    if is_lazy || result.is_err() {
+                        batch.send(&mut out).await?;
+                    }
+                    result?;
+                }
+                batch.send(&mut out).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Repeats a row with each result of the functions appended.
+    async fn expand(&self, scan: &FunctionScan, input: &[Datum], env: &Arc<Env>, batch: &mut Batch, out: &mut Output) -> SqlResult<()> {
+        let (mut running, mut held) = (Vec::new(), self.memory.hold());
+        for call in &scan.calls {
+            running.push((call, self.results_of(call, input, env, &mut held).await?.fuse()));
+        }
+        let width = input.len() + scan.width();
+        for ordinal in 1.. {
+            let mut row = Vec::with_capacity(width);
+            row.extend_from_slice(input);
+            let mut has_ended = true;
+            for (call, results) in &mut running {
+                let end = row.len() + call.columns.len();
+                if let Some(values) = results.next() {
+                    has_ended = false;
+                    append(&mut row, call, values?);
+                }
+                row.resize(end, Datum::Null);
+            }
+            if has_ended {
+                break;
+            }
+            row.extend(scan.with_ordinality.then_some(Datum::Int8(ordinal)));
+            if batch.push(row)? {
+                batch.send(out).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn results_of(&self, call: &FunctionCall, row: &[Datum], env: &Arc<Env>, held: &mut Held) -> SqlResult<Results> {
+        let (function, args) = match &call.call.kind {
+            Kind::Call { function, args } if function.returns_set() => (function, args),
+            _ => {
+                let value = self.eval(&call.call, row, env).await?;
+                held.add_value(&value)?;
+                return Ok(Box::new(std::iter::once(Ok(vec![value]))));
+            }
+        };
+        let args = self.eval_all(args, row, env).await?;
+        for arg in &args {
+            held.add_value(arg)?;
+            // Those for JSON and texts compute all their rows at once.
+            held.add(size::rows_of(function.name, arg))?;
+        }
+        let results = function.invoke_set(&args, env)?;
+        if call.is_expanded || function.columns.len() <= 1 {
+            return Ok(results);
+        }
+        let names: Arc<[String]> = function.columns.iter().map(|(name, _)| (*name).to_owned()).collect();
+        Ok(Box::new(results.map(move |values| Ok(vec![Datum::Record(Record::named(values?, names.clone()))]))))
+    }
+}
+
+fn append(row: &mut Row, call: &FunctionCall, values: Row) {
+    match values.as_slice() {
+        [Datum::Record(fields)] if call.is_expanded => row.extend_from_slice(fields),
+        _ => row.extend(values),
+    }
+}

@@ -1,0 +1,160 @@
+//! Starts the operators of a plan, and runs those that take one row at a time.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_ir::expr::{Env, Expr, eval_all};
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::size;
+use meridian_sql_types::stack::with_stack;
+
+use crate::eval::{is_plain, is_volatile};
+use crate::{BATCH, Rows, Run, produce};
+
+/// What a filter or a projection does to a row.
+#[derive(Clone, Copy)]
+enum RowStep<'a> {
+    Filter(&'a Expr),
+    Project(&'a [Expr]),
+}
+
+impl Run {
+    /// The rows of a plan.
+    pub fn rows<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
+        let is_shallow = match plan {
+            Plan::Project(input, _) => matches!(**input, Plan::Scan(_)),
+            plan => matches!(plan, Plan::Scan(_) | Plan::Values(_)),
+        };
+        if is_shallow {
+            return self.measured(plan, self.operator(plan, env));
+        }
+        // Each operator polls its inputs, so the stack grows with the depth of the plan.
+        let mut rows = with_stack(|| self.measured(plan, self.operator(plan, env)));
+        stream::poll_fn(move |context| with_stack(|| rows.poll_next_unpin(context))).boxed()
+    }
+
+    /// Reads a stream to its end, and returns the number of its rows.
+    pub async fn drain(mut rows: Rows<'_>) -> SqlResult<u64> {
+        let mut count = 0;
+        while let Some(batch) = rows.try_next().await? {
+            count += u64::try_from(batch.len()).unwrap_or_default();
+        }
+        Ok(count)
+    }
+
+    fn operator<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
+        match plan {
+            Plan::Values(rows) => self.values(rows, env),
+            Plan::Scan(scan) => self.scan(scan, env, false),
+            Plan::System(relation) => produce(move |mut out| async move {
+                out.send_all(self.system_rows(relation, &env).await?).await;
+                Ok(())
+            }),
+            Plan::Input => self.input(),
+            Plan::Cte(id, _) => self.cte_scan(*id),
+            Plan::Function(scan) => self.function_scan(scan, env),
+            Plan::ProjectSet(input, scan) => self.project_set(input, scan, env),
+            Plan::Filter(input, condition) => self.filter(input, condition, env),
+            Plan::OneTimeFilter(input, condition) => produce(move |mut out| async move {
+                match self.holds(condition, &[], &env).await? {
+                    true => out.forward(self.rows(input, env)).await,
+                    false => Ok(()),
+                }
+            }),
+            Plan::Project(input, exprs) => self.project(input, exprs, env),
+            Plan::HashLookup(lookup) => self.hash_lookup(lookup, env),
+            Plan::Join(join) => self.join(join, env),
+            Plan::Aggregate(grouping) => self.group(grouping, env),
+            Plan::Window(input, calls) => self.window(input, calls, env),
+            Plan::Sort(input, keys) => self.sort(input, keys, env),
+            Plan::Distinct(input, keys) => self.distinct(input, keys, env),
+            Plan::Limit(input, limit) => self.limit(input, limit, env),
+            Plan::Set { operation, all, inputs } => self.set(*operation, *all, inputs, env),
+            Plan::With { id, query, body } => self.with(*id, query, body, env),
+            Plan::Recursive { id, first, step, all } => self.recursive(*id, first, step, *all, env),
+            Plan::Lock(input, locks) => produce(move |mut out| async move {
+                let mut input = self.rows(input, env.clone());
+                while let Some(batch) = input.try_next().await? {
+                    self.lock_rows(&batch, locks, &env).await?;
+                    out.send(batch).await;
+                }
+                Ok(())
+            }),
+            Plan::Modify(modify) => self.modify(modify, env),
+            Plan::Snapshot(input) => self.in_snapshot(input, env),
+        }
+    }
+
+    fn values<'a>(&'a self, rows: &'a [Vec<Expr>], env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let mut batch = self.batch();
+            for exprs in rows {
+                if exprs.iter().all(is_plain) {
+                    batch.add(eval_all(exprs, &[], &env)?, &mut out).await?;
+                } else {
+                    batch.send(&mut out).await?;
+                    batch.add(self.eval_all(exprs, &[], &env).await?, &mut out).await?;
+                }
+            }
+            batch.send(&mut out).await
+        })
+    }
+
+    fn filter<'a>(&'a self, input: &'a Plan, condition: &'a Expr, env: Arc<Env>) -> Rows<'a> {
+        if !is_plain(condition) {
+            return self.lazily(input, RowStep::Filter(condition), env);
+        }
+        // The input still counts the memory of these rows.
+        self.mapped(self.rows(input, env.clone()), move |row| Ok(condition.holds(&row, &env)?.then_some((row, 0))))
+    }
+
+    fn project<'a>(&'a self, input: &'a Plan, exprs: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
+        if !exprs.iter().all(is_plain) {
+            return self.lazily(input, RowStep::Project(exprs), env);
+        }
+        if let Some(scan) = self.fusible(input) {
+            return self.map_scan(scan, env, false, |row, env| eval_all(exprs, row, env));
+        }
+        self.mapped(self.rows(input, env.clone()), move |row| {
+            let made = eval_all(exprs, &row, &env)?;
+            // Values that are only handed on still have two owners, and are not counted.
+            let bytes = size::owned_row(&made);
+            Ok(Some((made, bytes)))
+        })
+    }
+
+    /// Evaluates expressions that are volatile or can wait. A volatile one is evaluated only for
+    /// rows that the reader asks for. Otherwise batches begin small, in case it wants few.
+    fn lazily<'a>(&'a self, input: &'a Plan, step: RowStep<'a>, env: Arc<Env>) -> Rows<'a> {
+        let has_effects = match step {
+            RowStep::Filter(condition) => is_volatile(condition),
+            RowStep::Project(exprs) => exprs.iter().any(is_volatile),
+        };
+        let max_rows = if has_effects { 1 } else { BATCH };
+        produce(move |mut out| async move {
+            let mut input = self.rows(input, env.clone());
+            let (mut batch, mut wanted) = (self.batch(), 1);
+            while let Some(rows) = input.try_next().await? {
+                for row in rows {
+                    let result = match step {
+                        RowStep::Filter(condition) => self.holds(condition, &row, &env).await.map(|holds| holds.then_some(row)),
+                        RowStep::Project(exprs) => self.eval_all(exprs, &row, &env).await.map(Some),
+                    };
+                    let row = match result {
+                        Ok(Some(row)) => row,
+                        Ok(None) => continue,
+                        // The reader may be content with the rows before the one that fails.
+                        Err(error) => return batch.send(&mut out).await.and(Err(error)),
+                    };
+                    if batch.push(row)? || batch.len() >= wanted {
+                        batch.send(&mut out).await?;
+                        wanted = max_rows.min(2 * wanted);
+                    }
+                }
+                batch.send(&mut out).await?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! Functions that wait, for the store or for time to pass.
+//!
+//! To add one, add an entry to the table of the module that implements it.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::{Descriptor, Implementation};
+use meridian_sql_ir::store::Outcome;
+use meridian_sql_types::types::order::interval_length;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use crate::{Run, access, advisory, sequence};
+
+type Call = for<'a> fn(&'a Run, &'a Env, &'a [Datum]) -> BoxFuture<'a, SqlResult<Datum>>;
+
+/// A waiting function with its implementation.
+pub(crate) struct WaitingFunction {
+    pub(crate) descriptor: Descriptor,
+    pub(crate) call: Call,
+}
+
+/// Describes a strict, volatile function. [`waiting_functions`] fills in its index.
+pub(crate) const fn declare(name: &'static str, args: &'static [Oid], result: Oid) -> Descriptor {
+    Descriptor::new(name, args, result, Implementation::Waiting(usize::MAX)).volatile()
+}
+
+fn all() -> impl Iterator<Item = &'static WaitingFunction> {
+    [sequence::FUNCTIONS, advisory::FUNCTIONS, access::FUNCTIONS, FUNCTIONS].into_iter().flatten()
+}
+
+/// The functions that the executor implements, for the registry.
+pub fn waiting_functions() -> Vec<Descriptor> {
+    let numbered = all().enumerate();
+    numbered.map(|(index, function)| Descriptor { implementation: Implementation::Waiting(index), ..function.descriptor }).collect()
+}
+
+pub(crate) async fn call(index: usize, run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let function = all().nth(index).ok_or_else(|| SqlError::internal("a call of an unknown waiting function"))?;
+    match function.descriptor.is_strict && args.iter().any(Datum::is_null) {
+        true => Ok(Datum::Null),
+        false => (function.call)(run, env, args).await,
+    }
+}
+
+/// The only value of the type `void`.
+pub(crate) fn void() -> Datum {
+    Datum::text("")
+}
+
+static FUNCTIONS: &[WaitingFunction] = &[
+    WaitingFunction { descriptor: declare("pg_sleep", &[Oid::FLOAT8], Oid::VOID), call: |run, _, args| Box::pin(sleep(run, args)) },
+    WaitingFunction { descriptor: declare("pg_sleep_for", &[Oid::INTERVAL], Oid::VOID), call: |run, _, args| Box::pin(sleep(run, args)) },
+    WaitingFunction { descriptor: declare("pg_sleep_until", &[Oid::TIMESTAMPTZ], Oid::VOID), call: |run, _, args| Box::pin(sleep(run, args)) },
+    WaitingFunction {
+        descriptor: declare("outcome", &[Oid::TEXT], Oid::TEXT).in_schema("meridian"),
+        call: |run, _, args| Box::pin(async move {
+            Ok(Datum::text(match outcome(run, args).await? {
+                Outcome::Committed(_) => "committed",
+                Outcome::Aborted => "aborted",
+                Outcome::Forgotten => "forgotten",
+            }))
+        }),
+    },
+    WaitingFunction {
+        descriptor: declare("committed_at", &[Oid::TEXT], Oid::TIMESTAMPTZ).in_schema("meridian"),
+        call: |run, _, args| Box::pin(async move {
+            Ok(match outcome(run, args).await? {
+                Outcome::Committed(time) => Datum::TimestampTz(time),
+                Outcome::Aborted | Outcome::Forgotten => Datum::Null,
+            })
+        }),
+    },
+];
+
+/// Sleeps for some seconds, for an interval, or until a time.
+async fn sleep(run: &Run, args: &[Datum]) -> SqlResult<Datum> {
+    let now = || i128::from(run.now());
+    let end = match args {
+        [Datum::Float8(seconds)] => {
+            let duration = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX);
+            now() + duration.as_micros().cast_signed()
+        }
+        [Datum::Interval(interval)] => now() + interval_length(interval),
+        [Datum::TimestampTz(time)] => i128::from(*time),
+        _ => return Err(SqlError::internal("a sleep without a duration")),
+    };
+    while let Ok(micros @ 1..) = u64::try_from((end - now()).min(1_000_000)) {
+        run.session.store.sleep(micros.div_ceil(1_000)).await;
+    }
+    Ok(void())
+}
+
+/// What became of the transaction with this token.
+async fn outcome(run: &Run, args: &[Datum]) -> SqlResult<Outcome> {
+    let token = args.first().and_then(Datum::as_text).unwrap_or_default();
+    run.session.store.outcome(token.to_owned()).await
+}

@@ -1,34 +1,42 @@
 //! Checks what the user may do with the relations that a statement names.
 
-use super::Binder;
-use meridian_sql_ir::catalog::{Object, Table};
-use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::plan::{Plan, Subquery};
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::{Object, View};
 use meridian_sql_ir::privileges::{Privilege, denied, may, refusal, require};
-use crate::system::Relation;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use crate::Binder;
+
+/// A relation, and the user whose privileges on it count.
+#[derive(Clone, Debug)]
+pub(crate) struct Access {
+    pub(crate) relation: Arc<Object>,
+    pub(crate) user: String,
+}
 
 /// Which privileges a binder asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Checks {
+pub enum Checks {
     /// All that the statement needs. Only such plans may run.
     All,
     /// Only USAGE on schemas: the statement is described or stored.
     Names,
-    /// None: the text is one that the catalogue has stored, and is only inspected.
+    /// None: the text is one that the catalog has stored, and is only inspected.
     None,
 }
 
 impl Binder<'_> {
     /// The same binder with other checks.
-    pub(crate) fn checking(mut self, checks: Checks) -> Self {
+    pub fn checking(mut self, checks: Checks) -> Self {
         self.checks = checks;
         self
     }
 
     /// The user whose privileges count: within a view its owner, unless the view says otherwise.
-    fn acting_user(&self) -> &str {
+    pub(crate) fn acting_user(&self) -> &str {
         self.view_owner.as_deref().unwrap_or(&self.context.user)
     }
 
@@ -37,12 +45,12 @@ impl Binder<'_> {
     }
 
     /// Names in a view were resolved for the user who has created it.
-    fn checks_names(&self) -> bool {
+    pub(crate) fn checks_names(&self) -> bool {
         self.checks != Checks::None && self.view_owner.is_none()
     }
 
     /// Refuses what the user may not do with an object.
-    pub(crate) fn require(&self, oid: Oid, privilege: Privilege) -> SqlResult<()> {
+    pub fn require(&self, oid: Oid, privilege: Privilege) -> SqlResult<()> {
         if !self.checks_privileges() {
             return Ok(());
         }
@@ -53,8 +61,8 @@ impl Binder<'_> {
     }
 
     /// Refuses a relation of the system that only superusers may read.
-    pub(super) fn require_readable(&self, relation: &Relation) -> SqlResult<()> {
-        let is_refused = relation.is_restricted()
+    pub(crate) fn require_readable(&self, relation: &Relation) -> SqlResult<()> {
+        let is_refused = relation.is_restricted
             && self.checks_privileges()
             && !self.context.roles.is_superuser(self.acting_user());
         match is_refused {
@@ -66,26 +74,25 @@ impl Binder<'_> {
         }
     }
 
-    /// Refuses expressions that read the row which a statement changes, unless the user has SELECT.
-    /// `input`: the steps that compute their row, which begins with the columns of the table.
-    pub(super) fn require_reads<'e>(
-        &self,
-        table: &Table,
-        input: &Plan,
-        exprs: impl IntoIterator<Item = &'e Expr>,
-    ) -> SqlResult<()> {
-        let width = table.columns.len();
-        let is_read = self.checks_privileges()
-            && (exprs.into_iter().any(|expr| reads(expr, width)) || steps_read(input, width));
-        match is_read {
-            true => self.require(table.oid, Privilege::Select),
-            false => Ok(()),
+    /// Refuses unless each of the users has the privilege on its relation.
+    pub(crate) fn require_all(&self, accesses: &[Access], privilege: Privilege) -> SqlResult<()> {
+        for Access { relation, user } in accesses.iter().filter(|_| self.checks_privileges()) {
+            require(self.context, user, relation, privilege)?;
+        }
+        Ok(())
+    }
+
+    /// The user whose privileges count for the relations that a view names.
+    pub(crate) fn user_within(&self, view: &View) -> String {
+        match view.is_security_invoker() {
+            true => self.context.user.clone(),
+            false => view.owner.clone(),
         }
     }
 
     /// Whether names are looked up in this schema. Without the privilege USAGE its objects do not
     /// exist for the user.
-    pub(crate) fn is_usable(&self, schema: Oid) -> bool {
+    pub fn is_usable(&self, schema: Oid) -> bool {
         let Some(object) = self.catalog.object(schema) else {
             return true;
         };
@@ -97,7 +104,7 @@ impl Binder<'_> {
     }
 
     /// Refuses a schema that a statement names, and that the user may not use.
-    pub(crate) fn require_schema(&self, schema: Oid) -> SqlResult<()> {
+    pub fn require_schema(&self, schema: Oid) -> SqlResult<()> {
         match self.catalog.object(schema).filter(|_| !self.is_usable(schema)) {
             Some(object) => Err(denied(self.context, object, Privilege::Usage)),
             None => Ok(()),
@@ -105,39 +112,11 @@ impl Binder<'_> {
     }
 
     /// Refuses a temporary relation of another session, also to superusers.
-    pub(super) fn require_own_session(&self, object: &Object) -> SqlResult<()> {
+    pub(crate) fn require_own_session(&self, object: &Object) -> SqlResult<()> {
         if self.checks == Checks::All && self.catalog.is_of_other_session(object.schema(), self.context) {
             let what = "cannot access temporary tables of other sessions";
             return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
         }
         Ok(())
     }
-}
-
-/// Whether an expression reads one of the first `width` columns of its row.
-fn reads(expr: &Expr, width: usize) -> bool {
-    expr.columns().into_iter().any(|place| place < width)
-}
-
-/// The same for the conditions and subqueries at the top of a plan.
-fn steps_read(plan: &Plan, width: usize) -> bool {
-    match plan {
-        Plan::Filter(input, condition) => reads(condition, width) || steps_read(input, width),
-        Plan::Apply(input, subqueries) => {
-            let mut all = subqueries.iter().cloned();
-            all.any(|subquery| subquery_reads(subquery, width)) || steps_read(input, width)
-        }
-        Plan::Scan(_) | Plan::Join(_) | Plan::Modify(_) => false,
-        _ => true,
-    }
-}
-
-fn subquery_reads(mut subquery: Subquery, width: usize) -> bool {
-    let mut found = subquery.kind.inputs().iter().any(|expr| reads(expr, width));
-    subquery.plan.transform(0, &mut |expr, depth| {
-        expr.walk(&mut |part| {
-            found |= matches!(part.kind, Kind::Outer(level, place) if level == depth && place < width);
-        });
-    });
-    found
 }

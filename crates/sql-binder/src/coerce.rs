@@ -1,327 +1,223 @@
-//! Conversions that are not written: of literals, parameters and arguments.
+//! Casts, written or not, and the common type of several values.
 
-use std::sync::Arc;
-
-use sqlparser::ast;
-
-use super::mentions::Literal;
-use super::registry::Types;
-use super::{Binder, names};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_parser::ast::Location;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-impl Types for Binder<'_> {
-    fn element(&self, array: Oid) -> Option<Oid> {
-        self.element_of(array)
-    }
-
-    fn array(&self, element: Oid) -> Option<Oid> {
-        self.array_of(element)
-    }
-}
+use crate::Binder;
+use crate::expr::{cast_node, oid_constant};
 
 impl Binder<'_> {
-    /// Converts an expression to a type.
-    pub(crate) fn coerce(&mut self, expr: Expr, to: Type, context: CastContext) -> SqlResult<Expr> {
+    /// Converts an expression to a type. Fails with 42846 if the context allows no such cast.
+    pub fn coerce(&mut self, expr: Expr, to: Type, context: CastContext) -> SqlResult<Expr> {
         let from = expr.ty;
         if from.oid == to.oid && (to.modifier == -1 || to.modifier == from.modifier) {
             return Ok(expr);
         }
-        match &expr.kind {
-            Kind::Const(Datum::Null) => return Ok(Expr::null(to)),
-            Kind::Const(Datum::Text(literal)) if from.oid == Oid::UNKNOWN => {
-                let place = |binder: &Self| {
-                    let mut literals = binder.literals.iter();
-                    let (_, span) = literals.find(|(known, _)| Arc::ptr_eq(known, literal))?;
-                    binder.position(*span)
-                };
-                // The length is another step. A written conversion cuts what is too long.
-                let plain: Type = match to.oid {
-                    Oid::INTERVAL => to,
-                    oid => oid.into(),
-                };
-                let value = self.literal(literal, plain);
-                let value = value.map_err(|error| error.at(place(self)))?;
-                match &value {
-                    Datum::Oid(oid) if to.oid == Oid::REGCLASS => {
-                        self.mention_literal(literal, Literal::Relation(*oid));
-                    }
-                    Datum::TimestampTz(at) => self.mention_literal(literal, Literal::Instant(*at)),
-                    Datum::Timestamp(at) => self.mention_literal(literal, Literal::Timestamp(*at)),
-                    Datum::Date(day) => self.mention_literal(literal, Literal::Date(*day)),
-                    Datum::Enum(_) => self.mention_label(literal, to.oid),
-                    _ => {}
-                }
-                let is_explicit = context == CastContext::Explicit;
-                let value = match plain == to {
-                    true => value,
-                    false => cast::cast(value, plain, to, is_explicit, self.context)?,
-                };
-                return Ok(Expr::constant(value, to));
+        let (is_unknown, is_explicit) = (from.oid == Oid::UNKNOWN, context == CastContext::Explicit);
+        match expr.kind {
+            Kind::Const(Datum::Null) if is_unknown || self.is_lenient() => Ok(Expr::null(to)),
+            Kind::Const(Datum::Text(text)) if is_unknown => self.typed_literal(&text, to, is_explicit),
+            // The protocol layer cannot look up the name of an object.
+            Kind::Param(index) if is_unknown && names_objects(to.oid) => {
+                let name = self.typed_parameter(index, Oid::TEXT)?;
+                self.cast(name, to, is_explicit)
             }
-            // The name of an object, which is looked up when the value is known.
-            _ if matches!(to.oid, Oid::REGCLASS | Oid::REGTYPE)
-                && (from.oid.is_text()
-                    || matches!(expr.kind, Kind::Param(_)) && from.oid == Oid::UNKNOWN) =>
+            Kind::Param(index) if is_unknown => {
+                let parameter = self.typed_parameter(index, to.oid)?;
+                self.coerce(parameter, to, context)
+            }
+            Kind::Collate(input, collation) => {
+                let value = self.coerce(*input, to, context)?;
+                Ok(match self.is_collatable(to.oid) {
+                    true => Expr::new(Kind::Collate(Box::new(value), collation), to),
+                    false => value,
+                })
+            }
+            _ if self
+                .cast_context(from.oid, to.oid)
+                .is_some_and(|needed| needed <= context) =>
             {
-                let name = if to.oid == Oid::REGCLASS {
-                    "regclass_in"
-                } else {
-                    "regtype_in"
-                };
-                let text = self.coerce(expr, Oid::TEXT.into(), CastContext::Implicit)?;
-                let function = crate::system::functions()
-                    .find(|function| function.name == name)
-                    .ok_or_else(|| SqlError::internal("a function is missing"))?;
-                let args = vec![text];
-                return Ok(Expr {
-                    kind: Kind::Lookup { function, args },
-                    ty: to,
-                });
+                self.cast(expr, to, is_explicit)
             }
-            Kind::Param(index) if from.oid == Oid::UNKNOWN => {
-                let index = *index;
-                self.set_param(index, to.oid);
-                let param = Expr {
-                    kind: Kind::Param(index),
-                    ty: to.oid.into(),
-                };
-                return self.coerce(param, to, context);
-            }
-            _ => {}
-        }
-        let is_explicit = context == CastContext::Explicit;
-        let is_enum = |oid: Oid| self.catalog.enum_type(oid).is_some();
-        let is_labels = is_enum(to.oid) || self.catalog.enum_array(to.oid).is_some();
-        if is_labels && (from.oid.is_text() && is_explicit || from.oid == Oid::UNKNOWN) {
-            return Ok(Expr {
-                kind: Kind::ToEnum(Box::new(expr)),
-                ty: to,
-            });
-        }
-        let allowed = if is_enum(from.oid) {
-            // Its label, as a text.
-            to.oid.is_text().then_some(CastContext::Assignment)
-        } else {
-            self.cast_context(from.oid, to.oid)
-        };
-        match allowed {
-            _ if from.oid == to.oid => {}
-            Some(needed) if needed <= context => {}
             _ => {
                 let (from, to) = (self.type_name(from.oid), self.type_name(to.oid));
-                let what = match context {
-                    CastContext::Explicit => format!("cannot cast type {from} to {to}"),
-                    _ => format!("expression is of type {from}, which does not convert to {to} by itself"),
-                };
-                return Err(SqlError::new(state::CANNOT_COERCE, what));
+                let manner = if is_explicit { "" } else { " implicitly" };
+                Err(SqlError::new(
+                    state::CANNOT_COERCE,
+                    format!("cannot cast type {from} to {to}{manner}"),
+                ))
             }
-        }
-        if let Some(name) = names_of(from.oid)
-            && to.oid.is_text()
-        {
-            let lookup = crate::system::functions().find(|function| function.name == name);
-            if let Some(function) = lookup {
-                let kind = Kind::Lookup {
-                    function,
-                    args: vec![expr],
-                };
-                return self.coerce(
-                    Expr {
-                        kind,
-                        ty: Oid::TEXT.into(),
-                    },
-                    to,
-                    context,
-                );
-            }
-        }
-        Ok(Expr {
-            kind: Kind::Cast {
-                input: Box::new(expr),
-                is_explicit,
-            },
-            ty: to,
-        })
-    }
-
-    fn cast_context(&self, from: Oid, to: Oid) -> Option<CastContext> {
-        match (self.element_of(from), self.element_of(to)) {
-            (Some(from), Some(to)) if from != to => self.cast_context(from, to),
-            _ => cast::context(from, to),
         }
     }
 
-    /// The value of a literal of unknown type.
-    pub(crate) fn literal(&self, text: &str, to: Type) -> SqlResult<Datum> {
-        if to.oid == Oid::UNKNOWN {
-            return Ok(Datum::text(text));
-        }
-        if to.oid.is_oid() && to.oid != Oid::OID && text.parse::<u32>().is_err() {
-            return self.named_object(text, to.oid);
-        }
-        self.catalog.read_text(text, to, self.context)
+    /// Converts an expression by an implicit cast.
+    pub(crate) fn implicitly(&mut self, expr: Expr, to: Oid) -> SqlResult<Expr> {
+        self.coerce(expr, to.into(), CastContext::Implicit)
     }
 
-    /// The number of the object that a literal like `'public.t'::regclass` names.
-    fn named_object(&self, text: &str, ty: Oid) -> SqlResult<Datum> {
-        if text == "-" {
-            return Ok(Datum::Oid(Oid(0)));
-        }
-        let parsed = sqlparser::parser::Parser::new(&sqlparser::dialect::PostgreSqlDialect {})
-            .try_with_sql(text)
-            .and_then(|mut parser| parser.parse_object_name(false));
-        let name = parsed.map_err(|_| SqlError::new(state::INVALID_NAME, "invalid name syntax"))?;
-        let (schema, bare) = names::object_name(&name);
-        let shown = names::name_text(schema.as_deref(), &bare);
-        let found = match ty {
-            Oid::REGCLASS => {
-                let in_schema = |schema: Oid| self.catalog.relation_in(schema, &bare);
-                match self.find_relation(schema.as_deref(), &bare)? {
-                    Some(names::Found::Object(object)) => Some(object.oid()),
-                    Some(names::Found::System(relation)) => Some(Oid(relation.oid)),
-                    // Indexes have numbers, but are no objects of their own.
-                    None => match &schema {
-                        Some(schema) => in_schema(self.catalog.schema_for(schema, self.context)?),
-                        None => self.search_path.iter().find_map(|schema| in_schema(*schema)),
-                    },
-                }
-                .ok_or_else(|| names::undefined_table(&shown))?
-            }
-            Oid::REGTYPE => {
-                let parsed = sqlparser::parser::Parser::new(&sqlparser::dialect::PostgreSqlDialect {})
-                    .try_with_sql(text)
-                    .and_then(|mut parser| parser.parse_data_type());
-                let parsed = parsed.map_err(|_| SqlError::new(state::INVALID_NAME, "invalid type name"))?;
-                self.data_type(&parsed)?.oid
-            }
-            Oid::REGNAMESPACE => self.catalog.schema(&bare)?,
-            Oid::REGROLE => Oid(10),
-            // JDBC's driver finds the types of arrays by it.
-            Oid::REGPROC if bare == "array_in" => crate::system::ARRAY_IN,
-            _ => {
-                let what = format!("function \"{shown}\" does not exist");
-                return Err(SqlError::new(state::UNDEFINED_FUNCTION, what));
-            }
+    /// A cast that is known to exist. Those that need the catalog go through the text form.
+    fn cast(&self, expr: Expr, to: Type, is_explicit: bool) -> SqlResult<Expr> {
+        let base = |ty: Oid| self.element_of(ty).unwrap_or(ty);
+        let as_text = |expr: Expr| match expr.ty.oid {
+            Oid::TEXT => expr,
+            _ => cast_node(expr, Oid::TEXT.into(), true),
         };
-        Ok(Datum::Oid(found))
+        let from = expr.ty.oid;
+        if self.catalog.enum_type(base(to.oid)).is_some() {
+            Ok(Expr::new(Kind::ToEnum(Box::new(as_text(expr))), to))
+        } else if names_objects(to.oid) && base(from).is_text() {
+            self.internal_call("reg_in", vec![as_text(expr), oid_constant(to.oid)], to)
+        } else if names_objects(from) && base(to.oid).is_text() {
+            let name = self.internal_call("reg_out", vec![expr, oid_constant(from)], Oid::TEXT.into())?;
+            Ok(if name.ty == to {
+                name
+            } else {
+                cast_node(name, to, is_explicit)
+            })
+        } else {
+            Ok(cast_node(expr, to, is_explicit))
+        }
     }
 
-    /// The type that the parts of a CASE, UNION, ARRAY and so on have in common.
-    pub(crate) fn common_type(&self, types: impl IntoIterator<Item = Type>, what: &str) -> SqlResult<Type> {
-        let (mut common, mut has_literal): (Option<Type>, bool) = (None, false);
-        for ty in types {
-            if ty.oid == Oid::UNKNOWN {
-                has_literal = true;
-                continue;
-            }
-            let Some(known) = common else {
-                common = Some(ty);
-                continue;
-            };
-            if known.oid == ty.oid {
-                if known.modifier != ty.modifier {
-                    common = Some(ty.oid.into());
-                }
-                continue;
-            }
-            let is_preferred = known.oid.built_in().is_some_and(|found| found.is_preferred);
-            let widens = |from: Oid, to: Oid| self.cast_context(from, to) == Some(CastContext::Implicit);
-            if known.oid.category() != ty.oid.category() || known.oid.category() == Category::Enum {
-                let what = format!(
-                    "{what} types {} and {} cannot be matched",
-                    self.type_name(known.oid),
-                    self.type_name(ty.oid)
-                );
-                return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
-            }
-            if !is_preferred && widens(known.oid, ty.oid) && !widens(ty.oid, known.oid) {
-                common = Some(ty.oid.into());
-            } else {
-                common = Some(known.oid.into());
-            }
-        }
-        Ok(match common {
-            // A literal may be longer than the modifier of the others allows.
-            Some(common) if has_literal => common.oid.into(),
-            Some(common) => common,
-            None => Oid::TEXT.into(),
+    /// The weakest context in which a cast is applied; `None` if there is no such cast.
+    pub fn cast_context(&self, from: Oid, to: Oid) -> Option<CastContext> {
+        cast::context(from, to).or_else(|| {
+            let elements = cast::context(self.element_of(from)?, self.element_of(to)?);
+            elements.filter(|_| self.is_true_array(to))
         })
     }
 
-    /// Adds the position of the first part that has no type in common with those before it.
-    pub(crate) fn at_mismatch(&self, error: SqlError, types: &[Type], parts: &[&ast::Expr]) -> SqlError {
-        let fits = |count: usize| self.common_type(types.iter().take(count).copied(), "").is_ok();
-        let found = (1..=types.len()).find(|count| !fits(*count));
-        match found.and_then(|count| parts.get(count - 1)) {
-            Some(part) => self.at(error, *part),
-            None => error,
-        }
+    pub(crate) fn is_implicit(&self, from: Oid, to: Oid) -> bool {
+        cast::context(from, to) == Some(CastContext::Implicit)
     }
 
-    /// Converts all expressions to their common type.
-    pub(crate) fn unify(&mut self, exprs: Vec<Expr>, what: &str) -> SqlResult<(Vec<Expr>, Type)> {
-        let ty = self.common_type(exprs.iter().map(|expr| expr.ty), what)?;
-        let coerced = exprs
-            .into_iter()
-            .map(|expr| self.coerce(expr, ty, CastContext::Implicit));
-        Ok((coerced.collect::<SqlResult<_>>()?, ty))
+    /// The type that the inputs of a construct such as CASE or UNION have in common.
+    pub(crate) fn common_type(
+        &self,
+        types: impl IntoIterator<Item = Type>,
+        construct: &str,
+    ) -> SqlResult<Type> {
+        let mut common = None;
+        for ty in types {
+            common = Some(self.widen(common, ty, construct)?);
+        }
+        Ok(or_text(common))
     }
 
-    /// An expression of type boolean, for conditions.
-    pub(crate) fn condition(&mut self, expr: Expr, clause: &str) -> SqlResult<Expr> {
-        if expr.ty.oid != Oid::BOOL && expr.ty.oid != Oid::UNKNOWN {
-            let ty = self.type_name(expr.ty.oid);
-            let what = format!("argument of {clause} must be type boolean, not type {ty}");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
-        }
-        self.coerce(expr, Oid::BOOL.into(), CastContext::Implicit)
+    fn widen(&self, common: Option<Type>, next: Type, construct: &str) -> SqlResult<Type> {
+        let Some(common) = common.filter(|common| *common != next) else {
+            return Ok(next);
+        };
+        Ok(Type::from(match (common.oid, next.oid) {
+            (Oid::UNKNOWN, known) | (known, Oid::UNKNOWN) => known,
+            (a, b) if self.category(a) != self.category(b) => {
+                let (a, b) = (self.type_name(a), self.type_name(b));
+                return Err(SqlError::new(
+                    state::DATATYPE_MISMATCH,
+                    format!("{construct} types {a} and {b} cannot be matched"),
+                ));
+            }
+            (a, b) if !self.is_preferred(a) && self.is_implicit(a, b) && !self.is_implicit(b, a) => b,
+            (a, _) => a,
+        }))
     }
 
-    /// An expression whose type is known: literals without one are texts.
-    pub(crate) fn settled(&mut self, expr: Expr) -> SqlResult<Expr> {
-        if expr.ty.oid == Oid::UNKNOWN {
-            return self.coerce(expr, Oid::TEXT.into(), CastContext::Implicit);
+    /// Converts expressions to their common type.
+    pub(crate) fn unify(
+        &mut self,
+        exprs: Vec<(Expr, Location)>,
+        construct: &str,
+    ) -> SqlResult<(Vec<Expr>, Type)> {
+        let mut common = None;
+        for (expr, location) in &exprs {
+            common = Some(
+                self.widen(common, expr.ty, construct)
+                    .map_err(|error| self.at(error, *location))?,
+            );
         }
-        if let Kind::Row(fields) = expr.kind {
-            let fields = fields.into_iter().map(|field| self.settled(field));
-            return Ok(Expr {
-                kind: Kind::Row(fields.collect::<SqlResult<_>>()?),
-                ty: expr.ty,
-            });
+        let ty = or_text(common);
+        let converted = exprs.into_iter().map(|(expr, location)| {
+            if self.is_implicit(expr.ty.oid, ty.oid) {
+                return self.implicitly(expr, ty.oid);
+            }
+            let (from, to) = (self.type_name(expr.ty.oid), self.type_name(ty.oid));
+            Err(self.error_at(
+                state::CANNOT_COERCE,
+                format!("{construct} could not convert type {from} to {to}"),
+                location,
+            ))
+        });
+        Ok((converted.collect::<SqlResult<_>>()?, ty))
+    }
+
+    /// Converts the argument of a construct such as WHERE to boolean.
+    pub fn condition(&mut self, expr: Expr, construct: &str) -> SqlResult<Expr> {
+        self.argument_of(expr, Oid::BOOL, construct)
+    }
+
+    /// Converts the argument of a construct that needs one particular type.
+    pub(crate) fn argument_of(&mut self, expr: Expr, ty: Oid, construct: &str) -> SqlResult<Expr> {
+        if !self.is_assignable(expr.ty.oid, ty) {
+            let (wanted, given) = (self.type_name(ty), self.type_name(expr.ty.oid));
+            let message = format!("argument of {construct} must be type {wanted}, not type {given}");
+            return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+        }
+        self.coerce(expr, ty.into(), CastContext::Assignment)
+    }
+
+    pub(crate) fn is_assignable(&self, from: Oid, to: Oid) -> bool {
+        self.cast_context(from, to)
+            .is_some_and(|needed| needed <= CastContext::Assignment)
+    }
+
+    /// Resolves a type that is still unknown as text.
+    pub fn settled(&mut self, mut expr: Expr) -> SqlResult<Expr> {
+        let values = match &mut expr.kind {
+            Kind::Row(fields) => fields.as_mut_slice(),
+            _ => std::slice::from_mut(&mut expr),
+        };
+        for value in values.iter_mut().filter(|value| value.ty.oid == Oid::UNKNOWN) {
+            *value = self.implicitly(value.take(), Oid::TEXT)?;
         }
         Ok(expr)
     }
 
-    /// What clients see of an expression: names instead of the numbers of objects.
-    pub(crate) fn shown(&mut self, expr: Expr) -> SqlResult<Expr> {
-        match names_of(expr.ty.oid) {
-            Some(_) => {
-                let ty = expr.ty;
-                let text = self.coerce(expr, Oid::TEXT.into(), CastContext::Explicit)?;
-                Ok(Expr { kind: text.kind, ty })
+    /// What clients see of a value: the names of objects instead of their identifiers.
+    pub fn shown(&mut self, expr: Expr) -> SqlResult<Expr> {
+        let ty = expr.ty;
+        match names_objects(ty.oid) {
+            true => self.internal_call("reg_out", vec![expr, oid_constant(ty.oid)], ty),
+            false => Ok(expr),
+        }
+    }
+
+    /// The argument of a function that uses its text form and cannot read the catalog.
+    pub(crate) fn printable(&self, mut expr: Expr) -> SqlResult<Expr> {
+        if let Kind::Row(fields) | Kind::NamedRow(fields, _) = &mut expr.kind {
+            for field in fields {
+                *field = self.printable(field.take())?;
             }
-            None => Ok(expr),
+        }
+        match self.category(expr.ty.oid) {
+            _ if !names_objects(expr.ty.oid) => Ok(expr),
+            Category::Array => self.cast(expr, self.array_type(Oid::TEXT)?.into(), true),
+            _ => self.cast(expr, Oid::TEXT.into(), true),
         }
     }
 }
 
-/// The function that returns the name for a number of this type.
-fn names_of(ty: Oid) -> Option<&'static str> {
-    match ty {
-        Oid::REGCLASS => Some("regclass_name"),
-        Oid::REGTYPE => Some("regtype_name"),
-        Oid::REGNAMESPACE => Some("regnamespace_name"),
-        Oid::REGROLE => Some("regrole_name"),
-        Oid::REGPROC | Oid::REGPROCEDURE => Some("regproc_name"),
-        _ => None,
-    }
+fn or_text(common: Option<Type>) -> Type {
+    common
+        .filter(|ty| ty.oid != Oid::UNKNOWN)
+        .unwrap_or(Oid::TEXT.into())
 }
 
-/// A constant text.
-pub(crate) fn text_constant(text: impl Into<Arc<str>>) -> Expr {
-    Expr::constant(Datum::Text(text.into()), Oid::TEXT)
+/// Whether a type is an alias of `oid`, such as `regclass`, or an array of one.
+pub(crate) fn names_objects(ty: Oid) -> bool {
+    let base = ty.element().unwrap_or(ty);
+    base.is_oid() && base != Oid::OID
 }

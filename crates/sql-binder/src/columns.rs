@@ -1,100 +1,97 @@
-//! Columns by their names.
+//! References to columns, to whole rows and to system columns.
 
-use sqlparser::ast::{self, Ident, Spanned};
+use std::fmt::Write;
 
-use super::expr::row;
-use super::{Binder, Clause, Scope, ident};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_parser::ast::Location;
+use meridian_sql_types::encoding::key;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+use crate::Binder;
+use crate::expr::{is_null, null_when, oid_constant};
+use crate::resolve::Resolved;
+use crate::scope::Range;
+
+/// `ctid` is the primary key, as an opaque text in the order of the key. So unlike PostgreSQL's, it
+/// stays the same when the row changes.
+static CTID: Descriptor = Descriptor::pure("ctid", &[Oid::ANY], Oid::TEXT, ctid).variadic();
 
 impl Binder<'_> {
-    /// A column, or a whole row if the name is that of a table.
-    pub(super) fn column(&mut self, parts: &[Ident], scope: &Scope) -> SqlResult<Expr> {
-        let names: Vec<String> = parts.iter().map(ident).collect();
-        let (schema, table, name) = match names.as_slice() {
-            [name] => (None, None, name),
-            [table, name] => (None, Some(table.as_str()), name),
-            [.., schema, table, name] => (Some(schema.as_str()), Some(table.as_str()), name),
-            [] => return Err(SqlError::internal("a column without a name")),
+    pub(crate) fn column_reference(&mut self, parts: &[String], location: Location) -> SqlResult<Expr> {
+        let Some((name, table)) = parts.split_last() else {
+            return Err(SqlError::internal("a column without a name"));
         };
-        if let Some(place) = scope.find(schema, table, name)? {
-            let ty = self.found_column(parts, scope, place);
-            return Ok(Expr::column(place, ty));
-        }
-        for (level, outer) in self.outer.iter().rev().enumerate() {
-            if let Some(place) = outer.find(schema, table, name)? {
-                let ty = self.found_column(parts, outer, place);
-                return Ok(Expr {
-                    kind: Kind::Outer(level, place),
-                    ty,
-                });
+        match self.resolve_column(parts) {
+            Ok(Resolved::Column(column)) => {
+                self.note_reference(&column.value, location);
+                Ok(column.value)
             }
-        }
-        if let (None, Some(written), true) = (table, parts.last(), scope.has_table(name)) {
-            self.mention_table(written, scope);
-            let fields = scope.star(Some(name)).into_iter().filter_map(|place| {
-                let column = scope.columns.get(place)?;
-                Some(Expr::column(place, column.ty))
-            });
-            return Ok(row(fields.collect()));
-        }
-        if let Some(found) = self.system_column(table, name, scope)? {
-            if let [.., table, _] = parts {
-                self.mention_table(table, scope);
+            Ok(Resolved::Row(range)) => Ok(self.whole_row(&range, location)),
+            Ok(Resolved::System(range)) => self.system_column(&range, name),
+            Err(error) if error.code == state::UNDEFINED_COLUMN && !table.is_empty() => {
+                let row = self.star_reference(table, location)?;
+                self.attribute_call(name, row, location)?.ok_or(error)
             }
-            return Ok(found);
+            Err(error) => Err(error),
         }
-        if let Some(error) = table.and_then(|table| self.hidden_by_alias(table, scope)) {
-            return Err(error);
-        }
-        Err(match table {
-            Some(table)
-                if !scope.has_table(table) && !self.outer.iter().any(|outer| outer.has_table(table)) =>
-            {
-                let what = format!("missing FROM-clause entry for table \"{table}\"");
-                SqlError::new(state::UNDEFINED_TABLE, what)
-            }
-            Some(table) => SqlError::new(
-                state::UNDEFINED_COLUMN,
-                format!("column {table}.{name} does not exist"),
+    }
+
+    /// `t.*` where it is not expanded.
+    pub(crate) fn star_reference(&mut self, parts: &[String], location: Location) -> SqlResult<Expr> {
+        let range = self.resolve_range(parts)?;
+        Ok(self.whole_row(&range, location))
+    }
+
+    /// The names and the values of the columns for which `t.*` stands.
+    pub(crate) fn star_columns(&mut self, range: &Range, location: Location) -> Vec<(String, Expr)> {
+        let columns = range
+            .star()
+            .inspect(|column| self.note_reference(&column.value, location));
+        columns
+            .map(|column| (column.name.clone(), column.value.clone()))
+            .collect()
+    }
+
+    fn whole_row(&mut self, range: &Range, location: Location) -> Expr {
+        let (names, mut values): (Vec<_>, Vec<_>) = self.star_columns(range, location).into_iter().unzip();
+        match values.pop_if(|_| range.is_scalar) {
+            Some(result) => result,
+            None => self.unless_missing(
+                range,
+                Expr::new(Kind::NamedRow(values, names.into()), Oid::RECORD),
             ),
-            None => SqlError::new(
-                state::UNDEFINED_COLUMN,
-                format!("column \"{name}\" does not exist"),
-            ),
-        })
-    }
-
-    /// The type of the column at this place of a scope, which these words have named.
-    fn found_column(&self, parts: &[Ident], scope: &Scope, place: usize) -> Type {
-        let Some(column) = scope.columns.get(place) else {
-            return Oid::UNKNOWN.into();
-        };
-        self.mention_column(parts, column);
-        column.ty
-    }
-
-    /// Remembers where a column stands.
-    pub(super) fn mention(&self, column: Expr, expr: &ast::Expr, clause: &mut Clause) -> Expr {
-        if let (Kind::Column(place), false) = (&column.kind, clause.is_in_aggregate) {
-            clause.mentions.push((*place, self.position(expr.span())));
         }
-        column
     }
 
-    /// The error for the name of a table that has an alias.
-    fn hidden_by_alias(&self, table: &str, scope: &Scope) -> Option<SqlError> {
-        if scope.has_table(table) || self.outer.iter().any(|outer| outer.has_table(table)) {
-            return None;
+    /// The value, or NULL if an outer join has found no row of the range.
+    fn unless_missing(&self, range: &Range, value: Expr) -> Expr {
+        match self.row_marker(range) {
+            Some(marker) => null_when(is_null(marker), value),
+            None => value,
         }
-        let column = scope.columns.iter().find(|column| {
-            let source = self.catalog.table(column.source.0);
-            source.is_some_and(|source| source.name == table)
-        })?;
-        let what = format!("invalid reference to FROM-clause entry for table \"{table}\"");
-        let alias = column.table.as_deref().unwrap_or_default();
-        let hint = format!("Perhaps you meant to reference the table alias \"{alias}\".");
-        Some(SqlError::new(state::UNDEFINED_TABLE, what).hint(hint))
     }
+
+    fn system_column(&self, range: &Range, name: &str) -> SqlResult<Expr> {
+        match (name, range.relation) {
+            ("tableoid", Some(relation)) => Ok(self.unless_missing(range, oid_constant(relation))),
+            ("ctid", _) if !range.key.is_empty() => Ok(Expr::call(&CTID, range.key.clone(), Oid::TEXT)),
+            _ => Err(SqlError::unsupported(format!("the system column {name}"))
+                .hint("To find out whether a row has changed, keep a version in a column of your own.")),
+        }
+    }
+}
+
+fn ctid(_: &Context, key: &[Datum]) -> SqlResult<Datum> {
+    let mut bytes = Vec::new();
+    for value in key {
+        key::append(value, false, &mut bytes);
+    }
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        // Writing to a string does not fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    Ok(Datum::text(text))
 }

@@ -1,308 +1,229 @@
 //! Joins.
 
-use sqlparser::ast::{JoinConstraint, JoinOperator, TableFactor, TableWithJoins};
+use std::sync::Arc;
 
-use super::from::Source;
-use super::names::object_name;
-use super::{Binder, Clause, Scope, ScopeColumn};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::plan::{Join, JoinKind, Plan, shift_outer};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_ir::logical::JoinKind;
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use crate::from::Source;
+use crate::scope::{Range, Scope, ScopeColumn, Visibility};
+use crate::{BOOL, Binder, Clause};
+
+/// What USING or NATURAL makes of the columns of both sides.
+struct Using {
+    condition: Option<Expr>,
+    merged: Vec<ScopeColumn>,
+    others: Vec<ScopeColumn>,
+}
 
 impl Binder<'_> {
-    /// Binds the right side of a join. With LATERAL it sees the columns of the left side; the
-    /// second value tells whether it really uses them.
-    pub(super) fn beside(
-        &mut self,
-        left: &Scope,
-        is_lateral: bool,
-        bind: impl FnOnce(&mut Self) -> SqlResult<Source>,
-    ) -> SqlResult<(Source, bool)> {
-        if !is_lateral {
-            return Ok((bind(self)?, false));
-        }
-        self.outer.push(left.clone());
-        let right = bind(self);
-        self.outer.pop();
-        let mut right = right?;
-        let refers = right.plan.refers_to(0);
-        if !refers {
-            right.plan.shift_outer(1, -1);
-        }
-        Ok((right, refers))
-    }
-
-    pub(super) fn joined(&mut self, item: &TableWithJoins) -> SqlResult<Source> {
-        let mut left = self.nested(|binder| binder.factor(&item.relation))?;
-        for part in &item.joins {
-            let is_lateral = is_lateral(&part.relation);
-            let (right, is_lateral) = self.beside(&left.scope, is_lateral, |binder| {
-                binder.nested(|binder| binder.factor(&part.relation))
-            })?;
-            check_names(&left.scope, &right.scope)?;
-            let (kind, constraint) = match &part.join_operator {
-                JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => {
-                    (JoinKind::Inner, on)
-                }
-                JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => (JoinKind::Left, on),
-                JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (JoinKind::Right, on),
-                JoinOperator::FullOuter(on) => (JoinKind::Full, on),
-                _ => return Err(SqlError::unsupported("this kind of join")),
-            };
-            if is_lateral && matches!(kind, JoinKind::Right | JoinKind::Full) {
-                let what = "the combining JOIN type must be INNER or LEFT for a LATERAL reference";
-                return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
+    pub(crate) fn join(&mut self, join: &ast::Join) -> SqlResult<Source> {
+        let ast::Join {
+            left,
+            kind,
+            right,
+            condition,
+            alias,
+        } = join;
+        let (kind, nulls_left, nulls_right) = match kind {
+            ast::JoinKind::Inner => (JoinKind::Inner, false, false),
+            ast::JoinKind::Left => (JoinKind::Left, false, true),
+            ast::JoinKind::Right => (JoinKind::Right, true, false),
+            ast::JoinKind::Full => (JoinKind::Full, true, true),
+        };
+        let mut left = self.source(left)?;
+        let mut right = self.right_side(right, &mut left.scope, nulls_left)?;
+        let mut both = left.scope.clone();
+        both.append(right.scope.clone())?;
+        let (on, mut using, using_alias) = match condition {
+            ast::JoinCondition::Cross => (None, None, None),
+            ast::JoinCondition::On(condition) => (Some(self.join_condition(condition, both)?), None, None),
+            ast::JoinCondition::Natural => {
+                let names = left.scope.star().map(|column| column.name.as_str());
+                let common: Vec<&str> = names
+                    .filter(|name| right.scope.star().any(|other| other.name == *name))
+                    .collect();
+                (
+                    None,
+                    Some(self.using(&common, kind, &left.scope, &right.scope)?),
+                    None,
+                )
             }
-            left = match constraint {
-                JoinConstraint::None => join(left, right, kind, None, is_lateral),
-                JoinConstraint::On(condition) => {
-                    let mut clause = Clause::plain("JOIN conditions");
-                    let scope = left.scope.clone().join(right.scope.clone());
-                    let condition = self.condition_of(condition, &scope, &mut clause, "JOIN/ON")?;
-                    self.join_on(left, right, kind, condition, clause, is_lateral)?
-                }
-                JoinConstraint::Using(names) | JoinConstraint::UsingAlias(names, _) => {
-                    let names = names.iter().map(|name| object_name(name).1).collect();
-                    self.join_using(left, right, kind, names, is_lateral)?
-                }
-                JoinConstraint::Natural => {
-                    let names = |scope: &Scope| -> Vec<String> {
-                        let places = scope.star(None).into_iter();
-                        places
-                            .filter_map(|place| Some(scope.columns.get(place)?.name.clone()))
-                            .collect()
-                    };
-                    let in_right = names(&right.scope);
-                    let common = names(&left.scope)
-                        .into_iter()
-                        .filter(|name| in_right.contains(name));
-                    let common = common.collect();
-                    self.join_using(left, right, kind, common, is_lateral)?
-                }
-            };
+            ast::JoinCondition::Using { columns, alias } => {
+                let names: Vec<&str> = columns.iter().map(|column| column.value.as_str()).collect();
+                (
+                    None,
+                    Some(self.using(&names, kind, &left.scope, &right.scope)?),
+                    alias.as_ref(),
+                )
+            }
+        };
+        let condition = on.or_else(|| using.as_mut()?.condition.take());
+        for (side, is_nullable) in [(&mut left, nulls_left), (&mut right, nulls_right)] {
+            side.locks.apply_condition(condition.as_ref());
+            if is_nullable {
+                self.make_nullable(side);
+            }
         }
-        Ok(left)
-    }
-
-    /// A join with a condition, which may have subqueries.
-    fn join_on(
-        &mut self,
-        left: Source,
-        right: Source,
-        kind: JoinKind,
-        mut condition: Expr,
-        mut clause: Clause,
-        is_lateral: bool,
-    ) -> SqlResult<Source> {
-        if clause.subqueries.is_empty() {
-            return Ok(join(left, right, kind, Some(condition), is_lateral));
+        let Source {
+            plan,
+            mut scope,
+            mut locks,
+        } = left;
+        scope.entries.append(&mut right.scope.entries);
+        locks.append(right.locks);
+        if let Some(Using {
+            condition: _,
+            mut merged,
+            mut others,
+        }) = using
+        {
+            if using_alias.is_some() {
+                scope.append(self.join_alias(Range::new("", merged.clone()).named(using_alias))?)?;
+            }
+            scope.entries.retain(|entry| !entry.range.name.is_empty());
+            scope.hide_columns();
+            merged.append(&mut others);
+            scope.append(Scope::of(Range {
+                id: self.definitions.new_range(),
+                ..Range::new("", merged)
+            }))?;
         }
-        if kind == JoinKind::Left {
-            return Ok(outer_join(left, right, condition, clause, is_lateral));
+        if alias.is_some() {
+            let range = Range::new("", scope.star().cloned().collect());
+            scope = self.join_alias(range.aliased(alias.as_ref(), "join expression")?)?;
         }
-        if kind != JoinKind::Inner {
-            return Err(
-                SqlError::unsupported("a subquery in the condition of a RIGHT or FULL JOIN")
-                    .hint("Use LEFT JOIN, or join with a subquery in FROM instead."),
-            );
-        }
-        let joined = join(left, right, kind, None, is_lateral);
-        let width = joined.scope.width();
-        let mut with_values = width;
-        let plan = clause.apply(joined.plan, &mut with_values, [&mut condition]);
-        let columns = joined.scope.columns.iter().enumerate();
-        let columns = columns
-            .map(|(place, column)| Expr::column(place, column.ty))
-            .collect();
         Ok(Source {
-            plan: Plan::Project(Box::new(Plan::Filter(Box::new(plan), condition)), columns),
-            scope: joined.scope,
+            plan: plan.join(kind, right.plan, condition),
+            scope,
+            locks,
         })
     }
 
-    fn join_using(
+    /// Binds the right side, whose LATERAL items see the left one.
+    fn right_side(
         &mut self,
-        left: Source,
-        right: Source,
-        kind: JoinKind,
-        names: Vec<String>,
-        is_lateral: bool,
+        item: &ast::FromItem,
+        left: &mut Scope,
+        is_left_nullable: bool,
     ) -> SqlResult<Source> {
-        let first = left.scope.width();
-        let (mut equal, mut places) = (Vec::new(), Vec::new());
-        for name in &names {
-            let find = |scope: &Scope, side: &str| {
-                scope.find(None, None, name)?.ok_or_else(|| {
-                    let what =
-                        format!("column \"{name}\" specified in USING clause does not exist in {side} table");
-                    SqlError::new(state::UNDEFINED_COLUMN, what)
-                })
-            };
-            let (a, b) = (find(&left.scope, "left")?, find(&right.scope, "right")?);
-            let of = |scope: &Scope, place: usize| {
-                scope
-                    .columns
-                    .get(place)
-                    .map_or(Oid::TEXT.into(), |column| column.ty)
-            };
-            let a = Expr::column(a, of(&left.scope, a));
-            let b = Expr::column(first + b, of(&right.scope, b));
-            equal.push(self.operator("=", Some(a.clone()), b.clone())?);
-            places.push((a, b));
-        }
-        let mut joined = join(left, right, kind, Expr::all(equal), is_lateral);
-        let mut merged = Vec::new();
-        let mut both = Vec::new();
-        for (name, (a, b)) in names.into_iter().zip(places) {
-            let (Kind::Column(in_left), Kind::Column(in_right)) = (&a.kind, &b.kind) else {
-                continue;
-            };
-            let (shown, others) = match kind {
-                JoinKind::Inner | JoinKind::Left => (*in_left, vec![*in_right]),
-                JoinKind::Right => (*in_right, vec![*in_left]),
-                JoinKind::Full => (joined.scope.width(), vec![*in_left, *in_right]),
-            };
-            for other in others {
-                if let Some(column) = joined.scope.columns.get_mut(other) {
-                    column.is_merged = true;
-                }
-            }
-            if kind == JoinKind::Full {
-                let (values, ty) = self.unify(vec![a, b], "JOIN/USING")?;
-                both.push(Expr {
-                    kind: Kind::Coalesce(values),
-                    ty,
-                });
-                joined.scope.push(ScopeColumn {
-                    table: None,
-                    schema: None,
-                    name,
-                    ty,
-                    source: (Oid(0), 0),
-                    is_hidden: false,
-                    is_merged: false,
-                    place: None,
-                });
-            }
-            merged.push(shown);
-        }
-        joined.scope.put_first(&merged);
-        if !both.is_empty() {
-            let old = joined
-                .scope
-                .columns
-                .iter()
-                .enumerate()
-                .take(joined.scope.width() - both.len());
-            let mut all: Vec<Expr> = old
-                .map(|(place, column)| Expr::column(place, column.ty))
-                .collect();
-            all.extend(both);
-            joined.plan = Plan::Project(Box::new(joined.plan), all);
-        }
-        Ok(joined)
+        left.set_visibility(if is_left_nullable {
+            Visibility::NullableSide
+        } else {
+            Visibility::Lateral
+        });
+        let known = self.level.scope.entries.len();
+        self.level.scope.entries.append(&mut left.entries);
+        let right = self.nested(|binder| binder.source(item));
+        left.entries = self.level.scope.entries.split_off(known);
+        left.set_visibility(Visibility::Everywhere);
+        right
     }
-}
 
-pub(super) fn is_lateral(factor: &TableFactor) -> bool {
-    match factor {
-        // Functions see the tables before them without LATERAL.
-        TableFactor::Table { args, .. } => args.is_some(),
-        TableFactor::Function { .. } | TableFactor::UNNEST { .. } => true,
-        TableFactor::Derived { lateral, .. } => *lateral,
-        TableFactor::NestedJoin { table_with_joins, .. } => {
-            is_lateral(&table_with_joins.relation)
-                || table_with_joins
-                    .joins
-                    .iter()
-                    .any(|join| is_lateral(&join.relation))
-        }
-        _ => false,
+    /// ON sees only the two sides of its join, and enclosing queries.
+    fn join_condition(&mut self, condition: &ast::Expr, sides: Scope) -> SqlResult<Expr> {
+        let around = std::mem::replace(&mut self.level.scope, sides);
+        let condition = self.predicate(condition, Clause::Plain("JOIN conditions"), "JOIN/ON");
+        self.level.scope = around;
+        condition
     }
-}
 
-pub(super) fn join(
-    left: Source,
-    right: Source,
-    kind: JoinKind,
-    condition: Option<Expr>,
-    is_lateral: bool,
-) -> Source {
-    let plan = Plan::Join(Box::new(Join {
-        left_width: left.scope.width(),
-        right_width: right.scope.width(),
-        left: left.plan,
-        right: right.plan,
-        kind,
-        keys: Vec::new(),
-        condition,
-        is_lateral,
-        lookup: None,
-    }));
-    Source {
-        plan,
-        scope: left.scope.join(right.scope),
+    fn join_alias(&mut self, range: Range) -> SqlResult<Scope> {
+        self.refuse_lock_of(&range.name, "a join")?;
+        Ok(self.introduce(range))
     }
-}
 
-/// A LEFT JOIN whose condition has subqueries: a lateral join with the rows for which it is true.
-fn outer_join(
-    left: Source,
-    right: Source,
-    mut condition: Expr,
-    mut clause: Clause,
-    is_lateral: bool,
-) -> Source {
-    let Source { mut plan, scope } = right;
-    if !is_lateral {
-        plan.shift_outer(0, 1);
-    }
-    // The rows have the columns of both sides, as the condition expects. The queries around see one
-    // row more.
-    shift_outer(&mut condition, 0, 1);
-    for subquery in &mut clause.subqueries {
-        subquery.plan.shift_outer(1, 1);
-        subquery
-            .kind
-            .inputs()
+    /// Gives each range a marker, which tells a missing row from one whose fields are all NULL.
+    fn make_nullable(&mut self, side: &mut Source) {
+        side.locks.set_nullable(&side.plan);
+        let mut constant = None;
+        for entry in side
+            .scope
+            .entries
             .iter_mut()
-            .for_each(|input| shift_outer(input, 0, 1));
+            .filter(|entry| entry.range.marker.is_none())
+        {
+            let range = Arc::make_mut(&mut entry.range);
+            range.marker = Some(match range.key.first() {
+                Some(key) => key.clone(),
+                None => Expr::var(*constant.get_or_insert_with(|| self.new_column()), BOOL),
+            });
+        }
+        side.plan = side
+            .plan
+            .take()
+            .project(constant.map(|id| (id, Expr::boolean(true))).into_iter().collect());
     }
-    let outer = left.scope.columns.iter().enumerate().map(|(place, column)| Expr {
-        kind: Kind::Outer(0, place),
-        ty: column.ty,
-    });
-    let first = left.scope.width();
-    let inner = |first: usize| {
-        let columns = scope.columns.iter().enumerate();
-        columns.map(move |(place, column)| Expr::column(first + place, column.ty))
-    };
-    let both = Plan::Project(Box::new(plan), outer.chain(inner(0)).collect());
-    let mut width = first + scope.width();
-    let both = clause.apply(both, &mut width, [&mut condition]);
-    let found = Plan::Filter(Box::new(both), condition);
-    let plan = Plan::Project(Box::new(found), inner(first).collect());
-    join(left, Source { plan, scope }, JoinKind::Left, None, true)
-}
 
-/// Two tables of one query must have different names.
-pub(super) fn check_names(left: &Scope, right: &Scope) -> SqlResult<()> {
-    let names = right.columns.iter().filter_map(|column| column.table.as_deref());
-    for name in names {
-        let is_same = |column: &&ScopeColumn| column.table.as_deref() == Some(name);
-        let Some(found) = left.columns.iter().find(is_same) else {
-            continue;
+    fn using(&mut self, names: &[&str], kind: JoinKind, left: &Scope, right: &Scope) -> SqlResult<Using> {
+        let (mut conditions, mut merged) = (Vec::new(), Vec::<ScopeColumn>::new());
+        for name in names {
+            if merged.iter().any(|column| column.name == *name) {
+                if self.is_lenient() {
+                    continue;
+                }
+                let what = format!("column name \"{name}\" appears more than once in USING clause");
+                return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
+            }
+            let (left, right) = (
+                using_column(left, name, "left")?,
+                using_column(right, name, "right")?,
+            );
+            merged.push(self.merged(kind, left, right)?);
+            conditions.push(self.operator("=", Some(left.value.clone()), right.value.clone())?);
+        }
+        let others = left
+            .star()
+            .chain(right.star())
+            .filter(|column| !names.contains(&column.name.as_str()));
+        Ok(Using {
+            condition: Expr::all(conditions),
+            merged,
+            others: others.cloned().collect(),
+        })
+    }
+
+    /// The one column that stands for a column of each side, in their common type.
+    fn merged(&mut self, kind: JoinKind, left: &ScopeColumn, right: &ScopeColumn) -> SqlResult<ScopeColumn> {
+        let ty = match kind {
+            // The columns of stored views have the type of the preserved side.
+            JoinKind::Inner | JoinKind::Left if self.is_lenient() => left.value.ty,
+            JoinKind::Right if self.is_lenient() => right.value.ty,
+            _ => self.column_type(&[left.value.ty, right.value.ty], "JOIN/USING")?,
         };
-        let schemas = right
-            .columns
-            .iter()
-            .find(is_same)
-            .and_then(|column| column.schema.as_deref());
-        if found.schema.as_deref() == schemas {
-            let what = format!("table name \"{name}\" specified more than once");
-            return Err(SqlError::new(state::DUPLICATE_ALIAS, what));
+        let mut converted = |side: &ScopeColumn| match side.value.ty == ty {
+            true => Ok(side.clone()),
+            false => self
+                .coerce(side.value.clone(), ty, CastContext::Implicit)
+                .map(|value| ScopeColumn::new(side.name.clone(), value)),
+        };
+        match kind {
+            JoinKind::Inner if left.value.ty != ty && right.value.ty == ty => converted(right),
+            JoinKind::Inner | JoinKind::Left => converted(left),
+            JoinKind::Right => converted(right),
+            JoinKind::Full => {
+                let either = Kind::Coalesce(vec![converted(left)?.value, converted(right)?.value]);
+                Ok(ScopeColumn::new(left.name.clone(), Expr::new(either, ty)))
+            }
         }
     }
-    Ok(())
+}
+
+fn using_column<'s>(scope: &'s Scope, name: &str, side: &str) -> SqlResult<&'s ScopeColumn> {
+    let mut found = scope.star().filter(|column| column.name == name);
+    match (found.next(), found.next()) {
+        (Some(column), None) => Ok(column),
+        (Some(_), Some(_)) => {
+            let what = format!("common column name \"{name}\" appears more than once in {side} table");
+            Err(SqlError::new(state::AMBIGUOUS_COLUMN, what))
+        }
+        (None, _) => {
+            let what = format!("column \"{name}\" specified in USING clause does not exist in {side} table");
+            Err(SqlError::new(state::UNDEFINED_COLUMN, what))
+        }
+    }
 }

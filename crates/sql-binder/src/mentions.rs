@@ -1,226 +1,401 @@
-//! What the names in a query or expression mean, by the places where they stand. It is remembered
-//! only for those who write it down again, with the names that its objects have then.
+//! What the binder has made of the nodes of a syntax tree. It is recorded only for the deparser.
+//!
+//! Nodes are identified by their locations, because the binder copies parts of the tree.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::mem::{Discriminant, discriminant};
 use std::sync::{Arc, PoisonError};
 
-use sqlparser::ast::{self, Ident, ObjectName, ObjectNamePart, SelectItem, Spanned};
-use sqlparser::tokenizer::Location;
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_parser::ast::{self, ExprKind, FromItem, JoinCondition, JoinKind, Location};
+use meridian_sql_types::{Datum, Oid, Type};
 
-use super::{Binder, Scope, ScopeColumn};
-use meridian_sql_types::Oid;
-use meridian_sql_ir::expr::Expr;
-use crate::syntax::quoted;
+use crate::Binder;
+use crate::resolve::Resolved;
+use crate::scope::{Range, Scope, ScopeColumn};
 
-/// What the names mean. A name with several words has the place of its first one.
-#[derive(Debug, Default)]
+/// The id of a range, and the position of a column in it.
+pub(crate) type RangeColumn = (usize, usize);
+
+type ExprKey = (u32, Discriminant<ExprKind>);
+
+#[derive(Default)]
 pub(crate) struct Mentions {
-    /// Relations and types.
-    pub(crate) objects: HashMap<Location, Oid>,
-    /// The relations in FROM.
-    pub(crate) relations: HashMap<Location, Relation>,
-    /// The names of columns, without what stands before them.
-    pub(crate) columns: HashMap<Location, Column>,
-    /// The names of tables before those of columns, or instead of whole rows: where FROM names the
-    /// table.
-    pub(crate) tables: HashMap<Location, Location>,
+    exprs: HashMap<ExprKey, Expr>,
+    /// The calls that other operators compute, so that `exprs` has only their results.
+    calls: HashMap<ExprKey, Expr>,
+    /// What each expression is called as an output column.
+    names: HashMap<ExprKey, String>,
+    references: HashMap<ExprKey, Reference>,
+    /// The names of the fields for which `(value).*` stands.
+    fields: HashMap<ExprKey, Vec<String>>,
+    /// String literals by the address of their text. Holding the text keeps the address unique.
+    untyped: HashMap<usize, (Arc<str>, u32)>,
+    literals: HashMap<u32, Expr>,
+    types: HashMap<u32, Type>,
+    items: HashMap<(u32, bool), Item>,
+    pub(crate) ranges: HashMap<usize, RangeInfo>,
+    /// The columns that USING or NATURAL finds by their names.
+    pub(crate) join_columns: BTreeSet<RangeColumn>,
+    /// The ranges whose whole rows are used as values.
+    pub(crate) whole_rows: BTreeSet<usize>,
+    /// The primary keys that GROUP BY relies on.
+    pub(crate) keys: BTreeSet<Oid>,
+}
+
+/// What a name in an expression refers to.
+#[derive(Clone, Copy)]
+pub(crate) enum Reference {
+    Column(RangeColumn),
+    Row(usize),
+    System(usize),
+}
+
+pub(crate) struct RangeInfo {
+    pub(crate) range: Arc<Range>,
+    /// For a join, where each of its columns comes from.
+    pub(crate) inputs: Option<Vec<JoinInput>>,
+    /// The names in the USING clauses of the joins above it.
+    pub(crate) using_names: Vec<String>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum JoinInput {
+    Column(RangeColumn),
+    Merged(RangeColumn, JoinKind, RangeColumn),
+}
+
+/// An item of FROM.
+#[derive(Clone, Default)]
+pub(crate) struct Item {
+    /// Its own range. A join has one only with USING or an alias.
+    pub(crate) range: Option<usize>,
+    /// The range of `USING (…) AS alias`.
+    pub(crate) using_alias: Option<usize>,
+    /// All ranges within it, from left to right.
+    pub(crate) ranges: Vec<usize>,
     /// The columns for which `*` stands.
-    pub(crate) stars: HashMap<Location, Vec<Column>>,
-    /// The expressions, by the addresses of their syntax trees.
-    pub(crate) bound: HashMap<usize, Bound>,
-    /// Literals that name an object or the label of an enum.
-    pub(crate) literals: HashMap<Location, Literal>,
+    pub(crate) columns: Vec<RangeColumn>,
+    /// The columns that it joins by name.
+    pub(crate) using: Vec<(String, RangeColumn, RangeColumn)>,
 }
 
-/// An expression, with the names of what it can refer to.
-#[derive(Clone, Debug)]
-pub(crate) struct Bound {
-    pub(crate) expr: Expr,
-    /// The columns of its row.
-    pub(crate) columns: Vec<String>,
-    /// The columns of the rows around it, the nearest one last.
-    pub(crate) outer: Vec<Vec<String>>,
+fn expr_key(expr: &ast::Expr) -> ExprKey {
+    (expr.location.0, discriminant(&expr.kind))
 }
 
-/// A table or view in FROM.
-#[derive(Clone, Debug)]
-pub(crate) struct Relation {
-    /// Whether it has an alias.
-    pub(crate) has_alias: bool,
-    /// The names of its columns in the query.
-    pub(crate) columns: Vec<String>,
-}
-
-/// A column in a query.
-#[derive(Clone, Debug)]
-pub(crate) struct Column {
-    /// The name or alias of its table.
-    pub(crate) table: Option<String>,
-    /// Its name.
-    pub(crate) name: String,
-    /// Its relation, and its number there.
-    pub(crate) source: (Oid, i16),
-    /// Where FROM names the relation that gives the column its name.
-    pub(crate) place: Option<Location>,
-}
-
-/// What a literal names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Literal {
-    /// A relation.
-    Relation(Oid),
-    /// A label of an enum, by its place there.
-    Label(Oid, i64),
-    /// A timestamptz, whose text may depend on the time zone of the session.
-    Instant(i64),
-    /// A timestamp, whose text may depend on the session's DateStyle.
-    Timestamp(i64),
-    /// The same for a date.
-    Date(i32),
-}
-
-impl From<&ScopeColumn> for Column {
-    fn from(column: &ScopeColumn) -> Self {
-        Self {
-            table: column.table.clone(),
-            name: column.name.clone(),
-            source: column.source,
-            place: column.place,
-        }
-    }
-}
-
-/// Tells expressions of one syntax tree from each other.
-pub(crate) fn address_of(expr: &ast::Expr) -> usize {
-    std::ptr::from_ref(expr).addr()
-}
-
-/// The columns of a scope as SQL writes them.
-fn names(scope: &Scope) -> Vec<String> {
-    let name = |column: &ScopeColumn| match &column.table {
-        Some(table) => format!("{}.{}", quoted(table), quoted(&column.name)),
-        None => quoted(&column.name),
+/// A join has no location, so it takes that of the first table on its right side.
+fn item_key(item: &FromItem) -> (u32, bool) {
+    let (mut first, is_join) = match item {
+        FromItem::Join(join) => (&join.right, true),
+        _ => (item, false),
     };
-    scope.columns.iter().map(name).collect()
+    let location = loop {
+        match first {
+            FromItem::Join(join) => first = &join.left,
+            FromItem::Table { relation, .. } => break relation.name.location,
+            FromItem::Subquery { query, .. } => break query.location,
+            FromItem::Function(from) => {
+                break from
+                    .functions
+                    .first()
+                    .map_or(Location::NONE, |first| first.call.location);
+            }
+        }
+    };
+    (location.0, is_join)
 }
 
-/// The place of a name; `None` if it does not stand in the text.
-pub(crate) fn place_of(name: &ObjectName) -> Option<Location> {
-    match name.0.first()? {
-        ObjectNamePart::Identifier(first) => placed(first),
-        ObjectNamePart::Function(_) => None,
+/// The columns of a range for which `*` stands.
+pub(crate) fn star_of(range: &Range) -> impl Iterator<Item = RangeColumn> {
+    let shown = range
+        .columns
+        .iter()
+        .enumerate()
+        .filter(|(_, column)| !column.is_hidden);
+    shown.map(|(position, _)| (range.id, position))
+}
+
+impl Mentions {
+    /// The bound form of a node, before any implicit cast of its result.
+    pub(crate) fn bound(&self, expr: &ast::Expr) -> Option<&Expr> {
+        self.exprs.get(&expr_key(expr))
     }
-}
 
-fn placed(name: &Ident) -> Option<Location> {
-    Some(name.span.start).filter(|place| place.line > 0)
+    /// The bound form of a node that contains its operands.
+    pub(crate) fn operation(&self, expr: &ast::Expr) -> Option<&Expr> {
+        self.calls.get(&expr_key(expr)).or_else(|| self.bound(expr))
+    }
+
+    pub(crate) fn reference(&self, expr: &ast::Expr) -> Option<Reference> {
+        self.references.get(&expr_key(expr)).copied()
+    }
+
+    pub(crate) fn output_name(&self, expr: &ast::Expr) -> Option<String> {
+        self.names.get(&expr_key(expr)).cloned()
+    }
+
+    pub(crate) fn fields(&self, expr: &ast::Expr) -> Option<&Vec<String>> {
+        self.fields.get(&expr_key(expr))
+    }
+
+    /// A string literal with the type that its context has given it.
+    pub(crate) fn literal(&self, expr: &ast::Expr) -> Option<&Expr> {
+        self.literals.get(&expr.location.0)
+    }
+
+    pub(crate) fn data_type(&self, name: &ast::QualifiedName) -> Option<Type> {
+        self.types.get(&name.location.0).copied()
+    }
+
+    pub(crate) fn item(&self, item: &FromItem) -> Option<&Item> {
+        self.items.get(&item_key(item))
+    }
+
+    pub(crate) fn range(&self, id: usize) -> Option<&Range> {
+        Some(&self.ranges.get(&id)?.range)
+    }
+
+    pub(crate) fn column(&self, (range, position): RangeColumn) -> Option<&ScopeColumn> {
+        self.range(range)?.columns.get(position)
+    }
+
+    pub(crate) fn column_name(&self, column: RangeColumn) -> &str {
+        self.column(column).map_or("", |column| &column.name)
+    }
+
+    /// Where the column of a join comes from.
+    pub(crate) fn input(&self, (range, position): RangeColumn) -> Option<JoinInput> {
+        self.ranges.get(&range)?.inputs.as_ref()?.get(position).copied()
+    }
+
+    /// Looks through the joins that only pass a column on.
+    pub(crate) fn origin(&self, mut column: RangeColumn) -> RangeColumn {
+        while let Some(JoinInput::Column(input)) = self.input(column)
+            && self.range(column.0).is_some_and(|join| join.name.is_empty())
+        {
+            column = input;
+        }
+        column
+    }
+
+    fn add_range(&mut self, range: &Arc<Range>, inputs: Option<Vec<JoinInput>>) {
+        self.ranges.insert(
+            range.id,
+            RangeInfo {
+                range: range.clone(),
+                inputs,
+                using_names: Vec::new(),
+            },
+        );
+    }
+
+    fn add_item(&mut self, written: &FromItem, scope: &Scope) {
+        let mut item = Item::default();
+        let inputs = match written {
+            FromItem::Join(join) => Some(self.join_inputs(join, &mut item)),
+            _ => None,
+        };
+        for entry in &scope.entries {
+            let id = entry.range.id;
+            if !item.ranges.contains(&id) {
+                self.add_range(&entry.range, inputs.clone());
+                item.ranges.push(id);
+                match entry.shows_columns {
+                    true => item.range = Some(id),
+                    false => item.using_alias = Some(id),
+                }
+            }
+            if entry.shows_columns {
+                item.columns
+                    .extend(star_of(&entry.range).map(|column| self.origin(column)));
+            }
+        }
+        self.items.insert(item_key(written), item);
+    }
+
+    /// The columns of a join: the merged ones, then the others of both sides.
+    fn join_inputs(&mut self, join: &ast::Join, item: &mut Item) -> Vec<JoinInput> {
+        let [left, right] =
+            [&join.left, &join.right].map(|side| self.item(side).cloned().unwrap_or_default());
+        let names: Vec<&str> = match &join.condition {
+            JoinCondition::Cross | JoinCondition::On(_) => Vec::new(),
+            JoinCondition::Natural => left
+                .columns
+                .iter()
+                .map(|column| self.column_name(*column))
+                .collect(),
+            JoinCondition::Using { columns, .. } => columns.iter().map(|name| name.value.as_str()).collect(),
+        };
+        let find = |side: &Item, name: &str| {
+            side.columns
+                .iter()
+                .copied()
+                .find(|column| self.column_name(*column) == name)
+        };
+        let pair = |name: &str| Some((name.to_owned(), find(&left, name)?, find(&right, name)?));
+        item.using = names.into_iter().filter_map(pair).collect();
+        item.ranges = [left.ranges, right.ranges].concat();
+        for id in &item.ranges {
+            if let Some(info) = self.ranges.get_mut(id) {
+                info.using_names
+                    .extend(item.using.iter().map(|(name, _, _)| name.clone()));
+            }
+        }
+        let joined: Vec<RangeColumn> = item
+            .using
+            .iter()
+            .flat_map(|(_, left, right)| [*left, *right])
+            .collect();
+        self.join_columns.extend(&joined);
+        let merged = item
+            .using
+            .iter()
+            .map(|(_, left, right)| JoinInput::Merged(*left, join.kind, *right));
+        let others = left
+            .columns
+            .into_iter()
+            .chain(right.columns)
+            .filter(|column| !joined.contains(column));
+        merged.chain(others.map(JoinInput::Column)).collect()
+    }
 }
 
 impl Binder<'_> {
-    /// Begins to remember what names mean.
-    pub(crate) fn remember(&mut self) {
-        *self.mentions.get_mut().unwrap_or_else(PoisonError::into_inner) = Some(Mentions::default());
-    }
-
-    /// What the names mean that were bound since [`Self::remember`].
-    pub(crate) fn remembered(&mut self) -> Mentions {
-        let mentions = self.mentions.get_mut().unwrap_or_else(PoisonError::into_inner);
-        mentions.take().unwrap_or_default()
-    }
-
+    #[inline]
     fn note(&self, note: impl FnOnce(&mut Mentions)) {
-        let mut mentions = self.mentions.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(mentions) = &mut *mentions {
-            note(mentions);
+        if let Some(mentions) = &self.definitions.mentions {
+            note(&mut mentions.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
 
-    /// Remembers an expression.
-    pub(super) fn mention_expression(&mut self, written: &ast::Expr, bound: &Expr, scope: &Scope) {
-        let mentions = self.mentions.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if let Some(mentions) = mentions {
-            let bound = Bound {
-                expr: bound.clone(),
-                columns: names(scope),
-                outer: self.outer.iter().map(names).collect(),
-            };
-            mentions.bound.insert(address_of(written), bound);
-        }
-    }
-
-    /// Remembers what a name means, and returns its place.
-    pub(super) fn mention_object(&self, name: &ObjectName, oid: Oid) -> Option<Location> {
-        let place = place_of(name)?;
+    /// Records an expression, while the scope in which it was bound is still the current one.
+    pub(crate) fn mention_expression(&self, written: &ast::Expr, bound: &Expr) {
         self.note(|mentions| {
-            mentions.objects.insert(place, oid);
+            if written.location.0 == Location::NONE.0 {
+                return;
+            }
+            if let (ExprKind::Literal(_), Kind::Const(Datum::Text(text))) = (&written.kind, &bound.kind) {
+                mentions
+                    .untyped
+                    .insert(Arc::as_ptr(text).addr(), (text.clone(), written.location.0));
+            }
+            if let Some(reference) = self.reference_of(written) {
+                if let Reference::Row(range) = reference {
+                    mentions.whole_rows.insert(range);
+                }
+                mentions.references.insert(expr_key(written), reference);
+            }
+            if let (ExprKind::Call(_), Some(call)) = (&written.kind, self.collected_call(bound)) {
+                mentions.calls.insert(expr_key(written), call);
+            }
+            mentions.names.extend(
+                self.bound_output_name(written)
+                    .map(|name| (expr_key(written), name)),
+            );
+            mentions.exprs.insert(expr_key(written), bound.clone());
         });
-        Some(place)
     }
 
-    /// Remembers a relation of FROM.
-    pub(super) fn mention_relation(&self, name: &ObjectName, scope: &Scope, has_alias: bool) {
+    /// The call of an aggregate, window or set-returning function whose result this is.
+    fn collected_call(&self, result: &Expr) -> Option<Expr> {
+        let Kind::Var(id) = result.kind else { return None };
+        let level = self.level();
+        if let Some((_, call)) = level.aggregates.iter().find(|(known, _)| *known == id) {
+            return Some(Expr::call(call.function, call.args.clone(), result.ty));
+        }
+        if let Some((_, call)) = level.windows.iter().find(|(known, _)| *known == id) {
+            return Some(Expr::new(Kind::Row(call.args.clone()), result.ty));
+        }
+        Some(
+            level
+                .set_functions
+                .iter()
+                .find(|(known, _)| *known == id)?
+                .1
+                .clone(),
+        )
+    }
+
+    fn reference_of(&self, written: &ast::Expr) -> Option<Reference> {
+        let parts = match &written.kind {
+            ExprKind::Star(parts) => return Some(Reference::Row(self.resolve_range(parts).ok()?.id)),
+            ExprKind::Column(parts) => parts,
+            _ => return None,
+        };
+        let (name, qualifier) = parts.split_last()?;
+        let column_of = |range: &Range| {
+            let position = range.columns.iter().position(|column| column.name == *name)?;
+            Some(Reference::Column((range.id, position)))
+        };
+        if !qualifier.is_empty() {
+            let range = self.resolve_range(qualifier).ok()?;
+            return column_of(&range).or(Some(Reference::System(range.id)));
+        }
+        match self.resolve_column(parts).ok()? {
+            Resolved::Row(range) => Some(Reference::Row(range.id)),
+            Resolved::System(range) => Some(Reference::System(range.id)),
+            Resolved::Column(_) => {
+                let entries = self.visible_levels().flat_map(|level| level.entries());
+                let found = entries
+                    .filter(|entry| entry.shows_columns)
+                    .find_map(|entry| column_of(&entry.range));
+                // Otherwise the name is that of a function with one result.
+                found.or_else(|| Some(Reference::Column((self.resolve_range(parts).ok()?.id, 0))))
+            }
+        }
+    }
+
+    /// Records that `t.*` or `(value).*` was expanded to columns with these names.
+    pub(crate) fn mention_star(&self, written: &ast::Expr, names: impl FnOnce() -> Vec<String>) {
         self.note(|mentions| {
-            if let Some(place) = place_of(name) {
-                let columns = scope.columns.iter().filter(|column| !column.is_hidden);
-                let columns = columns.map(|column| column.name.clone()).collect();
-                mentions.relations.insert(place, Relation { has_alias, columns });
+            mentions
+                .references
+                .extend(self.reference_of(written).map(|row| (expr_key(written), row)));
+            mentions.fields.insert(expr_key(written), names());
+        });
+    }
+
+    /// Records the value of a string literal, now that its type is known.
+    pub(crate) fn mention_literal(&self, text: &Arc<str>, mut value: &Expr) {
+        self.note(|mentions| {
+            while let Kind::Cast { input, .. } = &value.kind
+                && input.ty.oid == value.ty.oid
+            {
+                value = input;
+            }
+            if let Some((_, location)) = mentions.untyped.get(&Arc::as_ptr(text).addr()) {
+                mentions.literals.insert(*location, value.clone());
             }
         });
     }
 
-    /// Remembers a column that is named with these words.
-    pub(super) fn mention_column(&self, parts: &[Ident], column: &ScopeColumn) {
+    pub(crate) fn mention_type(&self, written: &ast::TypeName, ty: Type) {
+        let Location(location) = written.name.location;
         self.note(|mentions| {
-            let [before @ .., name] = parts else { return };
-            if let Some(place) = placed(name) {
-                mentions.columns.insert(place, column.into());
-            }
-            let table = before.last().and_then(placed);
-            if let Some((place, relation)) = table.zip(column.place) {
-                mentions.tables.insert(place, relation);
-            }
+            mentions
+                .types
+                .extend((location != Location::NONE.0).then_some((location, ty)))
         });
     }
 
-    /// Remembers the name of a table that stands for its row.
-    pub(super) fn mention_table(&self, name: &Ident, scope: &Scope) {
+    /// Records an item of FROM with the names that it introduces.
+    pub(crate) fn mention_from_item(&self, written: &FromItem, scope: &Scope) {
+        self.note(|mentions| mentions.add_item(written, scope));
+    }
+
+    /// Records the table whose row an expression outside of a query sees.
+    pub(crate) fn mention_table_row(&self) {
         self.note(|mentions| {
-            let shown = super::ident(name);
-            let mut columns = scope.columns.iter();
-            let column = columns.find(|column| column.table.as_ref() == Some(&shown));
-            if let Some((place, relation)) = placed(name).zip(column.and_then(|column| column.place)) {
-                mentions.tables.insert(place, relation);
-            }
+            self.level()
+                .scope
+                .ranges()
+                .for_each(|range| mentions.add_range(range, None))
         });
     }
 
-    /// Remembers the columns for which `*` stands.
-    pub(super) fn mention_star(&self, item: &SelectItem, table: Option<&str>, scope: &Scope) {
-        self.note(|mentions| {
-            let columns = scope.star(table).into_iter();
-            let columns = columns
-                .filter_map(|place| scope.columns.get(place))
-                .map(Column::from);
-            mentions.stars.insert(item.span().start, columns.collect());
-        });
-    }
-
-    /// Remembers what a literal names, now that its type is known.
-    pub(super) fn mention_literal(&self, text: &Arc<str>, value: Literal) {
-        let mut literals = self.literals.iter();
-        if let Some((_, span)) = literals.find(|(known, _)| Arc::ptr_eq(known, text)) {
-            self.note(|mentions| {
-                mentions.literals.insert(span.start, value);
-            });
-        }
-    }
-
-    /// The same for a label of an enum.
-    pub(super) fn mention_label(&self, text: &Arc<str>, ty: Oid) {
-        if let Some(found) = self.catalog.enum_type(ty)
-            && let Some((place, _)) = found.labels.iter().find(|(_, label)| **label == **text)
-        {
-            self.mention_literal(text, Literal::Label(ty, *place));
-        }
+    /// Records the index of a primary key that GROUP BY relies on.
+    pub(crate) fn mention_key(&self, index: Oid) {
+        self.note(|mentions| mentions.keys.extend([index]));
     }
 }

@@ -1,227 +1,237 @@
-//! Queries: their parts, ORDER BY and LIMIT.
+//! Queries: their WITH clause, body, ORDER BY, LIMIT and locking clauses.
 
-use sqlparser::ast::{self, LimitClause, OrderByExpr, OrderByKind, SetExpr};
-
-use super::locks::{Locking, check_lockable};
-use super::order::{output_place, sort_key};
-use super::{Binder, Clause, Scope};
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{ColumnId, Limit, Plan, Query, QueryColumn, RowLock, SortKey, free_columns};
+use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::plan::{Join, JoinKind, Plan, Query, QueryColumn, RowLock, SortKey, lift};
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-/// A bound SELECT before LIMIT. Its rows have the columns of the result, then hidden ones.
-pub(crate) struct Selected {
-    pub(super) plan: Plan,
-    pub(super) columns: Vec<QueryColumn>,
-    pub(super) hidden: usize,
-    pub(super) order: Vec<SortKey>,
-    pub(super) locks: Vec<RowLock>,
+use crate::locks::Inherited;
+use crate::with::with_ctes;
+use crate::{Binder, Clause};
+
+/// A query before LIMIT and locking.
+pub(crate) struct Ordered {
+    pub(crate) query: Query,
+    pub(crate) order: Vec<SortKey>,
+    pub(crate) locks: Vec<RowLock>,
+}
+
+/// Whether the WITH clause of a query has an INSERT, UPDATE or DELETE.
+pub fn has_modifying_cte(query: &ast::Query) -> bool {
+    let mut ctes = query.with.iter().flat_map(|with| &with.ctes);
+    ctes.any(|cte| !matches!(cte.body, ast::Dml::Query(_)))
+}
+
+/// A reference to a column of a query's result.
+pub(crate) fn value_of(column: &QueryColumn) -> Expr {
+    Expr::var(column.id, column.ty)
+}
+
+/// Where a column of a query's result is written.
+pub(crate) fn column_location(query: &ast::Query, position: usize) -> ast::Location {
+    let location = match &query.body {
+        ast::QueryBody::Select(select) => select
+            .items
+            .get(position)
+            .or(select.items.last())
+            .map(|item| item.expr.start()),
+        ast::QueryBody::Values(_) => None,
+        ast::QueryBody::SetOperation {
+            operator: _,
+            all: _,
+            operands,
+        } => operands.first().map(|first| column_location(first, position)),
+    };
+    location.unwrap_or_default()
 }
 
 impl Binder<'_> {
     /// Binds a query.
     pub fn query(&mut self, query: &ast::Query) -> SqlResult<Query> {
-        let mut query = self.open_query(query)?;
-        for place in 0..query.columns.len() {
-            self.convert(&mut query, place, None, CastContext::Implicit)?;
+        Ok(self.locked_query(query, None)?.0)
+    }
+
+    /// Binds a query in FROM. If it inherits a locking clause, it leaves the locks to the caller.
+    pub(crate) fn locked_query(
+        &mut self,
+        query: &ast::Query,
+        inherited: Option<Inherited>,
+    ) -> SqlResult<(Query, Vec<RowLock>)> {
+        self.in_level(|binder| {
+            let (mut query, locks) = binder.query_level(query, inherited)?;
+            binder.settle_columns(&mut query)?;
+            Ok((query, locks))
+        })
+    }
+
+    /// Binds a query whose literals keep the type `unknown`, because its consumer decides.
+    pub(crate) fn untyped_query(&mut self, query: &ast::Query) -> SqlResult<Query> {
+        self.in_level(|binder| Ok(binder.query_level(query, None)?.0))
+    }
+
+    /// Replaces the values that clients see as names, such as those of `regclass`, by their text.
+    pub fn shown_query(&mut self, mut query: Query) -> SqlResult<Query> {
+        let mut names = Vec::new();
+        for column in &mut query.columns {
+            let shown = self.shown(value_of(column))?;
+            if !matches!(shown.kind, Kind::Var(_)) {
+                column.id = self.new_column();
+                names.push((column.id, shown));
+            }
         }
+        query.plan = query.plan.project(names);
         Ok(query)
     }
 
-    /// Binds a query whose literals may still have no type, because the statement around it
-    /// decides.
-    pub(crate) fn open_query(&mut self, query: &ast::Query) -> SqlResult<Query> {
-        self.nested(|binder| {
-            let known = binder.ctes.len();
-            let bound = binder.with(query);
-            binder.ctes.truncate(known);
-            bound
-        })
-    }
-
-    /// A query with ORDER BY, LIMIT and FOR UPDATE.
-    pub(super) fn limited(&mut self, query: &ast::Query, inherits_lock: bool) -> SqlResult<Query> {
-        let order = match &query.order_by {
-            None => &[][..],
-            Some(order) => match &order.kind {
-                OrderByKind::Expressions(exprs) => exprs,
-                OrderByKind::All(_) => return Err(SqlError::unsupported("ORDER BY ALL")),
-            },
-        };
-        let locking = Locking::new(&query.locks, inherits_lock);
-        let mut selected = self.set_expr(&query.body, order, &locking)?;
-        if !query.locks.is_empty() {
-            check_lockable(&query.body)?;
-            if let SetExpr::Values(_) = &*query.body {
-                let what = "FOR UPDATE cannot be applied to VALUES";
-                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
-            }
-        }
-        let (mut limit, mut offset, mut with_ties) = (None, None, None);
-        let mut clause = Clause::plain("LIMIT");
-        match &query.limit_clause {
-            Some(LimitClause::LimitOffset {
-                limit: most,
-                offset: skip,
-                ..
-            }) => {
-                let mut count = |expr| self.count(expr, &mut clause);
-                limit = most.as_ref().map(&mut count).transpose()?;
-                offset = skip.as_ref().map(|skip| count(&skip.value)).transpose()?;
-            }
-            Some(LimitClause::OffsetCommaLimit { .. }) => {
-                let what = "LIMIT #,# syntax is not supported";
-                return Err(
-                    SqlError::new(state::SYNTAX_ERROR, what).hint("Use separate LIMIT and OFFSET clauses.")
-                );
-            }
-            None => {}
-        }
-        if let Some(fetch) = &query.fetch {
-            limit = Some(match &fetch.quantity {
-                Some(ast::Expr::Value(value)) if let ast::Value::SingleQuotedString(text) = &value.value => {
-                    self.count(&crate::syntax::expression(text)?, &mut clause)?
-                }
-                Some(quantity) => self.count(quantity, &mut clause)?,
-                None => Expr::constant(Datum::Int8(1), Oid::INT8),
-            });
-            if fetch.with_ties {
-                with_ties = Some(selected.order.clone());
-            }
-        }
-        if limit.is_some() || offset.is_some() {
-            let mut left_width = 0;
-            let counts = limit.iter_mut().chain(&mut offset);
-            let values = clause.apply(Plan::one_row(), &mut left_width, counts);
-            if left_width > 0 {
-                selected.plan.shift_outer(0, 1);
-                limit.iter_mut().chain(&mut offset).for_each(lift);
-            }
-            selected.plan = Plan::Limit {
-                input: Box::new(selected.plan),
-                offset,
-                limit,
-                with_ties,
-            };
-            if left_width > 0 {
-                // Subqueries are computed first, as the left side of a lateral join.
-                let right_width = selected.columns.len() + selected.hidden;
-                let joined = Plan::Join(Box::new(Join {
-                    left: values,
-                    right: selected.plan,
-                    left_width,
-                    right_width,
-                    kind: JoinKind::Inner,
-                    keys: Vec::new(),
-                    condition: None,
-                    is_lateral: true,
-                    lookup: None,
-                }));
-                let column = |place: usize| {
-                    let ty = selected
-                        .columns
-                        .get(place)
-                        .map_or(Oid::TEXT.into(), |column| column.ty);
-                    Expr::column(left_width + place, ty)
-                };
-                selected.plan = Plan::Project(Box::new(joined), (0..right_width).map(column).collect());
-            }
-        }
-        Ok(finish(selected))
-    }
-
-    /// A number for LIMIT or OFFSET.
-    fn count(&mut self, expr: &ast::Expr, clause: &mut Clause) -> SqlResult<Expr> {
-        if let ast::Expr::Identifier(all) = expr
-            && all.value.eq_ignore_ascii_case("all")
-        {
-            return Ok(Expr::null(Oid::INT8));
-        }
-        let bound = self.expr(expr, &Scope::default(), clause)?;
-        self.coerce(bound, Oid::INT8.into(), CastContext::Assignment)
-    }
-
-    pub(super) fn set_expr(
+    fn query_level(
         &mut self,
-        body: &SetExpr,
-        order: &[OrderByExpr],
-        locking: &Locking,
-    ) -> SqlResult<Selected> {
-        let query = match body {
-            SetExpr::Select(select) => return self.select(select, order, locking),
-            SetExpr::Query(query) => {
-                self.inherits_lock = !locking.is_empty();
-                self.open_query(query)?
+        query: &ast::Query,
+        inherited: Option<Inherited>,
+    ) -> SqlResult<(Query, Vec<RowLock>)> {
+        let ast::Query {
+            with,
+            body,
+            order_by,
+            limit,
+            with_ties,
+            offset,
+            locking,
+            location: _,
+        } = query;
+        let ctes = self.with_clause(with.as_ref())?;
+        self.level.locking = self.locking(locking, inherited)?;
+        let Ordered {
+            mut query,
+            order,
+            mut locks,
+        } = match body {
+            ast::QueryBody::Select(select) => self.select(select, order_by, limit.is_some())?,
+            ast::QueryBody::Values(rows) => self.values(rows, order_by)?,
+            ast::QueryBody::SetOperation {
+                operator,
+                all,
+                operands,
+            } => {
+                self.level.locking.refuse_with("UNION/INTERSECT/EXCEPT", &[])?;
+                let query = self.set_operation(*operator, *all, operands)?;
+                self.sorted_set(query, order_by)?
             }
-            SetExpr::Values(values) => self.values(values)?,
-            SetExpr::SetOperation {
-                left,
-                op,
-                set_quantifier,
-                right,
-            } => self.set_operation(left, *op, *set_quantifier, right)?,
-            SetExpr::Insert(statement) | SetExpr::Update(statement) | SetExpr::Delete(statement) => {
-                self.modify(statement)?
-            }
-            SetExpr::Table(table) => {
-                let text = format!("SELECT * FROM {table}").replace("FROM TABLE ", "FROM ");
-                self.open_query(&crate::syntax::query(&text)?)?
-            }
-            SetExpr::Merge(_) => return Err(SqlError::unsupported("MERGE")),
         };
-        // Only the columns of the result can be sorted by.
-        let mut keys = Vec::new();
-        for key in order {
-            let place = match output_place(&key.expr, &query.columns)? {
-                Some(place) => place,
-                None => {
-                    let what = "invalid UNION/INTERSECT/EXCEPT ORDER BY clause";
-                    let error = SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
-                        .detail("Only result column names can be used, not expressions or functions.")
-                        .hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause.");
-                    return Err(self.at(error, &key.expr));
-                }
-            };
-            let ty = query
-                .columns
-                .get(place)
-                .map_or(Oid::TEXT.into(), |column| column.ty);
-            keys.push(sort_key(Expr::column(place, ty), key)?);
+        let offset = self.row_count(offset.as_deref(), "OFFSET")?;
+        let count = self.row_count(limit.as_deref(), "LIMIT")?;
+        if *with_ties
+            && count
+                .as_ref()
+                .is_some_and(|count| matches!(count.kind, Kind::Const(Datum::Null)))
+        {
+            let what = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
+            return Err(SqlError::new(state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, what));
         }
-        let plan = match keys.is_empty() {
-            true => query.plan,
-            false => Plan::Sort {
-                input: Box::new(query.plan),
-                keys: keys.clone(),
-            },
+        if offset.is_some() || count.is_some() {
+            let with_ties = with_ties.then_some(order);
+            query.plan = Plan::Limit(
+                Box::new(query.plan),
+                Box::new(Limit {
+                    offset,
+                    count,
+                    with_ties,
+                }),
+            );
+        }
+        if !locking.is_empty() && !locks.is_empty() {
+            query.plan = Plan::Lock(Box::new(query.plan), std::mem::take(&mut locks));
+        }
+        Ok((with_ctes(ctes, query), locks))
+    }
+
+    /// The argument of LIMIT or OFFSET.
+    fn row_count(&mut self, written: Option<&ast::Expr>, clause: &'static str) -> SqlResult<Option<Expr>> {
+        let Some(written) = written else { return Ok(None) };
+        let count = self.in_clause(Clause::Plain(clause), |binder| binder.expr(written))?;
+        let error = match self.argument_of(count, Oid::INT8, clause) {
+            Ok(count) if !free_columns(&count).iter().any(|id| self.is_local(*id)) => return Ok(Some(count)),
+            Ok(_) => SqlError::new(
+                state::INVALID_COLUMN_REFERENCE,
+                format!("argument of {clause} must not contain variables"),
+            ),
+            Err(error) => error,
         };
-        Ok(Selected {
-            plan,
-            columns: query.columns,
-            hidden: 0,
-            order: keys,
-            locks: Vec::new(),
-        })
+        Err(self.at(error, written.start()))
+    }
+
+    /// The condition of a clause. `name`: what a type error calls the clause.
+    pub(crate) fn predicate(&mut self, written: &ast::Expr, clause: Clause, name: &str) -> SqlResult<Expr> {
+        self.in_clause(clause, |binder| binder.condition_of(written, name))
+    }
+
+    /// WHERE
+    pub(crate) fn where_clause(&mut self, written: Option<&ast::Expr>) -> SqlResult<Option<Expr>> {
+        written
+            .map(|written| self.predicate(written, Clause::Plain("WHERE"), "WHERE"))
+            .transpose()
+    }
+
+    /// Gives the type `text` to the columns that have none yet, and notes their collations.
+    pub(crate) fn settle_columns(&mut self, query: &mut Query) -> SqlResult<()> {
+        for position in 0..query.columns.len() {
+            if query
+                .columns
+                .get(position)
+                .is_some_and(|column| column.ty.oid == Oid::UNKNOWN)
+            {
+                self.convert(query, position, Oid::TEXT.into())?;
+            }
+        }
+        for column in &mut query.columns {
+            column.collation = self.collation_of(&value_of(column))?;
+        }
+        Ok(())
+    }
+
+    /// Casts a column of a query implicitly.
+    pub(crate) fn convert(&mut self, query: &mut Query, position: usize, to: Type) -> SqlResult<()> {
+        let Some(column) = query
+            .columns
+            .get_mut(position)
+            .filter(|column| column.ty.oid != to.oid)
+        else {
+            return Ok(());
+        };
+        match untyped_value(&mut query.plan, column) {
+            Some(literal) => *literal = self.coerce(literal.take(), to, CastContext::Implicit)?,
+            None => {
+                let value = self.coerce(value_of(column), to, CastContext::Implicit)?;
+                column.id = self.column_for(&value)?;
+                query.plan = query.plan.take().project(vec![(column.id, value)]);
+            }
+        }
+        column.ty = to;
+        Ok(())
     }
 }
 
-/// Removes the hidden columns after the rows were sorted, limited and protected.
-pub(super) fn finish(selected: Selected) -> Query {
-    let mut plan = selected.plan;
-    if !selected.locks.is_empty() {
-        plan = Plan::Lock(Box::new(plan), selected.locks);
-    }
-    if selected.hidden > 0 {
-        let columns = selected.columns.iter().enumerate();
-        let columns = columns
-            .map(|(place, column)| Expr::column(place, column.ty))
-            .collect();
-        plan = Plan::Project(Box::new(plan), columns);
-    }
-    Query {
-        plan,
-        columns: selected.columns,
+/// The literal or parameter that a column of the type `unknown` holds.
+pub(crate) fn untyped_value<'p>(plan: &'p mut Plan, column: &QueryColumn) -> Option<&'p mut Expr> {
+    definition(Some(plan).filter(|_| column.ty.oid == Oid::UNKNOWN)?, column.id)
+}
+
+/// The expression of a select list that computes a column.
+fn definition(mut plan: &mut Plan, id: ColumnId) -> Option<&mut Expr> {
+    loop {
+        plan = match plan {
+            Plan::Project(input, columns) => match columns.iter_mut().find(|(defined, _)| *defined == id) {
+                Some((_, value)) => return Some(value),
+                None => input,
+            },
+            Plan::ProjectSet(input, _)
+            | Plan::Sort(input, _)
+            | Plan::Distinct(input, _)
+            | Plan::Limit(input, _)
+            | Plan::Lock(input, _)
+            | Plan::With(_, input) => input,
+            _ => return None,
+        };
     }
 }

@@ -1,145 +1,127 @@
-//! The expressions that a table stores as SQL: defaults, generated columns, constraints and
-//! indexes.
+//! The expressions that a table stores: defaults, generated columns, checks and those of indexes.
 
-use std::sync::Arc;
-
-use super::from::table_scope;
-use super::{Binder, Clause, Scope};
-use meridian_sql_ir::catalog::{Catalog, Column, Index, Object, PUBLIC, Table};
-use meridian_sql_executor::NEXT_IDENTITY;
+use meridian_sql_ir::catalog::{Column, Index, Object, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::plan::{SubqueryKind, TableRules};
+use meridian_sql_ir::logical::TableRules;
+use meridian_sql_parser::ast;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-/// The expressions that belong to a table.
-pub fn rules(catalog: &Catalog, context: &Arc<Context>, table: &Table) -> SqlResult<TableRules> {
-    Binder::new(catalog, context, &[PUBLIC], "", Vec::new()).rules(table)
-}
-
-/// The default of a column, which must not use a sequence.
-pub fn constant_default(catalog: &Catalog, context: &Arc<Context>, column: &Column) -> SqlResult<Expr> {
-    let mut binder = Binder::new(catalog, context, &[PUBLIC], "", Vec::new());
-    let mut clause = Clause::plain("DEFAULT");
-    let value = binder.default_value(column, &mut clause)?;
-    match clause.subqueries.is_empty() {
-        true => Ok(value),
-        false => Err(SqlError::unsupported("a sequence as the default of this column")),
-    }
-}
+use crate::definitions::styles;
+use crate::{BOOL, Binder, Clause};
 
 impl Binder<'_> {
-    /// The expressions that belong to a table.
-    pub(crate) fn rules(&mut self, table: &Table) -> SqlResult<TableRules> {
-        let scope = table_scope(table, &table.name);
+    /// What a statement that writes rows of a table has to compute and check.
+    pub fn rules(&mut self, table: &Table) -> SqlResult<TableRules> {
         let mut rules = TableRules::default();
-        for (place, column) in table.columns.iter().enumerate() {
+        for (position, column) in table.columns.iter().enumerate() {
             if let Some(text) = &column.generated {
-                let value = self.stored(text, &scope, "column generation expressions")?;
                 rules
                     .generated
-                    .push((place, self.coerce(value, column.ty, CastContext::Assignment)?));
+                    .push((position, self.repeatable(text, table, Some(column.ty))?));
             }
         }
         for check in &table.checks {
-            let condition = self.stored(&check.condition, &scope, "check constraints")?;
-            rules
-                .checks
-                .push((check.name.clone(), self.condition(condition, "CHECK")?));
+            let condition = self.row_expression(&check.condition, table, Some(BOOL))?;
+            rules.checks.push((check.name.clone(), condition));
         }
+        // A row that violates several is reported for the first by name.
+        rules.checks.sort_by(|a, b| a.0.cmp(&b.0));
         for index in &table.indexes {
-            rules.indexes.push(self.index_rule(table, index, &scope)?);
+            let (mut keys, mut predicate) = self.index_rule(table, index)?;
+            keys.iter_mut().chain(&mut predicate).for_each(styles::pin);
+            rules.indexes.push((keys, predicate));
         }
         Ok(rules)
     }
 
-    /// The columns of an index, and its condition.
-    pub(crate) fn index_rule(
-        &mut self,
-        table: &Table,
-        index: &Index,
-        scope: &Scope,
-    ) -> SqlResult<(Vec<Expr>, Option<Expr>)> {
-        let mut columns = Vec::new();
+    /// The keys of an index, and its predicate.
+    pub fn index_rule(&mut self, table: &Table, index: &Index) -> SqlResult<(Vec<Expr>, Option<Expr>)> {
+        let mut keys = Vec::with_capacity(index.columns.len());
         for part in &index.columns {
-            columns.push(match &part.expression {
-                Some(text) => {
-                    let value = self.stored(text, scope, "index expressions")?;
-                    self.settled(value)?
-                }
+            keys.push(match &part.expression {
+                Some(text) => self.stored_expression(text, table)?,
                 None => {
-                    let found = table
-                        .columns
-                        .iter()
-                        .enumerate()
-                        .find(|(_, column)| column.id == part.column);
-                    let (place, column) = found.ok_or_else(|| {
+                    let found = table.position(part.column).zip(table.column(part.column));
+                    let (position, column) = found.ok_or_else(|| {
                         SqlError::internal(format!("index {} has a column that does not exist", index.name))
                     })?;
-                    Expr::column(place, column.ty)
+                    Expr::column(position, column.ty)
                 }
             });
         }
-        let predicate = match &index.predicate {
-            None => None,
-            Some(text) => {
-                let condition = self.stored(text, scope, "index predicates")?;
-                Some(self.condition(condition, "WHERE")?)
-            }
-        };
-        Ok((columns, predicate))
+        let predicate = index
+            .predicate
+            .as_ref()
+            .map(|text| self.row_expression(text, table, Some(BOOL)));
+        Ok((keys, predicate.transpose()?))
     }
 
-    /// Binds a stored expression over the columns of its table.
-    fn stored(&mut self, text: &str, scope: &Scope, name: &'static str) -> SqlResult<Expr> {
-        let parsed = crate::syntax::expression(text)?;
-        self.table_expression(&parsed, scope, name)
+    /// Binds a stored expression over the row of its table.
+    pub fn stored_expression(&mut self, text: &str, table: &Table) -> SqlResult<Expr> {
+        self.row_expression(text, table, None)
     }
 
-    /// Binds an expression that belongs to a table: no subqueries and no sequences.
-    pub(crate) fn table_expression(
+    /// Binds an expression of the statement that sees only the row of a table.
+    pub fn table_expression(
         &mut self,
-        expr: &sqlparser::ast::Expr,
-        scope: &Scope,
-        name: &'static str,
+        expr: &ast::Expr,
+        table: &Table,
+        clause: &'static str,
     ) -> SqlResult<Expr> {
-        let mut clause = Clause::plain(name);
-        let bound = self.expr(expr, scope, &mut clause)?;
-        if !clause.subqueries.is_empty() {
-            let what = format!("cannot use subquery in {name}");
-            return Err(SqlError::new(meridian_sql_types::error::state::FEATURE_NOT_SUPPORTED, what));
+        self.with_table_row(Some(table), Clause::Standalone(clause), |binder| {
+            binder.expr(expr)
+        })
+    }
+
+    fn row_expression(&mut self, text: &str, table: &Table, ty: Option<Type>) -> SqlResult<Expr> {
+        self.with_stored_expression(text, Some(table), |binder, expr| {
+            let value = binder.table_expression(expr, table, "stored expressions")?;
+            match ty {
+                Some(ty) => binder.coerce(value, ty, CastContext::Assignment),
+                None => binder.settled(value),
+            }
+        })
+    }
+
+    /// Binds an expression whose results are stored, and so must not vary with the session.
+    fn repeatable(&mut self, text: &str, table: &Table, ty: Option<Type>) -> SqlResult<Expr> {
+        let mut value = self.row_expression(text, table, ty)?;
+        if is_legacy_definition(text) {
+            styles::pin(&mut value);
         }
-        Ok(bound)
+        Ok(value)
     }
 
     /// The value of a column for rows that do not give one.
-    pub(crate) fn default(&mut self, table: &Table, column: &Column, clause: &mut Clause) -> SqlResult<Expr> {
-        if column.default.is_none() {
-            return Ok(Expr::null(column.ty));
-        }
-        let known = clause.subqueries.len();
-        // A stored default may hold a subquery. Like a view, it reads as its owner.
-        let outer = self.view_owner.replace(table.owner.clone());
-        let value = self.default_value(column, clause);
-        self.view_owner = outer;
-        for call in clause.subqueries.iter_mut().skip(known) {
-            if let SubqueryKind::Sequence(name @ "nextval", args) = &mut call.kind
+    pub fn default(&mut self, table: &Table, column: &Column) -> SqlResult<Expr> {
+        let mut value = self.default_of(&table.owner, column)?;
+        value.transform(&mut |part| {
+            // A column draws from its own sequence under other rules for privileges.
+            if let Kind::Call { function, args } = &mut part.kind
+                && function.name == "nextval"
                 && let Some(Kind::Const(Datum::Oid(oid))) = args.first().map(|arg| &arg.kind)
                 && let Some(Object::Sequence(sequence)) = self.catalog.object(*oid).map(|object| &**object)
                 && sequence.owned_by == Some((table.oid, column.id))
+                && let Some(next) = self.builtins.functions.exact("next identity", &[Oid::REGCLASS])
             {
-                *name = NEXT_IDENTITY;
+                *function = next;
             }
-        }
-        value
+        });
+        Ok(value)
     }
 
-    fn default_value(&mut self, column: &Column, clause: &mut Clause) -> SqlResult<Expr> {
+    /// The default of a column of a table or view with this owner.
+    pub fn default_of(&mut self, owner: &str, column: &Column) -> SqlResult<Expr> {
         let Some(text) = &column.default else {
             return Ok(Expr::null(column.ty));
         };
-        let parsed = crate::syntax::expression(text)?;
-        let value = self.expr(&parsed, &Scope::default(), clause)?;
-        self.coerce(value, column.ty, CastContext::Assignment)
+        self.isolated(None, Some(owner.to_owned()), |binder| {
+            binder.with_stored_expression(text, None, |binder, expr| {
+                let clause = Clause::Standalone("DEFAULT expressions");
+                let value = binder.with_table_row(None, clause, |binder| binder.expr(expr))?;
+                binder.coerce(value, column.ty, CastContext::Assignment)
+            })
+        })
     }
 }

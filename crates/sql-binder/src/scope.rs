@@ -1,138 +1,227 @@
-//! The columns that names can refer to.
+//! The names that FROM introduces.
 
-use sqlparser::tokenizer::Location;
+use std::sync::Arc;
 
+use meridian_sql_ir::catalog::{Column, Table, View};
+use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
+use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_ir::plan::{QueryColumn, RowLock};
-use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-/// The columns of a row, with their names.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Scope {
-    pub(crate) columns: Vec<ScopeColumn>,
-    /// The order in which `*` shows them. USING puts its columns first.
-    order: Vec<usize>,
-    /// The rows that FOR UPDATE locks, by the places of their keys.
-    pub(crate) locks: Vec<RowLock>,
+use crate::access::Access;
+
+/// The source of a column that comes from no relation.
+pub(crate) const COMPUTED: (Oid, i16) = (Oid(0), 0);
+
+/// Whether an expression is just this column.
+pub(crate) fn is_column(expr: &Expr, id: ColumnId) -> bool {
+    matches!(expr.kind, Kind::Var(found) if found == id)
 }
 
-/// A column in a scope. Its place is that in the row.
+/// A column that a name can refer to.
 #[derive(Clone, Debug)]
 pub(crate) struct ScopeColumn {
-    /// The name or alias of its table.
-    pub(crate) table: Option<String>,
-    /// The schema of the table, unless it has an alias.
-    pub(crate) schema: Option<String>,
     pub(crate) name: String,
-    pub(crate) ty: Type,
+    /// Mostly a reference by id. USING and updatable views also put other expressions here.
+    pub(crate) value: Expr,
+    /// The relation that it comes from, and its number there.
     pub(crate) source: (Oid, i16),
     /// Whether `*` leaves it out.
     pub(crate) is_hidden: bool,
-    /// Whether it can only be found with its table, because USING has merged it into another one.
-    pub(crate) is_merged: bool,
-    /// Where FROM names the table or view that it belongs to.
-    pub(crate) place: Option<Location>,
 }
 
-impl Scope {
-    /// The columns of a query in FROM.
-    pub(crate) fn of(table: Option<&str>, columns: &[QueryColumn]) -> Self {
-        let column = |column: &QueryColumn| ScopeColumn {
-            table: table.map(str::to_owned),
-            schema: None,
-            name: column.name.clone(),
-            ty: column.ty,
-            source: column.source,
-            is_hidden: false,
-            is_merged: false,
-            place: None,
-        };
-        Self::new(columns.iter().map(column).collect())
-    }
-
-    /// A scope with these columns.
-    pub(crate) fn new(columns: Vec<ScopeColumn>) -> Self {
+impl ScopeColumn {
+    pub(crate) fn new(name: String, value: Expr) -> Self {
         Self {
-            order: (0..columns.len()).collect(),
-            columns,
-            locks: Vec::new(),
+            name,
+            value,
+            source: COMPUTED,
+            is_hidden: false,
         }
     }
 
-    /// This scope followed by another one.
-    pub(crate) fn join(mut self, other: Self) -> Self {
-        let first = self.columns.len();
-        self.order.extend(other.order.iter().map(|place| first + place));
-        self.columns.extend(other.columns);
-        for mut lock in other.locks {
-            lock.key.iter_mut().for_each(|place| *place += first);
-            self.locks.push(lock);
+    /// A column of a table or a view.
+    pub(crate) fn of(relation: Oid, column: &Column, value: Expr) -> Self {
+        let source = (relation, i16::try_from(column.id).unwrap_or_default());
+        Self {
+            source,
+            ..Self::new(column.name.clone(), value)
+        }
+    }
+}
+
+/// A range variable: a table, subquery, function or join in FROM.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Range {
+    /// Tells it from the other ranges of the statement.
+    pub(crate) id: usize,
+    /// Its alias or its name; empty if it has neither.
+    pub(crate) name: String,
+    pub(crate) has_alias: bool,
+    pub(crate) columns: Vec<ScopeColumn>,
+    /// The table, view, sequence or system relation that it names.
+    pub(crate) relation: Option<Oid>,
+    pub(crate) has_system_columns: bool,
+    /// The key under which a table stores the row.
+    pub(crate) key: Vec<Expr>,
+    /// Whether it is a function with one result, which its name then stands for.
+    pub(crate) is_scalar: bool,
+    /// On the nullable side of an outer join: a value that is NULL just if the row is missing.
+    pub(crate) marker: Option<Expr>,
+    /// The target of a write needs SELECT only once a column is read. These are the checks.
+    pub(crate) read_checks: Vec<Access>,
+}
+
+impl Range {
+    pub(crate) fn new(name: &str, columns: Vec<ScopeColumn>) -> Self {
+        Self {
+            name: name.to_owned(),
+            columns,
+            ..Self::default()
+        }
+    }
+
+    /// A row of a table, with a value for each column including the hidden ones.
+    pub(crate) fn of_table(table: &Table, values: Vec<Expr>) -> Self {
+        let parts = table.primary().into_iter().flat_map(|index| &index.columns);
+        let key = parts
+            .filter_map(|part| values.get(table.position(part.column)?).cloned())
+            .collect();
+        let visible = table
+            .columns
+            .iter()
+            .zip(values)
+            .filter(|(column, _)| !column.is_hidden);
+        let columns = visible.map(|(column, value)| ScopeColumn::of(table.oid, column, value));
+        Self {
+            relation: Some(table.oid),
+            has_system_columns: true,
+            key,
+            ..Self::new(&table.name, columns.collect())
+        }
+    }
+
+    /// A row of a view, with a value for each column.
+    pub(crate) fn of_view(view: &View, values: Vec<Expr>) -> Self {
+        let columns = view
+            .columns
+            .iter()
+            .zip(values)
+            .map(|(column, value)| ScopeColumn::of(view.oid, column, value));
+        Self {
+            relation: Some(view.oid),
+            ..Self::new(&view.name, columns.collect())
+        }
+    }
+
+    /// The columns for which `*` stands.
+    pub(crate) fn star(&self) -> impl Iterator<Item = &ScopeColumn> {
+        self.columns.iter().filter(|column| !column.is_hidden)
+    }
+
+    /// Applies `AS name`.
+    pub(crate) fn named(mut self, alias: Option<&ast::Ident>) -> Self {
+        if let Some(alias) = alias {
+            self.name.clone_from(&alias.value);
+            self.has_alias = true;
         }
         self
     }
 
-    /// Lets `*` show these columns first.
-    pub(crate) fn put_first(&mut self, first: &[usize]) {
-        self.order.retain(|place| !first.contains(place));
-        self.order.splice(0..0, first.iter().copied());
-    }
-
-    /// Adds a column at the end of the row.
-    pub(crate) fn push(&mut self, column: ScopeColumn) {
-        self.order.push(self.columns.len());
-        self.columns.push(column);
-    }
-
-    /// The number of columns.
-    pub(crate) fn width(&self) -> usize {
-        self.columns.len()
-    }
-
-    /// The place of the column with this name.
-    pub(crate) fn find(
-        &self,
-        schema: Option<&str>,
-        table: Option<&str>,
-        name: &str,
-    ) -> SqlResult<Option<usize>> {
-        let is_it = |column: &ScopeColumn| {
-            column.name == name
-                && table.is_none_or(|table| column.table.as_deref() == Some(table))
-                && schema.is_none_or(|schema| column.schema.as_deref().is_none_or(|found| found == schema))
-                && (table.is_some() || !column.is_merged)
+    /// Applies `AS name (columns)`. `kind`: what errors call the range.
+    pub(crate) fn aliased(mut self, alias: Option<&ast::Alias>, kind: &str) -> SqlResult<Self> {
+        let Some(ast::Alias { name, columns }) = alias else {
+            return Ok(self);
         };
-        let mut found = self
-            .columns
-            .iter()
-            .enumerate()
-            .filter(|(_, column)| is_it(column));
-        let first = found.next().map(|(place, _)| place);
-        if found.next().is_some() {
-            let what = format!("column reference \"{name}\" is ambiguous");
-            return Err(SqlError::new(state::AMBIGUOUS_COLUMN, what));
+        if columns.len() > self.columns.len() {
+            let (name, available, specified) = (&name.value, self.columns.len(), columns.len());
+            let what = format!(
+                "{kind} \"{name}\" has {available} columns available but {specified} columns specified"
+            );
+            return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
         }
-        Ok(first)
+        for (column, name) in self.columns.iter_mut().zip(columns) {
+            column.name.clone_from(&name.value);
+        }
+        Ok(self.named(Some(name)))
     }
+}
 
-    /// Whether a table has this name or alias.
-    pub(crate) fn has_table(&self, table: &str) -> bool {
-        self.columns
-            .iter()
-            .any(|column| column.table.as_deref() == Some(table))
-    }
+/// From where a range can be referred to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Visibility {
+    Everywhere,
+    /// FROM is still being bound, so only from a LATERAL item.
+    Lateral,
+    /// A LATERAL item finds it and must not use it: the left side of a RIGHT or FULL JOIN.
+    NullableSide,
+    /// Likewise the target of UPDATE or DELETE.
+    Target,
+}
 
-    /// The places of the columns of a table that `*` shows; without a name those of all tables.
-    pub(crate) fn star(&self, table: Option<&str>) -> Vec<usize> {
-        let is_shown = |column: &ScopeColumn| {
-            !column.is_hidden
-                && match table {
-                    Some(table) => column.table.as_deref() == Some(table),
-                    None => !column.is_merged,
-                }
+/// A range in a scope.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) range: Arc<Range>,
+    /// Whether `*` and unqualified names find its columns. A join with USING takes that over.
+    pub(crate) shows_columns: bool,
+    pub(crate) visibility: Visibility,
+}
+
+/// The ranges that names can refer to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scope {
+    pub(crate) entries: Vec<Entry>,
+}
+
+impl Scope {
+    pub(crate) fn of(range: Range) -> Self {
+        let entry = Entry {
+            range: Arc::new(range),
+            shows_columns: true,
+            visibility: Visibility::Everywhere,
         };
-        let order = self.order.iter().copied();
-        order
-            .filter(|place| self.columns.get(*place).is_some_and(is_shown))
-            .collect()
+        Self { entries: vec![entry] }
+    }
+
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = &Arc<Range>> {
+        self.entries.iter().map(|entry| &entry.range)
+    }
+
+    /// The columns for which `*` stands.
+    pub(crate) fn star(&self) -> impl Iterator<Item = &ScopeColumn> {
+        let shown = self.entries.iter().filter(|entry| entry.shows_columns);
+        shown.flat_map(|entry| entry.range.star())
+    }
+
+    pub(crate) fn set_visibility(&mut self, visibility: Visibility) {
+        for entry in &mut self.entries {
+            entry.visibility = visibility;
+        }
+    }
+
+    /// Leaves the columns to qualified names.
+    pub(crate) fn hide_columns(&mut self) {
+        for entry in &mut self.entries {
+            entry.shows_columns = false;
+        }
+    }
+
+    /// Adds ranges, whose names must be new. Only tables of different schemas may share one.
+    pub(crate) fn append(&mut self, mut other: Self) -> SqlResult<()> {
+        let own_relation = |range: &Range| range.relation.filter(|_| !range.has_alias);
+        for new in other.ranges().filter(|range| !range.name.is_empty()) {
+            let mut namesakes = self.ranges().filter(|known| known.name == new.name);
+            if namesakes.any(|known| {
+                own_relation(known)
+                    .zip(own_relation(new))
+                    .is_none_or(|(a, b)| a == b)
+            }) {
+                let what = format!("table name \"{}\" specified more than once", new.name);
+                return Err(SqlError::new(state::DUPLICATE_ALIAS, what));
+            }
+        }
+        self.entries.append(&mut other.entries);
+        Ok(())
     }
 }

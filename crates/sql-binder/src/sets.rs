@@ -1,229 +1,225 @@
-//! Set operations and VALUES.
+//! UNION, INTERSECT and EXCEPT.
 
-use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
-
-use super::locks::Locking;
-use super::query::finish;
-use super::{Binder, Clause, Scope};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::plan::{Plan, Query, QueryColumn, SetOperation};
-use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_ir::logical::{ColumnId, Plan, Query, QueryColumn, Relation, Set, SetOperation};
+use meridian_sql_parser::ast::{self, Location, SetOperator};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
-impl Binder<'_> {
-    pub(super) fn set_operation(
-        &mut self,
-        left: &SetExpr,
-        op: SetOperator,
-        quantifier: SetQuantifier,
-        right: &SetExpr,
-    ) -> SqlResult<Query> {
-        let name = match op {
-            SetOperator::Union => "UNION",
-            SetOperator::Intersect => "INTERSECT",
-            SetOperator::Except | SetOperator::Minus => "EXCEPT",
-        };
-        let items = right;
-        let mut left = finish(self.nested(|binder| binder.set_expr(left, &[], &Locking::default()))?);
-        let mut right = finish(self.nested(|binder| binder.set_expr(right, &[], &Locking::default()))?);
-        if left.columns.len() != right.columns.len() {
-            return Err(self.at_column(unequal(name), items, 0));
-        }
-        for place in 0..left.columns.len() {
-            let types = [&left, &right].map(|side| {
-                side.columns
-                    .get(place)
-                    .map_or(Oid::UNKNOWN.into(), |column| column.ty)
-            });
-            if types.iter().all(|ty| ty.oid == Oid::UNKNOWN) {
-                continue;
-            }
-            let common = self
-                .common_type(types, name)
-                .map_err(|error| self.at_column(error, items, place))?;
-            self.convert(&mut left, place, Some(common), CastContext::Implicit)?;
-            self.convert(&mut right, place, Some(common), CastContext::Implicit)?;
-        }
-        for column in &mut left.columns {
-            column.source = (Oid(0), 0);
-        }
-        Ok(Query {
-            plan: Plan::Set {
-                operation: match op {
-                    SetOperator::Union => SetOperation::Union,
-                    SetOperator::Intersect => SetOperation::Intersect,
-                    SetOperator::Except | SetOperator::Minus => SetOperation::Except,
-                },
-                all: matches!(quantifier, SetQuantifier::All),
-                inputs: vec![left.plan, right.plan],
-            },
-            columns: left.columns,
-        })
-    }
+use crate::Binder;
+use crate::collation::{Derivation, implicit_mismatch};
+use crate::query::{Ordered, column_location, value_of};
+use crate::scope::{COMPUTED, Range, Scope, ScopeColumn};
+use crate::select_list::Item;
 
-    /// Adds the position of a column of a query.
-    pub(super) fn at_column(&self, error: SqlError, query: &SetExpr, place: usize) -> SqlError {
-        match query {
-            SetExpr::Select(select) => match select.projection.get(place) {
-                Some(item) => self.at(error, item),
-                None => error,
-            },
-            SetExpr::Values(values) => match values.rows.first().and_then(|row| row.content.get(place)) {
-                Some(value) => self.at(error, value),
-                None => error,
-            },
-            _ => error,
-        }
-    }
-
-    /// VALUES. Rows with subqueries are queries of their own.
-    pub(super) fn values(&mut self, values: &ast::Values) -> SqlResult<Query> {
-        let mut rows = Vec::new();
-        let mut clauses = Vec::new();
-        for row in &values.rows {
-            let mut clause = Clause::plain("VALUES");
-            let mut exprs = Vec::new();
-            for expr in &row.content {
-                exprs.push(self.expr(expr, &Scope::default(), &mut clause)?);
-            }
-            rows.push(exprs);
-            clauses.push(clause);
-        }
-        let width = rows.first().map_or(0, Vec::len);
-        if let Some(other) = rows.iter().position(|row| row.len() != width) {
-            let what = "VALUES lists must all be the same length";
-            let error = SqlError::new(state::SYNTAX_ERROR, what);
-            let first = values.rows.get(other).and_then(|row| row.content.first());
-            return Err(match first {
-                Some(first) => self.at(error, first),
-                None => error,
-            });
-        }
-        let mut columns = Vec::new();
-        for place in 0..width {
-            let types = rows.iter().filter_map(|row| row.get(place)).map(|expr| expr.ty);
-            let are_open = types.clone().all(|ty| ty.oid == Oid::UNKNOWN);
-            let ty = if are_open {
-                Oid::UNKNOWN.into()
-            } else {
-                self.common_type(types, "VALUES")?
-            };
-            if !are_open {
-                for expr in rows.iter_mut().filter_map(|row| row.get_mut(place)) {
-                    let old = std::mem::replace(expr, Expr::null(ty));
-                    *expr = self.coerce(old, ty, CastContext::Implicit)?;
-                }
-            }
-            columns.push(QueryColumn {
-                name: format!("column{}", place + 1),
-                ty,
-                source: (Oid(0), 0),
-            });
-        }
-        let plan = if clauses.iter().all(|clause| clause.subqueries.is_empty()) {
-            Plan::Values(rows)
-        } else {
-            let each = rows.into_iter().zip(clauses).map(|(mut row, mut clause)| {
-                let input = clause.apply(Plan::one_row(), &mut 0, &mut row);
-                Plan::Project(Box::new(input), row)
-            });
-            Plan::Set {
-                operation: SetOperation::Union,
-                all: true,
-                inputs: each.collect(),
-            }
-        };
-        Ok(Query { plan, columns })
-    }
-
-    /// Converts a column of a query. Without a type, a literal that has none becomes a text.
-    pub(crate) fn convert(
-        &mut self,
-        query: &mut Query,
-        place: usize,
-        to: Option<Type>,
-        context: CastContext,
-    ) -> SqlResult<()> {
-        let Some(column) = query.columns.get_mut(place) else {
-            return Ok(());
-        };
-        let from = column.ty;
-        let to = to.unwrap_or(if from.oid == Oid::UNKNOWN {
-            Oid::TEXT.into()
-        } else {
-            from
-        });
-        if from == to {
-            return Ok(());
-        }
-        column.ty = to;
-        if from.oid == Oid::UNKNOWN && self.retype(&mut query.plan, place, to)? {
-            return Ok(());
-        }
-        let mut exprs = Vec::new();
-        for (other, column) in query.columns.iter().enumerate() {
-            exprs.push(if other == place {
-                let from = if from.oid == Oid::UNKNOWN {
-                    Oid::TEXT.into()
-                } else {
-                    from
-                };
-                let context = if from.oid == Oid::TEXT {
-                    CastContext::Explicit
-                } else {
-                    context
-                };
-                self.coerce(Expr::column(other, from), to, context)?
-            } else {
-                Expr::column(other, column.ty)
-            });
-        }
-        let plan = std::mem::replace(&mut query.plan, Plan::one_row());
-        query.plan = Plan::Project(Box::new(plan), exprs);
-        Ok(())
-    }
-
-    /// Gives a type to the literals of a column where they are written. Returns whether it was
-    /// possible.
-    fn retype(&mut self, plan: &mut Plan, place: usize, to: Type) -> SqlResult<bool> {
-        let change = |binder: &mut Self, exprs: &mut Vec<Expr>| -> SqlResult<bool> {
-            let Some(expr) = exprs.get_mut(place) else {
-                return Ok(false);
-            };
-            let is_open =
-                expr.ty.oid == Oid::UNKNOWN && !matches!(expr.kind, Kind::Column(_) | Kind::Outer(..));
-            if is_open {
-                let old = std::mem::replace(expr, Expr::null(to));
-                *expr = binder.coerce(old, to, CastContext::Assignment)?;
-            }
-            Ok(is_open)
-        };
-        match plan {
-            Plan::Project(_, exprs) => change(self, exprs),
-            Plan::Values(rows) => {
-                for row in rows {
-                    if !change(self, row)? {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
-            }
-            Plan::Set { inputs, .. } => {
-                for input in inputs {
-                    if !self.retype(input, place, to)? {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
-            }
-            Plan::Limit { input, .. } | Plan::With { body: input, .. } => self.retype(input, place, to),
-            _ => Ok(false),
-        }
+fn keyword(operator: SetOperator) -> &'static str {
+    match operator {
+        SetOperator::Union => "UNION",
+        SetOperator::Intersect => "INTERSECT",
+        SetOperator::Except => "EXCEPT",
     }
 }
 
-pub(super) fn unequal(name: &str) -> SqlError {
-    let what = format!("each {name} query must have the same number of columns");
-    SqlError::new(state::SYNTAX_ERROR, what)
+impl Binder<'_> {
+    /// Types are resolved for two operands at a time, from the left. As long as they stay the
+    /// same, the operands become inputs of one operator.
+    pub(crate) fn set_operation(
+        &mut self,
+        operator: SetOperator,
+        all: bool,
+        operands: &[ast::Query],
+    ) -> SqlResult<Query> {
+        let mut inputs: Vec<Query> = Vec::with_capacity(operands.len());
+        let mut bound = operands
+            .iter()
+            .map(|written| self.set_operand(written))
+            .collect::<SqlResult<Vec<_>>>()?;
+        if self.is_lenient() {
+            self.type_leading_literals(&mut bound)?;
+        }
+        for (written, mut right) in operands.iter().zip(bound) {
+            if let Some(left) = inputs.first() {
+                let types = self.set_types(operator, all, left, &right, written)?;
+                if left
+                    .columns
+                    .iter()
+                    .zip(&types)
+                    .any(|(column, ty)| column.ty.oid != ty.oid)
+                {
+                    let mut left = self.combined(operator, all, inputs)?;
+                    self.convert_all(&mut left, &types, &operands[0])?;
+                    inputs = vec![left];
+                }
+                self.convert_all(&mut right, &types, written)?;
+            }
+            inputs.push(right);
+        }
+        self.combined(operator, all, inputs)
+    }
+
+    /// Stored queries may rely on literals getting their type from any later operand.
+    fn type_leading_literals(&mut self, operands: &mut [Query]) -> SqlResult<()> {
+        for position in 0..operands.first().map_or(0, |first| first.columns.len()) {
+            let mut types = operands
+                .iter()
+                .filter_map(|operand| Some(operand.columns.get(position)?.ty.oid));
+            if let Some(ty) = types.find(|ty| *ty != Oid::UNKNOWN) {
+                self.convert(&mut operands[0], position, ty.into())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_operand(&mut self, written: &ast::Query) -> SqlResult<Query> {
+        if !self.is_lenient() {
+            self.locking(&written.locking, None)?
+                .refuse_with("UNION/INTERSECT/EXCEPT", &[])?;
+        }
+        self.untyped_query(written)
+    }
+
+    /// The types of the result for two operands. `written`: the right one.
+    pub(crate) fn set_types(
+        &self,
+        operator: SetOperator,
+        all: bool,
+        left: &Query,
+        right: &Query,
+        written: &ast::Query,
+    ) -> SqlResult<Vec<Type>> {
+        let name = keyword(operator);
+        if left.columns.len() != right.columns.len() {
+            let what = format!("each {name} query must have the same number of columns");
+            return Err(self.error_at(state::SYNTAX_ERROR, what, column_location(written, 0)));
+        }
+        let mut types = Vec::with_capacity(left.columns.len());
+        for (position, (left, right)) in left.columns.iter().zip(&right.columns).enumerate() {
+            let at = |error| self.at(error, column_location(written, position));
+            let ty = self.column_type(&[left.ty, right.ty], name).map_err(at)?;
+            if operator != SetOperator::Union || !all {
+                self.require_equality(ty).map_err(at)?;
+            }
+            types.push(ty);
+        }
+        Ok(types)
+    }
+
+    /// The type of a column with values of these types. It has a modifier only if all have it.
+    pub(crate) fn column_type(&self, types: &[Type], construct: &str) -> SqlResult<Type> {
+        match types.first() {
+            Some(first) if first.oid != Oid::UNKNOWN && types.iter().all(|ty| ty == first) => Ok(*first),
+            _ => Ok(self.common_type(types.iter().copied(), construct)?.oid.into()),
+        }
+    }
+
+    pub(crate) fn convert_all(
+        &mut self,
+        query: &mut Query,
+        types: &[Type],
+        written: &ast::Query,
+    ) -> SqlResult<()> {
+        for (position, ty) in types.iter().enumerate() {
+            self.convert(query, position, *ty)
+                .map_err(|error| self.at(error, column_location(written, position)))?;
+        }
+        Ok(())
+    }
+
+    /// The operation over inputs of the same types.
+    fn combined(&mut self, operator: SetOperator, all: bool, mut inputs: Vec<Query>) -> SqlResult<Query> {
+        if inputs.len() < 2 {
+            return inputs
+                .pop()
+                .ok_or_else(|| SqlError::internal("a set operation without operands"));
+        }
+        // Only UNION takes many inputs. These rules keep the other plans shallow as well.
+        let operation = match operator {
+            SetOperator::Union => SetOperation::Union,
+            SetOperator::Except => {
+                let removed = self.combined(SetOperator::Union, true, inputs.split_off(1))?;
+                inputs.push(removed);
+                SetOperation::Except
+            }
+            SetOperator::Intersect => {
+                let right = inputs.split_off(inputs.len() / 2);
+                inputs = vec![
+                    self.combined(operator, all, inputs)?,
+                    self.combined(operator, all, right)?,
+                ];
+                SetOperation::Intersect
+            }
+        };
+        let mut columns = Vec::new();
+        for (position, first) in inputs[0].columns.iter().enumerate() {
+            let values: Vec<Expr> = inputs
+                .iter()
+                .map(|input| value_of(&input.columns[position]))
+                .collect();
+            let types: Vec<Type> = values.iter().map(|value| value.ty).collect();
+            columns.push(QueryColumn {
+                id: self.merged_column(&values, operator != SetOperator::Union || !all)?,
+                name: first.name.clone(),
+                ty: self.column_type(&types, keyword(operator))?,
+                source: COMPUTED,
+                collation: None,
+            });
+        }
+        let inputs = inputs.into_iter().map(Relation::from).collect();
+        let set = Set {
+            operation,
+            all,
+            inputs,
+            columns: columns.iter().map(|column| column.id).collect(),
+        };
+        Ok(Query {
+            plan: Plan::Set(Box::new(set)),
+            columns,
+        })
+    }
+
+    /// A new column for the values of several expressions. If they are compared, their collations
+    /// must agree.
+    pub(crate) fn merged_column(&mut self, values: &[Expr], is_compared: bool) -> SqlResult<ColumnId> {
+        let mut properties = self.common_properties(values);
+        for value in values {
+            if let Kind::Var(id) = value.kind
+                && self.column_info(id).has_explicit_collation
+            {
+                let explicit = Derivation::Explicit(self.column_collation(id).unwrap_or(Collation::DEFAULT));
+                properties.collation = properties.collation.merge(explicit);
+            }
+        }
+        self.require_agreement(properties.collation)?;
+        if let (Derivation::Indeterminate(one, other), true) = (properties.collation, is_compared) {
+            return Err(implicit_mismatch(one, other));
+        }
+        properties.collation = properties.collation.implicit();
+        let id = self.new_column();
+        self.exprs.columns.insert(id, properties);
+        Ok(id)
+    }
+
+    /// ORDER BY of a set operation, which can only name columns of the result.
+    pub(crate) fn sorted_set(&mut self, query: Query, order_by: &[ast::OrderBy]) -> SqlResult<Ordered> {
+        let columns = query
+            .columns
+            .iter()
+            .map(|column| ScopeColumn::new(column.name.clone(), value_of(column)));
+        let mut items: Vec<Item> = columns
+            .clone()
+            .map(|column| Item::new(column, Location::NONE))
+            .collect();
+        self.level.scope = Scope::of(Range::new("", columns.collect()));
+        let ordering = self.order_by(order_by, &mut items)?;
+        self.level.scope = Scope::default();
+        if let Some(other) = items.get(query.columns.len()) {
+            let what = "invalid UNION/INTERSECT/EXCEPT ORDER BY clause";
+            return Err(self
+                .error_at(state::FEATURE_NOT_SUPPORTED, what, other.location)
+                .detail("Only result column names can be used, not expressions or functions.")
+                .hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause."));
+        }
+        self.ordered(query.plan, items, &ordering, false)
+    }
 }

@@ -1,117 +1,234 @@
-//! Elements of arrays and of JSON, and fields of rows.
+//! Subscripts of arrays and of `jsonb`, in expressions and as targets of assignments.
 
-use sqlparser::ast::{self, AccessExpr};
-
-use super::{Binder, Clause, Scope, ident};
+use meridian_sql_functions::{json, set_element, set_slice};
+use meridian_sql_ir::expr::{Expr, Kind, Subscript, check_dimensions};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_parser::ast::{self, Indirection};
 use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{Expr, Kind, Subscript};
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
+use crate::Binder;
+use crate::expr::oid_constant;
+
+static JSONB_SUBSCRIPT: Descriptor = Descriptor::of_function(&json::SUBSCRIPT);
+static JSONB_ASSIGN: Descriptor = Descriptor::of_function(&json::ASSIGN);
+static SET_ELEMENT: Descriptor =
+    Descriptor::pure("array_set_element", &[Oid::ANY], Oid::ANYARRAY, set_element)
+        .variadic()
+        .with_nulls();
+static SET_SLICE: Descriptor = Descriptor::pure("array_set_slice", &[Oid::ANY], Oid::ANYARRAY, set_slice)
+    .variadic()
+    .with_nulls();
+
 impl Binder<'_> {
-    pub(super) fn access(
-        &mut self,
-        root: Expr,
-        chain: &[AccessExpr],
-        scope: &Scope,
-        clause: &mut Clause,
-    ) -> SqlResult<Expr> {
-        let mut indexes = Vec::new();
-        for access in chain {
-            match access {
-                AccessExpr::Subscript(ast::Subscript::Index { index }) => {
-                    let index = self.expr(index, scope, clause)?;
-                    indexes.push(Subscript::Index(self.subscript(index, root.ty)?));
-                }
-                AccessExpr::Subscript(ast::Subscript::Slice {
-                    lower_bound,
-                    upper_bound,
-                    ..
-                }) => {
-                    let mut bound = |bound: &Option<ast::Expr>| match bound {
-                        None => Ok(None),
-                        Some(bound) => {
-                            let bound = self.expr(bound, scope, clause)?;
-                            self.coerce(bound, Oid::INT4.into(), CastContext::Assignment)
-                                .map(Some)
-                        }
-                    };
-                    indexes.push(Subscript::Slice(bound(lower_bound)?, bound(upper_bound)?));
-                }
-                AccessExpr::Dot(ast::Expr::Identifier(name)) => {
-                    return field(root, &ident(name));
-                }
-                AccessExpr::Dot(_) => return Err(SqlError::unsupported("the selection of a field of a row")),
-            }
-        }
-        if root.ty.oid == Oid::JSONB {
-            let mut value = root;
-            for index in indexes {
-                let Subscript::Index(index) = index else {
-                    return Err(SqlError::new(
-                        state::DATATYPE_MISMATCH,
-                        "jsonb subscript does not support slices",
-                    ));
-                };
-                value = self.operator("->", Some(value), index)?;
-            }
-            return Ok(value);
-        }
-        // pg_dump looks at the first character of names like this.
-        if let (Oid::NAME, [Subscript::Index(index)]) = (root.ty.oid, indexes.as_slice()) {
-            let one = || Expr::constant(Datum::Int4(1), Oid::INT4);
-            let start = self.operator("+", Some(index.clone()), one())?;
-            let text = self.coerce(root, Oid::TEXT.into(), CastContext::Explicit)?;
-            return self.function("substr", vec![text, start, one()]);
-        }
-        let element = self.element_of(root.ty.oid).ok_or_else(|| {
-            let ty = self.type_name(root.ty.oid);
-            let what = format!("cannot subscript type {ty} because it does not support subscripting");
-            SqlError::new(state::DATATYPE_MISMATCH, what)
-        })?;
-        let is_slice = indexes.iter().any(|index| matches!(index, Subscript::Slice(..)));
-        let ty = if is_slice { root.ty } else { element.into() };
-        let array = Box::new(root);
-        Ok(Expr {
-            kind: Kind::Subscript { array, indexes },
-            ty,
-        })
+    /// Applies subscripts and field selections. Adjacent subscripts address one array.
+    pub(crate) fn indirection(&mut self, base: &ast::Expr, path: &[Indirection]) -> SqlResult<Expr> {
+        let value = self.expr(base)?;
+        self.follow(value, path, base.start())
+            .map_err(|error| self.at(error, base.start()))
     }
 
-    fn subscript(&mut self, index: Expr, of: Type) -> SqlResult<Expr> {
-        match of.oid {
-            Oid::JSONB => self.settled(index),
-            _ => self.coerce(index, Oid::INT4.into(), CastContext::Assignment),
+    fn follow(&mut self, value: Expr, path: &[Indirection], location: ast::Location) -> SqlResult<Expr> {
+        let (value, rest) = match path.split_first() {
+            None => return Ok(value),
+            Some((Indirection::Star, _)) => return Err(misplaced_star()),
+            Some((Indirection::Field(name), rest)) => {
+                (self.select_field(value, &name.value, location)?, rest)
+            }
+            Some(_) => {
+                let (subscripts, rest) = leading_subscripts(path);
+                (self.subscripted(value, subscripts)?, rest)
+            }
+        };
+        self.nested(|binder| binder.follow(value, rest, location))
+    }
+
+    fn subscripted(&mut self, value: Expr, path: &[Indirection]) -> SqlResult<Expr> {
+        match (value.ty.oid, path) {
+            // The index entries of legacy definitions were computed with this operator.
+            (Oid::JSONB, _) if self.is_lenient() => self
+                .jsonb_subscripts(path)?
+                .into_iter()
+                .try_fold(value, |value, key| self.operator("->", Some(value), key)),
+            (Oid::JSONB, _) => {
+                let mut args = vec![value];
+                for key in self.jsonb_subscripts(path)? {
+                    args.push(self.coerce(key, Oid::TEXT.into(), CastContext::Explicit)?);
+                }
+                Ok(Expr::call(&JSONB_SUBSCRIPT, args, Oid::JSONB))
+            }
+            // A name is an array of "char" that begins at 0.
+            (Oid::NAME, [Indirection::Index(index)]) => {
+                let index = self.array_subscript(index)?;
+                let start = self.operator("+", Some(index), one())?;
+                let character = self.function("substr", vec![value, start, one()])?;
+                self.coerce(character, Oid::CHAR.into(), CastContext::Explicit)
+            }
+            _ => {
+                let (indexes, ty) = self.array_subscripts(value.ty, path)?;
+                Ok(Expr::new(
+                    Kind::Subscript {
+                        array: Box::new(value),
+                        indexes,
+                    },
+                    ty,
+                ))
+            }
         }
+    }
+
+    /// The subscripts, and the type of the element or the slice.
+    fn array_subscripts(&mut self, array: Type, path: &[Indirection]) -> SqlResult<(Vec<Subscript>, Type)> {
+        let element = self.element_of(array.oid).ok_or_else(|| {
+            let message = format!(
+                "cannot subscript type {} because it does not support subscripting",
+                self.type_name(array.oid)
+            );
+            SqlError::new(state::DATATYPE_MISMATCH, message)
+        })?;
+        let mut ty = Type {
+            oid: element,
+            modifier: array.modifier,
+        };
+        let mut subscripts = Vec::new();
+        for step in path {
+            subscripts.push(match step {
+                Indirection::Index(index) => Subscript::Index(self.array_subscript(index)?),
+                Indirection::Slice { lower, upper } => {
+                    ty.oid = self.array_type(element)?;
+                    let mut bound = |bound: Option<&ast::Expr>| {
+                        bound.map(|bound| self.array_subscript(bound)).transpose()
+                    };
+                    Subscript::Slice(bound(lower.as_ref())?, bound(upper.as_ref())?)
+                }
+                Indirection::Field(_) | Indirection::Star => {
+                    return Err(SqlError::internal("a field among subscripts"));
+                }
+            });
+        }
+        check_dimensions(subscripts.len())?;
+        Ok((subscripts, ty))
+    }
+
+    fn array_subscript(&mut self, written: &ast::Expr) -> SqlResult<Expr> {
+        let index = self.expr(written)?;
+        if !self.is_assignable(index.ty.oid, Oid::INT4) {
+            return Err(self.error_at(
+                state::DATATYPE_MISMATCH,
+                "array subscript must have type integer",
+                written.start(),
+            ));
+        }
+        self.coerce(index, Oid::INT4.into(), CastContext::Assignment)
+    }
+
+    /// Each is a text or an integer.
+    fn jsonb_subscripts(&mut self, path: &[Indirection]) -> SqlResult<Vec<Expr>> {
+        let keys = path.iter().map(|step| {
+            let Indirection::Index(written) = step else {
+                return Err(SqlError::new(
+                    state::DATATYPE_MISMATCH,
+                    "jsonb subscript does not support slices",
+                ));
+            };
+            let key = self.expr(written)?;
+            let Some(ty) = [Oid::TEXT, Oid::INT4]
+                .into_iter()
+                .find(|ty| self.is_implicit(key.ty.oid, *ty))
+            else {
+                let message = format!("subscript type {} is not supported", self.type_name(key.ty.oid));
+                return Err(self
+                    .error_at(state::DATATYPE_MISMATCH, message, written.start())
+                    .hint("Cast it to integer or text."));
+            };
+            self.implicitly(key, ty)
+        });
+        keys.collect()
+    }
+
+    /// The new value of a column after `SET column[…] = value`.
+    pub(crate) fn assign_subscripts(
+        &mut self,
+        column: &str,
+        old: Expr,
+        path: &[Indirection],
+        value: Expr,
+    ) -> SqlResult<Expr> {
+        let ty = old.ty;
+        let (path, rest) = leading_subscripts(path);
+        let (function, subscripts, part) = match ty.oid {
+            _ if path.is_empty() => return Err(self.not_composite(column, ty, rest)),
+            Oid::JSONB => (&JSONB_ASSIGN, self.jsonb_subscripts(path)?, ty),
+            _ => {
+                let (subscripts, part) = self.array_subscripts(ty, path)?;
+                let element = self.element_of(ty.oid).unwrap_or_default();
+                let is_slice = part.oid != element;
+                (
+                    if is_slice { &SET_SLICE } else { &SET_ELEMENT },
+                    assignment_bounds(element, subscripts, is_slice),
+                    part,
+                )
+            }
+        };
+        if !rest.is_empty() {
+            return Err(self.not_composite(column, part, rest));
+        }
+        if !self.is_assignable(value.ty.oid, part.oid) {
+            let (to, from) = (self.type_name(part.oid), self.type_name(value.ty.oid));
+            let message = format!(
+                "subscripted assignment to \"{column}\" requires type {to} but expression is of type {from}"
+            );
+            return Err(SqlError::new(state::DATATYPE_MISMATCH, message)
+                .hint("You will need to rewrite or cast the expression."));
+        }
+        let mut args = vec![old, self.coerce(value, part, CastContext::Assignment)?];
+        args.extend(subscripts);
+        Ok(Expr::call(function, args, ty))
+    }
+
+    /// The error for an assignment to a field: no column can have a composite type.
+    fn not_composite(&self, column: &str, ty: Type, path: &[Indirection]) -> SqlError {
+        let Some(Indirection::Field(field)) = path.first() else {
+            return misplaced_star();
+        };
+        let (field, ty) = (&field.value, self.type_name(ty.oid));
+        let message = format!(
+            "cannot assign to field \"{field}\" of column \"{column}\" because its type {ty} is not a composite type"
+        );
+        SqlError::new(state::DATATYPE_MISMATCH, message)
     }
 }
 
-/// A field of a row. Rows of ROW(…) name their fields f1, f2, …, and `_pg_expandarray` x and n.
-fn field(record: Expr, name: &str) -> SqlResult<Expr> {
-    let place = match name {
-        "x" => Some(0),
-        "n" => Some(1),
-        _ => name
-            .strip_prefix('f')
-            .and_then(|number| number.parse::<usize>().ok()?.checked_sub(1)),
-    };
-    if record.ty.oid != Oid::RECORD {
-        let ty = record.ty.oid.built_in().map_or("unknown", |found| found.sql_name);
-        let what = format!("column notation .{name} applied to type {ty}, which is not a composite type");
-        return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
-    }
-    match (record.kind, place) {
-        (Kind::Row(mut fields), Some(place)) if place < fields.len() => Ok(fields.swap_remove(place)),
-        (kind, Some(place)) if record.ty.oid == Oid::RECORD && place < 2 => {
-            let record = Box::new(Expr { kind, ty: record.ty });
-            Ok(Expr {
-                kind: Kind::Field(record, place),
-                ty: Oid::INT4.into(),
-            })
-        }
-        _ => {
-            let what = format!("could not identify column \"{name}\" in record data type");
-            Err(SqlError::new(state::UNDEFINED_COLUMN, what))
+/// The last arguments of [`set_element`] or [`set_slice`].
+fn assignment_bounds(element: Oid, subscripts: Vec<Subscript>, is_slice: bool) -> Vec<Expr> {
+    let mut args = vec![oid_constant(element)];
+    for subscript in subscripts {
+        match subscript {
+            Subscript::Index(index) if is_slice => args.extend([one(), index]),
+            Subscript::Index(index) => args.push(index),
+            Subscript::Slice(from, to) => {
+                args.extend([from, to].map(|bound| bound.unwrap_or(Expr::boolean(false))))
+            }
         }
     }
+    args
+}
+
+fn leading_subscripts(path: &[Indirection]) -> (&[Indirection], &[Indirection]) {
+    let end = path
+        .iter()
+        .position(|step| matches!(step, Indirection::Field(_) | Indirection::Star));
+    path.split_at(end.unwrap_or(path.len()))
+}
+
+fn one() -> Expr {
+    Expr::constant(Datum::Int4(1), Oid::INT4)
+}
+
+fn misplaced_star() -> SqlError {
+    SqlError::new(
+        state::FEATURE_NOT_SUPPORTED,
+        "row expansion via \"*\" is not supported here",
+    )
 }

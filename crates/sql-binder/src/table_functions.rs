@@ -1,213 +1,228 @@
 //! Functions in FROM.
 
-use sqlparser::ast::{self, TableAlias};
+mod records;
 
-use super::calls::set_columns;
-use super::coerce::text_constant;
-use super::from::{Source, renamed};
-use super::names::object_name;
-use super::registry::REGISTRY;
-use super::{Binder, Clause, Scope, fill, ident};
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{ColumnId, FunctionCall, Plan};
+use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{Expr, Slot};
-use meridian_sql_ir::plan::{FunctionCall, FunctionPointer, FunctionScan, Join, JoinKind, Plan, QueryColumn, lift};
-use crate::syntax::adapt::ROWS_FROM;
-use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlResult};
+
+use crate::from::Leaf;
+use crate::output::output_name;
+use crate::scope::{Range, ScopeColumn};
+use crate::{Binder, Clause};
+
+/// Functions side by side.
+#[derive(Default)]
+struct Functions {
+    calls: Vec<FunctionCall>,
+    /// The fields of the records for which there are column definition lists.
+    fields: Vec<(ColumnId, Expr)>,
+    columns: Vec<ScopeColumn>,
+    /// Whether one of them returns rows instead of single values.
+    returns_rows: bool,
+}
+
+/// The name and the arguments of a call that has no further clauses, and may be to a built-in.
+fn plain_call(expr: &ast::Expr) -> Option<(&str, Vec<&ast::Expr>)> {
+    let ast::ExprKind::Call(call) = &expr.kind else {
+        return None;
+    };
+    let ast::Call {
+        name,
+        arguments,
+        star: false,
+        distinct: false,
+        variadic: false,
+        order_by,
+        within_group: false,
+        filter: None,
+        over: None,
+        sql_syntax: false,
+    } = &**call
+    else {
+        return None;
+    };
+    let is_plain = order_by.is_empty()
+        && name.schema.as_ref().is_none_or(|schema| schema == "pg_catalog")
+        && arguments.iter().all(|argument| argument.name.is_none());
+    is_plain.then(|| {
+        (
+            name.name.as_str(),
+            arguments.iter().map(|argument| &argument.value).collect(),
+        )
+    })
+}
+
+/// The arrays of `unnest(a, b)`, which stands for `ROWS FROM (unnest(a), unnest(b))`.
+fn unnested_arrays(function: &ast::TableFunction) -> Option<Vec<&ast::Expr>> {
+    let (name, arrays) = plain_call(&function.call)?;
+    (name == "unnest" && arrays.len() > 1 && function.definitions.is_empty()).then_some(arrays)
+}
 
 impl Binder<'_> {
-    pub(super) fn table_function(
-        &mut self,
-        name: &ast::ObjectName,
-        args: &[ast::FunctionArg],
-        with_ordinality: bool,
-        alias: Option<&TableAlias>,
-    ) -> SqlResult<Source> {
-        let (_, name) = object_name(name);
-        let mut clause = Clause::plain("functions in FROM");
-        if name == ROWS_FROM {
-            let mut calls = Vec::new();
-            for arg in args {
-                calls.push(self.part_of_rows(arg, &mut clause)?);
-            }
-            return self.functions(calls, with_ordinality, alias, clause);
-        }
-        let mut bound = Vec::new();
-        for arg in args {
-            let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(arg)) = arg else {
-                return Err(SqlError::unsupported("named arguments"));
-            };
-            bound.push(self.expr(arg, &Scope::default(), &mut clause)?);
-        }
-        if let Some(alias) = alias
-            && alias.columns.iter().any(|column| column.data_type.is_some())
-        {
-            if !clause.subqueries.is_empty() {
-                return Err(SqlError::unsupported(format!(
-                    "a subquery as an argument of {name}"
-                )));
-            }
-            return self.record_function(&name, bound, alias);
-        }
-        let call = self.row_source(&name, bound, &mut clause)?;
-        self.functions(vec![(name, call)], with_ordinality, alias, clause)
-    }
-
-    /// A function within ROWS FROM.
-    fn part_of_rows(
-        &mut self,
-        arg: &ast::FunctionArg,
-        clause: &mut Clause,
-    ) -> SqlResult<(String, FunctionCall)> {
-        let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Function(function))) = arg else {
-            return Err(SqlError::unsupported(
-                "ROWS FROM with anything but calls of functions",
-            ));
-        };
-        let call = self.bound_call(function, &Scope::default(), clause)?;
-        let source = self.row_source(&call.name, call.args, clause)?;
-        Ok((call.name, source))
-    }
-
-    /// `jsonb_to_recordset(…) AS t(a int, b text)` and the like: objects as rows.
-    fn record_function(&mut self, name: &str, args: Vec<Expr>, alias: &TableAlias) -> SqlResult<Source> {
-        let (json, elements) = match name {
-            "json_to_record" => (Oid::JSON, None),
-            "jsonb_to_record" => (Oid::JSONB, None),
-            "json_to_recordset" => (Oid::JSON, Some("json_array_elements")),
-            "jsonb_to_recordset" => (Oid::JSONB, Some("jsonb_array_elements")),
-            _ => {
-                let what = "a column definition list is only allowed for functions returning \"record\"";
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
-            }
-        };
-        let arg = args.into_iter().next().unwrap_or_else(|| Expr::null(json));
-        let arg = self.coerce(arg, json.into(), CastContext::Implicit)?;
-        let call = match elements {
-            Some(elements) => self.row_source(elements, vec![arg], &mut Clause::default())?,
-            None => FunctionCall {
-                function: FunctionPointer::Scalar,
-                args: vec![arg],
-                width: 1,
-            },
-        };
-        let (mut columns, mut exprs) = (Vec::new(), Vec::new());
-        for column in &alias.columns {
-            let Some(data_type) = &column.data_type else {
-                return Err(SqlError::unsupported("a column without a type beside others"));
-            };
-            let (name, ty) = (ident(&column.name), self.data_type(data_type)?);
-            if self.element_of(ty.oid).is_some() {
-                return Err(SqlError::unsupported(format!(
-                    "the array {name} in rows made of JSON"
-                )));
-            }
-            let is_json = matches!(ty.oid, Oid::JSON | Oid::JSONB);
-            let symbol = if is_json { "->" } else { "->>" };
-            let value = self.operator(symbol, Some(Expr::column(0, json)), text_constant(name.as_str()))?;
-            exprs.push(self.coerce(value, ty, CastContext::Explicit)?);
-            columns.push(QueryColumn {
-                name,
-                ty,
-                source: (Oid(0), 0),
-            });
-        }
-        let scan = Plan::Function(FunctionScan {
-            calls: vec![call],
-            with_ordinality: false,
-        });
-        Ok(Source {
-            plan: Plan::Project(Box::new(scan), exprs),
-            scope: Scope::of(Some(&ident(&alias.name)), &columns),
-        })
-    }
-
-    pub(super) fn row_source(
-        &mut self,
-        name: &str,
-        args: Vec<Expr>,
-        clause: &mut Clause,
-    ) -> SqlResult<FunctionCall> {
-        if let Some(sets) = REGISTRY.sets.get(name) {
-            return self.set_call(name, sets, args);
-        }
-        let value = self.plain_call(name, args, clause)?;
-        Ok(FunctionCall {
-            function: FunctionPointer::Scalar,
-            args: vec![self.settled(value)?],
-            width: 1,
-        })
-    }
-
-    /// Functions side by side, each with its name.
-    pub(super) fn functions(
-        &mut self,
-        calls: Vec<(String, FunctionCall)>,
-        with_ordinality: bool,
-        alias: Option<&TableAlias>,
-        mut clause: Clause,
-    ) -> SqlResult<Source> {
-        let alias_name = alias.map(|alias| ident(&alias.name));
-        let first = calls.first().map(|(name, _)| name.clone());
-        let shown = alias_name.or(first).unwrap_or_default();
-        let is_single = calls.len() == 1;
-        let mut columns = Vec::new();
-        for (name, call) in &calls {
-            for (column, ty) in set_columns(call, self) {
-                // The alias of a function names its column, too, if that has no name of its own.
-                let own = if is_single { &shown } else { name };
-                let name = column.map_or_else(|| own.clone(), str::to_owned);
-                columns.push(QueryColumn {
-                    name,
-                    ty: ty.into(),
-                    source: (Oid(0), 0),
-                });
-            }
-        }
-        if with_ordinality {
-            columns.push(QueryColumn {
-                name: "ordinality".to_owned(),
-                ty: Oid::INT8.into(),
-                source: (Oid(0), 0),
-            });
-        }
-        let scope = renamed(Scope::of(Some(&shown), &columns), alias)?;
-        let mut scan = FunctionScan {
-            calls: calls.into_iter().map(|(_, call)| call).collect(),
+    pub(crate) fn table_functions(&mut self, item: &ast::FromFunction) -> SqlResult<Leaf> {
+        // Functions see the preceding items even without LATERAL, and ROWS FROM only groups them.
+        let ast::FromFunction {
+            lateral: _,
+            rows_from: _,
+            functions,
             with_ordinality,
+            alias,
+            definitions,
+        } = item;
+        self.check_outer_definitions(item)?;
+        let alias = alias.as_ref().map(|alias| alias.name.value.as_str());
+        let mut all = Functions::default();
+        for function in functions {
+            // The alias of a single function also names its result.
+            let alias = alias.filter(|_| functions.len() == 1);
+            self.laterally(true, |binder| {
+                binder.in_clause(Clause::FromFunction, |binder| {
+                    binder.table_function(function, definitions, alias, &mut all)
+                })
+            })
+            .map_err(|error| self.at(error, function.call.start()))?;
+        }
+        let ordinality = with_ordinality.then(|| self.new_column());
+        all.columns
+            .extend(ordinality.map(|id| ScopeColumn::new("ordinality".to_owned(), Expr::var(id, Oid::INT8))));
+        let name = functions
+            .first()
+            .and_then(|first| output_name(&first.call))
+            .unwrap_or_default();
+        self.refuse_lock_of(alias.unwrap_or(&name), "a function")?;
+        let is_scalar = all.columns.len() == 1 && !all.returns_rows && !self.is_lenient();
+        let range = Range {
+            is_scalar,
+            ..Range::new(&name, all.columns)
         };
-        if clause.subqueries.is_empty() {
-            return Ok(Source {
-                plan: Plan::Function(scan),
-                scope,
-            });
+        Ok(Leaf::new(
+            Plan::Functions(all.calls, ordinality).project(all.fields),
+            range,
+        ))
+    }
+
+    /// A column definition list after the alias must describe all columns of one function.
+    fn check_outer_definitions(&self, item: &ast::FromFunction) -> SqlResult<()> {
+        let Some(first) = item.definitions.first() else {
+            return Ok(());
+        };
+        let what = match item.functions.as_slice() {
+            [only] if !only.definitions.is_empty() => {
+                "multiple column definition lists are not allowed for the same function"
+            }
+            [only] if unnested_arrays(only).is_some() => {
+                "UNNEST() with multiple arguments cannot have a column definition list"
+            }
+            [_] if item.with_ordinality && !self.is_lenient() => {
+                "WITH ORDINALITY cannot be used with a column definition list"
+            }
+            [_] => return Ok(()),
+            _ => "ROWS FROM() with multiple functions cannot have a column definition list",
+        };
+        Err(self
+            .error_at(state::SYNTAX_ERROR, what, first.name.location)
+            .hint("Give each function a column definition list of its own inside ROWS FROM()."))
+    }
+
+    fn table_function(
+        &mut self,
+        function: &ast::TableFunction,
+        outer_definitions: &[ast::TypedColumn],
+        alias: Option<&str>,
+        all: &mut Functions,
+    ) -> SqlResult<()> {
+        if let Some(arrays) = unnested_arrays(function) {
+            for array in arrays {
+                let array = self.expr(array)?;
+                let call = self.function("unnest", vec![array])?;
+                self.add_scalar(call, "unnest".to_owned(), all)?;
+            }
+            return Ok(());
         }
-        // Subqueries in the arguments are computed first, as the left side of a lateral join.
-        let values = std::mem::take(&mut clause.subqueries);
-        let left_width = values.len();
-        for arg in scan.calls.iter_mut().flat_map(|call| &mut call.args) {
-            fill(Slot::Subquery, 0, [&mut *arg]);
-            lift(arg);
+        let ast::TableFunction {
+            call: written,
+            definitions,
+        } = function;
+        let definitions = if definitions.is_empty() {
+            outer_definitions
+        } else {
+            definitions
+        };
+        if self.add_json_records(written, definitions, all)? {
+            return Ok(());
         }
-        let right_width = scan.width();
-        let joined = Plan::Join(Box::new(Join {
-            left: Plan::Apply(Box::new(Plan::one_row()), values),
-            right: Plan::Function(scan),
-            left_width,
-            right_width,
-            kind: JoinKind::Inner,
-            keys: Vec::new(),
-            condition: None,
-            is_lateral: true,
-            lookup: None,
-        }));
-        let columns = columns.iter().enumerate();
-        let columns = columns
-            .map(|(place, column)| Expr::column(left_width + place, column.ty))
-            .collect();
-        Ok(Source {
-            plan: Plan::Project(Box::new(joined), columns),
-            scope,
-        })
+        let (call, mut results) = self.table_call(written)?;
+        let has_out_parameters =
+            matches!(&call.kind, Kind::Call { function, args: _ } if function.columns.len() > 1);
+        let is_anonymous = call.ty.oid == Oid::RECORD && !has_out_parameters;
+        match definitions.first() {
+            None if is_anonymous && (self.is_lenient() || self.fields_of(&call).is_none()) => self
+                .add_scalar(
+                    call,
+                    alias
+                        .map(str::to_owned)
+                        .or_else(|| output_name(written))
+                        .unwrap_or_default(),
+                    all,
+                ),
+            Some(_) if is_anonymous => self.add_records(call, definitions, all),
+            Some(first) => {
+                let what = match results.len() {
+                    1 => "a column definition list is only allowed for functions returning \"record\"",
+                    _ => "a column definition list is redundant for a function with OUT parameters",
+                };
+                Err(self.error_at(state::SYNTAX_ERROR, what, first.name.location))
+            }
+            None if call.ty.oid != Oid::RECORD => {
+                let name = results
+                    .pop()
+                    .and_then(|(name, _)| name)
+                    .or(alias.map(str::to_owned));
+                self.add_scalar(
+                    call,
+                    name.or_else(|| output_name(written)).unwrap_or_default(),
+                    all,
+                )
+            }
+            None => {
+                let mut columns = Vec::new();
+                for (name, ty) in results {
+                    let id = self.new_column();
+                    columns.push(id);
+                    all.columns
+                        .push(ScopeColumn::new(name.unwrap_or_default(), Expr::var(id, ty)));
+                }
+                all.calls.push(FunctionCall {
+                    call,
+                    columns,
+                    is_expanded: true,
+                });
+                all.returns_rows = true;
+                Ok(())
+            }
+        }
+    }
+
+    fn add_scalar(&mut self, call: Expr, name: String, all: &mut Functions) -> SqlResult<()> {
+        if call.ty.oid == Oid::RECORD && !self.is_lenient() {
+            return Err(records::definitions_required());
+        }
+        let result = self.add_call(call, all)?;
+        all.columns.push(ScopeColumn::new(name, result));
+        Ok(())
+    }
+
+    /// Adds a call, and returns its one result.
+    fn add_call(&mut self, call: Expr, all: &mut Functions) -> SqlResult<Expr> {
+        let (id, ty) = (self.column_for(&call)?, call.ty);
+        all.calls.push(FunctionCall {
+            call,
+            columns: vec![id],
+            is_expanded: false,
+        });
+        Ok(Expr::var(id, ty))
     }
 }

@@ -1,156 +1,147 @@
-//! Window functions.
+//! Calls with OVER, window definitions and frames.
 
-use sqlparser::ast::{self, WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType};
-
-use super::names::object_name;
-use super::{Binder, Clause, Scope, ident};
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::function::Implementation;
+use meridian_sql_ir::logical::{Bound, Exclude, Frame, FrameUnit, SortKey, WindowCall, free_columns};
+use meridian_sql_parser::ast::{self, FrameBound, FrameExclusion, FrameUnits, Location, NamedWindow};
 use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{Expr, Kind, Slot};
-use meridian_sql_ir::plan::{Bound, Exclude, Frame, FrameUnit, SortKey, WindowCall, WindowFunction};
-use crate::syntax::adapt::EXCLUDE;
-use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use crate::calls::{Clauses, Resolved, wrong_kind};
+use crate::{Binder, Clause};
+
+/// A window with all that it inherits.
+struct Window {
+    partition: Vec<Expr>,
+    order: Vec<SortKey>,
+    frame: Frame,
+}
 
 impl Binder<'_> {
-    /// A call with OVER.
     pub(crate) fn window_call(
         &mut self,
-        function: &ast::Function,
-        over: &WindowType,
-        scope: &Scope,
-        clause: &mut Clause,
+        call: Resolved,
+        clauses: Clauses<'_>,
+        over: &ast::Over,
+        location: Location,
     ) -> SqlResult<Expr> {
-        let (_, name) = object_name(&function.name);
-        if clause.windows.is_none() {
-            let what = format!("window functions are not allowed in {}", clause.name);
-            return Err(SqlError::new(state::WINDOWING_ERROR, what));
+        if !self.is_lenient() {
+            check_clauses(&call, &clauses)?;
         }
-        let spec = match over {
-            WindowType::WindowSpec(spec) => spec.clone(),
-            WindowType::NamedWindow(name) => self
-                .named_window(&ident(name))
-                .map_err(|error| error.at(self.position(name.span)))?,
-        };
-        let (exclude, base) = excluded(spec.window_name.as_ref());
-        let spec = match &base {
-            Some(base) => {
-                let base = self.named_window(base)?;
-                WindowSpec {
-                    window_name: None,
-                    partition_by: base.partition_by,
-                    order_by: if spec.order_by.is_empty() {
-                        base.order_by
-                    } else {
-                        spec.order_by
-                    },
-                    window_frame: spec.window_frame,
-                }
-            }
-            None => spec,
-        };
-        let call = self.bound_call(function, scope, clause)?;
-        if call.is_distinct {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "DISTINCT is not implemented for window functions",
-            ));
+        // Checked early, because the definition of a window could name that window.
+        if !self.level.clause.allows_windows() {
+            return Err(invalid(format!(
+                "window functions are not allowed in {}",
+                self.level.clause.name()
+            )));
         }
-        let mut partition = Vec::new();
-        for part in &spec.partition_by {
-            let part = self.expr(part, scope, clause)?;
-            partition.push(self.settled(part)?);
-        }
-        let mut order = self.sort_keys(&spec.order_by, scope, clause)?;
-        let (function, args, ty) = self.window_function(&name, call.args)?;
-        let mut frame = self.frame(&spec, &mut order, scope, clause)?;
-        frame.exclude = exclude;
-        let known = clause.windows.get_or_insert_default();
-        known.push(WindowCall {
-            function,
-            args,
-            filter: call.filter,
+        let Window {
             partition,
             order,
             frame,
-        });
-        Ok(Expr {
-            kind: Kind::Slot(Slot::Window, known.len() - 1),
-            ty,
-        })
-    }
-
-    fn named_window(&self, name: &str) -> SqlResult<WindowSpec> {
-        let found = self.windows.iter().find(|(known, _)| known == name);
-        found.map(|(_, spec)| spec.clone()).ok_or_else(|| {
-            SqlError::new(
-                state::UNDEFINED_OBJECT,
-                format!("window \"{name}\" does not exist"),
-            )
-        })
-    }
-
-    fn window_function(
-        &mut self,
-        name: &str,
-        args: Vec<Expr>,
-    ) -> SqlResult<(WindowFunction, Vec<Expr>, Type)> {
-        let int8: Type = Oid::INT8.into();
-        let float8: Type = Oid::FLOAT8.into();
-        let function = match (name, args.len()) {
-            ("row_number", 0) => return Ok((WindowFunction::RowNumber, args, int8)),
-            ("rank", 0) => return Ok((WindowFunction::Rank, args, int8)),
-            ("dense_rank", 0) => return Ok((WindowFunction::DenseRank, args, int8)),
-            ("percent_rank", 0) => return Ok((WindowFunction::PercentRank, args, float8)),
-            ("cume_dist", 0) => return Ok((WindowFunction::CumeDist, args, float8)),
-            ("ntile", 1) => {
-                let args = args
-                    .into_iter()
-                    .map(|arg| self.coerce(arg, Oid::INT4.into(), CastContext::Implicit));
-                return Ok((
-                    WindowFunction::Ntile,
-                    args.collect::<SqlResult<_>>()?,
-                    Oid::INT4.into(),
-                ));
+        } = self.with_named_windows(|binder, named| match over {
+            ast::Over::Window(window) => binder.window(window, named),
+            ast::Over::Named(name) => {
+                let (window, earlier) =
+                    find(&name.value, named).map_err(|error| binder.at(error, name.location))?;
+                binder.window(window, earlier)
             }
-            ("lag", 1..=3) => WindowFunction::Lag,
-            ("lead", 1..=3) => WindowFunction::Lead,
-            ("first_value", 1) => WindowFunction::FirstValue,
-            ("last_value", 1) => WindowFunction::LastValue,
-            ("nth_value", 2) => WindowFunction::NthValue,
-            _ => {
-                let (aggregate, args, ty) = self.find_aggregate(name, args)?;
-                return Ok((WindowFunction::Aggregate(aggregate), args, ty.into()));
-            }
+        })?;
+        let properties = self.common_properties(&call.args);
+        self.require_agreement(properties.collation)?;
+        let window = WindowCall {
+            function: call.function,
+            args: call.args,
+            filter: clauses.filter,
+            partition,
+            order,
+            frame,
         };
-        let mut args = args.into_iter();
-        let value = args.next().unwrap_or_else(|| Expr::null(Oid::TEXT));
-        let mut value = self.settled(value)?;
-        let offset = args.next();
-        let mut default = args.next();
-        // The default has the type of the value, or a wider one.
-        if let Some(given) = default.take() {
-            let (mut both, _) = self.unify(vec![value, given], name)?;
-            default = both.pop();
-            value = both.pop().unwrap_or_else(|| Expr::null(Oid::TEXT));
-        }
-        let ty = value.ty;
-        let mut bound = vec![value];
-        if let Some(offset) = offset {
-            bound.push(self.coerce(offset, Oid::INT4.into(), CastContext::Implicit)?);
-        }
-        bound.extend(default);
-        Ok((function, bound, ty))
+        let result = self.add_window(window, call.ty, location)?;
+        Ok(self.describe_result(result, properties))
     }
 
-    fn frame(
-        &mut self,
-        spec: &WindowSpec,
-        order: &mut [SortKey],
-        scope: &Scope,
-        clause: &mut Clause,
-    ) -> SqlResult<Frame> {
-        let Some(frame) = &spec.window_frame else {
-            // Without ORDER BY all rows are equal, so both mean the whole partition.
+    /// Checks the WINDOW clause, including the windows that no call uses.
+    pub(crate) fn check_named_windows(&mut self) -> SqlResult<()> {
+        if self.is_lenient() {
+            return Ok(());
+        }
+        self.with_named_windows(|binder, named| {
+            for (index, NamedWindow { name, window }) in named.iter().enumerate() {
+                let (earlier, _) = named.split_at(index);
+                if earlier.iter().any(|other| other.name == *name) {
+                    return Err(binder.at(
+                        invalid(format!("window \"{}\" is already defined", name.value)),
+                        window.location,
+                    ));
+                }
+                binder.window(window, earlier)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn with_named_windows<T>(&mut self, work: impl FnOnce(&mut Self, &[NamedWindow]) -> T) -> T {
+        let named = std::mem::take(&mut self.level.named_windows);
+        let result = self.in_clause(Clause::WindowDefinition, |binder| work(binder, &named));
+        self.level.named_windows = named;
+        result
+    }
+
+    /// `named`: the windows that it can extend.
+    fn window(&mut self, written: &ast::Window, named: &[NamedWindow]) -> SqlResult<Window> {
+        let ast::Window {
+            base,
+            partition_by,
+            order_by,
+            frame,
+            location,
+        } = written;
+        let bound = self.nested(|binder| {
+            let (mut partition, mut order) = (Vec::new(), Vec::new());
+            if let Some(name) = base {
+                let (definition, earlier) = find(&name.value, named)?;
+                let base = binder.window(definition, earlier)?;
+                if !binder.is_lenient() {
+                    check_extension(
+                        written,
+                        &name.value,
+                        !base.order.is_empty(),
+                        definition.frame.is_some(),
+                    )?;
+                }
+                (partition, order) = (base.partition, base.order);
+            }
+            if !order_by.is_empty() {
+                order = binder.sort_keys(order_by)?;
+            }
+            for key in partition_by {
+                let value = binder.expr(key)?;
+                let value = binder.settled(value)?;
+                binder
+                    .require_equality(value.ty)
+                    .map_err(|error| binder.at(error, key.start()))?;
+                partition.push(value);
+            }
+            let frame = binder.frame(frame.as_ref(), &order)?;
+            Ok(Window {
+                partition,
+                order,
+                frame,
+            })
+        });
+        bound.map_err(|error| self.at(error, *location))
+    }
+
+    fn frame(&mut self, frame: Option<&ast::Frame>, order: &[SortKey]) -> SqlResult<Frame> {
+        let Some(ast::Frame {
+            units,
+            start,
+            end,
+            exclusion,
+        }) = frame
+        else {
+            // Without ORDER BY all rows are peers, so both mean the whole partition.
             let end = if order.is_empty() {
                 Bound::End
             } else {
@@ -163,117 +154,147 @@ impl Binder<'_> {
                 exclude: None,
             });
         };
-        let unit = match frame.units {
-            WindowFrameUnits::Rows => FrameUnit::Rows,
-            WindowFrameUnits::Range => FrameUnit::Range,
-            WindowFrameUnits::Groups => FrameUnit::Groups,
+        let unit = match units {
+            FrameUnits::Rows => FrameUnit::Rows,
+            FrameUnits::Range => FrameUnit::Range,
+            FrameUnits::Groups if order.is_empty() && !self.is_lenient() => {
+                return Err(invalid("GROUPS mode requires an ORDER BY clause"));
+            }
+            FrameUnits::Groups => FrameUnit::Groups,
         };
-        let distance = match order {
-            [key] if unit == FrameUnit::Range => self.distance(key, frame)?,
-            _ => None,
-        };
-        let mut bound = |bound: &WindowFrameBound| {
-            let mut offset = |offset: &ast::Expr| {
-                let offset = self.expr(offset, scope, clause)?;
-                match (unit, distance) {
-                    (FrameUnit::Range, Some(ty)) => self.coerce(offset, ty.into(), CastContext::Implicit),
-                    (FrameUnit::Range, None) => self.settled(offset),
-                    _ => self.coerce(offset, Oid::INT8.into(), CastContext::Implicit),
-                }
-            };
-            Ok::<_, SqlError>(match bound {
-                WindowFrameBound::CurrentRow => Bound::Current,
-                WindowFrameBound::Preceding(None) => Bound::Start,
-                WindowFrameBound::Following(None) => Bound::End,
-                WindowFrameBound::Preceding(Some(expr)) => Bound::Preceding(offset(expr)?),
-                WindowFrameBound::Following(Some(expr)) => Bound::Following(offset(expr)?),
-            })
-        };
-        let start = bound(&frame.start_bound)?;
-        let end = match &frame.end_bound {
-            Some(end) => bound(end)?,
-            None => Bound::Current,
-        };
-        if matches!(start, Bound::End) || matches!(end, Bound::Start) {
-            return Err(SqlError::new(
-                state::WINDOWING_ERROR,
-                "the frame ends before it starts",
-            ));
-        }
         Ok(Frame {
             unit,
-            start,
-            end,
-            exclude: None,
+            start: self.frame_bound(start, unit, order)?,
+            end: self.frame_bound(end.as_ref().unwrap_or(&FrameBound::CurrentRow), unit, order)?,
+            exclude: match exclusion {
+                FrameExclusion::NoOthers => None,
+                FrameExclusion::CurrentRow => Some(Exclude::Current),
+                FrameExclusion::Group => Some(Exclude::Group),
+                FrameExclusion::Ties => Some(Exclude::Ties),
+            },
         })
     }
-}
 
-impl Binder<'_> {
-    /// The type of distances between values that are sorted by, if the frame has any. The key gets
-    /// the type from which they can be subtracted.
-    fn distance(&mut self, key: &mut SortKey, frame: &ast::WindowFrame) -> SqlResult<Option<Oid>> {
-        let has_offset = |bound: &WindowFrameBound| {
-            matches!(
-                bound,
-                WindowFrameBound::Preceding(Some(_)) | WindowFrameBound::Following(Some(_))
-            )
+    fn frame_bound(&mut self, bound: &FrameBound, unit: FrameUnit, order: &[SortKey]) -> SqlResult<Bound> {
+        Ok(match bound {
+            FrameBound::UnboundedPreceding => Bound::Start,
+            FrameBound::Preceding(offset) => Bound::Preceding(self.frame_offset(offset, unit, order)?),
+            FrameBound::CurrentRow => Bound::Current,
+            FrameBound::Following(offset) => Bound::Following(self.frame_offset(offset, unit, order)?),
+            FrameBound::UnboundedFollowing => Bound::End,
+        })
+    }
+
+    fn frame_offset(&mut self, written: &ast::Expr, unit: FrameUnit, order: &[SortKey]) -> SqlResult<Expr> {
+        let (clause, key) = match (unit, order) {
+            (FrameUnit::Rows, _) => ("window ROWS", None),
+            (FrameUnit::Groups, _) => ("window GROUPS", None),
+            (FrameUnit::Range, [key]) => ("window RANGE", Some(key.expr.ty.oid)),
+            (FrameUnit::Range, _) => {
+                return Err(invalid(
+                    "RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column",
+                ));
+            }
         };
-        if !has_offset(&frame.start_bound) && !frame.end_bound.as_ref().is_some_and(has_offset) {
-            return Ok(None);
+        let construct = clause.trim_start_matches("window ");
+        let offset = self.in_clause(Clause::Plain(clause), |binder| binder.expr(written))?;
+        let offset = match key {
+            Some(key) => self.range_offset(offset, key),
+            None => self.argument_of(offset, Oid::INT8, construct),
+        };
+        let offset = offset.map_err(|error| self.at(error, written.start()))?;
+        if free_columns(&offset).into_iter().any(|id| self.is_local(id)) {
+            let message = format!("argument of {construct} must not contain variables");
+            return Err(self.error_at(state::INVALID_COLUMN_REFERENCE, message, written.start()));
         }
-        let (ty, distance) = match key.expr.ty.oid {
-            Oid::INT2 | Oid::INT4 | Oid::INT8 => (Oid::INT8, Oid::INT8),
-            Oid::FLOAT4 | Oid::FLOAT8 => (Oid::FLOAT8, Oid::FLOAT8),
-            Oid::NUMERIC => (Oid::NUMERIC, Oid::NUMERIC),
-            Oid::DATE => (Oid::TIMESTAMP, Oid::INTERVAL),
-            ty @ (Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL) => {
-                (ty, Oid::INTERVAL)
-            }
-            ty => {
-                let what = format!(
-                    "RANGE with offset PRECEDING/FOLLOWING is not supported for column type {}",
-                    self.type_name(ty)
-                );
-                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
-            }
+        Ok(offset)
+    }
+
+    /// Converts an offset to the type of the distances between values of the sort key.
+    fn range_offset(&mut self, offset: Expr, key: Oid) -> SqlResult<Expr> {
+        let unsupported = |types: String| {
+            let message =
+                format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {types}");
+            SqlError::new(state::FEATURE_NOT_SUPPORTED, message)
         };
-        let old = std::mem::replace(&mut key.expr, Expr::null(ty));
-        key.expr = self.coerce(old, ty.into(), CastContext::Implicit)?;
-        Ok(Some(distance))
+        let distance = match key {
+            Oid::INT2 | Oid::INT4 | Oid::INT8 => Oid::INT8,
+            Oid::FLOAT4 | Oid::FLOAT8 => Oid::FLOAT8,
+            Oid::NUMERIC => Oid::NUMERIC,
+            Oid::DATE | Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => {
+                Oid::INTERVAL
+            }
+            _ => return Err(unsupported(self.type_name(key))),
+        };
+        if !self.is_implicit(offset.ty.oid, distance) {
+            let types = format!(
+                "{} and offset type {}",
+                self.type_name(key),
+                self.type_name(offset.ty.oid)
+            );
+            return Err(unsupported(types).hint(format!("Cast the offset to {}.", self.type_name(distance))));
+        }
+        self.implicitly(offset, distance)
     }
 }
 
-/// What the frame of a window leaves out, and the window that it extends. The parser gets both as
-/// one name.
-fn excluded(name: Option<&ast::Ident>) -> (Option<Exclude>, Option<String>) {
-    let name = name.map(ident);
-    let Some(text) = name.as_deref().and_then(|name| name.strip_prefix(EXCLUDE)) else {
-        return (None, name);
+/// The window with this name, and those defined before it.
+fn find<'w>(name: &str, named: &'w [NamedWindow]) -> SqlResult<(&'w ast::Window, &'w [NamedWindow])> {
+    let found = named
+        .iter()
+        .enumerate()
+        .find(|(_, known)| known.name.value == name);
+    let (index, found) = found.ok_or_else(|| {
+        SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("window \"{name}\" does not exist"),
+        )
+    })?;
+    Ok((&found.window, named.split_at(index).0))
+}
+
+/// A window can only add to the one that it extends.
+fn check_extension(
+    window: &ast::Window,
+    base: &str,
+    base_has_order: bool,
+    base_has_frame: bool,
+) -> SqlResult<()> {
+    if !window.partition_by.is_empty() {
+        Err(invalid(format!(
+            "cannot override PARTITION BY clause of window \"{base}\""
+        )))
+    } else if base_has_order && !window.order_by.is_empty() {
+        Err(invalid(format!(
+            "cannot override ORDER BY clause of window \"{base}\""
+        )))
+    } else if base_has_frame {
+        Err(invalid(format!(
+            "cannot copy window \"{base}\" because it has a frame clause"
+        )))
+    } else {
+        Ok(())
+    }
+}
+
+fn check_clauses(call: &Resolved, clauses: &Clauses<'_>) -> SqlResult<()> {
+    let message = if clauses.within_group {
+        return Err(wrong_kind(format!(
+            "window function {} cannot have WITHIN GROUP",
+            call.function.name
+        )));
+    } else if clauses.distinct {
+        "DISTINCT is not implemented for window functions"
+    } else if !clauses.order_by.is_empty() {
+        "aggregate ORDER BY is not implemented for window functions"
+    } else if clauses.filter.is_some() && matches!(call.function.implementation, Implementation::Window(_)) {
+        "FILTER is not implemented for non-aggregate window functions"
+    } else {
+        return Ok(());
     };
-    let all = [
-        ("CURRENT ROW", Exclude::Current),
-        ("GROUP", Exclude::Group),
-        ("TIES", Exclude::Ties),
-    ];
-    let found = all.into_iter().find_map(|(shown, exclude)| {
-        let base = text.strip_prefix(shown)?.strip_prefix(' ');
-        Some((Some(exclude), base.map(str::to_owned)))
-    });
-    found.unwrap_or((None, None))
+    Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message))
 }
 
-/// A number for an offset, refused if it is NULL or negative.
-pub(crate) fn check_offset(value: &Datum, what: &str) -> SqlResult<i64> {
-    match value.as_int() {
-        Some(value) if value >= 0 => Ok(value),
-        Some(_) => {
-            let what = format!("frame {what} offset must not be negative");
-            Err(SqlError::new(state::INVALID_PRECEDING_OR_FOLLOWING_SIZE, what))
-        }
-        None => Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            format!("frame {what} offset must not be null"),
-        )),
-    }
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(state::WINDOWING_ERROR, message)
 }

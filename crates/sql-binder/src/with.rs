@@ -1,127 +1,211 @@
-//! WITH.
+//! WITH: common table expressions.
 
-use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
+mod recursive;
+mod references;
+mod traversal;
 
-use super::locks::Locking;
-use super::query::finish;
-use super::sets::unequal;
-use super::{Binder, Cte, ident};
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::logical::{Cte, CteId, Plan, Query, QueryColumn};
+use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_ir::plan::{Plan, Query};
-use crate::syntax::dialect::is_self_referencing;
-use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{SqlError, SqlResult};
 
+use crate::Binder;
+use crate::from::Leaf;
+use crate::query::value_of;
+use crate::scope::{Range, ScopeColumn};
+
+/// Each WITH query makes the plan one level deeper.
+const MAX_CTES: usize = 2_000;
+
+/// A WITH query, as those see it that may name it.
+pub(crate) struct CommonTable {
+    name: String,
+    /// `None` until it may be named.
+    rows: Option<Rows>,
+}
+
+#[derive(Clone)]
+struct Rows {
+    id: CteId,
+    /// `None` for a write without RETURNING.
+    columns: Option<Vec<QueryColumn>>,
+    /// How many of the last columns SEARCH and CYCLE have added.
+    added: usize,
+    is_working_table: bool,
+}
+
+/// Defines WITH queries for a query. Each may use the earlier ones.
+pub(crate) fn with_ctes(ctes: Vec<Cte>, mut query: Query) -> Query {
+    for cte in ctes.into_iter().rev() {
+        query.plan = Plan::With(Box::new(cte), Box::new(query.plan));
+    }
+    query
+}
+
 impl Binder<'_> {
-    pub(super) fn with(&mut self, query: &ast::Query) -> SqlResult<Query> {
-        if query.for_clause.is_some() || !query.pipe_operators.is_empty() {
-            return Err(SqlError::unsupported("this form of a query"));
+    /// Binds the WITH queries of this level, each after those that it uses.
+    pub(crate) fn with_clause(&mut self, with: Option<&ast::With>) -> SqlResult<Vec<Cte>> {
+        let Some(ast::With {
+            recursive,
+            ctes,
+            location,
+        }) = with
+        else {
+            return Ok(Vec::new());
+        };
+        if ctes.len() > MAX_CTES {
+            let what = format!("WITH can have at most {MAX_CTES} queries");
+            return Err(self.error_at(state::STATEMENT_TOO_COMPLEX, what, *location));
         }
-        let inherits_lock = std::mem::take(&mut self.inherits_lock);
-        let mut with = Vec::new();
-        if let Some(clause) = &query.with {
-            for (count, cte) in clause.cte_tables.iter().enumerate() {
-                let name = ident(&cte.alias.name);
-                let mut before = clause.cte_tables.iter().take(count);
-                if before.any(|other| ident(&other.alias.name) == name) {
-                    let what = format!("WITH query name \"{name}\" specified more than once");
-                    let place = self.position(cte.alias.name.span);
-                    return Err(SqlError::new(state::DUPLICATE_ALIAS, what).at(place));
-                }
-                with.push(self.cte(cte, clause.recursive)?);
+        for ast::Ident {
+            value: name,
+            location,
+        } in ctes.iter().map(|cte| &cte.name)
+        {
+            if self.level.ctes.iter().any(|known| known.name == *name) {
+                let what = format!("WITH query name \"{name}\" specified more than once");
+                return Err(self.error_at(state::DUPLICATE_ALIAS, what, *location));
             }
+            self.level.ctes.push(CommonTable {
+                name: name.clone(),
+                rows: None,
+            });
         }
-        let mut bound = self.limited(query, inherits_lock)?;
-        for (id, query) in with.into_iter().rev() {
-            bound.plan = Plan::With {
-                id,
-                query: Box::new(query),
-                body: Box::new(bound.plan),
-            };
-        }
-        Ok(bound)
+        let order = match recursive {
+            true => self.dependency_order(ctes)?,
+            false => (0..ctes.len()).map(|position| (position, false)).collect(),
+        };
+        order
+            .into_iter()
+            .map(|(position, is_recursive)| self.cte(&ctes[position], position, is_recursive))
+            .collect()
     }
 
-    /// A WITH query: its number and its plan.
-    fn cte(&mut self, cte: &ast::Cte, is_recursive: bool) -> SqlResult<(usize, Plan)> {
-        let name = ident(&cte.alias.name);
-        let id = self.next_cte;
-        self.next_cte += 1;
-        let place = self.position(cte.alias.name.span);
-        let rename = |query: &mut Query| -> SqlResult<()> {
-            if cte.alias.columns.len() > query.columns.len() {
-                let what = format!(
-                    "WITH query \"{name}\" has {} columns available but {} columns specified",
-                    query.columns.len(),
-                    cte.alias.columns.len()
-                );
-                return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what).at(place));
-            }
-            for (column, alias) in query.columns.iter_mut().zip(&cte.alias.columns) {
-                column.name = ident(&alias.name);
-            }
-            Ok(())
-        };
-        let parts = match &*cte.query.body {
-            SetExpr::SetOperation {
-                left,
-                op: SetOperator::Union,
-                set_quantifier,
-                right,
-            } if is_recursive && cte.query.with.is_none() && is_self_referencing(cte) => {
-                Some((left, set_quantifier, right))
-            }
-            _ => None,
-        };
-        if let Some((left, quantifier, right)) = parts {
-            let first = self.set_expr(left, &[], &Locking::default())?;
-            let mut first = finish(first);
-            for place in 0..first.columns.len() {
-                self.convert(&mut first, place, None, CastContext::Implicit)?;
-            }
-            rename(&mut first)?;
-            self.ctes.push(Cte {
-                name: name.clone(),
-                id,
-                columns: first.columns.clone(),
-            });
-            let step = self.set_expr(right, &[], &Locking::default())?;
-            let mut step = finish(step);
-            if step.columns.len() != first.columns.len() {
-                return Err(unequal("UNION"));
-            }
-            for (place, (column, next)) in first.columns.iter().zip(&step.columns).enumerate() {
-                let common = self.common_type([column.ty, next.ty], "UNION")?;
-                if common.oid != column.ty.oid {
-                    let what = format!(
-                        "recursive query \"{name}\" column {} has type {} in non-recursive term but type {} overall",
-                        place + 1,
-                        self.type_name(column.ty.oid),
-                        self.type_name(common.oid)
-                    );
-                    let error = SqlError::new(state::DATATYPE_MISMATCH, what)
-                        .hint("Cast the output of the non-recursive term to the correct type.");
-                    return Err(self.at_column(error, left, place));
-                }
-            }
-            for (place, column) in first.columns.iter().enumerate() {
-                self.convert(&mut step, place, Some(column.ty), CastContext::Assignment)?;
-            }
-            let plan = Plan::Recursive {
-                id,
-                first: Box::new(first.plan),
-                step: Box::new(step.plan),
-                all: matches!(quantifier, SetQuantifier::All),
-            };
-            return Ok((id, plan));
-        }
-        let mut query = self.query(&cte.query)?;
-        rename(&mut query)?;
-        self.ctes.push(Cte {
+    fn cte(&mut self, cte: &ast::Cte, position: usize, is_recursive: bool) -> SqlResult<Cte> {
+        let ast::Cte {
             name,
+            columns,
+            materialized,
+            body,
+            search,
+            cycle,
+        } = cte;
+        let added = usize::from(search.is_some()) + 2 * usize::from(cycle.is_some());
+        let query = match body {
+            ast::Dml::Query(query) if is_recursive => {
+                self.in_level(|binder| binder.recursive_cte(cte, query, position))?
+            }
+            _ if added > 0 => {
+                return Err(self.error_at(state::SYNTAX_ERROR, "WITH query is not recursive", name.location));
+            }
+            _ => {
+                let mut query = self.statement(body)?;
+                self.name_cte_columns(name, columns, &mut query)?;
+                query
+            }
+        };
+        let writes = !matches!(body, ast::Dml::Query(_));
+        if writes && self.outer.len() > 1 && !self.is_lenient() {
+            let what = "WITH clause containing a data-modifying statement must be at the top level";
+            return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, name.location));
+        }
+        let id = self.new_cte_id();
+        let columns = Some(query.columns.clone()).filter(|columns| !writes || !columns.is_empty());
+        self.level.ctes[position].rows = Some(Rows {
             id,
-            columns: query.columns,
+            columns,
+            added,
+            is_working_table: false,
         });
-        Ok((id, query.plan))
+        Ok(Cte {
+            id,
+            query: query.into(),
+            materialized: *materialized,
+        })
+    }
+
+    fn new_cte_id(&mut self) -> CteId {
+        self.next_cte += 1;
+        self.next_cte
+    }
+
+    fn name_cte_columns(&self, cte: &ast::Ident, names: &[ast::Ident], query: &mut Query) -> SqlResult<()> {
+        let (available, specified) = (query.columns.len(), names.len());
+        if specified > available {
+            let what = format!(
+                "WITH query \"{}\" has {available} columns available but {specified} columns specified",
+                cte.value
+            );
+            return Err(self.error_at(state::INVALID_COLUMN_REFERENCE, what, cte.location));
+        }
+        for (column, name) in query.columns.iter_mut().zip(names) {
+            column.name.clone_from(&name.value);
+        }
+        Ok(())
+    }
+
+    /// The WITH query that a name in FROM means, if it means one.
+    pub(crate) fn cte_reference(&mut self, name: &ast::QualifiedName) -> SqlResult<Option<Leaf>> {
+        let found = self.visible_levels().enumerate().find_map(|(distance, level)| {
+            let cte = level
+                .ctes
+                .iter()
+                .find(|cte| name.schema.is_none() && cte.name == name.name)?;
+            Some((distance, cte.rows.clone()?))
+        });
+        let Some((
+            distance,
+            Rows {
+                id,
+                columns,
+                added,
+                is_working_table,
+            },
+        )) = found
+        else {
+            return Ok(None);
+        };
+        let Some(defined) = columns else {
+            let what = format!("WITH query \"{}\" does not have a RETURNING clause", name.name);
+            return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, name.location));
+        };
+        self.level.reads_working_table |= is_working_table;
+        // As in PostgreSQL, `*` has the columns of SEARCH and CYCLE only at the level of the WITH.
+        let shown = defined.len() - if distance > 0 { added } else { 0 };
+        let (mut ids, mut columns) = (Vec::new(), Vec::new());
+        for (position, column) in defined.into_iter().enumerate() {
+            let id = self.column_for(&value_of(&column))?;
+            self.adopt_column(id);
+            ids.push(id);
+            let value = Expr::var(id, column.ty);
+            columns.push(ScopeColumn {
+                name: column.name,
+                value,
+                source: column.source,
+                is_hidden: position >= shown,
+            });
+        }
+        Ok(Some(Leaf::new(
+            Plan::Cte(id, ids),
+            Range::new(&name.name, columns),
+        )))
+    }
+
+    /// Explains an unknown relation whose name is that of a later WITH query.
+    pub(crate) fn with_cte_hint(&self, error: SqlError, name: &ast::QualifiedName) -> SqlError {
+        let mut ctes = self.visible_levels().flat_map(|level| &level.ctes);
+        if error.code != state::UNDEFINED_TABLE
+            || name.schema.is_some()
+            || !ctes.any(|cte| cte.name == name.name)
+        {
+            return error;
+        }
+        error
+            .detail(format!(
+                "There is a WITH item named \"{}\", but it cannot be referenced from this part of the query.",
+                name.name
+            ))
+            .hint("Use WITH RECURSIVE, or re-order the WITH items to remove forward references.")
     }
 }

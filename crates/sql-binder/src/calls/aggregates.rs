@@ -1,0 +1,177 @@
+//! Calls of aggregates, and GROUPING.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{AggregateCall, SortKey};
+use meridian_sql_parser::ast::{self, Location};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::{Arguments, Clauses, Resolved, wrong_kind};
+use crate::Binder;
+use crate::collation::{with_sort_key, without_sort_key};
+use crate::expr::let_in;
+use crate::overloads::NoMatch;
+
+/// The result of GROUPING is an integer with a bit for each argument.
+const MAX_GROUPING_ARGUMENTS: usize = 31;
+
+impl Binder<'_> {
+    pub(crate) fn grouping_call(&mut self, args: &[ast::Expr], location: Location) -> SqlResult<Expr> {
+        if args.len() > MAX_GROUPING_ARGUMENTS {
+            return Err(SqlError::new(
+                state::TOO_MANY_ARGUMENTS,
+                "GROUPING must have fewer than 32 arguments",
+            ));
+        }
+        let args = self.exprs(args)?;
+        self.add_grouping(args, location)
+    }
+
+    /// With or without OVER.
+    pub(super) fn aggregate_call(
+        &mut self,
+        mut call: Resolved,
+        mut clauses: Clauses<'_>,
+        location: Location,
+    ) -> SqlResult<Expr> {
+        let (name, ty) = (call.function.name, call.ty);
+        if !self.is_lenient() {
+            check_clauses(name, call.function.is_ordered_set, &clauses)?;
+            if call.args.is_empty() && !clauses.star {
+                return Err(wrong_kind(format!(
+                    "{name}(*) must be used to call a parameterless aggregate function"
+                )));
+            }
+        }
+        let order = match clauses.within_group {
+            true => self.within_group_order(&call, clauses.order_by)?,
+            false => self.aggregate_order(&call, &clauses)?,
+        };
+        let collation = match name {
+            "min" | "max" => self.sort_collation(&call.args)?,
+            _ => None,
+        };
+        if let Some(collation) = collation {
+            call = self.built_in(
+                name,
+                call.args
+                    .into_iter()
+                    .map(|arg| with_sort_key(arg, collation))
+                    .collect(),
+            )?;
+        }
+        let result = match clauses.over {
+            Some(over) => self.window_call(call, clauses, over, location)?,
+            None => self.collect_aggregate(call, order, &mut clauses, location)?,
+        };
+        Ok(if collation.is_some() {
+            without_sort_key(result, ty)
+        } else {
+            result
+        })
+    }
+
+    pub(super) fn collect_aggregate(
+        &mut self,
+        call: Resolved,
+        order: Vec<SortKey>,
+        clauses: &mut Clauses<'_>,
+        location: Location,
+    ) -> SqlResult<Expr> {
+        let direct = match call.args.as_slice() {
+            [direct, _] if clauses.within_group && !self.is_lenient() => Some(direct.clone()),
+            _ => None,
+        };
+        let properties = self.common_properties(&call.args);
+        self.require_agreement(properties.collation)?;
+        let aggregate = AggregateCall {
+            function: call.function,
+            args: call.args,
+            is_distinct: clauses.distinct,
+            order,
+            filter: clauses.filter.take(),
+        };
+        let result = self.add_aggregate(aggregate, call.ty, location)?;
+        let result = self.describe_result(result, properties);
+        // A direct argument has one value per group. Outside the aggregate, GROUP BY checks that.
+        Ok(
+            match direct.filter(|direct| direct.any(&mut |node| matches!(node.kind, Kind::Var(_)))) {
+                Some(direct) => let_in(direct, result),
+                None => result,
+            },
+        )
+    }
+
+    /// The ordered-set aggregates sort by their last argument.
+    fn within_group_order(&mut self, call: &Resolved, order_by: &[ast::OrderBy]) -> SqlResult<Vec<SortKey>> {
+        let (Some(value), [key]) = (call.args.last(), order_by) else {
+            let error = self.no_function(
+                call.function.name,
+                &Arguments::positional(call.args.clone()),
+                NoMatch::Undefined,
+            );
+            return Err(error.hint("WITHIN GROUP takes one expression for this aggregate."));
+        };
+        Ok(vec![self.sort_key(value.clone(), key)?])
+    }
+
+    fn aggregate_order(&mut self, call: &Resolved, clauses: &Clauses<'_>) -> SqlResult<Vec<SortKey>> {
+        let mut order = Vec::new();
+        for key in clauses.order_by {
+            let value = self.expr(&key.expr)?;
+            let value = self.settled(value)?;
+            let argument = call
+                .args
+                .iter()
+                .find(|arg| **arg == value || *before_implicit_cast(arg) == value);
+            if clauses.distinct && argument.is_none() {
+                let message =
+                    "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
+                return Err(self.error_at(state::INVALID_COLUMN_REFERENCE, message, key.expr.start()));
+            }
+            order.push(self.sort_key(argument.cloned().unwrap_or(value), key)?);
+        }
+        // PostgreSQL sorts to find duplicates, and applications rely on that where it shows.
+        let shows_order = matches!(
+            call.function.result,
+            Oid::ANYARRAY | Oid::TEXT | Oid::BYTEA | Oid::JSON | Oid::JSONB
+        );
+        for arg in call.args.iter().filter(|_| clauses.distinct) {
+            self.require_equality(arg.ty)?;
+            if shows_order && !matches!(arg.kind, Kind::Const(_)) {
+                order.push(SortKey {
+                    expr: self.collated_key(arg.clone())?,
+                    is_descending: false,
+                    nulls_first: false,
+                });
+            }
+        }
+        Ok(order)
+    }
+}
+
+fn before_implicit_cast(expr: &Expr) -> &Expr {
+    match &expr.kind {
+        Kind::Cast {
+            input,
+            is_explicit: false,
+        } => input,
+        _ => expr,
+    }
+}
+
+pub(super) fn check_clauses(name: &str, is_ordered_set: bool, clauses: &Clauses<'_>) -> SqlResult<()> {
+    match (is_ordered_set, clauses.within_group) {
+        (true, false) => Err(wrong_kind(format!(
+            "WITHIN GROUP is required for ordered-set aggregate {name}"
+        ))),
+        (false, true) => Err(wrong_kind(format!(
+            "{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"
+        ))),
+        (true, true) if clauses.over.is_some() => Err(SqlError::new(
+            state::FEATURE_NOT_SUPPORTED,
+            format!("OVER is not supported for ordered-set aggregate {name}"),
+        )),
+        _ => Ok(()),
+    }
+}

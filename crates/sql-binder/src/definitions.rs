@@ -1,0 +1,343 @@
+//! Stored definitions: the queries of views and the expressions of tables.
+//!
+//! A definition is resolved once, in the session that creates it. What is stored is SQL that leaves
+//! nothing to later sessions:
+//!
+//! ```text
+//! SELECT * FROM a NATURAL JOIN b WHERE at > '1/2/2025'
+//! /*2*/SELECT a.id, b.at FROM public.a JOIN public.b USING (id)
+//!      WHERE b.at > '2025-01-02 06:00:00+00'
+//! ```
+//!
+//! When names change, it is bound with the catalog before the change and printed with the one
+//! after it. Its dependencies are the objects that printing it names, so they cannot go stale.
+//!
+//! A definition of version 1 has no mark. It is read with the grammar of its time, and without the
+//! checks that came later. It stays at that version until it is replaced.
+
+pub(crate) mod styles;
+
+use std::borrow::Cow;
+use std::sync::{Mutex, PoisonError};
+
+use meridian_sql_ir::catalog::{Catalog, DEFINITION_MARK, PUBLIC, Table, View, is_legacy_definition};
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::logical::Query;
+use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
+
+use crate::deparse::{Deparser, Names, Style};
+use crate::mentions::Mentions;
+use crate::{Binder, Clause};
+
+/// Where the SQL comes from that is being bound.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Source {
+    #[default]
+    Statement,
+    Stored,
+    Legacy,
+}
+
+/// The part of the binder that concerns definitions.
+#[derive(Default)]
+pub(crate) struct State {
+    source: Source,
+    ranges: usize,
+    /// Present while a definition is resolved.
+    pub(crate) mentions: Option<Box<Mutex<Mentions>>>,
+}
+
+impl State {
+    /// The id for a new range.
+    pub(crate) fn new_range(&mut self) -> usize {
+        self.ranges += 1;
+        self.ranges
+    }
+}
+
+enum Tree {
+    Query(Box<ast::Query>),
+    Expr(ast::Expr),
+}
+
+/// A query or an expression, with what its names and literals mean.
+pub struct Definition<'a> {
+    tree: Tree,
+    mentions: Mentions,
+    names: Names<'a>,
+    is_legacy: bool,
+}
+
+impl Definition<'_> {
+    /// The text to store.
+    pub fn stored(&self) -> String {
+        self.marked(self.deparser(self.names))
+    }
+
+    /// The text to store in a later catalog, where objects may have other names and tables other
+    /// columns. `keeps_column_names`: aliases give renamed columns their old names.
+    pub fn renamed(&self, catalog: &Catalog, keeps_column_names: bool) -> String {
+        let mut deparser = self.deparser(Names {
+            catalog,
+            ..self.names
+        });
+        deparser.renames_columns = !keeps_column_names;
+        self.marked(deparser)
+    }
+
+    /// A text in the stored form whose literals name their types, and whose casts are all explicit.
+    pub fn with_types(&self) -> String {
+        let context = Context::default();
+        self.marked(self.deparser(Names {
+            context: &context,
+            style: Style::Parenthesized,
+            ..self.names
+        }))
+    }
+
+    /// The text that PostgreSQL shows to a session with this search path. `columns`: those of the
+    /// view.
+    pub fn shown(&self, search_path: &[Oid], is_pretty: bool, columns: &[String]) -> String {
+        let style = if is_pretty {
+            Style::Pretty
+        } else {
+            Style::Parenthesized
+        };
+        self.print(
+            &mut self.deparser(Names {
+                search_path,
+                style,
+                ..self.names
+            }),
+            columns,
+        )
+    }
+
+    /// The relations, types and primary keys that it needs, each with 0, and the columns that it
+    /// needs, by relation and id.
+    pub fn dependencies(&self) -> Vec<(Oid, u32)> {
+        let mut deparser = self.deparser(self.names);
+        self.print(&mut deparser, &[]);
+        deparser
+            .dependencies
+            .extend(self.mentions.keys.iter().map(|key| (*key, 0)));
+        deparser.dependencies.into_iter().collect()
+    }
+
+    /// Whether it uses the whole row of a table as a value.
+    pub fn uses_whole_row(&self) -> bool {
+        !self.mentions.whole_rows.is_empty()
+    }
+
+    /// The system columns that it uses.
+    pub fn system_columns(&self) -> Vec<String> {
+        let mut deparser = self.deparser(self.names);
+        self.print(&mut deparser, &[]);
+        deparser.system_columns
+    }
+
+    fn deparser<'d>(&'d self, names: Names<'d>) -> Deparser<'d> {
+        Deparser::new(&self.mentions, names, self.is_legacy)
+    }
+
+    fn marked(&self, mut deparser: Deparser<'_>) -> String {
+        let mark = if self.is_legacy { "" } else { DEFINITION_MARK };
+        format!("{mark}{}", self.print(&mut deparser, &[]).trim_start())
+    }
+
+    fn print(&self, deparser: &mut Deparser<'_>, columns: &[String]) -> String {
+        match &self.tree {
+            Tree::Query(query) => deparser.view(query, columns),
+            Tree::Expr(expr) => deparser.table_expression(expr),
+        }
+    }
+}
+
+/// The syntax tree of a stored expression.
+pub fn parse_stored(text: &str) -> SqlResult<ast::Expr> {
+    match is_legacy_definition(text) {
+        true => legacy::expression(text),
+        false => parse_expression(text),
+    }
+}
+
+impl<'a> Binder<'a> {
+    /// Whether a definition is bound that was stored before the binder had all its checks.
+    pub(crate) fn is_lenient(&self) -> bool {
+        self.definitions.source == Source::Legacy
+    }
+
+    /// Whether a stored definition is bound, whose meaning no setting may change.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.definitions.source != Source::Statement
+    }
+
+    /// The settings with which literals are read.
+    pub(crate) fn input_context(&self) -> Cow<'a, Context> {
+        let context: &'a Context = self.context;
+        match self.is_stored() {
+            true => styles::with_default_styles(context),
+            false => Cow::Borrowed(context),
+        }
+    }
+
+    /// Runs `work`, which binds the stored `text`. Its locations mean nothing in the statement.
+    fn in_stored<T>(
+        &mut self,
+        text: &str,
+        search_path: Cow<'a, [Oid]>,
+        work: impl FnOnce(&mut Self) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let source = if is_legacy_definition(text) {
+            Source::Legacy
+        } else {
+            Source::Stored
+        };
+        let source = std::mem::replace(&mut self.definitions.source, source);
+        let search_path = std::mem::replace(&mut self.search_path, search_path);
+        let statement = std::mem::take(&mut self.text);
+        let mentions = self.definitions.mentions.take();
+        let result = work(self);
+        self.definitions.mentions = mentions;
+        self.text = statement;
+        self.search_path = search_path;
+        self.definitions.source = source;
+        result.map_err(|mut error: SqlError| {
+            error.position = None;
+            error
+        })
+    }
+
+    /// Lets `work` bind the query of a view.
+    pub(crate) fn with_view_query<T>(
+        &mut self,
+        view: &View,
+        work: impl FnOnce(&mut Self, &ast::Query) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let search_path = match view.search_path.is_empty() && is_legacy_definition(&view.query) {
+            true => self.search_path.clone(),
+            false => Cow::Owned(view.search_path.clone()),
+        };
+        self.in_stored(&view.query, search_path, |binder| {
+            let query = match binder.is_lenient() {
+                true => legacy::query(&view.query)?,
+                false => parse_query(&view.query)?,
+            };
+            work(binder, &query)
+        })
+    }
+
+    /// Lets `work` bind a stored expression. Its names were resolved for whoever created it.
+    pub(crate) fn with_stored_expression<T>(
+        &mut self,
+        text: &str,
+        table: Option<&Table>,
+        work: impl FnOnce(&mut Self, &ast::Expr) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let mut search_path = Cow::Borrowed(&[PUBLIC][..]);
+        if is_legacy_definition(text) {
+            // Generated columns of version 1 name their types as the statement did.
+            let own = table.map(|table| table.schema);
+            search_path = self
+                .search_path
+                .iter()
+                .copied()
+                .chain(own)
+                .chain([PUBLIC])
+                .collect();
+        }
+        let owner = table.map(|table| table.owner.clone());
+        self.isolated(None, owner, |binder| {
+            binder.in_stored(text, search_path, |binder| work(binder, &parse_stored(text)?))
+        })
+    }
+
+    fn define<T>(
+        &mut self,
+        tree: Tree,
+        bind: impl FnOnce(&mut Self) -> SqlResult<T>,
+    ) -> SqlResult<(Definition<'a>, T)> {
+        self.definitions.mentions = Some(Box::default());
+        let bound = bind(self);
+        let mentions = self.definitions.mentions.take().unwrap_or_default();
+        if !self.params.is_empty() {
+            return Err(SqlError::new(
+                state::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${}", self.params.len()),
+            ));
+        }
+        let mentions = mentions.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let names = Names {
+            builtins: self.builtins,
+            catalog: self.catalog,
+            context: self.context,
+            search_path: &[],
+            style: Style::Stored,
+        };
+        Ok((
+            Definition {
+                tree,
+                mentions,
+                names,
+                is_legacy: self.is_lenient(),
+            },
+            bound?,
+        ))
+    }
+
+    /// Binds the query for a view.
+    pub fn define_query(&mut self, query: &ast::Query) -> SqlResult<(Definition<'a>, Query)> {
+        self.define(Tree::Query(Box::new(query.clone())), |binder| binder.query(query))
+    }
+
+    /// Binds an expression over the row of a table, or over nothing. If it is a literal without a
+    /// type, it gets `ty`. `clause`: what errors call such expressions.
+    pub fn define_expression(
+        &mut self,
+        expr: &ast::Expr,
+        table: Option<&Table>,
+        ty: Option<Type>,
+        clause: &'static str,
+    ) -> SqlResult<(Definition<'a>, Expr)> {
+        let clause = Clause::Standalone(clause);
+        self.define(Tree::Expr(expr.clone()), |binder| {
+            binder.with_table_row(table, clause, |binder| {
+                binder.mention_table_row();
+                let value = binder.expr(expr)?;
+                // A length is checked when a row gets the value, but the fields of an interval
+                // decide how its text is read.
+                let ty = ty.map(|ty| {
+                    if ty.oid == Oid::INTERVAL {
+                        ty
+                    } else {
+                        ty.oid.into()
+                    }
+                });
+                match ty.filter(|_| value.ty.oid == Oid::UNKNOWN) {
+                    Some(ty) => binder.coerce(value, ty, CastContext::Assignment),
+                    None => binder.settled(value),
+                }
+            })
+        })
+    }
+
+    /// Binds the stored query of a view.
+    pub fn view_definition(&mut self, view: &View) -> SqlResult<(Definition<'a>, Query)> {
+        self.with_view_query(view, Self::define_query)
+    }
+
+    /// Binds a stored expression, as [`Self::define_expression`] does.
+    pub fn expression_definition(
+        &mut self,
+        text: &str,
+        table: Option<&Table>,
+        ty: Option<Type>,
+    ) -> SqlResult<(Definition<'a>, Expr)> {
+        self.with_stored_expression(text, table, |binder, expr| {
+            binder.define_expression(expr, table, ty, "stored expressions")
+        })
+    }
+}

@@ -1,0 +1,275 @@
+//! Literals and casts.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_parser::ast::{self, ExprKind, Literal};
+use meridian_sql_types::{Datum, Oid, Type};
+
+use super::Deparser;
+use super::precedence::{Class, Fragment};
+use crate::definitions::styles::has_style;
+
+fn value_of(expr: &Expr) -> Option<&Datum> {
+    match &expr.kind {
+        Kind::Const(value) => Some(value),
+        _ => None,
+    }
+}
+
+impl Deparser<'_> {
+    /// The type of a node before implicit casts; for a string, the one that it was read as.
+    pub(super) fn type_of(&self, expr: &ast::Expr) -> Option<Type> {
+        let typed = self
+            .mentions
+            .literal(expr)
+            .filter(|_| matches!(expr.kind, ExprKind::Literal(Literal::String(_))));
+        typed.or_else(|| self.mentions.bound(expr)).map(|bound| bound.ty)
+    }
+
+    /// A literal. `ty`: the type to show it with, if not its own.
+    pub(super) fn literal(&mut self, expr: &ast::Expr, literal: &Literal, ty: Option<Type>) -> Fragment {
+        let ty = ty
+            .or_else(|| Some(self.type_of(expr)?.oid.into()))
+            .unwrap_or(Oid::UNKNOWN.into());
+        let shown = if self.is_stored() { Oid::UNKNOWN.into() } else { ty };
+        let number = match literal {
+            Literal::Null => return self.names.constant(None, shown),
+            Literal::String(written) => {
+                let text = self.string_value(expr, written);
+                // Nodes of earlier releases find the sequence of a default by this cast.
+                return self
+                    .names
+                    .constant(Some(&text), if ty.oid == Oid::REGCLASS { ty } else { shown });
+            }
+            Literal::Boolean(value) => return Fragment::new(value.to_string(), Class::Constant),
+            Literal::BitString(bits) => {
+                let (base, digits) = bits.split_at_checked(1).unwrap_or_default();
+                return Fragment::new(format!("{base}{}", self.names.string(digits)), Class::Constant);
+            }
+            Literal::Integer(value) => value.to_string(),
+            Literal::Numeric(digits) => digits.clone(),
+        };
+        let value = self
+            .mentions
+            .bound(expr)
+            .and_then(value_of)
+            .filter(|_| !self.is_stored());
+        match value.and_then(|value| self.names.value_text(value, ty.oid)) {
+            Some(text) => self.names.constant(Some(&text), ty),
+            None if number.starts_with('-') => Fragment::new(format!("({number})"), Class::Constant),
+            None => Fragment::new(number, Class::Constant),
+        }
+    }
+
+    /// The text of a string literal in the form that every session reads alike.
+    fn string_value(&mut self, expr: &ast::Expr, written: &str) -> String {
+        let Some(typed) = self.mentions.literal(expr) else {
+            return written.to_owned();
+        };
+        let oid = typed.ty.oid;
+        self.depend_on_type(oid);
+        let Some(value) = value_of(typed) else {
+            return written.to_owned();
+        };
+        let element = oid.element().unwrap_or(oid);
+        self.depend_on_value(value, element);
+        let is_rewritten = match has_style(oid) {
+            // Version 1 reads them anew in every statement, and may say 'now'.
+            true if self.is_legacy => !self.is_stored() && written.contains(|c: char| c.is_ascii_digit()),
+            true => true,
+            false => !self.is_stored() || matches!(value, Datum::Array(_) | Datum::Enum(_) | Datum::Oid(_)),
+        };
+        let text = is_rewritten.then(|| self.names.value_text(value, oid)).flatten();
+        text.unwrap_or_else(|| written.to_owned())
+    }
+
+    fn depend_on_value(&mut self, value: &Datum, ty: Oid) {
+        match (value, ty) {
+            (Datum::Array(array), _) => array
+                .values
+                .iter()
+                .for_each(|value| self.depend_on_value(value, ty)),
+            (Datum::Oid(oid), Oid::REGTYPE) => self.depend_on_type(*oid),
+            (Datum::Oid(oid), Oid::REGCLASS | Oid::REGNAMESPACE) => self.depend_on(*oid, 0),
+            _ => {}
+        }
+    }
+
+    fn depend_on_type(&mut self, oid: Oid) {
+        if oid.built_in().is_none() {
+            self.depend_on(self.names.catalog.enum_array(oid).unwrap_or(oid), 0);
+        }
+    }
+
+    /// Records a dependency, unless the object is built in.
+    pub(super) fn depend_on(&mut self, oid: Oid, column: u32) {
+        if oid.0 >= meridian_sql_ir::catalog::FIRST_OID {
+            self.dependencies.insert((oid, column));
+        }
+    }
+
+    pub(super) fn type_name(&mut self, written: &ast::TypeName) -> String {
+        let Some(ty) = self.mentions.data_type(&written.name) else {
+            return written.to_string();
+        };
+        self.depend_on_type(ty.oid);
+        self.names.type_name(ty)
+    }
+
+    /// An explicit cast. Those that change nothing are stored, but not shown.
+    pub(super) fn cast(&mut self, operand: &ast::Expr, ty: Type) -> Fragment {
+        self.depend_on_type(ty.oid);
+        let (from, name) = (self.type_of(operand), self.names.type_name(ty));
+        let has_type = from.is_some_and(|from| from.oid == ty.oid);
+        match &operand.kind {
+            ExprKind::Literal(Literal::String(_))
+                if ty.oid == Oid::UNKNOWN || has_type && ty.oid == Oid::REGCLASS =>
+            {
+                return self.expr(operand);
+            }
+            _ if self.is_stored() => {}
+            ExprKind::Literal(literal) if has_type || *literal == Literal::Null => {
+                return self.literal(operand, literal, Some(ty));
+            }
+            ExprKind::Array(elements) if elements.is_empty() => {
+                return Fragment::atom(format!("ARRAY[]::{name}"));
+            }
+            ExprKind::Array(elements) => {
+                if let Some(array) = self.cast_elements(elements, ty) {
+                    return array;
+                }
+            }
+            // The cast keeps `ANY ((SELECT …)::type[])` from being read as ANY of a subquery.
+            ExprKind::Subquery(_) => {}
+            _ if from == Some(ty) => return self.expr(operand),
+            _ => {}
+        }
+        let operand = self.expr(operand);
+        self.names.style.cast(operand, &name)
+    }
+
+    /// The cast of an ARRAY constructor is one of its elements.
+    fn cast_elements(&mut self, elements: &[ast::Expr], ty: Type) -> Option<Fragment> {
+        let catalog = self.names.catalog;
+        let element_of = |oid: Oid| oid.element().or_else(|| catalog.enum_array(oid));
+        let element = Type {
+            oid: element_of(ty.oid)?,
+            ..ty
+        };
+        let is_array = |value: &ast::Expr| {
+            matches!(value.kind, ExprKind::Array(_))
+                || self.type_of(value).is_some_and(|ty| element_of(ty.oid).is_some())
+        };
+        let ty = if elements.iter().any(is_array) {
+            ty
+        } else {
+            element
+        };
+        let elements = meridian_sql_types::stack::with_stack(|| {
+            elements.iter().map(|value| self.cast(value, ty)).collect()
+        });
+        Some(Fragment::atom(format!(
+            "ARRAY[{}]",
+            self.names.style.list(elements)
+        )))
+    }
+
+    /// An operand that its context converts to this type without being told to.
+    pub(super) fn coerced(&mut self, expr: &ast::Expr, ty: Option<Oid>) -> Fragment {
+        let from = self.type_of(expr).map(|ty| ty.oid);
+        let Some(ty) = ty.filter(|ty| !self.is_stored() && from.is_some_and(|from| from != *ty)) else {
+            return self.expr(expr);
+        };
+        match &expr.kind {
+            ExprKind::Literal(literal @ Literal::Null) => self.literal(expr, literal, Some(ty.into())),
+            ExprKind::Literal(literal @ Literal::String(_)) if ty.is_text() || ty == Oid::UNKNOWN => {
+                self.literal(expr, literal, Some(ty.into()))
+            }
+            _ => {
+                let operand = self.expr(expr);
+                self.names.style.cast(operand, &self.names.type_name(ty))
+            }
+        }
+    }
+
+    /// The types with which the operands of a node are used. One that is used with several, or
+    /// that the binder has rewritten, keeps its own: whoever reads the text casts it again.
+    pub(super) fn operand_types(&self, parent: &ast::Expr, operands: &[&ast::Expr]) -> Vec<Option<Oid>> {
+        let bound: Vec<Option<&Expr>> = operands
+            .iter()
+            .map(|operand| self.mentions.bound(operand))
+            .collect();
+        let mut uses: Vec<(&Expr, Oid)> = Vec::new();
+        let mut pending = self
+            .mentions
+            .operation(parent)
+            .filter(|_| !self.is_stored())
+            .map_or_else(Vec::new, Expr::children);
+        while let Some(part) = pending.pop() {
+            match &part.kind {
+                Kind::Const(_) => uses.push((part, part.ty.oid)),
+                _ if bound.contains(&Some(part)) => uses.push((part, part.ty.oid)),
+                Kind::Cast {
+                    input,
+                    is_explicit: false,
+                } if bound.contains(&Some(&**input)) => uses.push((input, part.ty.oid)),
+                _ => pending.extend(part.children()),
+            }
+        }
+        let is_null = |expr: &Expr| matches!(expr.kind, Kind::Const(Datum::Null));
+        let used_as = |operand: &Expr| {
+            let is_untyped_null = is_null(operand) && operand.ty.oid == Oid::UNKNOWN;
+            let mut own = uses
+                .iter()
+                .filter(|(used, _)| *used == operand || is_untyped_null && is_null(used));
+            let ty = own.next()?.1;
+            own.all(|(_, other)| *other == ty).then_some(ty)
+        };
+        let types = operands.iter().zip(bound);
+        types
+            .map(|(operand, bound)| {
+                bound
+                    .and_then(used_as)
+                    .or_else(|| Some(self.type_of(operand)?.oid))
+            })
+            .collect()
+    }
+
+    /// The operands of a node with their implicit casts.
+    pub(super) fn operands(&mut self, parent: &ast::Expr, operands: &[&ast::Expr]) -> Vec<Fragment> {
+        let types = self.operand_types(parent, operands);
+        operands
+            .iter()
+            .zip(types)
+            .map(|(operand, ty)| self.coerced(operand, ty))
+            .collect()
+    }
+
+    /// The operands of an operator, with the casts that PostgreSQL's operators need.
+    pub(super) fn sides(&mut self, parent: &ast::Expr, operands: &[&ast::Expr]) -> Vec<Fragment> {
+        let types = self.operand_types(parent, operands);
+        let are_strings = types.iter().all(|ty| ty.is_some_and(Oid::is_text));
+        let mut sides = Vec::new();
+        for (operand, ty) in operands.iter().zip(types) {
+            let ty = match (self.type_of(operand), ty) {
+                (_, Some(Oid::VARCHAR)) if are_strings => Some(Oid::TEXT),
+                (Some(from), Some(to)) if have_common_operators(from.oid, to) => None,
+                _ => ty,
+            };
+            sides.push(self.coerced(operand, ty));
+        }
+        sides
+    }
+}
+
+/// Whether PostgreSQL has operators between two types, where Meridian casts to the wider one.
+pub(super) fn have_common_operators(from: Oid, to: Oid) -> bool {
+    const FAMILIES: [&[Oid]; 4] = [
+        &[Oid::INT2, Oid::INT4, Oid::INT8],
+        &[Oid::FLOAT4, Oid::FLOAT8],
+        &[Oid::DATE, Oid::TIMESTAMP, Oid::TIMESTAMPTZ],
+        &[Oid::NAME, Oid::TEXT],
+    ];
+    FAMILIES
+        .iter()
+        .any(|family| family.contains(&from) && family.contains(&to))
+}

@@ -1,0 +1,194 @@
+//! The names of relations and types, and constants, which may hold such names.
+
+use std::sync::Arc;
+
+use meridian_sql_functions::quote;
+use meridian_sql_ir::catalog::{Catalog, PG_CATALOG};
+use meridian_sql_ir::system::{Builtins, SYS};
+use meridian_sql_types::keywords::quote_identifier;
+use meridian_sql_types::types::{datetime, numeric, text};
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Context, Datum, Oid, Type};
+
+use super::Style;
+use super::precedence::{Class, Fragment};
+
+/// The name of a type in SQL, with its schema if the search path does not find it.
+pub fn format_type(catalog: &Catalog, search_path: &[Oid], ty: Type) -> String {
+    let Type { oid, modifier } = ty;
+    if let Some(found) = oid.built_in() {
+        let name = found.sql_name;
+        return match oid {
+            Oid::VARCHAR | Oid::BPCHAR if modifier > 4 => format!("{name}({})", modifier - 4),
+            // `character` would mean a length of 1.
+            Oid::BPCHAR => "bpchar".to_owned(),
+            Oid::NUMERIC => match numeric::precision_and_scale(modifier) {
+                Some((precision, scale)) => format!("numeric({precision},{scale})"),
+                None => name.to_owned(),
+            },
+            Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ if modifier >= 0 => {
+                name.replacen(' ', &format!("({modifier}) "), 1)
+            }
+            Oid::INTERVAL => datetime::fields::type_name(modifier),
+            _ => name.to_owned(),
+        };
+    }
+    if let Some(oid) = oid.element().or_else(|| catalog.enum_array(oid)) {
+        return format!("{}[]", format_type(catalog, search_path, Type { oid, modifier }));
+    }
+    let Some(found) = catalog.enum_type(oid) else {
+        return "???".to_owned();
+    };
+    let name = quote_identifier(&found.name);
+    let is_hidden = meridian_sql_types::types::BUILT_IN
+        .iter()
+        .any(|known| known.name == found.name);
+    match !is_hidden
+        && search_path
+            .iter()
+            .find_map(|schema| catalog.type_in(*schema, &found.name))
+            == Some(oid)
+    {
+        true => name,
+        false => format!("{}.{name}", quote_identifier(catalog.schema_name(found.schema))),
+    }
+}
+
+/// Whom a text is for.
+#[derive(Clone, Copy)]
+pub(crate) struct Names<'a> {
+    pub(crate) builtins: &'static Builtins,
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) context: &'a Context,
+    /// Objects that it does not find are qualified.
+    pub(crate) search_path: &'a [Oid],
+    pub(crate) style: Style,
+}
+
+impl<'a> Names<'a> {
+    pub(super) fn quoted(&self, name: &str) -> String {
+        match self.style {
+            Style::Stored => quote_identifier(name),
+            Style::Parenthesized | Style::Pretty => quote::identifier_in(name, self.context),
+        }
+    }
+
+    pub(super) fn string(&self, text: &str) -> String {
+        let text = text.replace('\'', "''");
+        match self.style == Style::Stored || self.context.settings.is_on("standard_conforming_strings") {
+            true => format!("'{text}'"),
+            false => format!("'{}'", text.replace('\\', "\\\\")),
+        }
+    }
+
+    pub(super) fn type_name(&self, ty: impl Into<Type>) -> String {
+        format_type(self.catalog, self.search_path, ty.into())
+    }
+
+    /// The schema and the name of a relation or an index.
+    pub(super) fn relation_parts(&self, oid: Oid) -> Option<(Oid, &'a str)> {
+        if let Some(object) = self.catalog.object(oid) {
+            return Some((object.schema(), object.name()));
+        }
+        let system = self
+            .builtins
+            .relation_by_oid(oid)
+            .map(|found| (found.schema, found.name));
+        system.or_else(|| {
+            self.catalog
+                .index(oid)
+                .map(|(table, index)| (table.schema, index.name.as_str()))
+        })
+    }
+
+    /// The name of a relation. `ctes`: the names that would mean something else.
+    pub(super) fn relation(&self, oid: Oid, ctes: &[String]) -> Option<String> {
+        let (schema, name) = self.relation_parts(oid)?;
+        let has_it = |schema: &&Oid| {
+            self.builtins.relation(**schema, name).is_some()
+                || self.catalog.relation_in(**schema, name).is_some()
+        };
+        let implicit = Some(&PG_CATALOG).filter(|schema| !self.search_path.contains(schema));
+        let is_found = implicit.into_iter().chain(self.search_path).find(has_it) == Some(&schema);
+        if is_found && self.style != Style::Stored && !ctes.iter().any(|cte| cte == name) {
+            return Some(self.quoted(name));
+        }
+        let schema = if schema == SYS {
+            "sys"
+        } else {
+            self.catalog.schema_name(schema)
+        };
+        Some(format!("{}.{}", self.quoted(schema), self.quoted(name)))
+    }
+
+    /// The text of a value, or `None` if it names an object of a kind that is never renamed.
+    pub(super) fn value_text(&self, value: &Datum, oid: Oid) -> Option<String> {
+        let (value, oid) = match value {
+            Datum::Array(array)
+                if array.element.is_oid() || self.catalog.enum_type(array.element).is_some() =>
+            {
+                let name = |value: &Datum| match value {
+                    Datum::Null => Some(Datum::Null),
+                    value => self.value_text(value, array.element).map(Datum::text),
+                };
+                let values = array.values.iter().map(name).collect::<Option<_>>()?;
+                let names = Array {
+                    element: Oid::TEXT,
+                    dimensions: array.dimensions.clone(),
+                    values,
+                };
+                (Datum::Array(Arc::new(names)), Oid::TEXT.array()?)
+            }
+            Datum::Enum(value) => {
+                let mut labels = self.catalog.enum_type(value.oid)?.labels.iter();
+                return Some(labels.find(|(ordinal, _)| *ordinal == value.ordinal)?.1.clone());
+            }
+            Datum::Oid(object) if oid != Oid::OID => return self.object_name(*object, oid),
+            value => (value.clone(), oid),
+        };
+        let mut written = String::new();
+        match self.style {
+            Style::Stored => text::write(&value, oid.into(), &Context::default(), &mut written),
+            Style::Parenthesized | Style::Pretty => {
+                text::write(&value, oid.into(), self.context, &mut written)
+            }
+        }
+        Some(written)
+    }
+
+    fn object_name(&self, object: Oid, ty: Oid) -> Option<String> {
+        match ty {
+            Oid::REGCLASS if self.style == Style::Stored => Some(object.0.to_string()),
+            Oid::REGCLASS => self.relation(object, &[]),
+            Oid::REGTYPE => self
+                .catalog
+                .type_descriptor(object)
+                .map(|_| self.type_name(object)),
+            Oid::REGNAMESPACE => self
+                .catalog
+                .object(object)
+                .map(|schema| self.quoted(schema.name())),
+            _ => None,
+        }
+    }
+
+    /// A constant with this text, or NULL. It names its type unless it would get that one anyway.
+    pub(super) fn constant(&self, text: Option<&str>, ty: Type) -> Fragment {
+        let is_number = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
+        let (literal, has_type) = match (text, ty.oid) {
+            (None, oid) => ("NULL".to_owned(), oid == Oid::UNKNOWN),
+            (Some(text), Oid::BOOL) => ((text == "t").to_string(), true),
+            (Some(text), Oid::INT4) if is_number(text) => (text.to_owned(), true),
+            (Some(text), Oid::NUMERIC) if is_number(text) && text.contains('.') => {
+                (text.to_owned(), ty.modifier < 0)
+            }
+            (Some(text), oid) => (self.string(text), oid == Oid::UNKNOWN),
+        };
+        let text = if has_type {
+            literal
+        } else {
+            format!("{literal}::{}", self.type_name(ty))
+        };
+        Fragment::new(text, Class::Constant)
+    }
+}

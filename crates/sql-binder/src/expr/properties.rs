@@ -1,0 +1,164 @@
+//! What the binder knows about a value beyond its type: its collation, and the fields of a record.
+//!
+//! Few expressions need either, so they are derived on demand instead of being kept in each node.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Oid, Type};
+
+use crate::Binder;
+use crate::collation::Derivation;
+
+/// The properties of a value, or of the elements of an array.
+#[derive(Clone, Default)]
+pub(crate) struct Properties {
+    pub(crate) collation: Derivation,
+    /// `None` if it is no record, or if its fields are known only at run time.
+    pub(crate) fields: Option<Arc<[Field]>>,
+}
+
+/// A field of a record.
+#[derive(Clone)]
+pub(crate) struct Field {
+    pub(crate) name: String,
+    pub(crate) ty: Type,
+    pub(crate) properties: Properties,
+}
+
+fn holds_records(ty: Oid) -> bool {
+    ty == Oid::RECORD || Some(ty) == Oid::RECORD.array()
+}
+
+impl Binder<'_> {
+    pub(crate) fn properties(&self, expr: &Expr) -> Properties {
+        self.derive(expr, &self.exprs.operand)
+    }
+
+    /// Records that a column holds the value of an expression.
+    pub(crate) fn describe_column(&mut self, id: ColumnId, value: &Expr) {
+        let mut properties = self.properties(value);
+        properties.collation = properties.collation.implicit();
+        if properties.fields.is_some() || matches!(properties.collation, Derivation::Indeterminate(..)) {
+            self.exprs.columns.insert(id, properties);
+        }
+    }
+
+    /// Records the properties of the column that stands for the result of a call.
+    pub(crate) fn describe_result(&mut self, result: Expr, properties: Properties) -> Expr {
+        if let Kind::Var(id) = result.kind {
+            self.exprs.columns.insert(id, properties);
+        }
+        result
+    }
+
+    /// Records the table whose row the next expressions refer to by position.
+    pub(crate) fn describe_table_row(&mut self, table: &Table) {
+        let collations = table
+            .columns
+            .iter()
+            .map(|column| Collation::named(column.collation.as_ref()?));
+        self.exprs.row_collations = collations.collect();
+    }
+
+    /// The properties of a value that is computed from these.
+    pub(crate) fn common_properties(&self, inputs: &[Expr]) -> Properties {
+        self.combine(&mut inputs.iter(), &self.exprs.operand)
+    }
+
+    fn derive(&self, expr: &Expr, operand: &Properties) -> Properties {
+        let has_fields = holds_records(expr.ty.oid);
+        if !has_fields && !self.is_collatable(expr.ty.oid) {
+            return Properties::default();
+        }
+        let mut properties = with_stack(|| self.derive_kind(expr, operand));
+        properties.fields.take_if(|_| !has_fields);
+        properties
+    }
+
+    fn derive_kind(&self, expr: &Expr, operand: &Properties) -> Properties {
+        match &expr.kind {
+            Kind::Var(id) => self.column_properties(*id),
+            Kind::Column(index) => collated(Derivation::of_column(
+                self.exprs.row_collations.get(*index).copied().flatten(),
+            )),
+            Kind::Collate(_, collation) => collated(Derivation::Explicit(*collation)),
+            Kind::Operand => operand.clone(),
+            Kind::Let { value, body } => self.derive(body, &self.derive(value, operand)),
+            Kind::Subquery(subquery) => {
+                let column = subquery.query.columns.first();
+                let mut properties = column.map(|id| self.column_properties(*id)).unwrap_or_default();
+                properties.collation = properties.collation.implicit();
+                properties
+            }
+            Kind::Row(values) => self.record(values, &[], operand),
+            Kind::NamedRow(values, names) => self.record(values, names, operand),
+            Kind::Field(record, index) => {
+                let fields = self.derive(record, operand).fields;
+                fields
+                    .and_then(|fields| Some(fields.get(*index)?.properties.clone()))
+                    .unwrap_or_default()
+            }
+            Kind::Call { function, args } if function.columns.len() > 1 => {
+                let field = |(name, ty): (Option<String>, Type)| Field {
+                    name: name.unwrap_or_default(),
+                    ty,
+                    properties: Properties::default(),
+                };
+                let columns = self.result_columns(function, args).ok();
+                Properties {
+                    collation: Derivation::Default,
+                    fields: columns.map(|columns| columns.into_iter().map(field).collect()),
+                }
+            }
+            _ => self.combine(&mut expr.children().into_iter(), operand),
+        }
+    }
+
+    fn column_properties(&self, id: ColumnId) -> Properties {
+        let known = self.exprs.columns.get(&id).cloned();
+        known.unwrap_or_else(|| collated(Derivation::of_column(self.column_collation(id))))
+    }
+
+    fn record(&self, values: &[Expr], names: &[String], operand: &Properties) -> Properties {
+        let field = |(index, value): (usize, &Expr)| Field {
+            name: names
+                .get(index)
+                .cloned()
+                .unwrap_or_else(|| format!("f{}", index + 1)),
+            ty: value.ty,
+            properties: self.derive(value, operand),
+        };
+        Properties {
+            collation: Derivation::Default,
+            fields: Some(values.iter().enumerate().map(field).collect()),
+        }
+    }
+
+    fn combine(&self, inputs: &mut dyn Iterator<Item = &Expr>, operand: &Properties) -> Properties {
+        let (mut result, mut fields_agree) = (Properties::default(), true);
+        for input in inputs {
+            let Properties { collation, fields } = self.derive(input, operand);
+            result.collation = result.collation.merge(collation);
+            if let Some(fields) = fields {
+                let known = result.fields.get_or_insert_with(|| fields.clone());
+                fields_agree &= known
+                    .iter()
+                    .map(|field| field.ty.oid)
+                    .eq(fields.iter().map(|field| field.ty.oid));
+            }
+        }
+        result.fields.take_if(|_| !fields_agree);
+        result
+    }
+}
+
+fn collated(collation: Derivation) -> Properties {
+    Properties {
+        collation,
+        fields: None,
+    }
+}

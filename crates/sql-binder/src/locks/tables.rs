@@ -1,0 +1,96 @@
+//! Which tables LOCK TABLE locks.
+
+use meridian_sql_ir::catalog::Object;
+use meridian_sql_ir::plan::TableMode;
+use meridian_sql_ir::privileges::{Privilege, may, refusal, require};
+use meridian_sql_parser::ast::{self, LockMode as Mode};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use crate::{Binder, Found};
+
+impl Binder<'_> {
+    /// The tables that LOCK TABLE locks, by the numbers under which they are stored.
+    pub fn table_locks(&self, lock: &ast::Lock) -> SqlResult<Vec<(u32, TableMode)>> {
+        use Privilege::{Delete, Insert, Select, Truncate, Update};
+        // No lock is waited for, and no table inherits from another.
+        let ast::Lock {
+            tables,
+            mode,
+            nowait: _,
+        } = lock;
+        let changes: &[Privilege] = &[Update, Delete, Truncate];
+        let (mode, any_of): (_, &[Privilege]) = match mode {
+            Mode::AccessShare => (None, &[Select]),
+            Mode::RowShare => (Some(TableMode::RowExclusive), changes),
+            Mode::RowExclusive => (Some(TableMode::RowExclusive), &[Insert, Update, Delete, Truncate]),
+            Mode::ShareUpdateExclusive => (Some(TableMode::ShareUpdateExclusive), changes),
+            Mode::Share | Mode::ShareRowExclusive | Mode::Exclusive | Mode::AccessExclusive => {
+                (Some(TableMode::Exclusive), changes)
+            }
+        };
+        let mut found = Vec::new();
+        for ast::Relation {
+            name: written,
+            only: _,
+        } in tables
+        {
+            let name = &written.name;
+            if let Some(schema) = written.schema.as_ref().filter(|schema| *schema != "sys") {
+                self.catalog.schema_for(schema, self.context)?;
+            }
+            match self.existing_relation(written).map_err(|error| SqlError {
+                position: None,
+                ..error
+            })? {
+                // Only schema changes write these, and they conflict with each other anyway.
+                Found::System(_) if mode.is_none() => {}
+                Found::System(_) if self.context.roles.is_superuser(&self.context.user) => {}
+                Found::System(_) => {
+                    return Err(refusal(
+                        self.context,
+                        format!("permission denied for table {name}"),
+                    ));
+                }
+                Found::Object(object) if matches!(*object, Object::Table(_) | Object::View(_)) => {
+                    self.tables_behind(&object, &self.context.user, any_of, &mut found)?;
+                }
+                Found::Object(_) => {
+                    let what = format!("cannot lock relation \"{name}\"");
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                        .detail("This operation is not supported for sequences."));
+                }
+            }
+        }
+        let tables = found.into_iter().filter_map(|oid| self.catalog.table(oid));
+        Ok(tables.filter_map(|table| Some((table.storage, mode?))).collect())
+    }
+
+    /// Adds a table, or a view and all relations that it reads. The user needs one of the
+    /// privileges.
+    fn tables_behind(
+        &self,
+        object: &Object,
+        user: &str,
+        any_of: &[Privilege],
+        found: &mut Vec<Oid>,
+    ) -> SqlResult<()> {
+        let is_held = |privilege: &Privilege| may(&self.context.roles, user, object, *privilege);
+        if let Some(first) = any_of.first().filter(|_| !any_of.iter().any(is_held)) {
+            require(self.context, user, object, *first)?;
+        }
+        if found.contains(&object.oid()) {
+            return Ok(());
+        }
+        found.push(object.oid());
+        if let Object::View(view) = object {
+            let reader = self.user_within(view);
+            for used in view.uses.iter().filter_map(|oid| self.catalog.object(*oid)) {
+                if matches!(**used, Object::Table(_) | Object::View(_)) {
+                    self.tables_behind(used, &reader, any_of, found)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

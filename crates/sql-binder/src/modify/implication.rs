@@ -1,0 +1,89 @@
+//! Proves that one condition implies another, as the inference of partial indexes needs it.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Comparison;
+use meridian_sql_types::Datum;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::order;
+
+/// Nested AND and OR can take exponential time, so a proof is given up after this many steps.
+const MAX_STEPS: usize = 100_000;
+
+/// Whether `wanted` is true for every row for which `given` is. False if no proof is found.
+pub(super) fn implies(given: &Expr, wanted: &Expr) -> bool {
+    prove(given, wanted, &mut 0)
+}
+
+fn prove(given: &Expr, wanted: &Expr, steps: &mut usize) -> bool {
+    *steps += 1;
+    if *steps > MAX_STEPS {
+        return false;
+    }
+    if given == wanted || *wanted == Expr::boolean(true) {
+        return true;
+    }
+    with_stack(|| match (&given.kind, &wanted.kind) {
+        (_, Kind::And(all)) => all.iter().all(|part| prove(given, part, steps)),
+        (Kind::Or(all), _) => all.iter().all(|part| prove(part, wanted, steps)),
+        (_, Kind::Or(any)) if any.iter().any(|part| prove(given, part, steps)) => true,
+        (Kind::And(any), _) => any.iter().any(|part| prove(part, wanted, steps)),
+        _ => implies_atom(given, wanted),
+    })
+}
+
+fn implies_atom(given: &Expr, wanted: &Expr) -> bool {
+    use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
+    if let Kind::Not(negated) = &wanted.kind
+        && let Kind::IsNull(tested) = &negated.kind
+    {
+        return is_strict_in(given, tested);
+    }
+    let ((value, given, known), (other, wanted, bound)) = (comparison(given), comparison(wanted));
+    if value != other {
+        return false;
+    }
+    let order = order::compare(known, bound);
+    match (given, wanted) {
+        (Equal, Equal) | (NotEqual, NotEqual) => order.is_eq(),
+        (Equal, NotEqual) => order.is_ne(),
+        (Less, Less | NotEqual) | (Less | LessOrEqual | Equal, LessOrEqual) => order.is_le(),
+        (LessOrEqual | Equal, Less) | (LessOrEqual, NotEqual) => order.is_lt(),
+        (Greater, Greater | NotEqual) | (Greater | GreaterOrEqual | Equal, GreaterOrEqual) => order.is_ge(),
+        (GreaterOrEqual | Equal, Greater) | (GreaterOrEqual, NotEqual) => order.is_gt(),
+        _ => false,
+    }
+}
+
+/// Whether an expression is NULL whenever this part of it is.
+fn is_strict_in(expr: &Expr, part: &Expr) -> bool {
+    expr == part
+        || match &expr.kind {
+            Kind::Call { function, args } => {
+                function.is_strict && args.iter().any(|arg| with_stack(|| is_strict_in(arg, part)))
+            }
+            Kind::Cast {
+                input,
+                is_explicit: _,
+            } => with_stack(|| is_strict_in(input, part)),
+            _ => false,
+        }
+}
+
+/// A condition as the comparison of a value with a constant. Any `c` is at least `c = true`.
+fn comparison(condition: &Expr) -> (&Expr, Comparison, &Datum) {
+    if let Kind::Call { function, args } = &condition.kind
+        && let (Some(comparison), [left, right]) = (function.comparison, args.as_slice())
+    {
+        match (&left.kind, &right.kind) {
+            (_, Kind::Const(constant)) if !constant.is_null() => return (left, comparison, constant),
+            (Kind::Const(constant), _) if !constant.is_null() => {
+                return (right, comparison.commuted(), constant);
+            }
+            _ => {}
+        }
+    }
+    match &condition.kind {
+        Kind::Not(negated) => (negated, Comparison::Equal, &Datum::Bool(false)),
+        _ => (condition, Comparison::Equal, &Datum::Bool(true)),
+    }
+}

@@ -1,0 +1,200 @@
+//! The relation that a statement writes: a table, or a table behind views.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::{Column, Object, Table};
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::logical::CheckOption;
+use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::views::Layer;
+use crate::access::Access;
+use crate::from::circular_view;
+use crate::names::{system_catalog, undefined_column};
+use crate::resolve::SYSTEM_COLUMNS;
+use crate::scope::Range;
+use crate::{Binder, Found, MAX_DEPTH};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Command {
+    Insert,
+    Update,
+    Delete,
+}
+
+impl Command {
+    fn verb(self) -> &'static str {
+        match self {
+            Self::Insert => "insert into",
+            Self::Update => "update",
+            Self::Delete => "delete from",
+        }
+    }
+
+    fn privilege(self) -> Privilege {
+        match self {
+            Self::Insert => Privilege::Insert,
+            Self::Update => Privilege::Update,
+            Self::Delete => Privilege::Delete,
+        }
+    }
+}
+
+pub(super) struct Target {
+    pub(super) command: Command,
+    pub(super) table: Arc<Table>,
+    /// From the view that the statement names to the one that names the table.
+    pub(super) views: Vec<Layer>,
+    /// The views and the table. What the user needs on a view, its owner needs on the next.
+    pub(super) accesses: Vec<Access>,
+    pub(super) alias: Option<ast::Ident>,
+}
+
+impl Target {
+    /// The columns of the relation that the statement names.
+    pub(super) fn columns(&self) -> &[Column] {
+        self.views
+            .first()
+            .map_or(&self.table.columns, |layer| &layer.view.columns)
+    }
+
+    /// The position of one of those.
+    pub(super) fn position(&self, name: &str) -> SqlResult<usize> {
+        let found = self
+            .columns()
+            .iter()
+            .position(|column| !column.is_hidden && column.name == name);
+        found.ok_or_else(|| match self.views.first() {
+            Some(layer) => undefined_column(&layer.view.name, name),
+            None if self.command == Command::Update && SYSTEM_COLUMNS.contains(&name) => SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                format!("cannot assign to system column \"{name}\""),
+            ),
+            None => undefined_column(&self.table.name, name),
+        })
+    }
+
+    /// The position in the table for a column of the view at this depth.
+    pub(super) fn stored_position(&self, depth: usize, mut position: usize) -> SqlResult<usize> {
+        for Layer { view, columns } in self.views.iter().skip(depth) {
+            position = columns[position].map_err(|why| {
+                let (verb, column) = (self.command.verb(), &view.columns[position].name);
+                let what = format!("cannot {verb} column \"{column}\" of view \"{}\"", view.name);
+                SqlError::new(state::FEATURE_NOT_SUPPORTED, what).detail(why)
+            })?;
+        }
+        Ok(position)
+    }
+
+    /// The column of the first view that has a default for this column of the table.
+    pub(super) fn view_default(&self, stored: usize) -> SqlResult<Option<&Column>> {
+        for (depth, layer) in self.views.iter().enumerate() {
+            for (position, column) in layer.view.columns.iter().enumerate() {
+                if column.default.is_some() && self.stored_position(depth, position)? == stored {
+                    return Ok(Some(column));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Those conditions of [`Binder::target_row`] that new rows must meet.
+    pub(super) fn check_options(&self, conditions: Vec<Option<Expr>>) -> Vec<CheckOption> {
+        let (mut options, mut is_cascaded) = (Vec::new(), false);
+        for (layer, condition) in self.views.iter().zip(conditions.into_iter().rev()) {
+            let own = layer.view.check_option();
+            is_cascaded |= own == Some("cascaded");
+            if self.command != Command::Delete && (is_cascaded || own.is_some()) {
+                options.extend(condition.map(|condition| CheckOption {
+                    view: layer.view.name.clone(),
+                    condition,
+                }));
+            }
+        }
+        // The standard checks the innermost view first.
+        options.reverse();
+        options
+    }
+}
+
+impl Binder<'_> {
+    /// Follows a name through views to a table, and checks the privileges on each.
+    pub(super) fn target(
+        &mut self,
+        name: &ast::QualifiedName,
+        alias: Option<&ast::Ident>,
+        command: Command,
+    ) -> SqlResult<Target> {
+        let (mut found, mut user) = (self.existing_relation(name)?, self.acting_user().to_owned());
+        let (mut views, mut accesses) = (Vec::<Layer>::new(), Vec::new());
+        loop {
+            let object = match found {
+                Found::Object(object) => object,
+                Found::System(relation) => return Err(system_catalog(relation.name)),
+            };
+            self.uses.push(object.oid());
+            accesses.push(Access {
+                relation: object.clone(),
+                user,
+            });
+            let view = match &*object {
+                Object::View(view) => view,
+                Object::Table(table) => {
+                    self.require_all(&accesses, command.privilege())?;
+                    return Ok(Target {
+                        command,
+                        table: Arc::new(table.clone()),
+                        views,
+                        accesses,
+                        alias: alias.cloned(),
+                    });
+                }
+                other => {
+                    let what = format!("cannot change {} \"{}\"", other.kind(), other.name());
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                }
+            };
+            if views.len() > MAX_DEPTH || views.iter().any(|layer| layer.view.oid == view.oid) {
+                return Err(circular_view(view));
+            }
+            let (layer, base) = self
+                .view_layer(view, command != Command::Delete)?
+                .map_err(|why| {
+                    let what = format!("cannot {} view \"{}\"", command.verb(), view.name);
+                    SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                        .detail(why)
+                        .hint("Change the tables of the view instead.")
+                })?;
+            views.push(layer);
+            (found, user) = (base, self.user_within(view));
+        }
+    }
+
+    /// The default of a column of the target's table, or of one of its views.
+    pub(super) fn target_default(&mut self, target: &Target, column: &Column) -> SqlResult<Expr> {
+        let mut views = target.views.iter().map(|layer| &layer.view);
+        match views.find(|view| view.columns.iter().any(|own| std::ptr::eq(own, column))) {
+            Some(view) => self.default_of(&view.owner, column),
+            None => self.default(&target.table, column),
+        }
+    }
+
+    /// A row of the table as the statement sees it, and WHERE of each view, the innermost first.
+    pub(super) fn target_row(
+        &mut self,
+        target: &Target,
+        mut row: Range,
+    ) -> SqlResult<(Range, Vec<Option<Expr>>)> {
+        let mut conditions = Vec::new();
+        for layer in target.views.iter().rev() {
+            let (above, condition) = self.view_row(&layer.view, row)?;
+            row = above;
+            conditions.push(condition);
+        }
+        row.read_checks.clone_from(&target.accesses);
+        Ok((row.named(target.alias.as_ref()), conditions))
+    }
+}

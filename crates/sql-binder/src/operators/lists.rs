@@ -1,0 +1,187 @@
+//! One operand compared with several values: BETWEEN, IN, ANY and ALL.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Comparison;
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::Operand;
+use crate::collation::{element_keys, sort_key};
+use crate::expr::{and, or};
+use crate::{BOOL, Binder};
+
+impl Binder<'_> {
+    /// Takes the value, the lower and the upper bound.
+    pub(crate) fn between(
+        &mut self,
+        operands: [&ast::Expr; 3],
+        negated: bool,
+        symmetric: bool,
+    ) -> SqlResult<Expr> {
+        let [value, low, high] = operands;
+        let (value, low, high) = (self.operand(value)?, self.operand(low)?, self.operand(high)?);
+        let range = |binder: &mut Self, value: &Operand, low: &Operand, high: &Operand| {
+            let (from, to) = if negated { ("<", ">") } else { (">=", "<=") };
+            let tests = vec![
+                binder.compare(from, binder.again(value), binder.again(low))?,
+                binder.compare(to, binder.again(value), binder.again(high))?,
+            ];
+            Ok(if negated { or(tests) } else { and(tests) })
+        };
+        if !symmetric {
+            return self.sharing_operands([value], &mut |binder, [value]| range(binder, value, &low, &high));
+        }
+        self.sharing_operands([value, low, high], &mut |binder, [value, low, high]| {
+            let ranges = vec![range(binder, value, low, high)?, range(binder, value, high, low)?];
+            Ok(if negated { and(ranges) } else { or(ranges) })
+        })
+    }
+
+    pub(crate) fn in_list(
+        &mut self,
+        value: &ast::Expr,
+        list: &[ast::Expr],
+        negated: bool,
+    ) -> SqlResult<Expr> {
+        let symbol = if negated { "<>" } else { "=" };
+        let value = self.operand(value)?;
+        let mut items = list
+            .iter()
+            .map(|item| self.operand(item))
+            .collect::<SqlResult<Vec<_>>>()?;
+        let mut array = match &value {
+            Operand::Value(value) => self.extract_array(value, &mut items)?,
+            Operand::Row(_) => None,
+        };
+        let uses = items.len() + usize::from(array.is_some());
+        let mut body = |binder: &mut Self, [value]: &[Operand; 1]| {
+            let mut tests = Vec::new();
+            if let Some(array) = array.take() {
+                let value = binder.single(binder.again(value))?;
+                tests.push(binder.any(value, symbol, array, negated)?);
+            }
+            for item in items.drain(..) {
+                tests.push(binder.compare(symbol, binder.again(value), item)?);
+            }
+            Ok(if negated { and(tests) } else { or(tests) })
+        };
+        match uses {
+            1 => body(self, &[value]),
+            _ => self.sharing_operands([value], &mut body),
+        }
+    }
+
+    /// Moves the items that do not depend on the row into one array, which an index can use.
+    fn extract_array(&mut self, value: &Expr, items: &mut Vec<Operand>) -> SqlResult<Option<Expr>> {
+        let mut is_of_row = |node: &Expr| match node.kind {
+            Kind::Var(id) => self.is_local(id),
+            _ => matches!(node.kind, Kind::Column(_) | Kind::Subquery(_)),
+        };
+        let fixed = items.iter().map(|item| match item {
+            Operand::Value(item) if !item.any(&mut is_of_row) => Some(item.ty),
+            Operand::Value(_) | Operand::Row(_) => None,
+        });
+        let fixed: Vec<_> = fixed.collect();
+        let types = || std::iter::once(value.ty).chain(fixed.iter().flatten().copied());
+        let common = self
+            .common_type(types(), "IN")
+            .ok()
+            .map(|ty| ty.oid)
+            .filter(|common| {
+                types().count() > 2
+                    && *common != Oid::RECORD
+                    && types().all(|ty| self.is_implicit(ty.oid, *common))
+            });
+        let Some((common, array)) = common.and_then(|common| Some((common, self.array_of(common)?))) else {
+            return Ok(None);
+        };
+        let mut elements = Vec::new();
+        for (item, ty) in std::mem::take(items).into_iter().zip(fixed) {
+            match item {
+                Operand::Value(item) if ty.is_some() => elements.push(self.implicitly(item, common)?),
+                item => items.push(item),
+            }
+        }
+        Ok(Some(Expr::new(Kind::Array(elements), array)))
+    }
+
+    /// `left op ANY (array)`, or ALL.
+    pub(crate) fn any(&mut self, left: Expr, symbol: &str, array: Expr, is_all: bool) -> SqlResult<Expr> {
+        let requires = |what: &str| {
+            SqlError::new(
+                state::WRONG_OBJECT_TYPE,
+                format!("op ANY/ALL (array) requires {what}"),
+            )
+        };
+        let element = match array.ty.oid {
+            Oid::UNKNOWN => Oid::UNKNOWN,
+            ty => self
+                .element_of(ty)
+                .ok_or_else(|| requires("array on right side"))?,
+        };
+        let mut operator = self.find_operator(symbol, &[left.ty.oid, element])?;
+        if operator.result != Oid::BOOL {
+            return Err(requires("operator to yield boolean"));
+        }
+        let array_type = if operator.right == element {
+            array.ty.oid
+        } else {
+            self.array_type(operator.right)?
+        };
+        let mut operands = [
+            self.implicitly(left, operator.left)?,
+            self.implicitly(array, array_type)?,
+        ];
+        if operator.function.comparison.is_some_and(Comparison::is_ordering)
+            && let Some(collation) = self.sort_collation(&operands)?
+        {
+            let [left, array] = operands;
+            let array = self.implicitly(array, self.array_type(Oid::TEXT)?)?;
+            operands = [sort_key(left, collation), element_keys(array, collation)];
+            operator = self.find_operator(symbol, &[Oid::BYTEA; 2])?;
+        }
+        let ([left, array], function) = (operands.map(Box::new), operator.function);
+        Ok(Expr::new(
+            Kind::Quantified {
+                left,
+                array,
+                function,
+                is_all,
+            },
+            BOOL,
+        ))
+    }
+
+    /// [`Self::sharing`] for operands, whose fields are shared one by one.
+    fn sharing_operands<const N: usize>(
+        &mut self,
+        mut operands: [Operand; N],
+        body: &mut Body<'_, Self, N>,
+    ) -> SqlResult<Expr> {
+        let values = operands.iter_mut().flat_map(fields_mut).map(Expr::take).collect();
+        self.sharing(values, &mut |binder, values| {
+            for (field, value) in operands.iter_mut().flat_map(fields_mut).zip(values) {
+                field.clone_from(value);
+            }
+            body(binder, &operands)
+        })
+    }
+
+    fn again(&self, operand: &Operand) -> Operand {
+        match operand {
+            Operand::Value(value) => Operand::Value(self.reuse(value)),
+            Operand::Row(fields) => Operand::Row(fields.iter().map(|field| self.reuse(field)).collect()),
+        }
+    }
+}
+
+/// Builds an expression from shared operands.
+type Body<'a, B, const N: usize> = dyn FnMut(&mut B, &[Operand; N]) -> SqlResult<Expr> + 'a;
+
+fn fields_mut(operand: &mut Operand) -> &mut [Expr] {
+    match operand {
+        Operand::Value(value) => std::slice::from_mut(value),
+        Operand::Row(fields) => fields,
+    }
+}

@@ -1,0 +1,282 @@
+//! Functions in FROM whose columns a column definition list gives.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::types::json;
+use meridian_sql_types::value::Json;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
+
+use super::{Functions, plain_call};
+use crate::Binder;
+use crate::expr::text_constant;
+use crate::records::field;
+use crate::scope::ScopeColumn;
+
+static OBJECT: Descriptor = Descriptor::pure("json object", &[Oid::ANY, Oid::TEXT], Oid::ANY, object);
+static ARRAY_TEXT: Descriptor =
+    Descriptor::pure("json array text", &[Oid::JSONB, Oid::BOOL], Oid::TEXT, array_text);
+static UNLESS_NULL: Descriptor = Descriptor::pure("json value", &[Oid::ANY], Oid::ANY, unless_null);
+static CHECKED: Descriptor =
+    Descriptor::pure("checked record", &[Oid::RECORD, Oid::OID], Oid::RECORD, checked).variadic();
+
+pub(super) fn definitions_required() -> SqlError {
+    SqlError::new(
+        state::SYNTAX_ERROR,
+        "a column definition list is required for functions returning \"record\"",
+    )
+}
+
+impl Binder<'_> {
+    /// Adds the call if it is to `json_to_record` or one of its kin, which turn objects into rows.
+    pub(super) fn add_json_records(
+        &mut self,
+        written: &ast::Expr,
+        definitions: &[ast::TypedColumn],
+        all: &mut Functions,
+    ) -> SqlResult<bool> {
+        let Some((name, arguments)) = plain_call(written) else {
+            return Ok(false);
+        };
+        let (json, elements) = match name {
+            "json_to_record" => (Oid::JSON, None),
+            "jsonb_to_record" => (Oid::JSONB, None),
+            "json_to_recordset" => (Oid::JSON, Some("json_array_elements")),
+            "jsonb_to_recordset" => (Oid::JSONB, Some("jsonb_array_elements")),
+            _ => return Ok(false),
+        };
+        let mut arguments = arguments
+            .into_iter()
+            .map(|argument| self.expr(argument))
+            .collect::<SqlResult<Vec<_>>>()?;
+        let mut call = match arguments.as_mut_slice() {
+            [only] if [json, Oid::UNKNOWN].contains(&only.ty.oid) => {
+                self.coerce(only.take(), json.into(), CastContext::Implicit)?
+            }
+            others => {
+                let types: Vec<String> = others
+                    .iter()
+                    .map(|argument| self.type_name(argument.ty.oid))
+                    .collect();
+                let what = format!("function {name}({}) does not exist", types.join(", "));
+                return Err(SqlError::new(state::UNDEFINED_FUNCTION, what));
+            }
+        };
+        if let Some(elements) = elements {
+            call = self.function(elements, vec![call])?;
+        }
+        let object = Expr::call(
+            &OBJECT,
+            vec![self.add_call(call, all)?, text_constant(name)],
+            json,
+        );
+        for (definition, ty) in definitions.iter().zip(self.defined_types(definitions)?) {
+            let value = self.json_field(object.clone(), &definition.name.value, ty)?;
+            self.add_field(definition, value, all)?;
+        }
+        Ok(true)
+    }
+
+    /// The value of a key, as the input function of a type reads it.
+    fn json_field(&mut self, object: Expr, key: &str, ty: Type) -> SqlResult<Expr> {
+        let is_json = |oid| matches!(oid, Oid::JSON | Oid::JSONB);
+        let (json, element) = (object.ty, self.element_of(ty.oid));
+        let symbol = if is_json(ty.oid) || element.is_some() {
+            "->"
+        } else {
+            "->>"
+        };
+        let mut value = self.operator(symbol, Some(object), text_constant(key))?;
+        if let Some(element) = element {
+            value = self.coerce(value, Oid::JSONB.into(), CastContext::Explicit)?;
+            value = Expr::call(
+                &ARRAY_TEXT,
+                vec![value, Expr::boolean(is_json(element))],
+                Oid::TEXT,
+            );
+        } else if is_json(ty.oid) {
+            value = Expr::call(&UNLESS_NULL, vec![value], json);
+        }
+        // An explicit cast to the length would cut a value that is too long.
+        let value = self.coerce(value, ty.oid.into(), CastContext::Explicit)?;
+        self.coerce(value, ty, CastContext::Assignment)
+    }
+
+    /// Adds a call that returns records, whose fields must have the defined types.
+    pub(super) fn add_records(
+        &mut self,
+        call: Expr,
+        definitions: &[ast::TypedColumn],
+        all: &mut Functions,
+    ) -> SqlResult<()> {
+        let types = self.defined_types(definitions)?;
+        let mut args = vec![self.add_call(call, all)?];
+        args.extend(
+            types
+                .iter()
+                .map(|ty| Expr::constant(Datum::Oid(ty.oid), Oid::OID)),
+        );
+        let record = Expr::call(&CHECKED, args, Oid::RECORD);
+        for (position, (definition, ty)) in definitions.iter().zip(types).enumerate() {
+            let value = field(record.clone(), position, ty.oid.into());
+            let value = self.coerce(value, ty, CastContext::Assignment)?;
+            self.add_field(definition, value, all)?;
+        }
+        Ok(())
+    }
+
+    fn defined_types(&mut self, definitions: &[ast::TypedColumn]) -> SqlResult<Vec<Type>> {
+        if definitions.is_empty() {
+            return Err(definitions_required());
+        }
+        let mut types = Vec::new();
+        for (position, column) in definitions.iter().enumerate() {
+            let invalid = |code, why| {
+                Err(SqlError::new(
+                    code,
+                    format!("column \"{}\" {why}", column.name.value),
+                ))
+            };
+            if definitions[..position]
+                .iter()
+                .any(|other| other.name == column.name)
+                && !self.is_lenient()
+            {
+                return invalid(state::DUPLICATE_COLUMN, "specified more than once");
+            }
+            if column.type_name.setof {
+                return invalid(state::INVALID_TABLE_DEFINITION, "cannot be declared SETOF");
+            }
+            types.push(self.data_type(&column.type_name)?);
+        }
+        Ok(types)
+    }
+
+    fn add_field(
+        &mut self,
+        definition: &ast::TypedColumn,
+        mut value: Expr,
+        all: &mut Functions,
+    ) -> SqlResult<()> {
+        // The value has the type already.
+        let ast::TypedColumn {
+            name,
+            type_name: _,
+            collation,
+        } = definition;
+        if let Some(collation) = collation {
+            let ty = value.ty;
+            value = Expr::new(
+                Kind::Collate(Box::new(value), self.collation_for(collation, ty.oid)?),
+                ty,
+            );
+        }
+        let id = self.column_for(&value)?;
+        self.adopt_column(id);
+        all.columns
+            .push(ScopeColumn::new(name.value.clone(), Expr::var(id, value.ty)));
+        all.fields.push((id, value));
+        all.returns_rows = true;
+        Ok(())
+    }
+}
+
+fn wrong_arguments() -> SqlError {
+    SqlError::internal("a function for column definition lists got wrong arguments")
+}
+
+/// The first argument, which must be an object. The second names the function for the error.
+fn object(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    match args {
+        [value @ Datum::Json(text), _] if text.trim_start().starts_with('{') => Ok(value.clone()),
+        [value @ Datum::Jsonb(json), _] if matches!(**json, Json::Object(_)) => Ok(value.clone()),
+        [_, Datum::Text(name)] => {
+            let expected = if name.ends_with("set") {
+                "an array of objects"
+            } else {
+                "an object"
+            };
+            Err(SqlError::new(
+                state::INVALID_PARAMETER_VALUE,
+                format!("argument of {name} must be {expected}"),
+            ))
+        }
+        _ => Err(wrong_arguments()),
+    }
+}
+
+/// Turns the null of JSON into that of SQL.
+fn unless_null(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    match args {
+        [Datum::Json(text)] if &**text == "null" => Ok(Datum::Null),
+        [Datum::Jsonb(json)] if matches!(**json, Json::Null) => Ok(Datum::Null),
+        [value] => Ok(value.clone()),
+        _ => Err(wrong_arguments()),
+    }
+}
+
+/// A JSON array as the text of an SQL array. The second argument: whether its elements are JSON.
+fn array_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let [Datum::Jsonb(value), Datum::Bool(holds_json)] = args else {
+        return Err(wrong_arguments());
+    };
+    match &**value {
+        Json::Null => Ok(Datum::Null),
+        Json::String(text) => Ok(Datum::Text(text.clone())),
+        value => {
+            // The first element tells how many dimensions there are.
+            let firsts = std::iter::successors(Some(value), |value| match value {
+                Json::Array(elements) => elements.first().filter(|first| matches!(first, Json::Array(_))),
+                _ => None,
+            });
+            let mut text = String::new();
+            write_array(value, firsts.count(), *holds_json, &mut text)?;
+            Ok(Datum::text(text))
+        }
+    }
+}
+
+fn write_array(value: &Json, dimensions: usize, holds_json: bool, out: &mut String) -> SqlResult<()> {
+    let Json::Array(elements) = value else {
+        return Err(SqlError::new(
+            state::INVALID_TEXT_REPRESENTATION,
+            "expected JSON array",
+        ));
+    };
+    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+    out.push('{');
+    for (position, element) in elements.iter().enumerate() {
+        out.extend((position > 0).then_some(','));
+        match element {
+            _ if dimensions > 1 => with_stack(|| write_array(element, dimensions - 1, holds_json, out))?,
+            Json::Null => out.push_str("NULL"),
+            Json::String(text) if !holds_json => out.push_str(&quoted(text)),
+            _ => {
+                let mut text = String::new();
+                json::write_jsonb(element, &mut text);
+                out.push_str(&quoted(&text));
+            }
+        }
+    }
+    out.push('}');
+    Ok(())
+}
+
+/// A record, whose fields must have the types that follow it.
+fn checked(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let Some((record @ Datum::Record(fields), types)) = args.split_first() else {
+        return Err(wrong_arguments());
+    };
+    let fits = |(field, ty): (&Datum, &Datum)| match (field, ty) {
+        (Datum::Null, _) | (Datum::Text(_), Datum::Oid(Oid::VARCHAR | Oid::NAME)) => true,
+        (_, ty) => matches!(ty, Datum::Oid(ty) if *ty == field.type_of()),
+    };
+    if fields.len() != types.len() || !fields.iter().zip(types).all(fits) {
+        let what = "function return row and query-specified return row do not match";
+        return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+    }
+    Ok(record.clone())
+}

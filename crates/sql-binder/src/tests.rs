@@ -1,0 +1,145 @@
+//! The shapes of bound plans. The results of statements are tested against PostgreSQL's.
+
+mod patterns;
+
+use std::sync::{Arc, LazyLock};
+
+use meridian_sql_ir::catalog::{Catalog, Column, Index, IndexColumn, Object, PUBLIC, Table};
+use meridian_sql_ir::function::Registry;
+use meridian_sql_ir::logical::{Plan, Query};
+use meridian_sql_ir::system::Builtins;
+use meridian_sql_parser::ast::Statement;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use crate::Binder;
+
+static BUILTINS: LazyLock<Builtins> = LazyLock::new(|| {
+    Builtins::new(Registry::new(Vec::new()), &[], |_, text, _| {
+        Err(SqlError::unsupported(text))
+    })
+});
+
+/// Binds a statement over `item (id bigint PRIMARY KEY, name text)`, and types its parameters.
+fn bind(text: &str) -> SqlResult<(Query, Vec<Oid>)> {
+    let mut table = Table::new(Oid(20_000), PUBLIC, "item".to_owned(), "meridian".to_owned());
+    table.columns = vec![
+        Column::new(1, "id".to_owned(), Oid::INT8.into()),
+        Column::new(2, "name".to_owned(), Oid::TEXT.into()),
+    ];
+    let key = Index::new(Oid(20_001), "item_pkey".to_owned(), 1, vec![IndexColumn::new(1)]);
+    table.indexes = vec![Index {
+        is_unique: true,
+        is_constraint: true,
+        ..key
+    }];
+    let (catalog, context) = (Catalog::new(1, [Object::Table(table)]), Arc::default());
+    let Statement::Dml(statement) = meridian_sql_parser::parse(text)?.remove(0).statement else {
+        panic!("{text} has no plan")
+    };
+    let params = vec![Oid::UNKNOWN; text.matches('$').count()];
+    let mut binder = Binder::new(&BUILTINS, &catalog, &context, &[PUBLIC], text, params);
+    Ok((binder.statement(&statement)?, binder.params))
+}
+
+/// The operators from the top of a plan along its first inputs.
+fn operators(text: &str) -> String {
+    let (query, _) = bind(text).unwrap();
+    assert!(query.plan.free_columns().is_empty(), "{text}");
+    let path = std::iter::successors(Some(&query.plan), |plan| plan.inputs().first().copied());
+    let name = |plan| {
+        format!("{plan:?}")
+            .chars()
+            .take_while(char::is_ascii_alphabetic)
+            .collect()
+    };
+    path.map(name).collect::<Vec<String>>().join(" ")
+}
+
+#[test]
+fn volatile_and_set_returning_items_follow_the_sort() {
+    assert_eq!(
+        operators("SELECT id + 1 FROM item ORDER BY name"),
+        "Sort Project Scan"
+    );
+    assert_eq!(
+        operators("SELECT random() FROM item ORDER BY name"),
+        "Project Sort Scan"
+    );
+    assert_eq!(
+        operators("SELECT generate_series(1, id) FROM item ORDER BY name"),
+        "ProjectSet Sort Scan"
+    );
+    assert_eq!(
+        operators("SELECT generate_series(1, id) FROM item ORDER BY 1"),
+        "Sort ProjectSet Scan"
+    );
+}
+
+#[test]
+fn nested_set_returning_functions_get_an_operator_for_each_depth() {
+    let text = "SELECT generate_series(1, generate_series(1, id)), generate_series(5, 6) FROM item";
+    assert_eq!(operators(text), "ProjectSet ProjectSet Scan");
+}
+
+#[test]
+fn an_aggregate_belongs_to_the_query_whose_columns_it_uses() {
+    assert_eq!(
+        operators("SELECT (SELECT max(id)) FROM item"),
+        "Project Aggregate Scan"
+    );
+    assert_eq!(operators("SELECT (SELECT max(1)) FROM item"), "Project Scan");
+}
+
+#[test]
+fn rows_of_subqueries_are_locked_after_the_limit() {
+    assert_eq!(
+        operators("SELECT * FROM (SELECT name FROM item) s LIMIT 1 FOR UPDATE"),
+        "Lock Limit Scan"
+    );
+}
+
+#[test]
+fn long_set_operations_stay_shallow() {
+    let chain = |operator| vec!["SELECT id FROM item"; 4_096].join(operator);
+    let (union, _) = bind(&chain(" UNION ALL ")).unwrap();
+    assert!(matches!(union.plan, Plan::Set(set) if set.inputs.len() == 4_096));
+    assert_eq!(operators(&chain(" EXCEPT ")), "Set Scan");
+    assert_eq!(operators(&chain(" INTERSECT ")), "Set ".repeat(12) + "Scan");
+}
+
+#[test]
+fn parameters_get_the_types_of_their_destinations() {
+    for text in [
+        "INSERT INTO item VALUES ($1, $2)",
+        "INSERT INTO item SELECT $1, $2 LIMIT 1",
+        "UPDATE item SET (id, name) = ($1, $2)",
+        "SELECT $1, $2 UNION TABLE item",
+        "SELECT $2 LIMIT $1",
+    ] {
+        assert_eq!(bind(text).unwrap().1, [Oid::INT8, Oid::TEXT], "{text}");
+    }
+}
+
+#[test]
+fn errors_point_at_their_causes() {
+    for (marked, code) in [
+        ("SELECT 'ä', max(id), ^id FROM item GROUP BY name", "42803"),
+        ("SELECT ^item.id FROM item AS other", "42P01"),
+        (
+            "SELECT 1 FROM item FULL JOIN LATERAL (SELECT ^name) s ON true",
+            "42P10",
+        ),
+        ("INSERT INTO item VALUES (1, 'a'), (^true, 'b')", "42804"),
+        (
+            "WITH RECURSIVE w AS (SELECT 1 UNION SELECT 1 FROM w a, ^w b) TABLE w",
+            "42P19",
+        ),
+    ] {
+        let error = bind(&marked.replace('^', "")).unwrap_err();
+        let position = marked
+            .chars()
+            .zip(1..)
+            .find_map(|(found, position)| (found == '^').then_some(position));
+        assert_eq!((error.code, error.position), (code, position), "{marked}");
+    }
+}

@@ -1,0 +1,282 @@
+//! Types: their names, their modifiers, and what the catalog says about them.
+
+use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, PG_CATALOG};
+use meridian_sql_parser::ast::{self, ExprKind, IntervalField, Literal};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::datetime::fields;
+use meridian_sql_types::types::{BUILT_IN, Category, TypeKind};
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type, missing};
+
+use crate::Binder;
+
+/// PostgreSQL adds the size of its length word to the modifiers of strings and numbers.
+const HEADER: i32 = 4;
+const MAX_LENGTH: i32 = 10_485_760;
+const MAX_NUMERIC_DIGITS: i32 = 1_000;
+/// Times count microseconds.
+pub(crate) const MAX_TIME_PRECISION: i32 = 6;
+/// The modifier of an interval that is not restricted to some fields, without its precision.
+const ALL_FIELDS: i32 = 0x7fff << 16;
+
+impl Binder<'_> {
+    /// The type that a name means, with its modifier.
+    pub fn data_type(&self, written: &ast::TypeName) -> SqlResult<Type> {
+        // A cast ignores SETOF, and the definition of a column refuses it.
+        let ast::TypeName {
+            name,
+            modifiers,
+            interval_fields,
+            array_bounds,
+            setof: _,
+        } = written;
+        let resolve = || {
+            let mut oid = self.find_type(name)?;
+            // As in PostgreSQL, the number and the sizes of the dimensions are documentation.
+            if !array_bounds.is_empty() {
+                oid = oid.and_then(|oid| self.array_of(oid));
+            }
+            let oid = oid.ok_or_else(|| {
+                let brackets = if array_bounds.is_empty() { "" } else { "[]" };
+                SqlError::new(
+                    state::UNDEFINED_OBJECT,
+                    format!("type \"{}{brackets}\" does not exist", name.dotted()),
+                )
+            })?;
+            let numbers = modifiers
+                .iter()
+                .map(modifier_value)
+                .collect::<SqlResult<Vec<_>>>();
+            let base = self.element_of(oid).unwrap_or(oid);
+            let modifier =
+                match numbers.and_then(|numbers| type_modifier(base, name, &numbers, *interval_fields)) {
+                    Err(_) if self.is_lenient() => -1,
+                    modifier => modifier?,
+                };
+            Ok(Type { oid, modifier })
+        };
+        let ty = resolve().map_err(|error| self.at(error, name.location))?;
+        self.mention_type(written, ty);
+        Ok(ty)
+    }
+
+    /// The schema that qualifies a name, if one does.
+    pub(crate) fn qualifying_schema(&self, name: &ast::QualifiedName) -> SqlResult<Option<Oid>> {
+        self.check_database(name)?;
+        let Some(schema) = &name.schema else {
+            return Ok(None);
+        };
+        let schema = self.catalog.schema_for(schema, self.context)?;
+        if schema != PG_CATALOG {
+            self.require_schema(schema)?;
+        }
+        Ok(Some(schema))
+    }
+
+    pub(crate) fn check_database(&self, name: &ast::QualifiedName) -> SqlResult<()> {
+        if name
+            .database
+            .as_ref()
+            .is_none_or(|database| self.is_own_database(database))
+        {
+            return Ok(());
+        }
+        let message = format!("cross-database references are not implemented: {}", name.dotted());
+        Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message))
+    }
+
+    /// The type with this name. Fails if only PostgreSQL has it.
+    pub(crate) fn find_type(&self, written: &ast::QualifiedName) -> SqlResult<Option<Oid>> {
+        let name = written.name.as_str();
+        let schema = self.qualifying_schema(written)?;
+        let found = match schema {
+            Some(schema) => self.type_in(schema, name),
+            None => {
+                let implied =
+                    Some(PG_CATALOG).filter(|schema| self.is_lenient() || !self.search_path.contains(schema));
+                let path = self
+                    .search_path
+                    .iter()
+                    .copied()
+                    .filter(|schema| self.is_usable(*schema));
+                implied
+                    .into_iter()
+                    .chain(path)
+                    .find_map(|schema| self.type_in(schema, name))
+            }
+        };
+        match name {
+            _ if found.is_some() => Ok(found),
+            "smallserial" | "serial2" if self.is_lenient() => Ok(Some(Oid::INT2)),
+            "serial" | "serial4" if self.is_lenient() => Ok(Some(Oid::INT4)),
+            "bigserial" | "serial8" if self.is_lenient() => Ok(Some(Oid::INT8)),
+            _ if self.relation_oid(written.schema.as_deref(), name).is_some() => Err(SqlError::unsupported(
+                format!("the composite type of the relation \"{name}\""),
+            )),
+            _ if schema.is_none_or(|schema| schema == PG_CATALOG || schema == INFORMATION_SCHEMA)
+                && missing::is_type(name.strip_prefix('_').unwrap_or(name)) =>
+            {
+                Err(SqlError::unsupported(format!("the type {name}")))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn type_in(&self, schema: Oid, name: &str) -> Option<Oid> {
+        let find = |name: &str| match schema {
+            PG_CATALOG => BUILT_IN.iter().find(|ty| ty.name == name).map(|ty| ty.oid),
+            _ => self.catalog.type_in(schema, name),
+        };
+        find(name).or_else(|| self.array_of(find(name.strip_prefix('_')?)?))
+    }
+
+    /// The type of arrays of a type.
+    pub fn array_of(&self, element: Oid) -> Option<Oid> {
+        element
+            .array()
+            .or_else(|| self.catalog.type_descriptor(element)?.array)
+    }
+
+    /// The same, where there has to be one.
+    pub(crate) fn array_type(&self, element: Oid) -> SqlResult<Oid> {
+        self.array_of(element).ok_or_else(|| {
+            let message = format!(
+                "could not find array type for data type {}",
+                self.type_name(element)
+            );
+            SqlError::new(state::UNDEFINED_OBJECT, message)
+        })
+    }
+
+    /// The type of an array of such values. Arrays of arrays just have another dimension.
+    pub(crate) fn with_dimension(&self, mut ty: Type) -> SqlResult<Type> {
+        if !self.is_true_array(ty.oid) {
+            ty.oid = self.array_type(ty.oid)?;
+        }
+        Ok(ty)
+    }
+
+    /// The type of the elements of an array type.
+    pub fn element_of(&self, array: Oid) -> Option<Oid> {
+        match self.catalog.type_descriptor(array)?.kind {
+            TypeKind::Array { element } => Some(element),
+            TypeKind::Base | TypeKind::Pseudo | TypeKind::Enum => None,
+        }
+    }
+
+    /// Whether a type is the array type of its elements, which `int2vector` is not.
+    pub(crate) fn is_true_array(&self, ty: Oid) -> bool {
+        self.element_of(ty).is_some() && self.array_of(ty).is_none()
+    }
+
+    pub(crate) fn category(&self, ty: Oid) -> Category {
+        self.catalog
+            .type_descriptor(ty)
+            .map_or(Category::User, |found| found.category)
+    }
+
+    pub(crate) fn is_preferred(&self, ty: Oid) -> bool {
+        self.catalog
+            .type_descriptor(ty)
+            .is_some_and(|found| found.is_preferred)
+    }
+
+    /// The name of a type as errors show it.
+    pub fn type_name(&self, oid: Oid) -> String {
+        if let Some(found) = oid.built_in() {
+            return found.sql_name.to_owned();
+        }
+        if let Some(element) = self.element_of(oid) {
+            return format!("{}[]", self.type_name(element));
+        }
+        self.catalog
+            .enum_type(oid)
+            .map_or_else(|| format!("type {oid}"), |found| found.name.clone())
+    }
+}
+
+fn modifier_value(expr: &ast::Expr) -> SqlResult<i32> {
+    let text = match &expr.kind {
+        ExprKind::Literal(Literal::Integer(value)) => value.to_string(),
+        ExprKind::Literal(Literal::Numeric(text) | Literal::String(text)) => text.clone(),
+        ExprKind::Column(parts) if parts.len() == 1 => parts.concat(),
+        _ => {
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "type modifiers must be simple constants or identifiers",
+            ));
+        }
+    };
+    let number = text.trim().parse::<i128>().map_err(|_| {
+        SqlError::new(
+            state::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type integer: \"{text}\""),
+        )
+    })?;
+    i32::try_from(number).map_err(|_| {
+        SqlError::new(
+            state::NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("value \"{text}\" is out of range for type integer"),
+        )
+    })
+}
+
+fn type_modifier(
+    ty: Oid,
+    name: &ast::QualifiedName,
+    numbers: &[i32],
+    interval: Option<(IntervalField, IntervalField)>,
+) -> SqlResult<i32> {
+    let is_time = matches!(
+        ty,
+        Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL
+    );
+    if let Some((first, last)) = interval {
+        let precision = numbers.first().and_then(|digits| u64::try_from(*digits).ok());
+        let modifier = fields::modifier(&format!("{first:?} to {last:?}"), precision);
+        return modifier.ok_or_else(|| invalid("invalid INTERVAL type modifier"));
+    }
+    match (ty, numbers) {
+        (_, []) => Ok(-1),
+        (Oid::VARCHAR, [length]) => length_modifier("varchar", *length),
+        (Oid::BPCHAR, [length]) => length_modifier("char", *length),
+        (Oid::NUMERIC, [precision]) => numeric_modifier(*precision, 0),
+        (Oid::NUMERIC, [precision, scale]) => numeric_modifier(*precision, *scale),
+        (Oid::NUMERIC, _) => Err(invalid("invalid NUMERIC type modifier")),
+        (_, [digits]) if is_time && *digits < 0 => Err(invalid(format!(
+            "{}({digits}) precision must not be negative",
+            name.name.to_uppercase()
+        ))),
+        (Oid::INTERVAL, [digits]) => Ok(ALL_FIELDS | MAX_TIME_PRECISION.min(*digits)),
+        (_, [digits]) if is_time => Ok(MAX_TIME_PRECISION.min(*digits)),
+        _ if is_time || matches!(ty, Oid::VARCHAR | Oid::BPCHAR) => Err(invalid("invalid type modifier")),
+        _ => Err(SqlError::new(
+            state::SYNTAX_ERROR,
+            format!("type modifier is not allowed for type \"{}\"", name.dotted()),
+        )),
+    }
+}
+
+fn length_modifier(ty: &str, length: i32) -> SqlResult<i32> {
+    match length {
+        1..=MAX_LENGTH => Ok(length + HEADER),
+        ..=0 => Err(invalid(format!("length for type {ty} must be at least 1"))),
+        _ => Err(invalid(format!(
+            "length for type {ty} cannot exceed {MAX_LENGTH}"
+        ))),
+    }
+}
+
+fn numeric_modifier(precision: i32, scale: i32) -> SqlResult<i32> {
+    for (part, value, minimum) in [("precision", precision, 1), ("scale", scale, -MAX_NUMERIC_DIGITS)] {
+        if !(minimum..=MAX_NUMERIC_DIGITS).contains(&value) {
+            return Err(invalid(format!(
+                "NUMERIC {part} {value} must be between {minimum} and {MAX_NUMERIC_DIGITS}"
+            )));
+        }
+    }
+    Ok(((precision << 16) | (scale & 0x7ff)) + HEADER)
+}
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+}

@@ -12,38 +12,16 @@ use crate::{Binder, Clause};
 impl Binder<'_> {
     /// Binds the clauses in PostgreSQL's order, which decides the types of parameters and which of
     /// several errors is reported.
-    pub(crate) fn select(
-        &mut self,
-        select: &ast::Select,
-        order_by: &[ast::OrderBy],
-        has_limit: bool,
-    ) -> SqlResult<Ordered> {
-        let ast::Select {
-            distinct,
-            items,
-            into,
-            from,
-            filter,
-            group_by,
-            group_distinct,
-            having,
-            windows,
-        } = select;
+    pub(crate) fn select(&mut self, select: &ast::Select, order_by: &[ast::OrderBy], has_limit: bool) -> SqlResult<Ordered> {
+        let ast::Select { distinct, items, into, from, filter, group_by, group_distinct, having, windows } = select;
         if let Some(into) = into {
-            return Err(self.error_at(
-                state::SYNTAX_ERROR,
-                "SELECT ... INTO is not allowed here",
-                into.name.location,
-            ));
+            return Err(self.error_at(state::SYNTAX_ERROR, "SELECT ... INTO is not allowed here", into.name.location));
         }
         let (plan, mut locks) = self.bind_from(from)?;
         self.level.named_windows.clone_from(windows);
         let mut items = self.in_clause(Clause::Select, |binder| binder.select_list(items))?;
         let filter = self.where_clause(filter.as_ref())?;
-        let having = having
-            .as_ref()
-            .map(|having| self.predicate(having, Clause::Having, "HAVING"))
-            .transpose()?;
+        let having = having.as_ref().map(|having| self.predicate(having, Clause::Having, "HAVING")).transpose()?;
         let mut ordering = self.order_by(order_by, &mut items)?;
         let group_by = self.group_by(group_by, *group_distinct, &mut items)?;
         self.distinct(distinct.as_ref(), &mut ordering, &mut items)?;
@@ -54,18 +32,10 @@ impl Binder<'_> {
         let locks = self.checked_locks(locks)?;
         let mut plan = plan.unwrap_or_else(Plan::one_row).filter(filter);
         if group_by.is_some() || having.is_some() || self.has_aggregates() {
-            plan = self.grouped(
-                plan,
-                group_by.unwrap_or_else(GroupBy::whole_input),
-                &mut items,
-                having,
-            )?;
+            plan = self.grouped(plan, group_by.unwrap_or_else(GroupBy::whole_input), &mut items, having)?;
         }
         let plan = self.windowed(plan);
-        Ok(Ordered {
-            locks,
-            ..self.ordered(plan, items, &ordering, has_limit)?
-        })
+        Ok(Ordered { locks, ..self.ordered(plan, items, &ordering, has_limit)? })
     }
 
     pub(crate) fn has_aggregates(&self) -> bool {
@@ -77,11 +47,7 @@ impl Binder<'_> {
         if calls.is_empty() {
             return plan;
         }
-        let keys = calls.iter().flat_map(|(_, call)| {
-            call.partition
-                .iter()
-                .chain(call.order.iter().map(|key| &key.expr))
-        });
+        let keys = calls.iter().flat_map(|(_, call)| call.partition.iter().chain(call.order.iter().map(|key| &key.expr)));
         let plan = self.expand_sets(plan, &mut { keys });
         Plan::Window(Box::new(plan), calls)
     }
@@ -94,10 +60,7 @@ impl Binder<'_> {
             (select.having.is_some(), "HAVING clause"),
             (self.has_aggregates(), "aggregate functions"),
             (!self.level.windows.is_empty(), "window functions"),
-            (
-                !self.level.set_functions.is_empty() && !self.is_lenient(),
-                "set-returning functions in the target list",
-            ),
+            (!self.level.set_functions.is_empty() && !self.is_lenient(), "set-returning functions in the target list"),
         ];
         match obstacles.iter().find(|(is_present, _)| *is_present) {
             Some((_, obstacle)) => self.level.locking.refuse_with(obstacle, locks),

@@ -1,6 +1,6 @@
 //! Random sentences of a grammar, and mutations of them, from a fixed seed.
 
-use proptest::prelude::RngCore;
+use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
 use crate::ast::Statement;

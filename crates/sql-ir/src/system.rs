@@ -3,8 +3,9 @@
 //! They come from all layers, so the `sql` crate assembles them and hands them to the binder.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use crate::expr::{Env, Row};
 use crate::function::Registry;
@@ -72,7 +73,7 @@ pub struct Lookup<'a> {
     /// The objects.
     pub catalog: &'a crate::catalog::Catalog,
     /// The session.
-    pub context: &'a meridian_sql_types::Context,
+    pub context: &'a Arc<Context>,
     /// The schemas for unqualified names.
     pub search_path: &'a [Oid],
     /// Whether the user needs USAGE on a schema. Names in stored definitions do not.
@@ -93,9 +94,16 @@ impl Builtins {
     pub fn new(functions: Registry, all: &[&'static Relation], read_identifier: ReadIdentifier) -> Self {
         let mut relations = BTreeMap::<_, BTreeMap<_, _>>::new();
         for relation in all {
-            relations.entry(relation.schema).or_default().insert(relation.name, *relation);
+            relations
+                .entry(relation.schema)
+                .or_default()
+                .insert(relation.name, *relation);
         }
-        Self { functions, read_identifier, relations }
+        Self {
+            functions,
+            read_identifier,
+            relations,
+        }
     }
 
     /// The system relation with this name in a schema.

@@ -56,7 +56,17 @@ pub struct Schema {
 impl Schema {
     /// An empty schema with the default privileges.
     pub fn new(oid: Oid, name: String, owner: String) -> Self {
-        Self { oid, name, owner, acl: Acl::default(), default_grants: Vec::new(), database_owner: None, comment: None, extensions: Vec::new(), is_dropped: false }
+        Self {
+            oid,
+            name,
+            owner,
+            acl: Acl::default(),
+            default_grants: Vec::new(),
+            database_owner: None,
+            comment: None,
+            extensions: Vec::new(),
+            is_dropped: false,
+        }
     }
 }
 
@@ -100,6 +110,11 @@ pub struct EnumType {
     /// The ordinals of the labels that the open transaction has added.
     #[serde(skip)]
     pub uncommitted: Vec<i64>,
+}
+
+impl EnumType {
+    /// The distance between the ordinals of a new type's labels, so that others fit between them.
+    pub const GAP: i64 = 1 << 32;
 }
 
 impl Object {
@@ -240,7 +255,9 @@ impl Object {
     /// The column of a table or view with this id.
     pub fn column_mut(&mut self, id: u32) -> Option<&mut Column> {
         match self {
-            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns.iter_mut().find(|column| column.id == id),
+            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => {
+                columns.iter_mut().find(|column| column.id == id)
+            }
             Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => None,
         }
     }

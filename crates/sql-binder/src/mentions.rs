@@ -95,7 +95,12 @@ fn item_key(item: &FromItem) -> (u32, bool) {
             FromItem::Join(join) => first = &join.left,
             FromItem::Table { relation, .. } => break relation.name.location,
             FromItem::Subquery { query, .. } => break query.location,
-            FromItem::Function(from) => break from.functions.first().map_or(Location::NONE, |first| first.call.location),
+            FromItem::Function(from) => {
+                break from
+                    .functions
+                    .first()
+                    .map_or(Location::NONE, |first| first.call.location);
+            }
         }
     };
     (location.0, is_join)
@@ -103,7 +108,11 @@ fn item_key(item: &FromItem) -> (u32, bool) {
 
 /// The columns of a range for which `*` stands.
 pub(crate) fn star_of(range: &Range) -> impl Iterator<Item = RangeColumn> {
-    let shown = range.columns.iter().enumerate().filter(|(_, column)| !column.is_hidden);
+    let shown = range
+        .columns
+        .iter()
+        .enumerate()
+        .filter(|(_, column)| !column.is_hidden);
     shown.map(|(position, _)| (range.id, position))
 }
 
@@ -123,8 +132,8 @@ impl Mentions {
     }
 
     pub(crate) fn output_name(&self, expr: &ast::Expr) -> Option<String> {
- self.names.get(&expr_key(expr)).cloned()
-}
+        self.names.get(&expr_key(expr)).cloned()
+    }
 
     pub(crate) fn fields(&self, expr: &ast::Expr) -> Option<&Vec<String>> {
         self.fields.get(&expr_key(expr))
@@ -171,7 +180,14 @@ impl Mentions {
     }
 
     fn add_range(&mut self, range: &Arc<Range>, inputs: Option<Vec<JoinInput>>) {
-        self.ranges.insert(range.id, RangeInfo { range: range.clone(), inputs, using_names: Vec::new() });
+        self.ranges.insert(
+            range.id,
+            RangeInfo {
+                range: range.clone(),
+                inputs,
+                using_names: Vec::new(),
+            },
+        );
     }
 
     fn add_item(&mut self, written: &FromItem, scope: &Scope) {
@@ -191,7 +207,8 @@ impl Mentions {
                 }
             }
             if entry.shows_columns {
-                item.columns.extend(star_of(&entry.range).map(|column| self.origin(column)));
+                item.columns
+                    .extend(star_of(&entry.range).map(|column| self.origin(column)));
             }
         }
         self.items.insert(item_key(written), item);
@@ -199,25 +216,47 @@ impl Mentions {
 
     /// The columns of a join: the merged ones, then the others of both sides.
     fn join_inputs(&mut self, join: &ast::Join, item: &mut Item) -> Vec<JoinInput> {
-        let [left, right] = [&join.left, &join.right].map(|side| self.item(side).cloned().unwrap_or_default());
+        let [left, right] =
+            [&join.left, &join.right].map(|side| self.item(side).cloned().unwrap_or_default());
         let names: Vec<&str> = match &join.condition {
             JoinCondition::Cross | JoinCondition::On(_) => Vec::new(),
-            JoinCondition::Natural => left.columns.iter().map(|column| self.column_name(*column)).collect(),
+            JoinCondition::Natural => left
+                .columns
+                .iter()
+                .map(|column| self.column_name(*column))
+                .collect(),
             JoinCondition::Using { columns, .. } => columns.iter().map(|name| name.value.as_str()).collect(),
         };
-        let find = |side: &Item, name: &str| side.columns.iter().copied().find(|column| self.column_name(*column) == name);
+        let find = |side: &Item, name: &str| {
+            side.columns
+                .iter()
+                .copied()
+                .find(|column| self.column_name(*column) == name)
+        };
         let pair = |name: &str| Some((name.to_owned(), find(&left, name)?, find(&right, name)?));
         item.using = names.into_iter().filter_map(pair).collect();
         item.ranges = [left.ranges, right.ranges].concat();
         for id in &item.ranges {
             if let Some(info) = self.ranges.get_mut(id) {
-                info.using_names.extend(item.using.iter().map(|(name, _, _)| name.clone()));
+                info.using_names
+                    .extend(item.using.iter().map(|(name, _, _)| name.clone()));
             }
         }
-        let joined: Vec<RangeColumn> = item.using.iter().flat_map(|(_, left, right)| [*left, *right]).collect();
+        let joined: Vec<RangeColumn> = item
+            .using
+            .iter()
+            .flat_map(|(_, left, right)| [*left, *right])
+            .collect();
         self.join_columns.extend(&joined);
-        let merged = item.using.iter().map(|(_, left, right)| JoinInput::Merged(*left, join.kind, *right));
-        let others = left.columns.into_iter().chain(right.columns).filter(|column| !joined.contains(column));
+        let merged = item
+            .using
+            .iter()
+            .map(|(_, left, right)| JoinInput::Merged(*left, join.kind, *right));
+        let others = left
+            .columns
+            .into_iter()
+            .chain(right.columns)
+            .filter(|column| !joined.contains(column));
         merged.chain(others.map(JoinInput::Column)).collect()
     }
 }
@@ -237,7 +276,9 @@ impl Binder<'_> {
                 return;
             }
             if let (ExprKind::Literal(_), Kind::Const(Datum::Text(text))) = (&written.kind, &bound.kind) {
-                mentions.untyped.insert(Arc::as_ptr(text).addr(), (text.clone(), written.location.0));
+                mentions
+                    .untyped
+                    .insert(Arc::as_ptr(text).addr(), (text.clone(), written.location.0));
             }
             if let Some(reference) = self.reference_of(written) {
                 if let Reference::Row(range) = reference {
@@ -248,8 +289,11 @@ impl Binder<'_> {
             if let (ExprKind::Call(_), Some(call)) = (&written.kind, self.collected_call(bound)) {
                 mentions.calls.insert(expr_key(written), call);
             }
-            mentions.names.extend(self.bound_output_name(written).map(|name| (expr_key(written), name)));
-mentions.exprs.insert(expr_key(written), bound.clone());
+            mentions.names.extend(
+                self.bound_output_name(written)
+                    .map(|name| (expr_key(written), name)),
+            );
+            mentions.exprs.insert(expr_key(written), bound.clone());
         });
     }
 
@@ -263,7 +307,14 @@ mentions.exprs.insert(expr_key(written), bound.clone());
         if let Some((_, call)) = level.windows.iter().find(|(known, _)| *known == id) {
             return Some(Expr::new(Kind::Row(call.args.clone()), result.ty));
         }
-        Some(level.set_functions.iter().find(|(known, _)| *known == id)?.1.clone())
+        Some(
+            level
+                .set_functions
+                .iter()
+                .find(|(known, _)| *known == id)?
+                .1
+                .clone(),
+        )
     }
 
     fn reference_of(&self, written: &ast::Expr) -> Option<Reference> {
@@ -286,7 +337,9 @@ mentions.exprs.insert(expr_key(written), bound.clone());
             Resolved::System(range) => Some(Reference::System(range.id)),
             Resolved::Column(_) => {
                 let entries = self.visible_levels().flat_map(|level| level.entries());
-                let found = entries.filter(|entry| entry.shows_columns).find_map(|entry| column_of(&entry.range));
+                let found = entries
+                    .filter(|entry| entry.shows_columns)
+                    .find_map(|entry| column_of(&entry.range));
                 // Otherwise the name is that of a function with one result.
                 found.or_else(|| Some(Reference::Column((self.resolve_range(parts).ok()?.id, 0))))
             }
@@ -296,7 +349,9 @@ mentions.exprs.insert(expr_key(written), bound.clone());
     /// Records that `t.*` or `(value).*` was expanded to columns with these names.
     pub(crate) fn mention_star(&self, written: &ast::Expr, names: impl FnOnce() -> Vec<String>) {
         self.note(|mentions| {
-            mentions.references.extend(self.reference_of(written).map(|row| (expr_key(written), row)));
+            mentions
+                .references
+                .extend(self.reference_of(written).map(|row| (expr_key(written), row)));
             mentions.fields.insert(expr_key(written), names());
         });
     }
@@ -317,7 +372,11 @@ mentions.exprs.insert(expr_key(written), bound.clone());
 
     pub(crate) fn mention_type(&self, written: &ast::TypeName, ty: Type) {
         let Location(location) = written.name.location;
-        self.note(|mentions| mentions.types.extend((location != Location::NONE.0).then_some((location, ty))));
+        self.note(|mentions| {
+            mentions
+                .types
+                .extend((location != Location::NONE.0).then_some((location, ty)))
+        });
     }
 
     /// Records an item of FROM with the names that it introduces.
@@ -327,7 +386,12 @@ mentions.exprs.insert(expr_key(written), bound.clone());
 
     /// Records the table whose row an expression outside of a query sees.
     pub(crate) fn mention_table_row(&self) {
-        self.note(|mentions| self.level().scope.ranges().for_each(|range| mentions.add_range(range, None)));
+        self.note(|mentions| {
+            self.level()
+                .scope
+                .ranges()
+                .for_each(|range| mentions.add_range(range, None))
+        });
     }
 
     /// Records the index of a primary key that GROUP BY relies on.

@@ -16,7 +16,9 @@ impl Binder<'_> {
         let mut rules = TableRules::default();
         for (position, column) in table.columns.iter().enumerate() {
             if let Some(text) = &column.generated {
-                rules.generated.push((position, self.repeatable(text, table, Some(column.ty))?));
+                rules
+                    .generated
+                    .push((position, self.repeatable(text, table, Some(column.ty))?));
             }
         }
         for check in &table.checks {
@@ -41,13 +43,17 @@ impl Binder<'_> {
                 Some(text) => self.stored_expression(text, table)?,
                 None => {
                     let found = table.position(part.column).zip(table.column(part.column));
-                    let (position, column) = found
-                        .ok_or_else(|| SqlError::internal(format!("index {} has a column that does not exist", index.name)))?;
+                    let (position, column) = found.ok_or_else(|| {
+                        SqlError::internal(format!("index {} has a column that does not exist", index.name))
+                    })?;
                     Expr::column(position, column.ty)
                 }
             });
         }
-        let predicate = index.predicate.as_ref().map(|text| self.row_expression(text, table, Some(BOOL)));
+        let predicate = index
+            .predicate
+            .as_ref()
+            .map(|text| self.row_expression(text, table, Some(BOOL)));
         Ok((keys, predicate.transpose()?))
     }
 
@@ -57,8 +63,15 @@ impl Binder<'_> {
     }
 
     /// Binds an expression of the statement that sees only the row of a table.
-    pub fn table_expression(&mut self, expr: &ast::Expr, table: &Table, clause: &'static str) -> SqlResult<Expr> {
-        self.with_table_row(Some(table), Clause::Standalone(clause), |binder| binder.expr(expr))
+    pub fn table_expression(
+        &mut self,
+        expr: &ast::Expr,
+        table: &Table,
+        clause: &'static str,
+    ) -> SqlResult<Expr> {
+        self.with_table_row(Some(table), Clause::Standalone(clause), |binder| {
+            binder.expr(expr)
+        })
     }
 
     fn row_expression(&mut self, text: &str, table: &Table, ty: Option<Type>) -> SqlResult<Expr> {
@@ -100,7 +113,9 @@ impl Binder<'_> {
 
     /// The default of a column of a table or view with this owner.
     pub fn default_of(&mut self, owner: &str, column: &Column) -> SqlResult<Expr> {
-        let Some(text) = &column.default else { return Ok(Expr::null(column.ty)) };
+        let Some(text) = &column.default else {
+            return Ok(Expr::null(column.ty));
+        };
         self.isolated(None, Some(owner.to_owned()), |binder| {
             binder.with_stored_expression(text, None, |binder, expr| {
                 let clause = Clause::Standalone("DEFAULT expressions");

@@ -138,7 +138,7 @@ impl Deparser<'_> {
                 Fragment::atom(function.name().to_uppercase() + &precision)
             }
             // No definition that binds has one of these.
-            ExprKind::Parameter(_) | ExprKind::Default | ExprKind::Unsupported { .. } => {
+            ExprKind::Parameter(_) | ExprKind::Default | ExprKind::Unsupported { feature: _, text: _ } => {
                 Fragment::atom(expr.to_string())
             }
         }
@@ -160,7 +160,9 @@ impl Deparser<'_> {
         let value = value.unwrap_or_else(|| self.expr(base));
         let mut text = match (path.first(), value.class) {
             (None, _) => return value,
-            (Some(Indirection::Index(_) | Indirection::Slice { .. }), Class::Column) => value.text,
+            (Some(step), Class::Column) if !matches!(step, Indirection::Field(_) | Indirection::Star) => {
+                value.text
+            }
             _ => format!("({})", self.names.style.delimited(value)),
         };
         for step in path {

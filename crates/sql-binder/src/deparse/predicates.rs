@@ -14,8 +14,16 @@ fn is_null(expr: &ast::Expr) -> bool {
     expr.kind == ExprKind::Literal(Literal::Null)
 }
 
+fn fields_of(expr: &ast::Expr) -> Option<&[ast::Expr]> {
+    // In a comparison, the keyword ROW makes no difference.
+    let ExprKind::Row { fields, explicit: _ } = &expr.kind else {
+        return None;
+    };
+    Some(fields)
+}
+
 fn is_row(expr: &ast::Expr) -> bool {
-    matches!(expr.kind, ExprKind::Row { .. })
+    fields_of(expr).is_some()
 }
 
 /// One fragment for each of `N` operands.
@@ -45,12 +53,12 @@ impl Deparser<'_> {
         {
             return self.test(if is_null(left) { right } else { left }, false, IsTest::Null);
         }
-        match (&left.kind, &right.kind) {
+        match (fields_of(left), fields_of(right), &right.kind) {
             _ if self.is_stored() => {}
-            (ExprKind::Row { .. }, ExprKind::Subquery(query)) => {
+            (Some(_), _, ExprKind::Subquery(query)) => {
                 return self.compared_with_query(left, symbol, query);
             }
-            (ExprKind::Row { fields: left, .. }, ExprKind::Row { fields: right, .. }) => {
+            (Some(left), Some(right), _) => {
                 let is_nested = left.iter().any(is_row);
                 let (left, right) = (self.expanded_list(left), self.expanded_list(right));
                 if is_nested || !["=", "<>"].contains(&symbol) {
@@ -209,12 +217,12 @@ impl Deparser<'_> {
         query: &ast::Query,
     ) -> Fragment {
         let style = self.names.style;
-        let left = match &left.kind {
-            ExprKind::Row { fields, .. } => {
+        let left = match fields_of(left) {
+            Some(fields) => {
                 let fields = self.expanded_list(fields);
                 style.call(when(fields.len() < 2, "ROW"), fields)
             }
-            _ => self.expr(left),
+            None => self.expr(left),
         };
         Fragment::atom(format!(
             "({} {words} {})",

@@ -51,7 +51,12 @@ impl Deparser<'_> {
     /// The query of a view with these columns.
     pub(crate) fn view(&mut self, query: &ast::Query, names: &[String]) -> String {
         let mut first = query;
-        while let QueryBody::SetOperation { operands, .. } = &first.body
+        // The first operand of any set operation names the columns.
+        while let QueryBody::SetOperation {
+            operands,
+            operator: _,
+            all: _,
+        } = &first.body
             && let Some(operand) = operands.first()
         {
             first = operand;

@@ -1,136 +1,301 @@
-//! The expressions whose results a table stores: those of indexes and generated columns.
+//! Checks the expressions that a table is to store, and gives their stored form.
+
+use meridian_sql_binder::definitions::{Definition, parse_stored};
+use meridian_sql_binder::{Binder, Checks, output_name};
+use meridian_sql_ir::catalog::{Column, Object, Table, is_legacy_definition};
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Volatility;
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::Ddl;
-use meridian_sql_binder::table_scope;
-use meridian_sql_ir::catalog::{Index, Table};
-use meridian_sql_types::error::state;
-use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use crate::system::views::inspector;
+use crate::system::{expressions, views};
+
+const MUTABLE_KEY: &str = "functions in index expression must be marked IMMUTABLE";
+const MUTABLE_PREDICATE: &str = "functions in index predicate must be marked IMMUTABLE";
 
 impl Ddl<'_> {
-    /// Refuses new expressions that are not immutable: their stored results could not be computed
-    /// again. Those that a table has already stay.
-    pub(super) fn check_immutable(&self) -> SqlResult<()> {
-        for table in self.changed.iter().filter_map(|oid| self.catalog.table(*oid)) {
-            let old = self.before.table(table.oid);
-            for column in &table.columns {
-                if let Some(text) = &column.generated
-                    && old.is_none_or(|old| old.column(column.id).is_none())
-                {
-                    self.require_immutable(table, text, "generation expression is not immutable")?;
-                }
-            }
-            let is_new = |index: &&Index| {
-                index.replaces.is_none()
-                    && old.is_none_or(|old| old.indexes.iter().all(|known| known.oid != index.oid))
-            };
-            for index in table.indexes.iter().filter(is_new) {
-                for text in index.columns.iter().filter_map(|part| part.expression.as_ref()) {
-                    self.require_immutable(
-                        table,
-                        text,
-                        "functions in index expression must be marked IMMUTABLE",
-                    )?;
-                }
-                if let Some(text) = &index.predicate {
-                    self.require_immutable(
-                        table,
-                        text,
-                        "functions in index predicate must be marked IMMUTABLE",
-                    )?;
-                }
-            }
-        }
-        Ok(())
+    fn definer(&self) -> Binder<'_> {
+        self.binder().checking(Checks::Names)
     }
 
-    fn require_immutable(&self, table: &Table, text: &str, what: &str) -> SqlResult<()> {
-        let mut binder = self.binder();
-        let scope = table_scope(table, &table.name);
-        let bound =
-            binder.table_expression(&crate::syntax::expression(text)?, &scope, "stored expressions")?;
-        let mut is_mutable = binder.calls_mutable;
-        bound.walk(&mut |part| is_mutable |= reads_session(part));
-        match is_mutable {
-            true => Err(SqlError::new(state::INVALID_OBJECT_DEFINITION, what).hint(
-                "Its result must depend on the row alone. For a timestamptz, name the zone with AT TIME ZONE.",
-            )),
-            false => Ok(()),
-        }
-    }
-
-    /// Whether a stored expression reads the column at this place.
-    pub(super) fn reads_place(&self, table: &Table, text: &str, place: usize) -> SqlResult<bool> {
-        let scope = table_scope(table, &table.name);
-        let parsed = crate::syntax::expression(text)?;
-        // One that an older version has left without its column must not block the others.
+    /// The default of a column; `None` for NULL, which is the default anyway.
+    pub(super) fn stored_default(&self, expr: &ast::Expr, column: &Column) -> SqlResult<Option<String>> {
         let bound = self
-            .binder()
-            .table_expression(&parsed, &scope, "stored expressions");
-        Ok(bound.is_ok_and(|bound| bound.columns().contains(&place)))
+            .definer()
+            .define_expression(expr, None, Some(column.ty), "DEFAULT expressions");
+        let (definition, value) = bound.map_err(|error| {
+            let names_column =
+                error.code == state::UNDEFINED_COLUMN || error.message.starts_with("missing FROM-clause");
+            match names_column {
+                true => SqlError::new(
+                    state::FEATURE_NOT_SUPPORTED,
+                    "cannot use column reference in DEFAULT expression",
+                )
+                .at(error.position),
+                false => error,
+            }
+        })?;
+        // PostgreSQL keeps a NULL that has to be converted, even if only to a length.
+        let is_null = matches!(value.kind, Kind::Const(Datum::Null)) && value.ty == column.ty;
+        self.require_assignable(value.ty, column)?;
+        (!is_null).then(|| stored(&definition)).transpose()
     }
 
-    /// The indexes whose expressions or predicates read a column.
-    pub(super) fn indexes_reading(&self, table: &Table, place: usize) -> SqlResult<Vec<Oid>> {
-        let mut found = Vec::new();
-        for index in &table.indexes {
-            let expressions = index.columns.iter().filter_map(|part| part.expression.as_ref());
-            for text in expressions.chain(&index.predicate) {
-                found.extend(self.reads_place(table, text, place)?.then_some(index.oid));
+    pub(super) fn stored_generated(
+        &self,
+        expr: &ast::Expr,
+        table: &Table,
+        column: &Column,
+    ) -> SqlResult<String> {
+        let (definition, value) = self.definer().define_expression(
+            expr,
+            Some(table),
+            Some(column.ty),
+            "column generation expressions",
+        )?;
+        if let Some(name) = varying_system_column(&definition) {
+            let what = format!("cannot use system column \"{name}\" in column generation expression");
+            return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
+        }
+        let invalid = |what: &str| {
+            SqlError::new(
+                state::INVALID_OBJECT_DEFINITION,
+                format!("cannot use {what} in column generation expression"),
+            )
+        };
+        if definition.uses_whole_row() {
+            return Err(invalid("whole-row variable").detail("The row includes the generated column itself."));
+        }
+        let mut read = value
+            .columns()
+            .into_iter()
+            .filter_map(|position| table.columns.get(position));
+        if let Some(other) = read.find(|other| other.generated.is_some() || other.id == column.id) {
+            return Err(invalid(&format!("generated column \"{}\"", other.name))
+                .hint("Repeat its expression instead."));
+        }
+        require_immutable(&value, "generation expression is not immutable")?;
+        self.require_assignable(value.ty, column)?;
+        stored(&definition)
+    }
+
+    pub(super) fn stored_check(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
+        let mut binder = self.definer();
+        let (definition, value) =
+            binder.define_expression(expr, Some(table), Some(Oid::BOOL.into()), "check constraints")?;
+        if let Some(name) = varying_system_column(&definition) {
+            let what = format!("system column \"{name}\" reference in check constraint is invalid");
+            return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
+        }
+        if value.can_wait() {
+            return Err(SqlError::unsupported(
+                "a function that uses sequences or locks in a check constraint",
+            ));
+        }
+        binder
+            .condition(value, "CHECK")
+            .map_err(|error| binder.at(error, expr.start()))?;
+        stored(&definition)
+    }
+
+    pub(super) fn stored_index_key(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
+        let (definition, value) =
+            self.definer()
+                .define_expression(expr, Some(table), None, "index expressions")?;
+        indexable(&definition, &value, MUTABLE_KEY)
+    }
+
+    pub(super) fn stored_predicate(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
+        let mut binder = self.definer();
+        let (definition, value) =
+            binder.define_expression(expr, Some(table), Some(Oid::BOOL.into()), "index predicates")?;
+        let value = binder
+            .condition(value, "WHERE")
+            .map_err(|error| binder.at(error, expr.start()))?;
+        indexable(&definition, &value, MUTABLE_PREDICATE)
+    }
+
+    fn is_assignable(&self, from: Type, to: Type) -> bool {
+        self.binder()
+            .coerce(Expr::column(0, from), to, CastContext::Assignment)
+            .is_ok()
+    }
+
+    fn require_assignable(&self, from: Type, column: &Column) -> SqlResult<()> {
+        if self.is_assignable(from, column.ty) {
+            return Ok(());
+        }
+        let [to, from] = [column.ty, from].map(|ty| self.binder().type_name(ty.oid));
+        let what = format!(
+            "column \"{}\" is of type {to} but default expression is of type {from}",
+            column.name
+        );
+        Err(SqlError::new(state::DATATYPE_MISMATCH, what)
+            .hint("You will need to rewrite or cast the expression."))
+    }
+
+    /// The ids of the columns that a stored expression names.
+    pub(super) fn columns_read(&self, table: &Table, text: &str) -> Vec<u32> {
+        let all = expressions::dependencies(&self.catalog, self.context, Some(table), text, None).into_iter();
+        all.filter(|(relation, id)| *relation == table.oid && *id != 0)
+            .map(|(_, id)| id)
+            .collect()
+    }
+
+    /// What an index calls the key with this stored expression.
+    pub(super) fn index_key_name(&self, text: &str) -> String {
+        parse_stored(text)
+            .ok()
+            .and_then(|expr| output_name(&expr))
+            .unwrap_or_else(|| "expr".to_owned())
+    }
+
+    /// Adapts the expressions of a table to the new type of a column. Their literals keep the
+    /// types that they had.
+    pub(super) fn check_retyped(&self, old: &Table, table: &mut Table, id: u32) -> SqlResult<()> {
+        self.refuse_retyping(old, table, id)?;
+        let new = table.clone();
+        let rebound = |text: &mut String, ty: Option<Type>| -> SqlResult<Option<Expr>> {
+            let mut binder = inspector(&self.catalog, self.context, self.search_path);
+            let Ok((definition, _)) = binder.expression_definition(text, Some(old), ty) else {
+                return Ok(None);
+            };
+            let (definition, value) =
+                binder.expression_definition(&definition.with_types(), Some(&new), ty)?;
+            *text = definition.stored();
+            Ok(Some(value))
+        };
+        for column in table.columns.iter_mut().filter(|column| column.id == id) {
+            let kind = if column.generated.is_some() {
+                "generation expression"
+            } else {
+                "default"
+            };
+            if let Some(text) = column.generated.as_mut().or(column.default.as_mut())
+                && let Some(value) = rebound(text, old.column(id).map(|column| column.ty))?
+                && !self.is_assignable(value.ty, column.ty)
+            {
+                let ty = self.binder().type_name(column.ty.oid);
+                let what = format!(
+                    "{kind} for column \"{}\" cannot be cast automatically to type {ty}",
+                    column.name
+                );
+                return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
             }
         }
-        Ok(found)
-    }
-
-    /// Drops the generated columns that read a column, if CASCADE allows it.
-    pub(super) async fn drop_generated_from(
-        &mut self,
-        table: &mut Table,
-        name: &str,
-        cascade: bool,
-    ) -> SqlResult<()> {
-        for column in table.columns.clone() {
-            let Some((text, place)) = column.generated.as_ref().zip(table.named(name)) else {
+        let mut others: Vec<_> = table
+            .checks
+            .iter_mut()
+            .map(|check| (&mut check.condition, Some("CHECK"), None))
+            .collect();
+        for index in &mut table.indexes {
+            others.extend(
+                index
+                    .columns
+                    .iter_mut()
+                    .filter_map(|key| Some((key.expression.as_mut()?, None, Some(MUTABLE_KEY)))),
+            );
+            others.extend(
+                index
+                    .predicate
+                    .as_mut()
+                    .map(|text| (text, Some("WHERE"), Some(MUTABLE_PREDICATE))),
+            );
+        }
+        others.retain(|(text, _, _)| self.columns_read(old, text).contains(&id));
+        for (text, clause, if_mutable) in others {
+            let was_mutable = is_legacy_definition(text)
+                && self.binder().stored_expression(text, old)?.volatility() != Volatility::Immutable;
+            let Some(value) = rebound(text, None)? else {
                 continue;
             };
-            if column.name == name || !self.reads_place(table, text, place)? {
-                continue;
+            if let Some(what) = if_mutable.filter(|_| !was_mutable) {
+                require_immutable(&value, what)?;
             }
-            let (of, dependent) = (format!("of table {}", table.name), &column.name);
-            if !cascade {
-                let what = format!("cannot drop column {name} {of} because other objects depend on it");
-                return Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
-                    .detail(format!("column {dependent} {of} depends on column {name} {of}"))
-                    .hint("Use DROP ... CASCADE to drop the dependent objects too."));
+            if let Some(clause) = clause {
+                self.binder().condition(value, clause)?;
             }
-            self.notice(SqlError::new(
-                "00000",
-                format!("drop cascades to column {dependent} {of}"),
-            ));
-            Box::pin(self.drop_column(table, dependent, false, true)).await?;
         }
         Ok(())
     }
-}
 
-/// Whether an operator or a cast depends on the settings or the catalogue. Functions say so
-/// themselves.
-fn reads_session(expr: &Expr) -> bool {
-    const ZONELESS: [Oid; 4] = [Oid::DATE, Oid::TIME, Oid::TIMETZ, Oid::TIMESTAMP];
-    const STYLED: [Oid; 4] = [Oid::DATE, Oid::TIMESTAMP, Oid::TIMESTAMPTZ, Oid::INTERVAL];
-    match &expr.kind {
-        Kind::Lookup { .. } => true,
-        Kind::Call { name: "+" | "-", .. } => expr.ty.oid == Oid::TIMESTAMPTZ && !adds_date_and_time(expr),
-        Kind::Cast { input, .. } => match (input.ty.oid, expr.ty.oid) {
-            (Oid::TIMESTAMPTZ, other) | (other, Oid::TIMESTAMPTZ) if ZONELESS.contains(&other) => true,
-            (Oid::TIME, Oid::TIMETZ) => true,
-            (from, to) => from.is_text() && STYLED.contains(&to) || to.is_text() && STYLED.contains(&from),
-        },
-        _ => false,
+    /// The columns of views and generated columns have types that were derived from this one.
+    fn refuse_retyping(&self, old: &Table, table: &Table, id: u32) -> SqlResult<()> {
+        let name = old.column(id).map_or("", |column| &column.name);
+        let refused = |user: &str| {
+            SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                format!("cannot alter type of a column used by {user}"),
+            )
+        };
+        for object in self.catalog.objects() {
+            if let Object::View(view) = &**object
+                && view.uses.contains(&old.oid)
+                && views::dependencies(&self.before, self.context, view).contains(&(old.oid, id))
+            {
+                return Err(refused("a view or rule").detail(format!(
+                    "rule _RETURN on view {} depends on column \"{name}\"",
+                    view.name
+                )));
+            }
+        }
+        let reads_it = |column: &&Column| {
+            column
+                .generated
+                .as_ref()
+                .is_some_and(|text| self.columns_read(old, text).contains(&id))
+        };
+        match table.columns.iter().find(reads_it) {
+            Some(other) => Err(refused("a generated column").detail(format!(
+                "Column \"{name}\" is used by generated column \"{}\".",
+                other.name
+            ))),
+            None => Ok(()),
+        }
     }
 }
 
-/// `date + timetz` brings its own zone.
-fn adds_date_and_time(expr: &Expr) -> bool {
-    matches!(&expr.kind, Kind::Call { args, .. } if args.iter().any(|arg| arg.ty.oid == Oid::TIMETZ))
+/// The stored form has more parentheses than the statement, and must not exceed the parser's depth.
+fn stored(definition: &Definition<'_>) -> SqlResult<String> {
+    let text = definition.stored();
+    parse_stored(&text)?;
+    Ok(text)
+}
+
+/// A system column whose value is not known before the row is stored.
+fn varying_system_column(definition: &Definition<'_>) -> Option<String> {
+    definition
+        .system_columns()
+        .into_iter()
+        .find(|name| name != "tableoid")
+}
+
+/// The stored form of a key or a predicate of an index.
+fn indexable(definition: &Definition<'_>, value: &Expr, if_mutable: &str) -> SqlResult<String> {
+    if !definition.system_columns().is_empty() {
+        return Err(SqlError::new(
+            state::FEATURE_NOT_SUPPORTED,
+            "index creation on system columns is not supported",
+        ));
+    }
+    require_immutable(value, if_mutable)?;
+    stored(definition)
+}
+
+/// Stored results of a mutable expression could not be computed again.
+fn require_immutable(value: &Expr, what: &str) -> SqlResult<()> {
+    match value.volatility() {
+        Volatility::Immutable => Ok(()),
+        Volatility::Stable | Volatility::Volatile => Err(SqlError::new(
+            state::INVALID_OBJECT_DEFINITION,
+            what,
+        )
+        .hint(
+            "Its result must depend on the row alone. For a timestamptz, name the zone with AT TIME ZONE.",
+        )),
+    }
 }

@@ -1,0 +1,200 @@
+//! Rewrites the stored definitions whose objects a statement has renamed, or whose tables it has
+//! given other columns.
+
+use meridian_sql_ir::catalog::{Column, Object, Table, View, is_legacy_definition};
+use meridian_sql_ir::logical::Query;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+
+use super::Ddl;
+use crate::system::views::inspector;
+
+fn columns_of(object: &Object) -> &[Column] {
+    match object {
+        Object::Table(table) => &table.columns,
+        Object::View(view) => &view.columns,
+        Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) => &[],
+    }
+}
+
+/// Whether a name has changed that a definition can contain.
+fn is_renamed(old: &Object, new: &Object) -> bool {
+    let is_relabeled = matches!((old, new), (Object::Enum(old), Object::Enum(new))
+        if old.labels.iter().any(|(_, label)| new.labels.iter().all(|(_, other)| other != label)));
+    let mut columns = columns_of(old).iter().zip(columns_of(new));
+    old.name() != new.name()
+        || old.schema() != new.schema()
+        || is_relabeled
+        || columns.any(|(old, new)| old.id == new.id && old.name != new.name)
+}
+
+fn has_other_columns(old: &Object, new: &Object) -> bool {
+    let ids = |object| {
+        columns_of(object)
+            .iter()
+            .filter(|column| !column.is_hidden)
+            .map(|column| column.id)
+    };
+    !ids(old).eq(ids(new))
+}
+
+/// A default of version 1 can read other tables.
+fn may_have_subquery(object: &Object) -> bool {
+    let mut defaults = columns_of(object)
+        .iter()
+        .filter_map(|column| column.default.as_ref());
+    defaults.any(|text| is_legacy_definition(text) && text.contains("SELECT"))
+}
+
+impl Ddl<'_> {
+    pub(super) fn rewrite_definitions(&mut self) -> SqlResult<()> {
+        let before = self.before.clone();
+        let changed = |differs: fn(&Object, &Object) -> bool| -> Vec<Oid> {
+            let versions = self
+                .changed
+                .iter()
+                .filter_map(|oid| before.object(*oid).zip(self.catalog.object(*oid)));
+            versions
+                .filter(|(old, new)| differs(old, new))
+                .map(|(old, _)| old.oid())
+                .collect()
+        };
+        let (renamed, reshaped) = (changed(is_renamed), changed(has_other_columns));
+        if renamed.is_empty() && reshaped.is_empty() {
+            return Ok(());
+        }
+        // Any definition can name a type or a schema.
+        let affects_all = renamed
+            .iter()
+            .filter_map(|oid| before.object(*oid))
+            .any(|object| matches!(**object, Object::Schema(_) | Object::Enum(_)));
+        let mut views = Vec::new();
+        for old in before.objects() {
+            if affects_all || renamed.contains(&old.oid()) || !renamed.is_empty() && may_have_subquery(old) {
+                self.rewrite_expressions(old);
+            }
+            if let Object::View(old) = &**old
+                && (affects_all
+                    || old
+                        .uses
+                        .iter()
+                        .any(|used| renamed.contains(used) || reshaped.contains(used)))
+                && self.view(old.oid).is_some_and(|new| new.query == old.query)
+            {
+                views.push(old);
+            }
+        }
+        self.rewrite_views(&views)
+    }
+
+    fn view(&self, oid: Oid) -> Option<&View> {
+        match &**self.catalog.object(oid)? {
+            Object::View(view) => Some(view),
+            _ => None,
+        }
+    }
+
+    fn rewrite_views(&mut self, views: &[&View]) -> SqlResult<()> {
+        let before = self.before.clone();
+        let mut rewritten = Vec::new();
+        for view in views {
+            // A view that an earlier release has broken stays as it is.
+            if let Ok((definition, query)) = inspector(&before, self.context, &[]).view_definition(view) {
+                self.set_query(view.oid, definition.renamed(&self.catalog, false));
+                rewritten.push((view, definition, query));
+            }
+        }
+        rewritten.retain(|(view, _, query)| self.check_view(view.oid, query).is_err());
+        // These may select the fields of a whole row by their old names.
+        for (view, definition, _) in &rewritten {
+            self.set_query(view.oid, definition.renamed(&self.catalog, true));
+        }
+        for (view, _, query) in &rewritten {
+            self.check_view(view.oid, query).map_err(|error| {
+                SqlError::new(
+                    state::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!("view {} would no longer work: {}", view.name, error.message),
+                )
+                .hint("Drop the view first, and create it again afterwards.")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn set_query(&mut self, oid: Oid, query: String) {
+        if let Some(view) = self.view(oid).filter(|view| view.query != query) {
+            self.put(Object::View(View {
+                query,
+                ..view.clone()
+            }));
+        }
+    }
+
+    /// Fails unless the stored text of a view binds, with the result types of `expected`.
+    pub(super) fn check_view(&self, oid: Oid, expected: &Query) -> SqlResult<()> {
+        let Some(view) = self.view(oid) else { return Ok(()) };
+        let types = |query: &Query| {
+            query
+                .columns
+                .iter()
+                .map(|column| column.ty.oid)
+                .collect::<Vec<_>>()
+        };
+        match inspector(&self.catalog, self.context, &[]).view_definition(view) {
+            Ok((_, query)) if types(&query) == types(expected) => Ok(()),
+            Ok(_) => Err(SqlError::internal("the stored query returns other columns")),
+            // Views may refer to each other. That is an error only when they are read.
+            Err(error) if error.code == state::INVALID_OBJECT_DEFINITION => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Rewrites the expressions of a table, or the defaults of a view.
+    fn rewrite_expressions(&mut self, old: &Object) {
+        let Some(current) = self.catalog.object(old.oid()) else {
+            return;
+        };
+        let rewrite = |text: &mut String, table: Option<&Table>, ty: Option<Type>| {
+            if let Ok((definition, _)) =
+                inspector(&self.before, self.context, self.search_path).expression_definition(text, table, ty)
+            {
+                let renamed = definition.renamed(&self.catalog, false);
+                if renamed != definition.stored() || old.name() != current.name() {
+                    *text = renamed;
+                }
+            }
+        };
+        let mut new = (**current).clone();
+        let columns = match &mut new {
+            Object::Table(table) => {
+                let checks = table.checks.iter_mut().map(|check| &mut check.condition);
+                let of_indexes = table.indexes.iter_mut().flat_map(|index| {
+                    index
+                        .columns
+                        .iter_mut()
+                        .filter_map(|key| key.expression.as_mut())
+                        .chain(&mut index.predicate)
+                });
+                checks
+                    .chain(of_indexes)
+                    .for_each(|text| rewrite(text, old.as_table(), None));
+                &mut table.columns
+            }
+            Object::View(view) => &mut view.columns,
+            Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) => return,
+        };
+        for column in columns {
+            column
+                .default
+                .iter_mut()
+                .for_each(|text| rewrite(text, None, Some(column.ty)));
+            column
+                .generated
+                .iter_mut()
+                .for_each(|text| rewrite(text, old.as_table(), Some(column.ty)));
+        }
+        if new != **current {
+            self.put(new);
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! CREATE VIEW and ALTER VIEW.
+
+use meridian_sql_binder::deparse::format_type;
+use meridian_sql_binder::{Checks, has_modifying_cte};
+use meridian_sql_ir::catalog::{Column, Object, View, is_legacy_definition};
+use meridian_sql_ir::logical::Query;
+use meridian_sql_parser::ast::{self, ColumnAction, Parameter, Persistence, TableAction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::Ddl;
+use super::table::{MAX_COLUMNS, stored_collation};
+use crate::system::views::inspector;
+
+/// The query of a new view.
+struct Resolved {
+    text: String,
+    bound: Query,
+    columns: Vec<Column>,
+    uses: Vec<Oid>,
+}
+
+impl Ddl<'_> {
+    pub(super) async fn create_view(&mut self, create: &ast::CreateView) -> SqlResult<&'static str> {
+        let ast::CreateView {
+            name,
+            or_replace,
+            persistence,
+            columns,
+            parameters,
+            query,
+        } = create;
+        let Resolved {
+            text,
+            bound,
+            mut columns,
+            uses,
+        } = self.resolve_view(query, columns)?;
+        let wants_temporary = match persistence {
+            Persistence::Permanent => false,
+            Persistence::Temporary => true,
+            Persistence::Unlogged => {
+                return Err(SqlError::new(
+                    state::SYNTAX_ERROR,
+                    "views cannot be unlogged because they do not have storage",
+                ));
+            }
+        };
+        // What a view reads must last as long as the view.
+        let reads_temporary = uses.iter().any(|oid| self.is_temporary(*oid));
+        if reads_temporary && !wants_temporary {
+            self.notice(SqlError::new(
+                "00000",
+                format!("view \"{}\" will be a temporary view", name.name),
+            ));
+        }
+        let (schema, name, is_temporary) = self.placed(name, wants_temporary || reads_temporary).await?;
+        let (oid, owner, acl, comment) = match self.replaced_view(schema, &name, *or_replace)? {
+            Some(old) => {
+                self.keep_columns(&old, &mut columns)?;
+                (old.oid, old.owner, old.acl, old.comment)
+            }
+            None => {
+                let oid = self.oid().await?;
+                self.temporary.extend(is_temporary.then_some((oid, false)));
+                (oid, self.context.user.clone(), Default::default(), None)
+            }
+        };
+        check_column_names(&columns)?;
+        let search_path = self.search_path.to_vec();
+        let mut view = View {
+            oid,
+            schema,
+            name,
+            owner,
+            columns,
+            query: text,
+            search_path,
+            uses,
+            options: Vec::new(),
+            acl,
+            comment,
+        };
+        self.set_view_options(&mut view, parameters)?;
+        self.put(Object::View(view));
+        self.check_view(oid, &bound)?;
+        Ok("CREATE VIEW")
+    }
+
+    fn resolve_view(&self, query: &ast::Query, names: &[ast::Ident]) -> SqlResult<Resolved> {
+        if matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some()) {
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "views must not contain SELECT INTO",
+            ));
+        }
+        // The privileges for what it reads are checked whenever it is used.
+        let mut binder = self.binder().checking(Checks::Names);
+        let (definition, bound) = binder.define_query(query)?;
+        if has_modifying_cte(query) {
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "views must not contain data-modifying statements in WITH",
+            ));
+        }
+        if names.len() > bound.columns.len() {
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "CREATE VIEW specifies more column names than columns",
+            ));
+        }
+        let (mut names, mut columns) = (names.iter(), Vec::new());
+        for (result, id) in bound.columns.iter().zip(1..) {
+            let (name, ty) = (names.next().map_or(&result.name, |name| &name.value), result.ty);
+            // The row of a table has a type of its own in PostgreSQL, and is a record here.
+            let is_row = ty.oid.element().unwrap_or(ty.oid) == Oid::RECORD
+                && (definition.uses_whole_row() || result.source.1 != 0);
+            if !is_row {
+                self.require_storable(name, ty.oid)?;
+            }
+            let collation = binder
+                .column_collation(result.id)
+                .and_then(|collation| stored_collation(collation, ty.oid));
+            columns.push(Column {
+                collation,
+                ..Column::new(id, name.clone(), ty)
+            });
+        }
+        let mut uses = binder.uses;
+        uses.sort_unstable();
+        uses.dedup();
+        Ok(Resolved {
+            text: definition.stored(),
+            bound,
+            columns,
+            uses,
+        })
+    }
+
+    /// The view that has this name already, if it may be replaced.
+    fn replaced_view(&self, schema: Oid, name: &str, or_replace: bool) -> SqlResult<Option<View>> {
+        let Some(oid) = self.catalog.relation_in(schema, name) else {
+            return Ok(None);
+        };
+        if !or_replace {
+            return Err(SqlError::new(
+                state::DUPLICATE_TABLE,
+                format!("relation \"{name}\" already exists"),
+            ));
+        }
+        self.require_owner(oid)?;
+        match self.catalog.object(oid).map(|object| &**object) {
+            Some(Object::View(view)) => Ok(Some(view.clone())),
+            _ => Err(SqlError::new(
+                state::WRONG_OBJECT_TYPE,
+                format!("\"{name}\" is not a view"),
+            )),
+        }
+    }
+
+    /// A new query can only add columns at the end. The others keep their defaults and comments.
+    fn keep_columns(&self, view: &View, new: &mut [Column]) -> SqlResult<()> {
+        // Version 1 has no collations, and derived lengths by other rules.
+        let (old, is_exact) = (&view.columns, !is_legacy_definition(&view.query));
+        let refused = |what: String| {
+            Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what)
+                .hint("Drop the view first. A new definition can only add columns at the end."))
+        };
+        if new.len() < old.len() {
+            return refused("cannot drop columns from view".to_owned());
+        }
+        for (old, new) in old.iter().zip(new) {
+            let name = &old.name;
+            if new.name != *name {
+                return refused(format!(
+                    "cannot change name of view column \"{name}\" to \"{}\"",
+                    new.name
+                ));
+            }
+            if new.ty.oid != old.ty.oid || is_exact && new.ty != old.ty {
+                let [from, to] = [old.ty, new.ty].map(|ty| format_type(&self.catalog, self.search_path, ty));
+                return refused(format!(
+                    "cannot change data type of view column \"{name}\" from {from} to {to}"
+                ));
+            }
+            if is_exact && new.collation != old.collation {
+                let [from, to] =
+                    [&old.collation, &new.collation].map(|name| name.as_deref().unwrap_or("default"));
+                return refused(format!(
+                    "cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\""
+                ));
+            }
+            *new = Column {
+                ty: new.ty,
+                collation: new.collation.take(),
+                ..old.clone()
+            };
+        }
+        Ok(())
+    }
+
+    fn set_view_options(&self, view: &mut View, parameters: &[Parameter]) -> SqlResult<()> {
+        let invalid = |what| Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        for (
+            index,
+            Parameter {
+                namespace,
+                name,
+                value,
+            },
+        ) in parameters.iter().enumerate()
+        {
+            if let Some(namespace) = namespace {
+                return invalid(format!("unrecognized parameter namespace \"{namespace}\""));
+            }
+            if parameters.iter().take(index).any(|earlier| earlier.name == *name) {
+                return invalid(format!("parameter \"{}\" specified more than once", name.value));
+            }
+            view.set_option(
+                name.value.clone(),
+                value
+                    .as_ref()
+                    .map_or_else(|| "true".to_owned(), |value| value.text().to_lowercase()),
+            )?;
+        }
+        if view.check_option().is_some()
+            && let Some(reason) = inspector(&self.catalog, self.context, &[]).check_option_obstacle(view)?
+        {
+            let what = "WITH CHECK OPTION is supported only on automatically updatable views";
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint(reason));
+        }
+        Ok(())
+    }
+
+    /// ALTER VIEW, or ALTER TABLE of a view that the user owns.
+    pub(super) fn alter_view(&mut self, mut view: View, actions: &[TableAction]) -> SqlResult<()> {
+        let mut owner = None;
+        for action in actions {
+            match action {
+                TableAction::SetParameters(parameters) => self.set_view_options(&mut view, parameters)?,
+                TableAction::ResetParameters(parameters) => reset_options(&mut view, parameters)?,
+                TableAction::AlterColumn {
+                    name,
+                    action: ColumnAction::SetDefault(value),
+                } => {
+                    let column = column_of(&mut view, &name.value)?;
+                    column.default = self.stored_default(value, column)?;
+                }
+                TableAction::AlterColumn {
+                    name,
+                    action: ColumnAction::DropDefault,
+                } => column_of(&mut view, &name.value)?.default = None,
+                TableAction::RenameColumn { from, to } => rename_column(&mut view, &from.value, &to.value)?,
+                TableAction::Owner(role) => owner = Some(role),
+                _ => {
+                    let what = format!("this ALTER action cannot be performed on view \"{}\"", view.name);
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                        .hint("Alter its tables, or use CREATE OR REPLACE VIEW."));
+                }
+            }
+        }
+        let view = Object::View(view);
+        self.put(view.clone());
+        owner.map_or(Ok(()), |role| self.give_to(&view, role))
+    }
+}
+
+fn check_column_names(columns: &[Column]) -> SqlResult<()> {
+    if columns.len() > MAX_COLUMNS {
+        return Err(SqlError::new(
+            state::TOO_MANY_COLUMNS,
+            format!("views can have at most {MAX_COLUMNS} columns"),
+        ));
+    }
+    let mut names = std::collections::BTreeSet::new();
+    match columns.iter().find(|column| !names.insert(&column.name)) {
+        Some(column) => Err(SqlError::new(
+            state::DUPLICATE_COLUMN,
+            format!("column \"{}\" specified more than once", column.name),
+        )),
+        None => Ok(()),
+    }
+}
+
+fn reset_options(view: &mut View, parameters: &[Parameter]) -> SqlResult<()> {
+    for Parameter {
+        namespace,
+        name,
+        value,
+    } in parameters
+    {
+        if value.is_some() {
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "RESET must not include values for parameters",
+            ));
+        }
+        if namespace.is_none() {
+            view.reset_option(&name.value);
+        }
+    }
+    Ok(())
+}
+
+fn column_of<'v>(view: &'v mut View, name: &str) -> SqlResult<&'v mut Column> {
+    let found = view.columns.iter_mut().find(|column| column.name == name);
+    found.ok_or_else(|| {
+        SqlError::new(
+            state::UNDEFINED_COLUMN,
+            format!("column \"{name}\" of relation \"{}\" does not exist", view.name),
+        )
+    })
+}
+
+fn rename_column(view: &mut View, from: &str, to: &str) -> SqlResult<()> {
+    let is_taken = column_of(view, to).is_ok();
+    to.clone_into(&mut column_of(view, from)?.name);
+    match is_taken {
+        true => Err(SqlError::new(
+            state::DUPLICATE_COLUMN,
+            format!("column \"{to}\" of relation \"{}\" already exists", view.name),
+        )),
+        false => Ok(()),
+    }
+}

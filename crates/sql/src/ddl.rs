@@ -1,4 +1,4 @@
-//! Statements that change the catalogue.
+//! Statements that change the catalog.
 //!
 //! They run within the transaction of the session, so several of them, also together with changes
 //! of data, take effect together or not at all. Every transaction that writes a table checks at its
@@ -7,56 +7,52 @@
 //! Invariant: a statement finds its targets through `ownership`, which checks the user's rights
 //! before any row is read and before anything is changed.
 
-mod alter;
-mod change;
-mod constraints;
-mod create;
 mod database;
 mod default_privileges;
+mod comment;
+mod definitions;
+mod view;
+mod enums;
+mod extension;
+mod placement;
+mod schema;
+mod sequence;
+mod truncate;
 mod drop;
 mod expressions;
 mod grant;
-mod index;
-mod like;
 mod owned;
 mod ownership;
-mod references;
-mod reindex;
 mod relocate;
 mod table;
-mod texts;
-mod triggers;
-mod types;
-mod using_index;
-mod validate;
-mod view_options;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sqlparser::ast::{CommentObject, Expr, ObjectName, Statement, UnaryOperator, Value};
-
-use meridian_sql_binder::{Binder, object_name};
-use meridian_sql_ir::catalog::{self, Catalog, Object, PUBLIC, Table, keys};
-use meridian_sql_types::error::state;
+use meridian_sql_binder::Binder;
 use meridian_sql_executor::Run;
+use meridian_sql_ir::catalog::{self, Catalog, Object, PUBLIC, Schema, keys};
 use meridian_sql_ir::expr::Env;
-use crate::session::Notice;
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
-pub(crate) use database::apply_options;
+pub(crate) use self::database::{check_template, new_database};
+use crate::engine::Frame;
+use crate::session::{Notice, Statement};
 
-/// Names are cut to this length.
+/// The length of the longest name, in bytes.
 const MAX_NAME: usize = 63;
 /// How many numbers for objects are taken at once.
 const NUMBERS: u32 = 32;
 
-/// Runs one statement that changes the catalogue.
+/// Runs one statement that changes the catalog.
 pub(crate) struct Ddl<'a> {
+    frame: &'a Frame,
     pub(crate) run: &'a Run,
-    /// The catalogue with the changes so far.
+    /// The catalog with the changes so far.
     pub(crate) catalog: Catalog,
-    /// The catalogue before the statement.
+    /// The catalog before the statement.
     before: Arc<Catalog>,
     pub(crate) context: &'a Arc<Context>,
     pub(crate) search_path: &'a [Oid],
@@ -71,9 +67,10 @@ pub(crate) struct Ddl<'a> {
     completed_job: Option<Oid>,
     numbers: (u32, u32),
     changed: BTreeSet<Oid>,
-    /// The columns that ALTER … TYPE has rewritten, by table and id: whether a value has changed.
-    retyped: BTreeMap<(Oid, u32), bool>,
+    /// The table whose ALTER TABLE actions are running.
+    altered: Option<Oid>,
     has_changed_database: bool,
+    has_stored: bool,
 }
 
 /// The result of a statement.
@@ -93,103 +90,70 @@ pub(crate) struct Done {
 }
 
 impl<'a> Ddl<'a> {
-    /// Runs a statement. `None`: it does not change the catalogue. `may_build`: whether it may
-    /// leave the entries of an index for a job.
-    pub(crate) async fn run(
-        run: &'a Run,
-        env: &'a Env,
-        search_path: &'a [Oid],
-        statement: &'a crate::session::Statement,
-        may_build: bool,
-    ) -> SqlResult<Option<Done>> {
-        let mut ddl = Self {
-            run,
-            catalog: (*env.catalog).clone(),
-            before: env.catalog.clone(),
-            context: &env.context,
-            search_path,
-            text: &statement.text,
+    fn new(frame: &'a Frame, text: &'a str, before: Arc<Catalog>) -> Self {
+        Self {
+            frame,
+            run: &frame.run,
+            catalog: (*before).clone(),
+            before,
+            context: &frame.env.context,
+            search_path: &frame.search_path,
+            text,
             notices: Vec::new(),
             temporary: Vec::new(),
-            may_build,
+            may_build: false,
             building: Vec::new(),
             completed_job: None,
             numbers: (0, 0),
             changed: BTreeSet::new(),
-            retyped: BTreeMap::new(),
+            altered: None,
             has_changed_database: false,
-        };
-        let tag = match (&statement.tree, &statement.extension) {
-            (Some(tree), _) => ddl.statement(tree).await?,
-            (None, Some(extension)) => ddl.extension(extension).await?,
-            (None, None) => None,
-        };
-        let Some(tag) = tag else {
-            return Ok(None);
-        };
-        ddl.check_retyped_keys().await?;
-        let has_changed = ddl.has_changed_database || !ddl.changed.is_empty();
+has_stored: false,
+        }
+    }
+
+    /// Runs a statement. `may_build`: whether it may leave the entries of an index for a job.
+    pub(crate) async fn run(frame: &'a Frame, statement: &'a Statement, tree: &ast::Ddl, may_build: bool) -> SqlResult<Done> {
+        let mut ddl = Self { may_build, ..Self::new(frame, &statement.text, frame.env.catalog.clone()) };
+        let tag = Box::pin(ddl.statement(tree)).await?;
         ddl.store().await?;
-        Ok(Some(Done {
-            has_changed,
+        Ok(Done {
+            has_changed: ddl.has_changed_database || ddl.has_stored,
             tag: tag.to_owned(),
             catalog: Arc::new(ddl.catalog),
             notices: ddl.notices,
             temporary: ddl.temporary,
             building: ddl.building,
             completed_job: ddl.completed_job,
-        }))
+        })
     }
 
-    /// Runs a statement, and returns its tag. `None`: it does not change the catalogue.
-    async fn statement(&mut self, statement: &Statement) -> SqlResult<Option<&'static str>> {
-        Ok(Some(match statement {
-            Statement::CreateTable(create) => self.create_table(create).await?,
-            Statement::CreateIndex(create) => self.create_index(create).await?,
-            Statement::CreateView(create) => self.create_view(create).await?,
-            Statement::CreateSequence {
-                temporary,
-                if_not_exists,
-                name,
-                sequence_options,
-                ..
-            } => {
-                self.create_sequence(name, *temporary, *if_not_exists, sequence_options)
-                    .await?
-            }
-            Statement::CreateSchema {
-                schema_name,
-                if_not_exists,
-                ..
-            } => self.create_schema(schema_name, *if_not_exists).await?,
-            Statement::CreateType { name, representation } => {
-                self.create_type(name, representation.as_ref()).await?
-            }
-            Statement::AlterTable(alter) => self.alter_table(alter).await?,
-            Statement::AlterIndex { name, operation } => self.alter_index(name, operation)?,
-            Statement::AlterView(alter) => self.alter_view(alter)?,
-            Statement::AlterType(alter) => self.alter_type(alter)?,
-            Statement::AlterSchema(alter) => self.alter_schema(alter)?,
-            Statement::Drop { .. } => self.drop(statement).await?,
-            Statement::Truncate(truncate) => self.truncate(truncate).await?,
-            Statement::Comment {
-                object_type: CommentObject::Database,
-                object_name: name,
-                ..
-            } => {
-                self.owned_database(&object_name(name).1).await?;
-                "COMMENT"
-            }
-            Statement::Comment {
-                object_type,
-                object_name,
-                comment,
-                ..
-            } => self.comment(object_type, object_name, comment.clone())?,
-            Statement::Grant(_) | Statement::Revoke(_) => self.grant_or_revoke(statement, false).await?,
-            Statement::AlterDefaultPrivileges(alter) => self.alter_default_privileges(alter)?,
-            _ => return Ok(None),
-        }))
+    /// Runs a statement, and returns its tag.
+    async fn statement(&mut self, statement: &ast::Ddl) -> SqlResult<&'static str> {
+        match statement {
+            ast::Ddl::CreateTable(create) => self.create_table(create).await,
+            ast::Ddl::CreateTableAs(create) => self.create_table_as(create).await,
+            ast::Ddl::CreateIndex(create) => self.create_index(create).await,
+            ast::Ddl::CreateView(create) => self.create_view(create).await,
+            ast::Ddl::CreateSequence(create) => self.create_sequence(create).await,
+            ast::Ddl::CreateEnum(create) => self.create_enum(create).await,
+            ast::Ddl::CreateSchema(create) => self.create_schema(create).await,
+            ast::Ddl::CreateExtension(create) => self.create_extension(create).await,
+            ast::Ddl::AlterTable(alter) => self.alter_table(alter).await,
+            ast::Ddl::AlterObject(alter) => self.alter_object(alter).await,
+            ast::Ddl::AlterSequence(alter) => self.alter_sequence(alter).await,
+            ast::Ddl::AlterEnum(alter) => self.alter_enum(alter),
+            ast::Ddl::AlterDatabase(alter) => self.alter_database(alter).await,
+            ast::Ddl::AlterDefaultPrivileges(alter) => self.alter_default_privileges(alter),
+            ast::Ddl::Drop(drop) => self.drop(drop).await,
+            ast::Ddl::Truncate(truncate) => self.truncate(truncate).await,
+            ast::Ddl::Comment(comment) => self.comment(comment).await,
+            ast::Ddl::Reindex(reindex) => self.reindex(reindex).await,
+            ast::Ddl::Grant(grant) => self.grant(grant).await,
+            ast::Ddl::UpdateExtension { name, version } => self.update_extension(&name.value, version.as_deref()),
+            ast::Ddl::DropOwned { roles, cascade } => self.drop_owned(roles, *cascade).await,
+            ast::Ddl::ReassignOwned { roles, to } => self.reassign_owned(roles, to).await,
+        }
     }
 
     /// Stores the changed descriptors.
@@ -197,8 +161,8 @@ impl<'a> Ddl<'a> {
         if self.changed.is_empty() {
             return Ok(());
         }
-        self.rename_in_texts();
-        self.check_immutable()?;
+        self.rewrite_definitions()?;
+        self.has_stored = true;
         if self.numbers.1 == 0 {
             self.take_numbers().await?;
         }
@@ -209,7 +173,10 @@ impl<'a> Ddl<'a> {
                 self.add_default_grants(&mut new);
                 self.catalog.insert(new);
             }
-            let object = self.catalog.object(oid).cloned();
+            let object = self.catalog.object(oid).cloned().or_else(|| {
+                let tombstone = Schema { is_dropped: true, ..Schema::new(oid, String::new(), String::new()) };
+                (oid == PUBLIC).then(|| Arc::new(Object::Schema(tombstone)))
+            });
             catalog::store(&*self.run.txn, oid, object.as_deref()).await?;
         }
         Ok(())
@@ -261,151 +228,44 @@ impl<'a> Ddl<'a> {
         });
     }
 
-    pub(crate) fn binder(&self) -> Binder<'_> {
-        Binder::new(
-            &self.catalog,
-            self.context,
-            self.search_path,
-            self.text,
-            Vec::new(),
-        )
+    pub(crate) fn warn(&mut self, error: SqlError) {
+        self.notices.push(Notice { severity: "WARNING", error });
     }
 
-    /// The environment of expressions, with the catalogue as it is now.
-    pub(crate) fn env(&self) -> Arc<Env> {
-        Arc::new(Env {
-            context: self.context.clone(),
-            catalog: Arc::new(self.catalog.clone()),
-            params: Arc::new([]),
-            outer: Vec::new(),
-        })
-    }
-
-    /// The schema and the name of a new object. The user must be allowed to create it there.
-    pub(crate) fn new_name(&self, name: &ObjectName) -> SqlResult<(Oid, String)> {
-        let (schema, bare) = object_name(name);
-        let schema = match schema {
-            Some(schema) => self.catalog.schema_for(&schema, self.context)?,
-            None => self.default_schema()?,
-        };
-        self.require_create(schema)?;
-        Ok((schema, shortened(&bare)))
-    }
-
-    /// The first schema of the search path that the user may use.
-    fn default_schema(&self) -> SqlResult<Oid> {
-        let path = self.search_path.iter().copied();
-        let mut path = path
-            .filter(|schema| Some(*schema) != self.context.temporary_schema)
-            .peekable();
-        if path.peek().is_none() {
-            return Ok(PUBLIC);
+    /// Fails because an object is missing. With IF EXISTS, tells the client instead.
+    pub(crate) fn skip_missing(&mut self, error: SqlError, if_exists: bool) -> SqlResult<()> {
+        let missing = [state::UNDEFINED_TABLE, state::UNDEFINED_OBJECT, state::INVALID_SCHEMA_NAME];
+        if !if_exists || !missing.contains(&error.code) {
+            return Err(error);
         }
-        path.find(|schema| self.binder().is_usable(*schema))
-            .ok_or_else(|| {
-                SqlError::new(
-                    state::INVALID_SCHEMA_NAME,
-                    "no schema has been selected to create in",
-                )
-                .hint("Name a schema, or ask for the privilege USAGE on one of the search path.")
-            })
+        self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
+        Ok(())
     }
 
-    /// Refuses a name that a relation of the schema has already. With IF NOT EXISTS, tells the
-    /// client and returns true.
-    pub(crate) fn exists(&mut self, schema: Oid, name: &str, if_not_exists: bool) -> SqlResult<bool> {
-        if self.catalog.relation_in(schema, name).is_none() {
-            return Ok(false);
-        }
-        let error = SqlError::new(
-            state::DUPLICATE_TABLE,
-            format!("relation \"{name}\" already exists"),
-        );
+    /// Fails because a name is taken. With IF NOT EXISTS, tells the client instead.
+    pub(crate) fn skip_duplicate(&mut self, error: SqlError, if_not_exists: bool) -> SqlResult<()> {
         if !if_not_exists {
             return Err(error);
         }
         self.notice(SqlError::new(error.code, format!("{}, skipping", error.message)));
-        Ok(true)
+        Ok(())
     }
 
-    /// A name for an index or constraint that no relation of the schema and no constraint of the
-    /// table has yet: `table_column_key`.
-    pub(crate) fn free_name(&self, table: &Table, columns: &[String], ending: &str) -> String {
-        let mut parts = vec![table.name.clone()];
-        parts.extend(columns.iter().cloned());
-        let base = parts.join("_");
-        let is_taken = |name: &str| {
-            self.catalog.relation_in(table.schema, name).is_some()
-                || table.indexes.iter().any(|index| index.name == name)
-                || table.checks.iter().any(|check| check.name == name)
-                || table.foreign_keys.iter().any(|key| key.name == name)
-        };
-        let mut number = 0;
-        loop {
-            let suffix = if number == 0 {
-                format!("_{ending}")
-            } else {
-                format!("_{ending}{number}")
-            };
-            let mut start = base.clone();
-            while start.len() + suffix.len() > MAX_NAME {
-                start.pop();
-            }
-            let name = start + &suffix;
-            if !is_taken(&name) {
-                return name;
-            }
-            number += 1;
+    /// Changes the descriptor of an object, if it still exists.
+    pub(crate) fn change(&mut self, oid: Oid, change: impl FnOnce(&mut Object)) {
+        if let Some(object) = self.catalog.object(oid) {
+            let mut object = (**object).clone();
+            change(&mut object);
+            self.put(object);
         }
     }
 
-    /// The table with this name, which the user must own. `None` if IF EXISTS allows that.
-    pub(crate) fn table_named(
-        &mut self,
-        name: &ObjectName,
-        if_exists: bool,
-    ) -> SqlResult<Option<Arc<Table>>> {
-        match self.owned_table(name) {
-            Ok(table) => Ok(Some(table)),
-            Err(error)
-                if if_exists
-                    && [state::UNDEFINED_TABLE, state::INVALID_SCHEMA_NAME].contains(&error.code) =>
-            {
-                self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
+    pub(crate) fn binder(&self) -> Binder<'_> {
+        crate::binder(&self.catalog, self.context, self.search_path, self.text, Vec::new())
     }
-}
 
-/// A name that fits.
-pub(crate) fn shortened(name: &str) -> String {
-    let mut end = name.len().min(MAX_NAME);
-    while !name.is_char_boundary(end) {
-        end -= 1;
+    /// The environment of expressions, with the catalog as it is now.
+    pub(crate) fn env(&self) -> Arc<Env> {
+        Arc::new(Env { context: self.context.clone(), catalog: Arc::new(self.catalog.clone()), ..(*self.frame.env).clone() })
     }
-    name.get(..end).unwrap_or_default().to_owned()
-}
-
-/// An integer that is written in a statement.
-pub(crate) fn integer(expr: &Expr) -> SqlResult<i64> {
-    let number = match expr {
-        Expr::Value(value) => match &value.value {
-            Value::Number(digits, _) => digits.parse().ok(),
-            _ => None,
-        },
-        Expr::UnaryOp {
-            op: UnaryOperator::Minus,
-            expr,
-        } => match &**expr {
-            Expr::Value(value) => match &value.value {
-                Value::Number(digits, _) => format!("-{digits}").parse().ok(),
-                _ => None,
-            },
-            _ => None,
-        },
-        _ => None,
-    };
-    number.ok_or_else(|| SqlError::new(state::SYNTAX_ERROR, format!("syntax error at or near \"{expr}\"")))
 }

@@ -3,44 +3,36 @@
 //! | module | purpose |
 //! |---|---|
 //! | `client` | [`Session`](crate::session::Session): what a client has open |
-//! | `statement`, `describe`, `portal` | runs statements, describes them, returns their rows |
-//! | `plans` | makes and keeps plans |
-//! | `at_once` | queries for single rows, without a transaction |
-//! | `transaction` | begins and repeats transactions |
+//! | `describe`, `statement`, `portal` | describes statements, runs them, returns their rows |
+//! | `frame` | the environment of a running statement; nested statements |
+//! | `plans` | binder, optimizer and plan cache |
+//! | `point_query` | queries for single rows, without a transaction |
+//! | `utility` | dispatches all statements but DML; PREPARE, EXECUTE, DISCARD, … |
+//! | `schema_change` | DDL within a transaction |
+//! | `copy`, `cursor`, `explain`, `lock_table`, `maintenance`, `set` | those statements |
+//! | `transaction`, `modes` | the state of a transaction; its isolation level and access mode |
 //! | `block`, `subtransactions` | transaction blocks and savepoints; the writes under savepoints |
-//! | `commit` | commits them, and decides when they run again |
-//! | `locks`, `lock_table` | makes holders of locks conflict; LOCK TABLE |
+//! | `commit`, `replay` | commits a transaction, and runs it again after a conflict |
+//! | `locks` | makes holders of locks conflict |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `cached` | spares small transactions calls to the store |
-//! | `queues` | orders the commits that contend for a row |
+//! | `queues`, `turns` | orders contending commits; lets long transactions go before short ones |
 //! | `conflict` | names the row of a conflict |
-//! | `ahead` | large loads into new tables |
+//! | `bulk_load`, `loaded` | bulk loads into empty tables; keeps their rows during a replay |
 //! | `limits` | the limits of Aurora DSQL, for tests |
-//! | `loaded` | keeps loaded rows while their transaction runs again |
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
-//! | `utility` | statements about the session: SET, SHOW, cursors, … |
-//! | `cursor` | cursors |
 //! | `retained` | counts the memory that a session keeps between statements |
-//! | `set` | SET, SHOW, RESET and DISCARD |
-//! | `databases` | an engine for each database |
-//! | `admission` | who may connect to a database, and how many |
-//! | `users` | follows the users and roles of the cluster |
-//! | `removals` | takes privileges away from those that were removed |
+//! | `databases`, `admission` | an engine for each database; who may connect to it |
+//! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
 //! | `audit` | records committed changes of the schema and of privileges |
-//! | `settings` | settings |
-//! | `modes` | how transactions are isolated |
-//! | `copy` | COPY |
-//! | `explain` | EXPLAIN |
-//! | `turns` | lets long transactions commit before short ones |
 //! | `verify` | compares rows with the entries of indexes, for tests |
 
 mod admission;
-mod ahead;
-mod at_once;
 mod audit;
 mod block;
 mod build;
+mod bulk_load;
 mod cached;
 mod client;
 mod commit;
@@ -51,19 +43,23 @@ mod databases;
 mod describe;
 mod discards;
 mod explain;
+mod frame;
 mod garbage;
 mod limits;
 mod loaded;
 mod lock_table;
 mod locks;
+mod maintenance;
 mod modes;
 mod plans;
+mod point_query;
 mod portal;
 mod queues;
 mod removals;
+mod replay;
 mod retained;
+mod schema_change;
 mod set;
-mod settings;
 mod statement;
 mod subtransactions;
 mod transaction;
@@ -74,22 +70,23 @@ mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use futures::future::BoxFuture;
+use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, release_left};
+use meridian_sql_ir::catalog::{Catalog, Job};
+use meridian_sql_ir::store::Store;
+use meridian_sql_types::memory::Budget;
+use meridian_sql_types::roles::SharedDirectory;
+pub use meridian_sql_types::settings::SETTINGS;
+use meridian_sql_types::{Oid, SqlResult};
 
 pub use client::EngineSession;
 pub use databases::Engines;
-pub use settings::SETTINGS;
-
-use futures::future::BoxFuture;
-
-use meridian_sql_ir::catalog::{Catalog, Job};
-use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, release_left};
-use meridian_sql_types::memory::Budget;
-use meridian_sql_types::roles::SharedDirectory;
-use meridian_sql_ir::store::Store;
-use meridian_sql_types::{Oid, SqlResult};
+pub(crate) use frame::{Frame, Nested};
 use queues::Queues;
 use removals::Removals;
+pub(crate) use set::setting_text;
 use turns::Turns;
 
 /// Returns the time: microseconds since 2000-01-01 UTC.
@@ -222,7 +219,13 @@ impl Engine {
         address: &str,
         settings: &[(String, String)],
     ) -> SqlResult<EngineSession> {
-        EngineSession::new(self.clone(), user, address, settings)
+        EngineSession::new(
+            self.clone(),
+            &self.known_catalog().database,
+            user,
+            address,
+            settings,
+        )
     }
 
     /// How many sessions are open.
@@ -237,13 +240,13 @@ impl Engine {
 
     /// The session of these temporary tables has ended.
     fn end_temporary(&self, schema: Oid) {
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ended = lock(&self.ended);
         ended.push(schema);
     }
 
     fn session_locks(&self) -> Arc<SessionLocks> {
         let locks = Arc::new(SessionLocks::new(self.left_locks.clone()));
-        let mut all = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.locks);
         all.push(Arc::downgrade(&locks));
         locks
     }
@@ -254,7 +257,7 @@ impl Engine {
         Box::pin(async move {
             let mut result = release_left(&*self.store, &self.left_locks).await;
             let sessions: Vec<Arc<SessionLocks>> = {
-                let mut all = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut all = lock(&self.locks);
                 all.retain(|locks| locks.strong_count() > 0);
                 all.iter().filter_map(Weak::upgrade).collect()
             };
@@ -266,18 +269,20 @@ impl Engine {
     }
 
     fn known_catalog(&self) -> Arc<Catalog> {
-        self.catalog
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        lock(&self.catalog).clone()
     }
 
-    /// Remembers the latest catalogue.
+    /// Remembers the latest catalog.
     fn learn(&self, catalog: &Arc<Catalog>) {
-        let mut known = self.catalog.lock().unwrap_or_else(PoisonError::into_inner);
-        // Plans belong to one copy of the catalogue, so the first one of a version stays.
+        let mut known = lock(&self.catalog);
+        // Plans belong to one copy of the catalog, so the first one of a version stays.
         if catalog.version > known.version || known.objects().next().is_none() {
             *known = catalog.clone();
         }
     }
+}
+
+/// Locks a mutex. No code here leaves its data half changed, so poisoning does not matter.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,53 +1,49 @@
 //! The SQL engine of Meridian: PostgreSQL's language over an ordered key-value transaction.
 //!
 //! ```text
-//! text ──parse──> syntax tree ──bind──> typed plan ──execute──> rows
-//!                                  ^                    │
-//!                              catalogue          transaction of the store
+//! text ─parse─> syntax tree ─bind─> logical plan ─optimize─> physical plan ─execute─> rows
+//!                              ^                                              │
+//!                           catalog                             transaction of the store
 //! ```
+//!
+//! Each stage is a crate of its own. This one connects them, and re-exports them.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`value`], [`types`] | values, types, and how they are written, compared and converted |
-//! | [`functions`] | functions, operators and aggregates |
-//! | [`syntax`], [`bind`], [`plan`] | from text to a typed plan |
-//! | [`catalog`], [`system`] | tables and other objects, and what `pg_catalog` shows of them |
-//! | [`roles`], [`privileges`] | users, and what they may do with objects |
-//! | [`error`] | errors with PostgreSQL's codes |
-//! | [`encoding`] | values in keys and rows |
-//! | [`session`] | a client's session, as the protocol server sees it |
-//! | [`memory`] | the memory of statements, and of all sessions together |
-//! | [`store`] | what the engine needs of a store |
+//! | [`engine`] | sessions, transactions, utility statements and background jobs |
+//! | `ddl` | statements that change the catalog |
+//! | [`system`] | `pg_catalog` and `information_schema` |
+//! | [`syntax`] | statements with their syntax trees |
 //!
 //! Invariant: nothing here knows the network, the clock or the wire format, so that the simulation
 //! can run it. Time and randomness come from [`context::Context`].
 #![forbid(unsafe_code)]
 
-pub mod bind;
-pub mod catalog;
-pub mod context;
 mod ddl;
-pub mod encoding;
 pub mod engine;
-pub mod error;
-pub mod execute;
-pub mod expr;
-pub mod functions;
-pub mod memory;
-pub mod plan;
-pub mod planner;
-pub mod privileges;
-mod random;
-pub mod roles;
-pub mod session;
-mod stack;
-pub mod store;
 pub mod syntax;
 pub mod system;
-pub mod types;
-pub mod value;
 
-pub use context::Context;
-pub use error::{SqlError, SqlResult};
-pub use types::{Oid, Type};
-pub use value::Datum;
+use std::sync::Arc;
+
+pub use meridian_sql_binder as bind;
+pub use meridian_sql_executor as execute;
+pub use meridian_sql_functions as functions;
+pub use meridian_sql_ir::{catalog, expr, logical, plan, privileges, store};
+pub use meridian_sql_optimizer as planner;
+pub use meridian_sql_types::{
+    Context, Datum, Oid, SqlError, SqlResult, Type, context, encoding, error, memory, roles, session,
+    settings, types, value,
+};
+
+/// A binder for a statement with this text, which knows all functions and system relations.
+/// `params`: the types of its parameters, as far as they are known.
+pub fn binder<'a>(
+    catalog: &'a catalog::Catalog,
+    context: &'a Arc<Context>,
+    search_path: &'a [Oid],
+    text: &'a str,
+    params: Vec<Oid>,
+) -> bind::Binder<'a> {
+    bind::Binder::new(system::builtins(), catalog, context, search_path, text, params)
+}

@@ -1,13 +1,16 @@
 //! Changes of the record of a database, which may be another one than the current.
 
-use super::Ddl;
-use meridian_sql_binder::ident;
-use meridian_sql_ir::catalog::Database;
+mod options;
+
 use meridian_sql_ir::catalog::databases::unknown;
-use meridian_sql_types::error::state;
+use meridian_sql_ir::catalog::{Database};
 use meridian_sql_ir::privileges::{Protected, refusal};
-use crate::syntax::DatabaseOptions;
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_parser::ast::{self, DatabaseAction, Role};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::Ddl;
+pub(crate) use self::options::{check_template, new_database};
 
 impl Ddl<'_> {
     /// The database with this name. The commit fails if others change it meanwhile.
@@ -45,43 +48,61 @@ impl Ddl<'_> {
         Err(refusal(self.context, what).hint("Administrators of the cluster may do that."))
     }
 
-    pub(super) async fn alter_database(
-        &mut self,
-        name: &str,
-        options: &DatabaseOptions,
-    ) -> SqlResult<&'static str> {
+    pub(super) async fn give_database(&mut self, name: &str, role: &Role) -> SqlResult<()> {
         let mut database = self.owned_database(name).await?;
-        let owner = database.owner.clone();
-        apply_options(&mut database, options, self.context)?;
-        self.check_database_owner(&owner, &database.owner)?;
-        if options.allows_connections == Some(false) && database.number == self.catalog.database.number {
-            let what = "cannot disallow connections for current database";
-            return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        let owner = self.role_named(role)?;
+        self.check_database_owner(&database.owner, &owner)?;
+        database.set_owner(owner);
+        self.put_database(database).await
+    }
+
+    pub(super) async fn alter_database(&mut self, alter: &ast::AlterDatabase) -> SqlResult<&'static str> {
+        let ast::AlterDatabase { name, action } = alter;
+        let mut database = self.owned_database(&name.value).await?;
+        match action {
+            DatabaseAction::Options(list) => {
+                let was_open = database.allows_connections;
+                options::alter(&mut database, list)?;
+                if was_open && !database.allows_connections && database.number == self.catalog.database.number {
+                    let what = "cannot disallow connections for current database";
+                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                }
+            }
+            DatabaseAction::Set(setting) => {
+                let (name, value) = self.database_setting(setting)?;
+                let settings = &mut database.properties.settings;
+                match (settings.iter_mut().find(|(known, _)| *known == name), value) {
+                    (Some((_, old)), Some(value)) => *old = value,
+                    (None, Some(value)) => settings.push((name, value)),
+                    (_, None) => settings.retain(|(known, _)| *known != name),
+                }
+            }
+DatabaseAction::Reset(Some(name)) => {
+ let name = name.to_lowercase();
+ self.context.check_setting(&name, None)?;
+ database.properties.settings.retain(|(known, _)| *known != name);
+}
+// What only a superuser may set stays.
+DatabaseAction::Reset(None) => database.properties.settings.retain(|(name, _)| self.context.check_setting(name, None).is_err()),
+            // Nothing that is stored depends on the version of a collation.
+            DatabaseAction::RefreshCollationVersion => self.notice(SqlError::new("00000", "version has not changed")),
         }
         self.put_database(database).await?;
         Ok("ALTER DATABASE")
     }
-}
 
-/// Gives a database the options that a statement names.
-pub(crate) fn apply_options(
-    database: &mut Database,
-    options: &DatabaseOptions,
-    context: &Context,
-) -> SqlResult<()> {
-    if let Some(owner) = &options.owner {
-        let is_quoted = owner.quote_style.is_some();
-        database.set_owner(super::grant::role_named(context, &ident(owner), is_quoted)?);
+    /// The name and the checked value of a setting; no value for DEFAULT.
+    fn database_setting(&self, setting: &ast::Setting) -> SqlResult<(String, Option<String>)> {
+        use ast::Setting::{FromCurrent, SessionCharacteristics, TimeZoneInterval, Transaction, TransactionSnapshot, Variable};
+        let (name, value) = match setting {
+            Variable { name, values } => (name, crate::engine::setting_text(name, values)?),
+            FromCurrent(name) => (name, Some(self.context.current_setting(name)?)),
+            TimeZoneInterval(_) | Transaction(_) | SessionCharacteristics(_) | TransactionSnapshot(_) => {
+                return Err(SqlError::unsupported("this form of ALTER DATABASE … SET").hint("Use SET name = value."));
+            }
+        };
+        let name = name.to_lowercase();
+        self.context.check_setting(&name, value.as_deref())?;
+        Ok((name, value))
     }
-    if let Some(allows_connections) = options.allows_connections {
-        database.allows_connections = allows_connections;
-    }
-    if let Some(limit) = options.connection_limit {
-        if !(-1..=i32::MAX.into()).contains(&limit) {
-            let what = format!("invalid connection limit: {limit}");
-            return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
-        }
-        database.connection_limit = u32::try_from(limit).ok();
-    }
-    Ok(())
 }

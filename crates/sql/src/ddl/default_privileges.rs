@@ -3,77 +3,38 @@
 //! Those for all schemas are kept with `pg_catalog`, and replace the defaults of their class. Those
 //! for one schema are added to them.
 
-use sqlparser::ast::{
-    self, AlterDefaultPrivilegesOperation as Operation, DefaultPrivilegesObjectType as ObjectType,
-    DefaultPrivilegesOption,
-};
-
-use super::Ddl;
-use super::grant::{Change, invalid, privileges};
-use meridian_sql_binder::{ident, object_name};
 use meridian_sql_ir::catalog::{Object, PG_CATALOG};
 use meridian_sql_ir::privileges::{Class, DefaultGrant, require_member};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_parser::ast;
+use meridian_sql_types::{Oid, SqlResult};
+
+use super::Ddl;
+use super::grant::{class_of, invalid};
 
 impl Ddl<'_> {
     pub(super) fn alter_default_privileges(
         &mut self,
         alter: &ast::AlterDefaultPrivileges,
     ) -> SqlResult<&'static str> {
-        let tag = "ALTER DEFAULT PRIVILEGES";
-        let (mut owners, mut schemas) = (vec![self.context.user.clone()], vec![PG_CATALOG]);
-        for option in &alter.options {
-            match option {
-                DefaultPrivilegesOption::ForRole(names) => {
-                    let named = |name| self.role_named(&ident(name), name.quote_style.is_some());
-                    owners = names.iter().map(named).collect::<SqlResult<_>>()?;
-                }
-                DefaultPrivilegesOption::InSchema(names) => {
-                    let named = names.iter().map(|name| self.catalog.schema(&object_name(name).1));
-                    schemas = named.collect::<SqlResult<_>>()?;
-                }
-            }
-        }
+        let ast::AlterDefaultPrivileges { roles, schemas, class, change } = alter;
+        let (class, change) = (class_of(*class), self.privilege_change(change, false)?);
+        let asked = change.asked(class)?;
+        let owners = match roles.is_empty() {
+            true => vec![self.context.user.clone()],
+            false => roles.iter().map(|role| self.role_named(role)).collect::<SqlResult<_>>()?,
+        };
         for owner in &owners {
             require_member(self.context, owner)?;
         }
-        let (named, object_type, grantees, is_grant, is_option) = match &alter.operation {
-            Operation::Grant {
-                privileges,
-                object_type,
-                grantees,
-                with_grant_option,
-            } => (privileges, object_type, grantees, true, *with_grant_option),
-            Operation::Revoke {
-                grant_option_for,
-                privileges,
-                object_type,
-                grantees,
-                ..
-            } => (privileges, object_type, grantees, false, *grant_option_for),
-        };
-        let change = Change {
-            privileges: privileges(named)?,
-            grantees: self.grantees(grantees)?,
-            is_grant,
-            is_option,
-            is_cascade: false,
-        };
-        let class = match object_type {
-            ObjectType::Tables => Class::Table,
-            ObjectType::Sequences => Class::Sequence,
-            ObjectType::Types => Class::Type,
-            ObjectType::Schemas if schemas == [PG_CATALOG] => Class::Schema,
-            ObjectType::Schemas => {
-                return Err(invalid(
-                    "cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS",
-                ));
-            }
-            // None can be created.
-            ObjectType::Functions | ObjectType::Routines => return Ok(tag),
-            other => return Err(SqlError::unsupported(format!("default privileges for {other}"))),
-        };
-        let asked = change.asked(class)?;
+        let mut schemas: Vec<Oid> = schemas.iter().map(|name| self.catalog.schema(&name.value)).collect::<SqlResult<_>>()?;
+        if schemas.is_empty() {
+            schemas.push(PG_CATALOG);
+        } else if class == Class::Schema {
+            return Err(invalid("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS"));
+        } else {
+            // Nothing can be created there, and its list stands for all schemas.
+            schemas.retain(|schema| *schema != PG_CATALOG);
+        }
         for oid in schemas {
             let Some(Object::Schema(mut schema)) = self.catalog.object(oid).map(|found| (**found).clone())
             else {
@@ -95,7 +56,7 @@ impl Ddl<'_> {
             }
             self.put(Object::Schema(schema));
         }
-        Ok(tag)
+        Ok("ALTER DEFAULT PRIVILEGES")
     }
 
     /// Gives a new object the privileges that its owner grants by default.

@@ -1,17 +1,14 @@
 //! GRANT and REVOKE.
 
-use sqlparser::ast::{
-    self, Action, CascadeOption, GrantObjects, Grantee, GranteeName, GranteesType, ObjectName, Statement,
-};
+use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
+use meridian_sql_ir::catalog::{FIRST_OID};
+use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected};
+use meridian_sql_parser::ast::{self, GrantTarget, ObjectClass, ObjectKind, QualifiedName, Role};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use meridian_sql_binder::{Found, ident, object_name};
-use meridian_sql_ir::catalog::Object;
-use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
-use meridian_sql_types::error::state;
-use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected};
-use crate::session::Notice;
-use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+
 
 /// What a statement gives or takes.
 pub(super) struct Change {
@@ -82,115 +79,65 @@ pub(super) fn invalid(what: impl Into<String>) -> SqlError {
 }
 
 impl Ddl<'_> {
-    /// `on_types`: the names that the statement has as tables are those of types.
-    pub(super) async fn grant_or_revoke(
-        &mut self,
-        statement: &Statement,
-        on_types: bool,
-    ) -> SqlResult<&'static str> {
-        let (objects, grantor, change) = match statement {
-            Statement::Grant(grant) => {
-                let change = Change {
-                    privileges: privileges(&grant.privileges)?,
-                    grantees: self.grantees(&grant.grantees)?,
-                    is_grant: true,
-                    is_option: grant.with_grant_option,
-                    is_cascade: false,
-                };
-                (&grant.objects, &grant.granted_by, change)
-            }
-            Statement::Revoke(revoke) => {
-                let change = Change {
-                    privileges: privileges(&revoke.privileges)?,
-                    grantees: self.grantees(&revoke.grantees)?,
-                    is_grant: false,
-                    is_option: revoke.grant_option_for,
-                    is_cascade: matches!(revoke.cascade, Some(CascadeOption::Cascade)),
-                };
-                (&revoke.objects, &revoke.granted_by, change)
-            }
-            _ => return Err(SqlError::internal("neither GRANT nor REVOKE")),
-        };
-        if let Some(name) = grantor
-            && self.role_named(&ident(name), name.quote_style.is_some())? != self.context.user
-        {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "grantor must be current user",
-            ));
+    pub(super) async fn grant(&mut self, grant: &ast::Grant) -> SqlResult<&'static str> {
+        let ast::Grant { change, target, granted_by } = grant;
+        if let Some(role) = granted_by && self.role_named(role)? != self.context.user {
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
         }
-        match objects {
-            None => {
-                return Err(SqlError::unsupported("membership in roles")
-                    .hint("Roles are managed with kv-cli user grant."));
-            }
-            Some(GrantObjects::Databases(names)) => {
+        match target {
+            GrantTarget::Objects { kind: ObjectKind::Database, names } => {
                 for name in names {
-                    let mut database = self.database(&object_name(name).1).await?;
+                    let mut database = self.database(&name.name).await?;
+                    let change = self.privilege_change(change, false)?;
                     let asked = change.asked(Class::Database)?;
                     database.acl = self.changed_acl(Protected::database(&database), &change, asked)?;
                     self.put_database(database).await?;
                 }
             }
-            Some(objects) => {
-                let as_tables = matches!(objects, GrantObjects::Tables(_));
-                for oid in self.objects(objects, on_types)? {
-                    self.change_object(oid, &change, as_tables)?;
+            GrantTarget::Objects { kind, names } => {
+                let objects: Vec<Oid> = names.iter().map(|name| self.grant_target(*kind, name)).collect::<SqlResult<_>>()?;
+                let change = self.privilege_change(change, *kind == ObjectKind::Table)?;
+                for oid in objects {
+                    self.change_object(oid, &change, *kind == ObjectKind::Table)?;
+                }
+            }
+            GrantTarget::AllInSchemas { class, schemas } => {
+                let (class, mut objects) = (class_of(*class), Vec::new());
+                for schema in schemas {
+                    let schema = self.catalog.schema_for(&schema.value, self.context)?;
+                    self.binder().require_schema(schema)?;
+                    let within = self.catalog.objects().filter(|object| Class::of(object) == class && object.schema() == schema);
+                    objects.extend(within.map(|object| object.oid()));
+                }
+                let change = self.privilege_change(change, class == Class::Table)?;
+                change.asked(class)?;
+                for oid in objects {
+                    self.change_object(oid, &change, false)?;
                 }
             }
         }
         Ok(if change.is_grant { "GRANT" } else { "REVOKE" })
     }
 
-    /// The objects that a statement names.
-    fn objects(&self, objects: &GrantObjects, on_types: bool) -> SqlResult<Vec<Oid>> {
-        let relation = |name: &ObjectName| {
-            let (schema, bare) = object_name(name);
-            match self.binder().find_relation(schema.as_deref(), &bare)? {
-                Some(Found::Object(object)) => Ok(object),
-                Some(Found::System(_)) => Err(SqlError::unsupported("privileges for system relations")),
-                None => Err(SqlError::new(
-                    state::UNDEFINED_TABLE,
-                    format!("relation \"{bare}\" does not exist"),
-                )),
+    fn grant_target(&self, kind: ObjectKind, name: &QualifiedName) -> SqlResult<Oid> {
+        match kind {
+            ObjectKind::Schema => self.catalog.schema(&name.name),
+            ObjectKind::Type => match self.type_named(name)? {
+                oid if self.catalog.enum_type(oid).is_some() => Ok(oid),
+                oid if oid.element().or(self.catalog.enum_array(oid)).is_some() => Err(invalid("cannot set privileges of array types").hint("Name the type of the elements.")),
+                _ => Err(SqlError::unsupported("privileges for built-in types and row types")),
+            },
+            ObjectKind::Table | ObjectKind::Sequence => {
+                let oid = self.relation_named(name)?;
+                if kind == ObjectKind::Sequence || self.catalog.index(oid).is_some() {
+                    self.require_kind(oid, &name.name, kind)?;
+                }
+                match oid.0 < FIRST_OID {
+                    true => Err(SqlError::unsupported("privileges for system relations")),
+                    false => Ok(oid),
+                }
             }
-        };
-        let sequence = |name: &ObjectName| match &*relation(name)? {
-            Object::Sequence(found) => Ok(found.oid),
-            other => {
-                let what = format!("\"{}\" is not a sequence", other.name());
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
-            }
-        };
-        let schema = |name: &ObjectName| self.catalog.schema(&object_name(name).1);
-        let within = |schemas: &[ObjectName], class: Option<Class>| {
-            let schemas: Vec<Oid> = schemas.iter().map(schema).collect::<SqlResult<_>>()?;
-            for schema in &schemas {
-                self.binder().require_schema(*schema)?;
-            }
-            let all = self.catalog.objects();
-            let found =
-                all.filter(|object| Some(Class::of(object)) == class && schemas.contains(&object.schema()));
-            Ok(found.map(|object| object.oid()).collect())
-        };
-        match objects {
-            GrantObjects::Tables(names) if on_types => {
-                names.iter().map(|name| Ok(self.enum_named(name)?.oid)).collect()
-            }
-            GrantObjects::Tables(names) | GrantObjects::Views(names) => {
-                names.iter().map(|name| Ok(relation(name)?.oid())).collect()
-            }
-            GrantObjects::Sequences(names) => names.iter().map(sequence).collect(),
-            GrantObjects::Schemas(names) => names.iter().map(schema).collect(),
-            GrantObjects::AllTablesInSchema { schemas } | GrantObjects::AllViewsInSchema { schemas } => {
-                within(schemas, Some(Class::Table))
-            }
-            GrantObjects::AllSequencesInSchema { schemas } => within(schemas, Some(Class::Sequence)),
-            // There are only built-in ones, which everyone may call.
-            GrantObjects::AllFunctionsInSchema { schemas }
-            | GrantObjects::AllProceduresInSchema { schemas }
-            | GrantObjects::AllRoutinesInSchema { schemas } => within(schemas, None),
-            other => Err(SqlError::unsupported(format!("privileges on {other}"))),
+            ObjectKind::Index | ObjectKind::View | ObjectKind::Database | ObjectKind::Extension => Err(SqlError::unsupported(format!("GRANT ON {}", kind.name()))),
         }
     }
 
@@ -201,7 +148,7 @@ impl Ddl<'_> {
         };
         let protected = Protected::object(&object);
         let asked = match change.asked(protected.class) {
-            Err(_) if as_table && protected.class == Class::Sequence => {
+            Err(_) if as_table && protected.class == Class::Sequence && change.privileges.is_some_and(|named| named.without(Class::Table.all()).without(Class::Sequence.all()).is_empty()) => {
                 let name = protected.name;
                 let what = format!("sequence \"{name}\" only supports USAGE, SELECT, and UPDATE privileges");
                 self.warn(invalid(what));
@@ -246,40 +193,34 @@ impl Ddl<'_> {
         Ok(object.class.stored(object.owner, listed))
     }
 
-    fn warn(&mut self, error: SqlError) {
-        self.notices.push(Notice {
-            severity: "WARNING",
-            error,
-        });
-    }
-
-    /// The users and roles that a statement names.
-    pub(super) fn grantees(&self, grantees: &[Grantee]) -> SqlResult<Vec<String>> {
-        let name = |grantee: &Grantee| match (&grantee.grantee_type, &grantee.name) {
-            (GranteesType::Public, _) => Ok(PUBLIC.to_owned()),
-            (_, Some(GranteeName::ObjectName(name))) => {
-                let quoted = name.to_string().starts_with('"');
-                match object_name(name).1 {
-                    name if name == "public" && !quoted => Ok(PUBLIC.to_owned()),
-                    name => self.role_named(&name, quoted),
-                }
-            }
-            _ => Err(SqlError::new(state::SYNTAX_ERROR, "a role name is expected")),
+    /// `has_columns`: whether the objects are of a kind whose privileges can name columns.
+    pub(super) fn privilege_change(&self, change: &ast::PrivilegeChange, has_columns: bool) -> SqlResult<Change> {
+        let ast::PrivilegeChange { is_grant, privileges, grantees, grant_option, cascade } = change;
+        let grantee = |role: &Role| match role {
+            Role::Public => Ok(PUBLIC.to_owned()),
+            role => self.role_named(role),
         };
-        grantees.iter().map(name).collect()
+        Ok(Change {
+            grantees: grantees.iter().map(grantee).collect::<SqlResult<_>>()?,
+            privileges: named_privileges(privileges, has_columns)?,
+            is_grant: *is_grant,
+            is_option: *grant_option,
+            is_cascade: *cascade,
+        })
     }
 
-    /// The name of an existing user or role. `is_quoted`: CURRENT_USER is a name like others.
-    pub(super) fn role_named(&self, name: &str, is_quoted: bool) -> SqlResult<String> {
-        role_named(self.context, name, is_quoted)
+    /// The name of an existing user or role.
+    pub(super) fn role_named(&self, role: &Role) -> SqlResult<String> {
+        match role {
+            // Without SET ROLE, they are the same.
+            Role::CurrentUser | Role::SessionUser => Ok(self.context.user.clone()),
+            Role::Public => Err(SqlError::new(state::UNDEFINED_OBJECT, "role \"public\" does not exist")),
+            Role::Named(name) => existing_role(self.context, &name.value),
+        }
     }
 }
 
-pub(super) fn role_named(context: &Context, name: &str, is_quoted: bool) -> SqlResult<String> {
-    let is_own = ["current_user", "session_user", "current_role"].contains(&name);
-    if is_own && !is_quoted {
-        return Ok(context.user.clone());
-    }
+pub(super) fn existing_role(context: &Context, name: &str) -> SqlResult<String> {
     // Dumps name the owners that removals have left.
     if context.roles.is_open() || context.roles.get(name).is_some() || name.ends_with(REMOVED_SUFFIX) {
         return Ok(name.to_owned());
@@ -295,34 +236,35 @@ pub(super) fn role_named(context: &Context, name: &str, is_quoted: bool) -> SqlR
         .hint("Users are created with kv-cli user add, and roles with kv-cli role add."))
 }
 
-/// The named privileges; `None`: all.
-pub(super) fn privileges(named: &ast::Privileges) -> SqlResult<Option<Privileges>> {
-    let actions = match named {
-        ast::Privileges::All { .. } => return Ok(None),
-        ast::Privileges::Actions(actions) => actions,
-    };
-    let one = |action: &Action| match action {
-        Action::Select { columns: Some(_) }
-        | Action::Insert { columns: Some(_) }
-        | Action::Update { columns: Some(_) }
-        | Action::References { columns: Some(_) } => Err(SqlError::unsupported("privileges for columns")
-            .hint("Grant the privilege on a view that has these columns.")),
-        Action::Select { .. } => Ok(Privilege::Select),
-        Action::Insert { .. } => Ok(Privilege::Insert),
-        Action::Update { .. } => Ok(Privilege::Update),
-        Action::References { .. } => Ok(Privilege::References),
-        Action::Delete => Ok(Privilege::Delete),
-        Action::Truncate => Ok(Privilege::Truncate),
-        Action::Trigger => Ok(Privilege::Trigger),
-        Action::Usage => Ok(Privilege::Usage),
-        Action::Create { .. } => Ok(Privilege::Create),
-        Action::Connect => Ok(Privilege::Connect),
-        Action::Temporary => Ok(Privilege::Temporary),
-        Action::Execute { .. } => Ok(Privilege::Execute),
-        other => Err(SqlError::new(
-            state::SYNTAX_ERROR,
-            format!("unrecognized privilege type \"{other}\""),
-        )),
-    };
-    actions.iter().map(one).collect::<SqlResult<_>>().map(Some)
+pub(super) fn class_of(class: ObjectClass) -> Class {
+    match class {
+        ObjectClass::Tables => Class::Table,
+        ObjectClass::Sequences => Class::Sequence,
+        ObjectClass::Functions => Class::Function,
+        ObjectClass::Types => Class::Type,
+        ObjectClass::Schemas => Class::Schema,
+    }
+}
+
+/// `None`: all.
+fn named_privileges(written: &[ast::Privilege], has_columns: bool) -> SqlResult<Option<Privileges>> {
+    let mut all = Vec::new();
+    for ast::Privilege { name, columns } in written {
+        if !columns.is_empty() {
+            return Err(match has_columns {
+                true => SqlError::unsupported("privileges for columns").hint("Grant the privilege on a view that has these columns."),
+                false => invalid("column privileges are only valid for relations"),
+            });
+        }
+        match name.as_ref().map(|name| name.value.as_str()) {
+            None => return Ok(None),
+            // An obsolete privilege, which PostgreSQL skips as well.
+            Some("rule") => {}
+            Some(name @ ("set" | "alter system")) => return Err(invalid(format!("the privilege {name} is only for parameters"))),
+            Some(name) => all.push(Privilege::named(name).filter(|_| name == name.to_lowercase()).ok_or_else(|| {
+                SqlError::new(state::SYNTAX_ERROR, format!("unrecognized privilege type \"{name}\""))
+            })?),
+        }
+    }
+    Ok(Some(all.into_iter().collect()))
 }

@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::ObjectName;
+use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, PG_CATALOG, Table};
+use meridian_sql_ir::privileges::{Privilege, Protected, owns, refusal, require, require_owner};
+use meridian_sql_ir::system::Lookup;
+use meridian_sql_parser::ast::{ObjectKind, QualifiedName};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use meridian_sql_binder::{Found, object_name};
-use meridian_sql_ir::catalog::{Catalog, INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
-use meridian_sql_types::error::state;
-use meridian_sql_ir::privileges::{Privilege, Protected, owns, refusal, require, require_owner};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use crate::system::{builtins, names};
 
 impl Ddl<'_> {
     /// Refuses users without this privilege.
@@ -32,6 +33,10 @@ impl Ddl<'_> {
     pub(super) fn require_owner(&self, oid: Oid) -> SqlResult<()> {
         if let Some(object) = self.catalog.object(oid) {
             return require_owner(self.context, object);
+        }
+        if let Some(relation) = builtins().relation_by_oid(oid) {
+            let what = format!("permission denied: \"{}\" is a system catalog", relation.name);
+            return Err(refusal(self.context, what));
         }
         let Some((table, index)) = self.catalog.index(oid) else {
             return Err(SqlError::internal("the target of a statement does not exist"));
@@ -98,86 +103,80 @@ impl Ddl<'_> {
         found.map_or(Ok(()), |found| self.binder().require_schema(found.schema))
     }
 
-    /// The table with this name, which the user must own.
-    pub(super) fn owned_table(&self, name: &ObjectName) -> SqlResult<Arc<Table>> {
-        let (schema, bare) = object_name(name);
-        if let Some(Found::Object(object)) = self.binder().find_relation(schema.as_deref(), &bare)? {
-            require_owner(self.context, &object)?;
+    fn lookup(&self) -> Lookup<'_> {
+        Lookup { catalog: &self.catalog, context: self.context, search_path: self.search_path, checks_usage: true }
+    }
+
+    /// The relation with this name, which may be an index or a system relation.
+    pub(super) fn relation_named(&self, name: &QualifiedName) -> SqlResult<Oid> {
+        names::relation(&self.lookup(), name)
+    }
+
+    /// The type with this name. For the rows of a table or view, that is the relation.
+    pub(super) fn type_named(&self, name: &QualifiedName) -> SqlResult<Oid> {
+        names::named_type(&self.lookup(), name)
+    }
+
+    /// Refuses a relation of another kind.
+    pub(super) fn require_kind(&self, oid: Oid, name: &str, kind: ObjectKind) -> SqlResult<()> {
+        let found = match (self.catalog.object(oid), builtins().relation_by_oid(oid)) {
+            (Some(object), _) => object.kind(),
+            (None, Some(relation)) if relation.is_view() => "view",
+            (None, Some(_)) => "table",
+            (None, None) => "index",
+        };
+        if found == kind.name() {
+            return Ok(());
         }
+        let article = |kind| if kind == "index" { "an" } else { "a" };
+        let what = format!("\"{name}\" is not {} {}", article(kind.name()), kind.name());
+        Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).hint(format!("It is {} {found}.", article(found))))
+    }
+
+    /// The table with this name, which the user must own.
+    pub(super) fn owned_table(&self, name: &QualifiedName) -> SqlResult<Arc<Table>> {
+        self.require_kind(self.owned_number(name)?, &name.name, ObjectKind::Table)?;
         self.binder().table(name)
     }
 
-    /// The table, view or sequence with this name, which the user must own. `None` if IF EXISTS
-    /// allows that.
-    pub(super) fn owned_relation(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Object>> {
-        let (schema, bare) = object_name(name);
-        let found = match self.binder().find_relation(schema.as_deref(), &bare) {
-            Err(error) if if_exists && error.code == state::INVALID_SCHEMA_NAME => None,
-            found => found?,
-        };
-        if let Some(Found::Object(object)) = found {
-            require_owner(self.context, &object)?;
-            return Ok(Some((*object).clone()));
-        }
-        let error = no_relation(&bare);
-        if !if_exists {
-            return Err(error);
-        }
-        self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
-        Ok(None)
-    }
-
-    /// The number of the relation with this name, which may be an index. The user must own it.
-    pub(super) fn owned_number(&self, name: &ObjectName) -> SqlResult<Oid> {
-        let found = self.in_path(name, Catalog::relation_in)?;
-        let oid = found.ok_or_else(|| no_relation(&object_name(name).1))?;
+    /// The relation with this name, which may be an index. The user must own it.
+    pub(super) fn owned_number(&self, name: &QualifiedName) -> SqlResult<Oid> {
+        let oid = self.relation_named(name)?;
         self.require_owner(oid)?;
         Ok(oid)
+    }
+
+    /// As [`Self::owned_number`]. `None` if IF EXISTS allows that.
+    pub(super) fn owned_if_exists(&mut self, name: &QualifiedName, if_exists: bool) -> SqlResult<Option<Oid>> {
+        match self.owned_number(name) {
+            Ok(oid) => Ok(Some(oid)),
+            Err(error) => self.skip_missing(error, if_exists).map(|()| None),
+        }
     }
 
     /// The table and the number of the index with this name, which the user must own.
-    pub(super) fn owned_index(&self, name: &ObjectName) -> SqlResult<(Table, Oid)> {
+    pub(super) fn owned_index(&self, name: &QualifiedName) -> SqlResult<(Table, Oid)> {
         let oid = self.owned_number(name)?;
         let found = self.catalog.index(oid).map(|(table, _)| (table.clone(), oid));
-        found.ok_or_else(|| {
-            let what = format!("\"{}\" is not an index", object_name(name).1);
-            SqlError::new(state::WRONG_OBJECT_TYPE, what)
-        })
+        found.ok_or_else(|| SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{}\" is not an index", name.name)))
     }
 
     /// The schema with this name, which the user must own.
-    pub(super) fn owned_schema(&self, name: &ObjectName) -> SqlResult<Oid> {
-        let oid = self.catalog.schema(&object_name(name).1)?;
+    pub(super) fn owned_schema(&self, name: &QualifiedName) -> SqlResult<Oid> {
+        let oid = self.catalog.schema(&name.name)?;
         self.require_owner(oid)?;
         Ok(oid)
     }
 
-    /// Looks a name up in the schemas that the user may use.
-    pub(super) fn in_path(
-        &self,
-        name: &ObjectName,
-        find: fn(&Catalog, Oid, &str) -> Option<Oid>,
-    ) -> SqlResult<Option<Oid>> {
-        let (schema, bare) = object_name(name);
-        let binder = self.binder();
-        let Some(schema) = schema else {
-            let mut usable = self
-                .search_path
-                .iter()
-                .filter(|schema| binder.is_usable(**schema));
-            return Ok(usable.find_map(|schema| find(&self.catalog, *schema, &bare)));
-        };
-        let Ok(schema) = self.catalog.schema_for(&schema, self.context) else {
-            return Ok(None);
-        };
-        binder.require_schema(schema)?;
-        Ok(find(&self.catalog, schema, &bare))
+    /// The enum type with this name, which the user must own.
+    pub(super) fn owned_enum(&self, name: &QualifiedName) -> SqlResult<Oid> {
+        let oid = self.type_named(name)?;
+        if oid.0 >= FIRST_OID {
+            self.require_owner(self.catalog.enum_array(oid).unwrap_or(oid))?;
+        }
+        match self.catalog.enum_type(oid) {
+            Some(_) => Ok(oid),
+            None => Err(SqlError::new(state::WRONG_OBJECT_TYPE, format!("{} is not an enum", name.name))),
+        }
     }
-}
-
-fn no_relation(name: &str) -> SqlError {
-    SqlError::new(
-        state::UNDEFINED_TABLE,
-        format!("relation \"{name}\" does not exist"),
-    )
 }

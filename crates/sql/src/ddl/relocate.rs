@@ -1,79 +1,113 @@
 //! RENAME TO, OWNER TO and SET SCHEMA, for objects that the user owns.
 
-use sqlparser::ast::{Ident, Owner};
-
-use super::{Ddl, shortened};
-use meridian_sql_binder::ident;
-use meridian_sql_ir::catalog::Object;
-use meridian_sql_types::error::state;
+use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, require, require_member};
-use crate::syntax::RelationChange;
+use meridian_sql_parser::ast::{self, ObjectAction, ObjectKind, Role};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
+use super::Ddl;
+
+
 impl Ddl<'_> {
-    pub(super) fn alter_relation(&mut self, object: &Object, change: &RelationChange) -> SqlResult<()> {
-        match change {
-            RelationChange::Name(new) => self.rename(object, shortened(&ident(new))),
-            RelationChange::Owner(owner) => self.give(object, owner),
-            RelationChange::Schema(schema) => self.move_to(object, &ident(schema)),
+    pub(super) async fn alter_object(&mut self, alter: &ast::AlterObject) -> SqlResult<&'static str> {
+        let ast::AlterObject { kind, name, if_exists, action } = alter;
+        let tag = match kind {
+            ObjectKind::Table => "ALTER TABLE",
+            ObjectKind::Index => "ALTER INDEX",
+            ObjectKind::View => "ALTER VIEW",
+            ObjectKind::Sequence => "ALTER SEQUENCE",
+            ObjectKind::Type => "ALTER TYPE",
+            ObjectKind::Schema => "ALTER SCHEMA",
+            ObjectKind::Database => "ALTER DATABASE",
+            ObjectKind::Extension => "ALTER EXTENSION",
+        };
+        let oid = match (kind, action) {
+            (ObjectKind::Database, ObjectAction::Owner(role)) => return self.give_database(&name.name, role).await.map(|()| tag),
+            (ObjectKind::Extension, ObjectAction::SetSchema(schema)) => return self.move_extension(&name.name, &schema.value).map(|()| tag),
+            (ObjectKind::Database | ObjectKind::Extension, _) => return Err(SqlError::unsupported(format!("{tag} … RENAME"))),
+            (ObjectKind::Schema, _) => self.owned_schema(name)?,
+            (ObjectKind::Type, _) => self.owned_enum(name)?,
+            (ObjectKind::Table | ObjectKind::Index | ObjectKind::View | ObjectKind::Sequence, _) => {
+                let Some(oid) = self.owned_if_exists(name, *if_exists)? else { return Ok(tag) };
+                // These two forms accept every kind of relation.
+                if !matches!((kind, action), (ObjectKind::Table, _) | (ObjectKind::Index, ObjectAction::Rename(_))) {
+                    self.require_kind(oid, &name.name, *kind)?;
+                }
+                oid
+            }
+        };
+        // Sessions know these schemas by their names and owners.
+        if self.catalog.is_temporary_schema(oid) || [PG_CATALOG, INFORMATION_SCHEMA].contains(&oid) {
+            return Err(SqlError::unsupported("ALTER SCHEMA for a temporary or system schema"));
         }
+        let follows_table = |what| SqlError::new(state::WRONG_OBJECT_TYPE, format!("cannot change {what} of index \"{}\"", name.name)).hint("Change its table instead.");
+        match (self.catalog.object(oid).cloned(), action) {
+            (Some(object), ObjectAction::Rename(new)) => self.rename(&object, new.value.clone())?,
+            (Some(object), ObjectAction::Owner(role)) => self.give_to(&object, role)?,
+            (Some(object), ObjectAction::SetSchema(schema)) => self.move_to(&object, &schema.value)?,
+            (None, ObjectAction::Rename(new)) => self.rename_index(oid, new.value.clone())?,
+            (None, ObjectAction::SetSchema(_)) => return Err(follows_table("schema")),
+            (None, ObjectAction::Owner(role)) => {
+                let owner = self.role_named(role)?;
+                if self.catalog.index(oid).is_some_and(|(table, _)| table.owner != owner) {
+                    self.warn(follows_table("owner"));
+                }
+            }
+        }
+        Ok(tag)
     }
 
-    pub(super) fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
+    fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
         match object {
             Object::Schema(_) => {
                 self.check_schema_name(&new)?;
                 self.require_on_database(Privilege::Create)?;
             }
             Object::Enum(found) => self.check_type_name(found.schema, &new)?,
-            _ => {
+            Object::Table(_) | Object::View(_) | Object::Sequence(_) => {
                 self.require_create(object.schema())?;
-                self.exists(object.schema(), &new, false)?;
+                self.check_free(object, object.schema(), &new)?;
             }
         }
         self.change(object.oid(), |object| object.set_name(new));
         Ok(())
     }
 
-    /// Refuses a name that no new schema can have.
-    pub(super) fn check_schema_name(&self, name: &str) -> SqlResult<()> {
-        if self.catalog.schema(name).is_ok() {
-            let what = format!("schema \"{name}\" already exists");
-            return Err(SqlError::new(state::DUPLICATE_SCHEMA, what));
+    /// Renames an index, and with it the constraint that it enforces.
+    pub(super) fn rename_index(&mut self, oid: Oid, new: String) -> SqlResult<()> {
+        let (table, index) = self.catalog.index(oid).ok_or_else(|| SqlError::internal("an index is missing"))?;
+        let (mut table, is_constraint) = (table.clone(), index.is_constraint);
+        self.require_create(table.schema)?;
+        self.exists(table.schema, &new, false)?;
+        if is_constraint && table.constraint_named(&new).is_some() {
+            let what = format!("constraint \"{new}\" for relation \"{}\" already exists", table.name);
+            return Err(SqlError::new(state::DUPLICATE_OBJECT, what));
         }
-        if name.starts_with("pg_") {
-            let what = format!("unacceptable schema name \"{name}\"");
-            return Err(SqlError::new(state::RESERVED_NAME, what)
-                .detail("The prefix \"pg_\" is reserved for system schemas."));
+        if let Some(index) = table.indexes.iter_mut().find(|found| found.oid == oid) {
+            index.name = new;
+        }
+        self.put(Object::Table(table));
+        Ok(())
+    }
+
+    /// Refuses a name that a relation or type cannot have in this schema.
+    fn check_free(&mut self, object: &Object, schema: Oid, name: &str) -> SqlResult<()> {
+        if object.as_enum().is_none() {
+            self.exists(schema, name, false)?;
+        }
+        if object.as_sequence().is_none() {
+            self.check_type_name(schema, name)?;
         }
         Ok(())
     }
 
-    /// Refuses a name that a type of the schema has already.
-    pub(super) fn check_type_name(&self, schema: Oid, name: &str) -> SqlResult<()> {
-        match self.catalog.type_in(schema, name) {
-            Some(_) => {
-                let what = format!("type \"{name}\" already exists");
-                Err(SqlError::new(state::DUPLICATE_OBJECT, what))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// OWNER TO as sqlparser has it.
-    pub(super) fn give_to(&mut self, object: &Object, owner: &Owner) -> SqlResult<()> {
-        match owner {
-            Owner::Ident(name) => self.give(object, name),
-            _ => self.give(object, &Ident::new("current_user")),
-        }
-    }
-
     /// Unless the user is a superuser, it must be able to create the object as the new owner.
-    fn give(&mut self, object: &Object, name: &Ident) -> SqlResult<()> {
+    pub(super) fn give_to(&mut self, object: &Object, role: &Role) -> SqlResult<()> {
         let is_schema = matches!(object, Object::Schema(_));
-        let owner = match ident(name) {
-            owner if is_schema && owner == DATABASE_OWNER => owner,
-            owner => self.role_named(&owner, name.quote_style.is_some())?,
+        let owner = match role {
+            Role::Named(name) if is_schema && name.value == DATABASE_OWNER => name.value.clone(),
+            role => self.role_named(role)?,
         };
         if owner == object.owner() {
             return Ok(());
@@ -105,24 +139,23 @@ impl Ddl<'_> {
         if let Some(error) = self.linked(object, "cannot change schema of sequence") {
             return Err(error);
         }
-        let schema = self.catalog.schema_for(schema, self.context)?;
+        let temporary = || SqlError::new(state::FEATURE_NOT_SUPPORTED, "cannot move objects into or out of temporary schemas");
+        if schema == "pg_temp" {
+            return Err(temporary());
+        }
+        let schema = self.catalog.schema(schema)?;
         self.require_create(schema)?;
         if schema == object.schema() {
             return Ok(());
         }
         if self.catalog.is_temporary_schema(schema) || self.catalog.is_temporary_schema(object.schema()) {
-            let what = "cannot move objects into or out of temporary schemas";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+return Err(temporary());
         }
         for oid in self.with_sequences(object) {
             let Some(moved) = self.catalog.object(oid).cloned() else {
                 continue;
             };
-            if let Object::Enum(found) = &*moved {
-                self.check_type_name(schema, &found.name)?;
-            } else {
-                self.exists(schema, moved.name(), false)?;
-            }
+self.check_free(&moved, schema, moved.name())?;
             let table = moved.as_table();
             for index in table.into_iter().flat_map(crate::system::shown_indexes) {
                 self.exists(schema, &index.name, false)?;

@@ -6,14 +6,14 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use futures::lock::Mutex;
-
-use super::{Engine, EngineSession};
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::privileges::{Privilege, Protected};
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
+
+use super::{Engine, EngineSession};
 
 /// How long a count holds. It is renewed after a third of that.
 const LEASE_MICROS: i64 = 30_000_000;
@@ -77,7 +77,7 @@ impl Engine {
             Some(limit) => Some((limit, self.admission.0.lock().await)),
             None => None,
         };
-        let session = self.session_from(user, address, settings)?;
+        let session = EngineSession::new(self.clone(), &database, user, address, settings)?;
         let context = &session.context;
         let allowed = Protected::database(&database).require(context, Privilege::Connect);
         allowed.map_err(|error| error.detail("User does not have CONNECT privilege."))?;

@@ -3,73 +3,65 @@
 //! Without BEGIN, a transaction lasts until Sync or the end of a simple query, or until COMMIT or
 //! ROLLBACK ends it with a warning. The statements of one simple query form an implicit block.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
-use sqlparser::ast::{Statement as Tree, TransactionMode};
+use meridian_sql_executor::ConstraintModes;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_parser::ast::{Transaction, TransactionMode};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::TransactionStatus;
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::set::Saved;
-use meridian_sql_binder::ident;
-use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_types::error::state;
-use crate::session::TransactionStatus;
-use meridian_sql_types::{SqlError, SqlResult};
+use super::lock;
 
 /// What a savepoint remembers besides the writes.
 pub(super) struct Savepoint {
     name: String,
     /// Its name below the session, which no other savepoint has.
     id: String,
-    catalog: Arc<Catalog>,
+    pub(super) catalog: Arc<Catalog>,
     /// How many changes the transaction had for the audit log.
     changes: usize,
     /// Portals and cursors with this number or a later one end with a rollback.
     next_portal: u64,
     /// The same for row and table locks.
     next_lock: usize,
-    settings: Saved,
-    local: Vec<(String, Option<String>)>,
+    context: Arc<Context>,
     pub(super) is_read_only: bool,
-    constraints: Option<bool>,
+    constraints: ConstraintModes,
     /// How many deferred checks there were. While a savepoint is open, none is removed.
     deferred: usize,
     /// How many tables were to be dropped at the commit.
-    ending: usize,
+    dropped_on_commit: usize,
 }
 
 impl EngineSession {
-    /// Runs a statement that controls transactions, and returns its tag. `None`: it is another one.
-    pub(super) async fn control(&mut self, tree: &Tree) -> SqlResult<Option<&'static str>> {
-        Ok(Some(match tree {
-            Tree::StartTransaction { modes, begin, .. } => {
+    /// Runs a statement that controls transactions, and returns its tag.
+    pub(super) async fn control(&mut self, statement: &Transaction) -> SqlResult<&'static str> {
+        Ok(match statement {
+            Transaction::Begin { is_start, modes } => {
                 self.begin_block(modes)?;
-                if *begin { "BEGIN" } else { "START TRANSACTION" }
+                if *is_start { "START TRANSACTION" } else { "BEGIN" }
             }
-            Tree::Commit { chain, .. } => self.end_block("COMMIT", *chain).await?,
-            Tree::Rollback {
-                chain,
-                savepoint: None,
-            } => self.end_block("ROLLBACK", *chain).await?,
-            Tree::Rollback {
-                savepoint: Some(name),
-                ..
-            } => {
+            Transaction::Commit { chain } => self.end_block("COMMIT", *chain).await?,
+            Transaction::Rollback { chain } => self.end_block("ROLLBACK", *chain).await?,
+            Transaction::RollbackTo(name) => {
                 self.needs_explicit_block("ROLLBACK TO SAVEPOINT")?;
-                self.roll_back_to(self.savepoint(&ident(name))?).await?;
+                self.roll_back_to(self.savepoint(&name.value)?).await?;
                 "ROLLBACK"
             }
-            Tree::Savepoint { name } => {
+            Transaction::Savepoint(name) => {
                 self.needs_explicit_block("SAVEPOINT")?;
-                self.set_savepoint(ident(name)).await?;
+                self.set_savepoint(name.value.clone()).await?;
                 "SAVEPOINT"
             }
-            Tree::ReleaseSavepoint { name } => {
+            Transaction::Release(name) => {
                 self.needs_explicit_block("RELEASE SAVEPOINT")?;
-                self.release(self.savepoint(&ident(name))?)?;
+                self.release(self.savepoint(&name.value)?)?;
                 "RELEASE"
             }
-            _ => return Ok(None),
-        }))
+        })
     }
 
     /// What has run since the last Sync, or in this message, becomes part of the block.
@@ -95,14 +87,15 @@ impl EngineSession {
                 "there is no transaction in progress",
             );
         }
-        let modes = self.chained_modes();
+        let (modes, has_named_level) = self.chained_modes();
         let is_committed = command == "COMMIT" && self.status != TransactionStatus::Failed;
         match is_committed {
             true => self.commit().await?,
             false => self.undo().await,
         }
         if chain {
-            (self.begin, self.isolation) = modes;
+            self.transaction_modes(&modes)?;
+            self.isolation_before = self.isolation.take_if(|_| !has_named_level);
             self.status = TransactionStatus::Open;
         }
         Ok(if is_committed { "COMMIT" } else { "ROLLBACK" })
@@ -113,43 +106,42 @@ impl EngineSession {
         // Portals and savepoints are numbered together, so that their order is known.
         self.next_portal += 1;
         let (next_portal, is_read_only) = (self.next_portal, self.begin.read_only);
-        let (settings, local, constraints) = (self.saved(), self.local.clone(), self.constraints);
+        let (context, constraints) = (self.context.clone(), self.constraints.clone());
         let open = self.transaction().await?;
         let id = next_portal.to_string();
         open.txn.savepoint(id.clone()).await?;
-        let deferred = open.deferred.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let deferred = lock(&open.scope.deferred).len();
         open.savepoints.push(Savepoint {
             name,
             id,
             catalog: open.catalog.clone(),
             changes: open.changes.len(),
             next_portal,
-            next_lock: open.held.mark(),
-            settings,
-            local,
+            next_lock: open.scope.locks.mark(),
+            context,
             is_read_only,
             constraints,
             deferred,
-            ending: open.ending.len(),
+            dropped_on_commit: open.dropped_on_commit.len(),
         });
         Ok(())
     }
 
-    fn release(&mut self, place: usize) -> SqlResult<()> {
+    fn release(&mut self, index: usize) -> SqlResult<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
-        if let Some(savepoint) = open.savepoints.drain(place..).next() {
+        let released = open.savepoints.drain(index..).next();
+        if let Some(savepoint) = released {
             open.subtransactions.release(&savepoint.id)?;
             // As in PostgreSQL, the access mode of a subtransaction ends with it.
-            open.subtransactions.set_read_only(savepoint.is_read_only);
-            self.begin.read_only = savepoint.is_read_only;
+            self.set_read_only(savepoint.is_read_only);
         }
         Ok(())
     }
 
-    async fn roll_back_to(&mut self, place: usize) -> SqlResult<()> {
+    async fn roll_back_to(&mut self, index: usize) -> SqlResult<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         open.is_replayable = false;
-        open.savepoints.truncate(place + 1);
+        open.savepoints.truncate(index + 1);
         let Some(savepoint) = open.savepoints.last() else {
             return Ok(());
         };
@@ -157,33 +149,32 @@ impl EngineSession {
         open.catalog = savepoint.catalog.clone();
         // An older portal may still return rows that it has read ahead and locked since.
         let has_older = self.portals.range(..savepoint.next_portal).next().is_some();
-        open.held.release_since(match has_older {
-            true => open.held.mark(),
+        open.scope.locks.release_since(match has_older {
+            true => open.scope.locks.mark(),
             false => savepoint.next_lock,
         });
         open.changes.truncate(savepoint.changes);
-        open.ending.truncate(savepoint.ending);
-        open.deferred
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .truncate(savepoint.deferred);
-        *open.constraints.lock().unwrap_or_else(PoisonError::into_inner) = savepoint.constraints;
-        open.subtransactions.set_read_only(savepoint.is_read_only);
-        self.constraints = savepoint.constraints;
-        self.begin.read_only = savepoint.is_read_only;
-        self.local.clone_from(&savepoint.local);
-        let (settings, next_portal) = (savepoint.settings.clone(), savepoint.next_portal);
-        self.restore(settings);
+        open.dropped_on_commit.truncate(savepoint.dropped_on_commit);
+        lock(&open.scope.deferred).truncate(savepoint.deferred);
+        open.set_constraint_modes(&savepoint.constraints);
+        self.constraints.clone_from(&savepoint.constraints);
+        let (context, next_portal, is_read_only) = (
+            savepoint.context.clone(),
+            savepoint.next_portal,
+            savepoint.is_read_only,
+        );
+        self.restore(context);
+        self.set_read_only(is_read_only);
         self.end_portals_since(next_portal);
         self.status = TransactionStatus::Open;
         Ok(())
     }
 
-    /// The place of the newest savepoint with this name.
+    /// The index of the newest savepoint with this name.
     fn savepoint(&self, name: &str) -> SqlResult<usize> {
         let open = self.open.as_ref();
-        let place = open.and_then(|open| open.savepoints.iter().rposition(|known| known.name == name));
-        place.ok_or_else(|| {
+        let index = open.and_then(|open| open.savepoints.iter().rposition(|known| known.name == name));
+        index.ok_or_else(|| {
             let what = format!("savepoint \"{name}\" does not exist");
             SqlError::new(state::INVALID_SAVEPOINT_SPECIFICATION, what)
         })
@@ -206,6 +197,17 @@ impl EngineSession {
     pub(super) fn wants_block(&mut self, what: &str) {
         if let Err(error) = self.needs_block(what) {
             self.warn(error.code, &error.message);
+        }
+    }
+
+    /// Refuses a statement that must be alone in its transaction.
+    pub(super) fn refuse_block(&self, what: &str) -> SqlResult<()> {
+        match self.is_in_block() {
+            true => Err(SqlError::new(
+                state::ACTIVE_SQL_TRANSACTION,
+                format!("{what} cannot run inside a transaction block"),
+            )),
+            false => Ok(()),
         }
     }
 

@@ -28,14 +28,14 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 
 use futures::future::BoxFuture;
-
-use self::step::Step;
-use super::Engine;
-use super::turns::PATIENCE;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
 use meridian_sql_types::error::state;
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::{Oid, SqlResult};
+
+use self::step::Step;
+use super::Engine;
+use super::turns::PATIENCE;
 
 /// How many rows the first step reads at most.
 const FIRST_ROWS: u64 = 500;
@@ -50,22 +50,22 @@ const SHOWN_MICROS: i64 = 1_800_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pace {
     rows: u64,
-    most: u64,
+    limit: u64,
     conflicts: usize,
 }
 
 impl Pace {
-    fn new(most: u64) -> Self {
+    fn new(limit: u64) -> Self {
         Self {
-            rows: most.min(FIRST_ROWS),
-            most,
+            rows: limit.min(FIRST_ROWS),
+            limit,
             conflicts: 0,
         }
     }
 
     fn advanced(self) -> Self {
         Self {
-            rows: (self.rows * 2).min(self.most),
+            rows: (self.rows * 2).min(self.limit),
             conflicts: 0,
             ..self
         }

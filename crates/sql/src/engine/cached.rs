@@ -13,10 +13,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
-
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
-use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
 
 /// A transaction that touches more keys, or more bytes, asks the store for everything. So the store
 /// can report with the next read that the writes are beyond its limits.
@@ -66,7 +65,7 @@ impl State {
         self.entries.clear();
     }
 
-    /// The place for a key with this value, unless the transaction is too large with it.
+    /// The position for a key with this value, unless the transaction is too large with it.
     fn entry(&mut self, key: Bytes, value: Option<&Bytes>) -> Option<&mut Entry> {
         self.bytes += key.len() + value.map_or(0, Bytes::len);
         if self.entries.len() >= MAX_KEYS || self.bytes > MAX_BYTES {
@@ -161,6 +160,7 @@ impl Cached {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Transaction for Cached {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         if for_update || keys.len() > MAX_KEYS {
@@ -227,6 +227,20 @@ impl Transaction for Cached {
 
     fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
         self.inner.count(start, end)
+    }
+
+    /// The cache follows single keys only.
+    fn clear(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Bulk loads are a layer above.
+    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn may_overflow(&self, _count: usize, _bytes: usize) -> bool {
+        false
     }
 
     fn token(&self) -> Option<String> {

@@ -2,57 +2,59 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use sqlparser::ast::TransactionIsolationLevel;
+use meridian_sql_executor::{ConstraintModes, SequenceState, SessionLocks};
+use meridian_sql_ir::catalog::{Catalog, Database};
+use meridian_sql_ir::store::Begin;
+use meridian_sql_parser::ast::IsolationLevel;
+use meridian_sql_types::context::Clock;
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::roles::Login;
+use meridian_sql_types::session::{
+    Batch, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
+};
+use meridian_sql_types::settings::Settings;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::Engine;
 use super::cached::Expected;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
 use super::limits;
-use super::plans::Planned;
+use super::modes::on_or_off;
+use super::plans::CachedPlan;
 use super::portal::OpenPortal;
-use super::set::Saved;
-use super::settings::Settings;
-use super::transaction::{Open, Step};
-use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_executor::{SequenceState, SessionLocks};
-use meridian_sql_types::memory::Held;
-use meridian_sql_types::roles::Login;
-use crate::session::{
-    Batch, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
-};
-use meridian_sql_ir::store::Begin;
-use crate::syntax::quoted;
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use super::replay::Step;
+use super::transaction::TransactionState;
 
 /// A session of a client.
 pub struct EngineSession {
     pub(super) engine: Arc<Engine>,
     pub(super) context: Arc<Context>,
     pub(super) login: Option<Arc<dyn Login>>,
-    pub(super) settings: Settings,
-    /// The settings before the transaction, for a rollback.
-    pub(super) settings_before: Option<Saved>,
-    /// Settings that SET LOCAL has changed, with their old values.
-    pub(super) local: Vec<(String, Option<String>)>,
-    pub(super) open: Option<Open>,
+    /// The context before the transaction, for a rollback.
+    pub(super) context_before: Option<Arc<Context>>,
+    /// The settings that the client knows.
+    pub(super) reported: Option<Settings>,
+    pub(super) open: Option<TransactionState>,
     /// LOCK TABLE statements of a transaction that begins again with other modes.
     pub(super) pending_locks: Vec<Step>,
     pub(super) begin: Begin,
     /// The isolation level that the client has named for the transaction.
-    pub(super) isolation: Option<TransactionIsolationLevel>,
+    pub(super) isolation: Option<IsolationLevel>,
+    /// The default level when the transaction began, if it has changed settings since.
+    pub(super) isolation_before: Option<IsolationLevel>,
+    pub(super) is_deferrable: bool,
     pub(super) status: TransactionStatus,
     /// The running simple query has several statements.
     pub(super) is_implicit_block: bool,
     /// The transaction has run a statement after which PostgreSQL's snapshot is fixed.
     pub(super) has_snapshot: bool,
-    /// What SET CONSTRAINTS ALL has said: whether checks are deferred.
-    pub(super) constraints: Option<bool>,
+    pub(super) constraints: ConstraintModes,
     /// What the limits of DSQL depend on.
     pub(super) done: limits::Done,
     pub(super) portals: BTreeMap<u64, OpenPortal>,
@@ -61,20 +63,18 @@ pub struct EngineSession {
     pub(super) reading: Option<Portal>,
     /// The rows that the client got last, and their text.
     pub(super) sending: Held,
-    pub(super) cursors: HashMap<String, Cursor>,
-    pub(super) prepared: HashMap<String, Arc<Prepared>>,
-    /// A statement that the client has named in the protocol.
-    pub(super) lent: Option<(String, Arc<Prepared>)>,
+    pub(super) cursors: BTreeMap<String, Cursor>,
+    /// How many EXECUTE statements enclose the running one.
+    pub(super) depth: usize,
     pub(super) copy: Option<CopyIn>,
     pub(super) copies: HashMap<u64, CopyOut>,
     pub(super) notices: Vec<Notice>,
-    pub(super) changed_settings: Vec<String>,
     pub(super) sequences: Arc<Mutex<SequenceState>>,
     has_failed_commit: bool,
     /// The indexes that the running statement builds.
     pub(super) building: Vec<Oid>,
     pub(super) locks: Arc<SessionLocks>,
-    pub(super) plans: HashMap<usize, Planned>,
+    pub(super) plans: HashMap<usize, CachedPlan>,
     /// The next statement is the only one of its transaction.
     pub(super) is_alone: bool,
 }
@@ -82,31 +82,12 @@ pub struct EngineSession {
 impl EngineSession {
     pub(super) fn new(
         engine: Arc<Engine>,
+        database: &Database,
         user: &str,
         address: &str,
         given: &[(String, String)],
     ) -> SqlResult<Self> {
-        let now = (engine.clock)();
-        let mut context = Context {
-            user: user.to_owned(),
-            client_address: address.to_owned(),
-            roles: engine.directory.0.roles().as_of(engine.removals.applied()),
-            directory: engine.directory.clone(),
-            database: engine.options.database.clone(),
-            transaction_time: now,
-            statement_time: now,
-            memory: engine.budget.clone(),
-            ..Context::default()
-        };
-        let mut settings = Settings::default();
-        settings.set("session_authorization", Some(user), &mut context)?;
-        for (name, value) in given {
-            settings.set(name, Some(value), &mut context)?;
-        }
-        settings.set_superuser(context.roles.is_superuser(user));
-        settings.keep_as_initial();
-        context.settings = Arc::new(settings.all());
-        let changed = super::SETTINGS.iter().filter(|setting| setting.is_reported);
+        let (context, notices) = initial_context(&engine, database, user, address, given)?;
         engine.sessions.fetch_add(1, Ordering::Relaxed);
         let mut session = Self {
             locks: engine.session_locks(),
@@ -114,60 +95,62 @@ impl EngineSession {
             engine,
             context: Arc::new(context),
             login: None,
-            settings,
-            settings_before: None,
-            local: Vec::new(),
+            context_before: None,
+            reported: None,
             open: None,
             pending_locks: Vec::new(),
             begin: Begin::default(),
             isolation: None,
+            isolation_before: None,
+            is_deferrable: false,
             status: TransactionStatus::Idle,
             is_implicit_block: false,
             has_snapshot: false,
-            constraints: None,
+            constraints: ConstraintModes::default(),
             done: limits::Done::default(),
             portals: BTreeMap::new(),
             next_portal: 1,
             reading: None,
-            cursors: HashMap::new(),
-            prepared: HashMap::new(),
-            lent: None,
+            cursors: BTreeMap::new(),
+            depth: 0,
             copy: None,
             copies: HashMap::new(),
-            notices: Vec::new(),
-            changed_settings: changed.map(|setting| setting.name.to_owned()).collect(),
+            notices,
             sequences: Arc::default(),
             has_failed_commit: false,
             building: Vec::new(),
             plans: HashMap::new(),
             is_alone: false,
         };
-        session.begin = session.default_begin();
+        session.reset_modes();
         Ok(session)
     }
 
     /// The schemas in which names without one are looked up.
     pub(super) fn search_path(&self, catalog: &Catalog) -> Arc<[Oid]> {
-        let path = self.settings.text("search_path");
-        let names = path.split(',').map(|name| name.trim().trim_matches(['"', '\'']));
+        let names = self.context.settings.search_path();
         let temporary = self.context.temporary_schema;
         let temporary = temporary.filter(|schema| catalog.object(*schema).is_some());
-        let found = names.filter_map(|name| {
-            let name = if name == "$user" { &self.context.user } else { name };
-            catalog.schema(name).ok()
+        let found = names.iter().filter_map(|name| match name.as_str() {
+            "$user" => catalog.schema(&self.context.user).ok(),
+            "pg_temp" => temporary,
+            name => catalog.schema(name).ok(),
         });
-        temporary.into_iter().chain(found).collect()
+        let implicit = temporary.filter(|_| names.iter().all(|name| name != "pg_temp"));
+        implicit.into_iter().chain(found).collect()
     }
 
     /// Begins a statement.
     pub(super) async fn begin_statement(&mut self) -> SqlResult<()> {
         Arc::make_mut(&mut self.context).statement_time = (self.engine.clock)();
-        self.publish_modes();
+        // A suspended portal may have left some.
+self.apply_requested_settings()?;
+self.publish_modes();
         self.follow_roles().await
     }
 
     /// The transaction, which begins now if there is none.
-    pub(super) async fn transaction(&mut self) -> SqlResult<&mut Open> {
+    pub(super) async fn transaction(&mut self) -> SqlResult<&mut TransactionState> {
         if self.open.is_none() {
             Box::pin(self.begin_transaction(Expected::default())).await?;
         }
@@ -183,9 +166,13 @@ impl EngineSession {
         context.transaction_time = now;
         context.statement_time = now;
         self.keep_settings();
-        let mut open = self.engine.open_for(self.begin, &self.locks, expected).await?;
-        open.subtransactions.set_read_only(self.begin.read_only);
-        *open.constraints.lock().unwrap_or_else(PoisonError::into_inner) = self.constraints;
+        let begin = Begin {
+            read_only: self.refuses_all_writes(),
+            ..self.begin
+        };
+        let mut open = self.engine.open_for(begin, &self.locks, expected).await?;
+        open.subtransactions.set_read_only(begin.read_only);
+        open.set_constraint_modes(&self.constraints);
         if self.has_limits() {
             open.limit();
         }
@@ -197,24 +184,14 @@ impl EngineSession {
         Ok(())
     }
 
-    /// Drops the temporary tables that end with the transaction.
-    async fn drop_ending(&mut self) -> SqlResult<()> {
-        let ending = self
-            .open
-            .as_mut()
-            .map(|open| std::mem::take(&mut open.ending))
-            .unwrap_or_default();
-        for oid in ending {
-            let name = self.open.as_ref().and_then(|open| {
-                let table = open.catalog.table(oid)?;
-                let schema = open.catalog.schema_name(table.schema);
-                Some(format!("{}.{}", quoted(schema), quoted(&table.name)))
-            });
-            if let Some(name) = name {
-                self.run_text(&format!("DROP TABLE {name}")).await?;
-            }
+    /// Ends a call of the protocol server.
+    async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
+        // Before the end of the transaction undoes SET LOCAL.
+        self.filter_notices();
+        if result.is_err() {
+            self.fail().await;
         }
-        Ok(())
+        result
     }
 
     /// Ends the transaction after an error.
@@ -226,7 +203,7 @@ impl EngineSession {
 
     /// Gives up the running statement. A block fails; any other transaction ends, and is returned
     /// to be rolled back.
-    fn interrupt(&mut self) -> Option<Open> {
+    fn interrupt(&mut self) -> Option<TransactionState> {
         self.copy = None;
         self.copies.clear();
         self.is_alone = false;
@@ -253,25 +230,24 @@ impl EngineSession {
     }
 
     /// Restores the session as it was before the transaction, which is returned.
-    fn abandon(&mut self) -> Option<Open> {
+    fn abandon(&mut self) -> Option<TransactionState> {
         self.portals.clear();
         self.copies.clear();
         self.end_cursors(false);
-        if let Some(settings) = self.settings_before.take() {
-            self.restore(settings);
+        if let Some(before) = self.context_before.take() {
+            self.restore(before);
         }
-        self.local.clear();
         self.become_idle();
         self.open.take()
     }
 
     /// Forgets what belonged to the transaction that has ended.
     fn become_idle(&mut self) {
-        self.pending_locks.clear();
-        self.begin = self.default_begin();
-        self.isolation = None;
+        self.context.take_requests();
+self.pending_locks.clear();
+        self.reset_modes();
         self.has_snapshot = false;
-        self.constraints = None;
+        self.constraints = ConstraintModes::default();
         self.done = limits::Done::default();
         self.status = TransactionStatus::Idle;
     }
@@ -294,8 +270,9 @@ impl EngineSession {
             self.undo().await;
             return Err(error);
         }
-        let has_ending = self.open.as_ref().is_some_and(|open| !open.ending.is_empty());
-        if has_ending && let Err(error) = Box::pin(self.drop_ending()).await {
+        if let Some(schema) = self.context.temporary_schema
+            && let Err(error) = Box::pin(self.run_on_commit_actions(schema)).await
+        {
             self.undo().await;
             return Err(error);
         }
@@ -320,13 +297,64 @@ impl EngineSession {
             return result;
         }
         self.end_cursors(true);
-        for (name, value) in std::mem::take(&mut self.local) {
-            self.change_setting(&name, value.as_deref())?;
+        self.context_before = None;
+        if self.context.settings.has_local() {
+            Arc::make_mut(&mut self.context).end_local_settings()?;
         }
-        self.settings_before = None;
         self.become_idle();
         Ok(())
     }
+}
+
+/// The context of a new session, with warnings for settings of the database that are not valid.
+fn initial_context(
+    engine: &Engine,
+    database: &Database,
+    user: &str,
+    address: &str,
+    given: &[(String, String)],
+) -> SqlResult<(Context, Vec<Notice>)> {
+    let now = (engine.clock)();
+    let mut context = Context {
+        user: user.to_owned(),
+        client_address: address.to_owned(),
+        directory: engine.directory.clone(),
+        database: engine.options.database.clone(),
+        clock: Clock::new(engine.clock.clone()),
+        transaction_time: now,
+        statement_time: now,
+        memory: engine.budget.clone(),
+        ..Context::default()
+    };
+    let set = |context: &mut Context, (name, value): &(String, String)| {
+        let name = name.to_ascii_lowercase();
+        context.assign_setting(&name, &context.check_setting(&name, Some(value))?, false)
+    };
+    // ALTER DATABASE has checked the privileges for these, so they come before the roles.
+    let properties = &database.properties;
+    let errors = properties
+        .settings
+        .iter()
+        .filter_map(|setting| set(&mut context, setting).err());
+    let warnings = errors
+        .map(|error| Notice {
+            severity: "WARNING",
+            error,
+        })
+        .collect();
+    context.roles = engine.directory.0.roles().as_of(engine.removals.applied());
+    given.iter().try_for_each(|setting| set(&mut context, setting))?;
+    let settings = &mut context.settings;
+    settings.publish("session_authorization", user);
+    settings.publish("is_superuser", on_or_off(context.roles.is_superuser(user)));
+    for (name, locale) in [
+        ("lc_collate", &properties.collate),
+        ("lc_ctype", &properties.ctype),
+    ] {
+        locale.iter().for_each(|locale| settings.publish(name, locale));
+    }
+    settings.keep_as_initial();
+    Ok((context, warnings))
 }
 
 impl Drop for EngineSession {
@@ -340,7 +368,9 @@ impl Drop for EngineSession {
 
 impl Session for EngineSession {
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
-        self.engine.parse(text).inspect_err(|_| self.abort())
+        let parsed = self.engine.parse(text, &self.context.settings, &mut self.notices);
+        self.filter_notices();
+        parsed.inspect_err(|_| self.abort())
     }
 
     fn begin_implicit_block(&mut self) {
@@ -354,10 +384,7 @@ impl Session for EngineSession {
     ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>> {
         async move {
             let result = self.describe(statement, parameters).await;
-            if result.is_err() {
-                self.fail().await;
-            }
-            result
+            self.finish(result).await
         }
         .boxed()
     }
@@ -368,11 +395,8 @@ impl Session for EngineSession {
         parameters: Vec<Datum>,
     ) -> BoxFuture<'_, SqlResult<Execution>> {
         async move {
-            let result = self.run_statement(prepared, parameters).await;
-            if result.is_err() {
-                self.fail().await;
-            }
-            result
+            let result = self.run_statement(prepared, parameters, 0).await;
+            self.finish(result).await
         }
         .boxed()
     }
@@ -381,23 +405,16 @@ impl Session for EngineSession {
         self.is_alone = self.open.is_none() && self.status == TransactionStatus::Idle;
     }
 
-    fn fetch(&mut self, portal: Portal, most: usize) -> BoxFuture<'_, SqlResult<Batch>> {
+    fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
         async move {
-            let result = self.read_to_send(portal, most).await;
-            if result.is_err() {
-                self.fail().await;
-            }
-            result
+            let result = self.read_to_send(portal, limit).await;
+            self.finish(result).await
         }
         .boxed()
     }
 
     fn cursor(&self, name: &str) -> Option<&[ResultColumn]> {
         self.cursors.get(name).map(|cursor| cursor.columns.as_slice())
-    }
-
-    fn lend(&mut self, statement: Option<(String, Arc<Prepared>)>) {
-        self.lent = statement;
     }
 
     fn close(&mut self, portal: Portal) {
@@ -414,10 +431,7 @@ impl Session for EngineSession {
     fn copy_in(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             let result = self.copy_data(data).await;
-            if result.is_err() {
-                self.fail().await;
-            }
-            result
+            self.finish(result).await
         }
         .boxed()
     }
@@ -425,10 +439,7 @@ impl Session for EngineSession {
     fn copy_end(&mut self, failure: Option<String>) -> BoxFuture<'_, SqlResult<String>> {
         async move {
             let result = self.copy_finish(failure).await;
-            if result.is_err() {
-                self.fail().await;
-            }
-            result
+            self.finish(result).await
         }
         .boxed()
     }
@@ -436,10 +447,7 @@ impl Session for EngineSession {
     fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<Bytes>, Option<String>)>> {
         async move {
             let result = self.copy_rows(portal).await;
-            if result.is_err() {
-                self.fail().await;
-            }
-            result
+            self.finish(result).await
         }
         .boxed()
     }
@@ -482,12 +490,10 @@ impl Session for EngineSession {
     }
 
     fn take_settings(&mut self) -> Vec<(String, String)> {
-        let changed = std::mem::take(&mut self.changed_settings);
-        let value = |name: String| Some((name.clone(), self.settings.get(&name).ok()?));
-        changed.into_iter().filter_map(value).collect()
+        self.unreported_settings()
     }
 
     fn timeout_ms(&self, name: &str) -> u64 {
-        self.settings.millis(name)
+        self.context.settings.integer(name).unsigned_abs()
     }
 }

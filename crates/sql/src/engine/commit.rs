@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::future::select;
-
-use super::Engine;
-use super::conflict::explained;
-use super::queues::Place;
-use super::transaction::Open;
-use super::turns::{self, Turn};
+use meridian_sql_executor::SequenceState;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::error::state;
-use meridian_sql_executor::SequenceState;
 use meridian_sql_types::{Context, SqlResult};
+
+use super::conflict::explained;
+use super::queues::Place;
+use super::transaction::TransactionState;
+use super::turns::{self, Turn};
+use super::{Engine, lock};
 
 /// How often a transaction is run again.
 const REPLAYS: usize = 100;
@@ -69,7 +69,7 @@ impl Contender<'_> {
     }
 }
 
-impl Open {
+impl TransactionState {
     fn can_run_again(&self) -> bool {
         self.is_replayable && self.steps.len() <= MAX_STEPS
     }
@@ -83,7 +83,7 @@ impl Engine {
     /// `is_block`: the client has sent COMMIT.
     pub(super) async fn commit(
         self: &Arc<Self>,
-        mut open: Open,
+        mut open: TransactionState,
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
         is_retry: bool,
@@ -115,31 +115,17 @@ impl Engine {
         let mut late_loads = 0;
         let mut replays = 0;
         loop {
-            let mut checked = self.check_deferred(&open, &[], context, sequences).await;
-            if checked.is_ok() && has_written {
-                checked = open.locks.check(&*open.txn, &open.locked).await;
-            }
-            if checked.is_ok() {
-                checked = open.enforce_locks(is_block).await;
-            }
-            if checked.is_ok() && !open.changes.is_empty() {
-                checked = Box::pin(open.check_removals(context)).await;
-            }
-            let pending = &open.pending_sequences;
-            if checked.is_ok() {
-                checked = pending.publish(&*open.txn, &open.before, &open.catalog).await;
-            }
-            if let Err(error) = checked {
+            if let Err(error) = self
+                .prepare_commit(&open, context, sequences, has_written, is_block)
+                .await
+            {
                 open.txn.rollback().await;
                 return Err(error);
             }
             let conflict = match super::audit::recorded(context, &open.changes, open.txn.commit()).await {
                 Ok(()) => {
-                    self.learn(&open.catalog);
                     if !Arc::ptr_eq(&open.before, &open.catalog) {
-                        let settled =
-                            pending.settle(&self.sequences, &*self.store, &open.before, &open.catalog);
-                        Box::pin(settled).await;
+                        Box::pin(self.adopt_catalog(open)).await;
                     }
                     return Ok(());
                 }
@@ -179,12 +165,44 @@ impl Engine {
         }
     }
 
-    fn contender(&self, open: &Open) -> Contender<'_> {
-        let tables = open.written_tables.lock();
-        let mut tables = tables.unwrap_or_else(PoisonError::into_inner).clone();
-        let mut locked_rows = open.held.unwritten_rows();
+    /// The checks and writes that come last in a transaction.
+    async fn prepare_commit(
+        &self,
+        open: &TransactionState,
+        context: &Arc<Context>,
+        sequences: &Arc<Mutex<SequenceState>>,
+        has_written: bool,
+        is_block: bool,
+    ) -> SqlResult<()> {
+        self.check_deferred(open, None, context, sequences).await?;
+        if has_written {
+            open.locks.check(&*open.txn, &open.locked).await?;
+        }
+        open.enforce_locks(is_block).await?;
+        if !open.changes.is_empty() {
+            Box::pin(open.check_removals(context)).await?;
+        }
+        open.scope
+            .pending_sequences
+            .publish(&*open.txn, &open.before, &open.catalog)
+            .await
+    }
+
+    /// Lets the whole process use the catalog that a transaction has committed.
+    async fn adopt_catalog(&self, mut open: TransactionState) {
+        Arc::make_mut(&mut open.catalog).commit_labels();
+        self.learn(&open.catalog);
+        let pending = &open.scope.pending_sequences;
+        pending
+            .settle(&self.sequences, &*self.store, &open.before, &open.catalog)
+            .await;
+    }
+
+    fn contender(&self, open: &TransactionState) -> Contender<'_> {
+        let mut tables = lock(&open.scope.written_tables).clone();
+        let mut locked_rows = open.scope.locks.unwritten_rows();
         tables.extend(locked_rows.iter().filter_map(|key| keys::storage(key)));
-        tables.extend(open.held.tables().into_iter().map(|(storage, _)| storage));
+        tables.extend(open.scope.locks.tables().into_iter().map(|(storage, _)| storage));
         locked_rows.truncate(QUEUED_LOCKS);
         let changes_schema = !Arc::ptr_eq(&open.catalog, &open.before);
         if changes_schema {

@@ -4,16 +4,17 @@
 
 use std::sync::Arc;
 
-use super::transaction::Open;
+use meridian_sql_executor::{add_labels, may_read, shown};
 use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_types::encoding::key::take;
 use meridian_sql_types::error::ErrorNames;
-use meridian_sql_executor::{add_labels, may_read, shown};
-use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Context, SqlError};
 
+use super::transaction::TransactionState;
+
 /// The error of a conflict, with the table and the row that another transaction has changed.
-pub(super) fn explained(mut error: SqlError, open: &Open, context: &Arc<Context>) -> SqlError {
+pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &Arc<Context>) -> SqlError {
     let key = error.names.as_deref().and_then(|names| names.key.clone());
     error.message.push_str(match &key {
         Some(key) if is_schema(key) => " (OC001)",
@@ -46,7 +47,8 @@ pub(super) fn explained(mut error: SqlError, open: &Open, context: &Arc<Context>
     let (start, end) = keys::lock_markers(table.storage);
     let is_version = key == keys::table_version(table.storage);
     let has_locked = open
-        .held
+        .scope
+        .locks
         .tables()
         .iter()
         .any(|(known, _)| *known == table.storage);
@@ -57,7 +59,7 @@ pub(super) fn explained(mut error: SqlError, open: &Open, context: &Arc<Context>
     } else if is_version {
         format!("Another transaction has changed the definition of table \"{name}\".")
     } else {
-        let did = match open.held.has_row(&key) {
+        let did = match open.scope.locks.has_row(&key) {
             true => "locked or changed",
             false => "changed",
         };

@@ -10,257 +10,324 @@ mod output;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
-use sqlparser::ast::{self, CopySource, CopyTarget};
+use meridian_sql_binder::{Binder, Found};
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_optimizer::optimize;
+use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
+use meridian_sql_parser::parse_query;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{CopyFormat, Execution, Portal, Prepared};
+use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
-use self::format::{Columns, Format, FormatKind, Header, SIGNATURE};
+use self::format::{Columns, Format, FormatKind};
 pub(super) use self::input::CopyIn;
 use self::input::CopyTable;
 use self::lines::Lines;
 pub(super) use self::output::CopyOut;
 use super::client::EngineSession;
+use super::frame::Frame;
 use super::loaded::Loaded;
-use meridian_sql_binder::{Binder, ident};
-use meridian_sql_ir::catalog::Table;
-use meridian_sql_types::error::state;
-use meridian_sql_executor::produce;
-use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::plan::Plan;
-use meridian_sql_ir::privileges::Privilege;
-use crate::session::{CopyFormat, Execution, Portal};
-use crate::syntax::CopyClauses;
-use meridian_sql_types::types::{binary, text};
-use meridian_sql_types::{SqlError, SqlResult, Type};
+use super::modes::read_only;
+use super::plans::{Destination, Plannable};
+use super::statement::Command;
+use super::transaction::TransactionState;
+use crate::syntax::quoted;
 
 /// Rows are written when their data has so many bytes, however few they are.
 const BATCH_BYTES: usize = 2 << 20;
 
-/// The table of a load if its transaction can run again although the data was sent once: nothing
-/// else was lost before, and the rows need no other table.
-fn repeatable(ahead: Option<Arc<Table>>, was_replayable: bool) -> Option<Arc<Table>> {
-    ahead.filter(|table| was_replayable && table.foreign_keys.is_empty())
-}
-
-/// The places of the columns that COPY reads or writes.
-fn places(binder: &Binder<'_>, table: &Table, names: &[ast::Ident]) -> SqlResult<Vec<usize>> {
+/// The positions of the columns that COPY reads or writes.
+fn positions(binder: &Binder<'_>, table: &Table, names: &[ast::Ident]) -> SqlResult<Vec<usize>> {
     if names.is_empty() {
         let all = table.columns.iter().enumerate();
         let stored = all.filter(|(_, column)| !column.is_hidden && column.generated.is_none());
-        return Ok(stored.map(|(place, _)| place).collect());
+        return Ok(stored.map(|(position, _)| position).collect());
     }
-    let mut places = Vec::new();
-    for name in names.iter().map(ident) {
-        let place = binder.place(table, &name)?;
+    let mut positions = Vec::new();
+    for name in names.iter().map(|name| &name.value) {
+        let position = binder.column_position(table, name)?;
         if table
             .columns
-            .get(place)
+            .get(position)
             .is_some_and(|column| column.generated.is_some())
         {
             let what = format!("column \"{name}\" is a generated column");
             return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what)
                 .detail("Generated columns cannot be used in COPY."));
         }
-        if places.contains(&place) {
+        if positions.contains(&position) {
             let what = format!("column \"{name}\" specified more than once");
             return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
         }
-        places.push(place);
+        positions.push(position);
     }
-    Ok(places)
+    Ok(positions)
+}
+
+/// The query for COPY name TO, and the names of all columns.
+fn table_query(
+    frame: &Frame,
+    name: &ast::QualifiedName,
+    columns: &[ast::Ident],
+) -> SqlResult<(ast::Query, Vec<String>)> {
+    let mut binder = frame.binder("");
+    let (list, known): (Vec<String>, _) = match binder.existing_relation(name)? {
+        Found::System(_) if columns.is_empty() => (vec!["*".to_owned()], Vec::new()),
+        Found::System(_) => (columns.iter().map(ToString::to_string).collect(), Vec::new()),
+        Found::Object(_) => {
+            let table = binder
+                .table(name)
+                .map_err(|error| error.hint("Use COPY (SELECT ...) TO."))?;
+            binder.require(table.oid, Privilege::Select)?;
+            let copied = positions(&binder, &table, columns)?
+                .into_iter()
+                .filter_map(|position| table.columns.get(position));
+            (
+                copied.map(|column| quoted(&column.name)).collect(),
+                column_names(&table),
+            )
+        }
+    };
+    Ok((
+        parse_query(&format!("SELECT {} FROM {name}", list.join(", ")))?,
+        known,
+    ))
+}
+
+fn column_names(table: &Table) -> Vec<String> {
+    table.visible().map(|column| column.name.clone()).collect()
+}
+
+/// FREEZE only spares PostgreSQL later work. It is allowed where it is allowed there.
+fn check_freeze(open: &TransactionState, table: &Table) -> SqlResult<()> {
+    let before = open
+        .savepoints
+        .last()
+        .map_or(&open.before, |savepoint| &savepoint.catalog);
+    if before
+        .table(table.oid)
+        .is_none_or(|old| old.storage != table.storage)
+    {
+        return Ok(());
+    }
+    let what = "COPY FREEZE needs a table that was created or truncated in the current subtransaction";
+    Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what))
+}
+
+impl CopyTable {
+    /// The plan that inserts each batch of rows.
+    fn plan(&self, frame: &Frame) -> SqlResult<Arc<Plan>> {
+        let mut binder = frame.binder(&frame.prepared.statement.text);
+        let insert = binder.copy_into(&self.table, &self.positions, self.filter.as_ref())?;
+        frame.check_parameters(&binder)?;
+        Ok(Arc::new(
+            optimize(insert, &frame.env.context, &frame.env.catalog)?.plan,
+        ))
+    }
 }
 
 impl EngineSession {
-    pub(super) async fn copy_statement(
+    pub(super) async fn run_copy(
         &mut self,
-        source: &CopySource,
-        to: bool,
-        target: &CopyTarget,
-        clauses: &CopyClauses,
-        statement: &str,
+        prepared: &Arc<Prepared>,
+        copy: &ast::CopyStatement,
+        params: Vec<Datum>,
     ) -> SqlResult<Execution> {
-        if !matches!(target, CopyTarget::Stdin | CopyTarget::Stdout) {
-            return Err(SqlError::unsupported("COPY with a file of the server")
-                .hint("Use COPY FROM STDIN or COPY TO STDOUT. psql's \\copy command also works for files."));
+        let ast::CopyStatement {
+            source,
+            is_from,
+            endpoint,
+            options,
+            filter,
+        } = copy;
+        if let CopyEndpoint::File(_) | CopyEndpoint::Program(_) = endpoint {
+            return Err(
+                SqlError::unsupported("COPY with a file or a program of the server").hint(
+                    "Use COPY FROM STDIN or COPY TO STDOUT. psql's \\copy command also works for files.",
+                ),
+            );
         }
-        if !to {
+        let frame = self.frame(prepared, params).await?;
+        match source {
+            CopySource::Table { name, columns } if *is_from => {
+                self.copy_from(frame, name, columns, filter.as_ref(), options)
+                    .await
+            }
+            CopySource::Table { name, columns } => {
+                let (query, known) = table_query(&frame, name, columns)?;
+                self.copy_to(&frame, Plannable::Query(&query), &known, options)
+                    .await
+            }
+            CopySource::Query(dml) => self.copy_to(&frame, Plannable::Dml(dml), &[], options).await,
+        }
+    }
+
+    /// `known`: all columns of the table.
+    async fn copy_to(
+        &mut self,
+        frame: &Frame,
+        body: Plannable<'_>,
+        known: &[String],
+        options: &[ast::Parameter],
+    ) -> SqlResult<Execution> {
+        let is_binary = options
+            .iter()
+            .any(|option| option.name.value == "format" && option.text().as_deref() == Ok("binary"));
+        let destination = Destination::Copy { is_binary };
+        let nested = frame.nest_for(&frame.prepared.statement.text, body, destination)?;
+        if nested.columns.is_empty() && body.command() != Command::Select {
+            return Err(SqlError::unsupported("COPY of a statement without RETURNING"));
+        }
+        let (names, types): (Vec<String>, Vec<Type>) = nested
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.ty))
+            .unzip();
+        let format = Format::new(
+            options,
+            true,
+            &Columns {
+                copied: &names,
+                known,
+            },
+        )?;
+        let rows = nested.rows_for(destination)?;
+        if nested.properties.writes {
             self.read_ahead().await;
         }
-        let ahead = match (source, to) {
-            (CopySource::Table { table_name, .. }, false) => self.load_ahead(table_name, false).await?,
-            _ => None,
-        };
-        let catalog = self.transaction().await?.catalog.clone();
-        let path = self.search_path(&catalog);
-        let context = self.context.clone();
-        let mut binder = Binder::new(&catalog, &context, &path, statement, Vec::new());
-        let env = Arc::new(Env {
-            context: context.clone(),
-            catalog: catalog.clone(),
-            params: Arc::new([]),
-            outer: Vec::new(),
-        });
-        let (mut target, mut known) = (None, Vec::new());
-        let (plan, columns, name) = match source {
-            CopySource::Query(query) => {
-                let bound = binder.query(query)?;
-                let columns: Vec<_> = bound
-                    .columns
-                    .iter()
-                    .map(|column| (column.name.clone(), column.ty))
-                    .collect();
-                (meridian_sql_optimizer::optimize(bound.plan), columns, String::new())
-            }
-            CopySource::Table { table_name, columns } => {
-                let table = binder.table(table_name)?;
-                let privilege = if to { Privilege::Select } else { Privilege::Insert };
-                binder.require(table.oid, privilege)?;
-                let places = places(&binder, &table, columns)?;
-                known.extend(table.visible().map(|column| column.name.clone()));
-                let described = places.iter().filter_map(|place| table.columns.get(*place));
-                let described: Vec<_> = described.map(|column| (column.name.clone(), column.ty)).collect();
-                let plan = match to {
-                    true => {
-                        let exprs = places.iter().zip(&described);
-                        let exprs = exprs
-                            .map(|(place, (_, ty))| meridian_sql_ir::expr::Expr::column(*place, *ty))
-                            .collect();
-                        let scan = Plan::Scan(meridian_sql_ir::plan::TableScan::all(table.clone()));
-                        Plan::Project(Box::new(scan), exprs)
-                    }
-                    false => binder.copy_into(&table, &places, clauses.filter.as_deref())?,
-                };
-                target = (!to && ahead.is_none()).then(|| (table_name.clone(), places, table.indexes.len()));
-                (plan, described, table.name.clone())
-            }
-        };
-        let (names, types): (Vec<String>, Vec<Type>) = columns.into_iter().unzip();
-        let columns = Columns {
-            copied: &names,
-            known: &known,
-        };
-        let format = Format::new(&clauses.options, to, &columns)?;
+        self.transaction().await?.is_replayable = false;
+        let (portal, columns) = (self.next_portal, types.len());
+        self.next_portal += 1;
+        self.copies.insert(
+            portal,
+            CopyOut {
+                format,
+                types,
+                names,
+                rows,
+                count: 0,
+                has_begun: false,
+            },
+        );
+        Ok(Execution::CopyOut(
+            CopyFormat { is_binary, columns },
+            Portal(portal),
+        ))
+    }
+
+    async fn copy_from(
+        &mut self,
+        frame: Frame,
+        name: &ast::QualifiedName,
+        columns: &[ast::Ident],
+        filter: Option<&ast::Expr>,
+        options: &[ast::Parameter],
+    ) -> SqlResult<Execution> {
+        let table = frame.binder("").table(name)?;
+        frame.binder("").require(table.oid, Privilege::Insert)?;
+        let positions = positions(&frame.binder(""), &table, columns)?;
+        if self.begin.read_only && Some(table.schema) != self.context.temporary_schema {
+            return Err(read_only("COPY FROM"));
+        }
+        let copied = positions
+            .iter()
+            .filter_map(|position| table.columns.get(*position));
+        let (names, types): (Vec<String>, Vec<Type>) =
+            copied.map(|column| (column.name.clone(), column.ty)).unzip();
+        let format = Format::new(
+            options,
+            false,
+            &Columns {
+                copied: &names,
+                known: &column_names(&table),
+            },
+        )?;
         let described = CopyFormat {
             is_binary: format.kind == FormatKind::Binary,
             columns: types.len(),
         };
-        let engine = self.engine.clone();
-        let sequences = self.sequences.clone();
-        if !to && self.begin.read_only {
-            let what = "cannot execute COPY FROM in a read-only transaction";
-            return Err(SqlError::new(state::READ_ONLY_SQL_TRANSACTION, what));
-        }
+        self.read_ahead().await;
         let open = self.transaction().await?;
+        let refusal = check_freeze(open, &table).err().filter(|_| format.freeze);
         let was_replayable = std::mem::replace(&mut open.is_replayable, false);
-        let run = engine.run(open, &sequences, Vec::new());
-        if to {
-            let rows = produce(move |mut out| async move {
-                let mut rows = run.rows_to_write(&plan, env);
-                while let Some(batch) = rows.try_next().await? {
-                    out.send(batch).await;
-                }
-                Ok(())
-            });
-            let portal = self.next_portal;
-            self.next_portal += 1;
-            self.copies.insert(
-                portal,
-                CopyOut {
-                    format,
-                    types,
-                    names,
-                    rows,
-                    count: 0,
-                    has_begun: false,
-                },
-            );
-            return Ok(Execution::CopyOut(described, Portal(portal)));
-        }
-        run.begin_postponing();
+        let target = CopyTable {
+            table,
+            positions,
+            filter: filter.cloned(),
+            was_replayable,
+        };
+        frame.run.begin_postponing();
         self.copy = Some(CopyIn {
             format,
             types,
             names,
-            table: name,
+            table: name.name.clone(),
             buffer: Vec::new(),
             lines: Lines::default(),
             rows: Vec::new(),
             bytes: 0,
-            held: (run.memory.hold(), run.memory.hold()),
+            held: (frame.run.memory.hold(), frame.run.memory.hold()),
             line: 0,
             count: 0,
             has_begun: false,
             has_ended: false,
-            target: target.map(|(name, places, indexes)| CopyTable {
-                name,
-                places,
-                filter: clauses.filter.clone(),
-                indexes,
-                was_replayable,
-            }),
-            ahead: repeatable(ahead, was_replayable),
-            run,
-            plan: Arc::new(plan),
-            env,
+            refusal,
+            plan: target.plan(&frame)?,
+            target: Some(target),
+            bulk_load: None,
+            frame,
         });
+        self.try_bulk_load(false).await?;
         Ok(Execution::CopyIn(described))
     }
 
-    /// The table of COPY, and whether its rows are committed ahead, so that their number is not
-    /// limited.
-    async fn load_ahead(&mut self, name: &ast::ObjectName, is_large: bool) -> SqlResult<Option<Arc<Table>>> {
-        let context = self.context.clone();
-        let catalog = self.transaction().await?.catalog.clone();
-        let path = self.search_path(&catalog);
-        let mut binder = Binder::new(&catalog, &context, &path, "", Vec::new());
-        let table = binder.table(name)?;
-        binder.require(table.oid, Privilege::Insert)?;
-        let open = self.transaction().await?;
-        open.load_ahead(&table, is_large).await
-    }
-
-    /// Lets the rows of a COPY be committed ahead that turns out to be large, if its table is
-    /// empty.
-    async fn enlarge_copy(&mut self) -> SqlResult<()> {
-        let target = self.copy.as_mut().and_then(|copy| copy.target.take());
-        let Some(target) = target else { return Ok(()) };
-        let Some(table) = self.load_ahead(&target.name, true).await? else {
+    /// Makes the running COPY a bulk load if its table allows that. `is_large`: the first rows are
+    /// about to be written, so this is the last chance.
+    async fn try_bulk_load(&mut self, is_large: bool) -> SqlResult<()> {
+        let (Some(copy), Some(open)) = (&mut self.copy, &mut self.open) else {
             return Ok(());
         };
-        let context = self.context.clone();
-        let catalog = self.transaction().await?.catalog.clone();
-        let path = self.search_path(&catalog);
-        let plan = Binder::new(&catalog, &context, &path, "", Vec::new()).copy_into(
-            &table,
-            &target.places,
-            target.filter.as_deref(),
-        )?;
-        if let Some(copy) = &mut self.copy {
-            copy.plan = Arc::new(plan);
-            copy.env = Arc::new(Env {
-                catalog,
-                ..(*copy.env).clone()
-            });
-            copy.ahead = repeatable(Some(table), target.was_replayable);
-        }
+        let Some(mut target) = copy.target.take() else {
+            return Ok(());
+        };
+        let Some(table) = open.begin_bulk_load(&target.table, is_large).await? else {
+            copy.target = Some(target).filter(|_| !is_large);
+            return Ok(());
+        };
+        Arc::make_mut(&mut copy.frame.env).catalog = open.catalog.clone();
+        target.table = table;
+        copy.plan = target.plan(&copy.frame)?;
+        // The data is sent only once, so a replay could not check the rows again.
+        let table = &target.table;
+        let needs_checks =
+            !table.foreign_keys.is_empty() || table.indexes.iter().any(|index| index.is_deferrable);
+        copy.bulk_load = Some(target.table).filter(|_| target.was_replayable && !needs_checks);
         Ok(())
     }
 
     /// Reads data, and writes the rows if there are enough.
     async fn copy_read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
         let copy = self.copy.as_mut().ok_or_else(no_copy)?;
+        copy.refusal.take().map_or(Ok(()), Err)?;
         let known = copy.rows.len();
         copy.read(data, is_last)?;
         copy.count_memory(known)?;
-        let indexes = copy.target.as_ref().map_or(0, |target| target.indexes);
+        let indexes = copy
+            .target
+            .as_ref()
+            .map_or(0, |target| target.table.indexes.len());
         let is_large = copy.rows.len() >= self.engine.options.load_rows
             || copy.bytes >= BATCH_BYTES
             || indexes > 0
                 && copy
+                    .frame
                     .run
                     .txn
                     .may_overflow(copy.rows.len() * indexes, copy.bytes * indexes);
         if is_large {
-            self.enlarge_copy().await?;
+            self.try_bulk_load(true).await?;
         }
         match &mut self.copy {
             Some(copy) if is_large || is_last => copy.write().await,
@@ -282,23 +349,27 @@ impl EngineSession {
         };
         let copy = self.copy.take().ok_or_else(no_copy)?;
         read?;
-        copy.run.check(copy.run.end_postponing(), &copy.env).await?;
+        copy.frame
+            .run
+            .check(copy.frame.run.end_postponing(), &copy.frame.env)
+            .await?;
         self.keep_loaded(&copy).await;
+        self.apply_requested_settings()?;
         Ok(format!("COPY {}", copy.count))
     }
 
     /// Lets the transaction run again although the data was sent once, if it has no other effect
     /// than rows that were committed ahead.
     async fn keep_loaded(&mut self, copy: &CopyIn) {
-        let (Some(table), Some(open)) = (&copy.ahead, &mut self.open) else {
+        let (Some(table), Some(open)) = (&copy.bulk_load, &mut self.open) else {
             return;
         };
-        let takes_numbers = !copy.run.sequence_calls().made.is_empty();
-        if let Some(writes) = open.ahead.writes(table.storage).await
+        let takes_numbers = !copy.frame.run.sequence_calls().made.is_empty();
+        if let Some(writes) = open.bulk_load.writes(table.storage).await
             && !takes_numbers
         {
             open.loaded.push(Loaded {
-                place: open.steps.len(),
+                position: open.steps.len(),
                 table: table.clone(),
                 writes,
             });
@@ -307,62 +378,14 @@ impl EngineSession {
     }
 
     pub(super) async fn copy_rows(&mut self, portal: Portal) -> SqlResult<(Vec<Bytes>, Option<String>)> {
-        let context = self.context.clone();
         let copy = self
             .copies
             .get_mut(&portal.0)
             .ok_or_else(|| SqlError::new(state::INVALID_CURSOR_NAME, "the portal does not exist"))?;
-        let mut out = Vec::new();
-        if !copy.has_begun {
-            copy.has_begun = true;
-            match copy.format.kind {
-                FormatKind::Binary => out.push(Bytes::from([SIGNATURE, &[0; 8]].concat())),
-                _ if copy.format.header != Header::Absent => {
-                    let names: Vec<Option<String>> = copy.names.iter().cloned().map(Some).collect();
-                    out.push(copy.line(&names, true)?);
-                }
-                _ => {}
-            }
-        }
-        let Some(batch) = copy.rows.try_next().await? else {
-            if copy.format.kind == FormatKind::Binary {
-                out.push(Bytes::from_static(&[0xff, 0xff]));
-            }
-            let tag = format!("COPY {}", copy.count);
+        let (data, tag) = copy.next(&self.context).await?;
+        if tag.is_some() {
             self.copies.remove(&portal.0);
-            return Ok((out, Some(tag)));
-        };
-        for row in batch {
-            copy.count += 1;
-            if copy.format.kind == FormatKind::Binary {
-                let mut bytes = i16::try_from(row.len())
-                    .unwrap_or(i16::MAX)
-                    .to_be_bytes()
-                    .to_vec();
-                for (value, ty) in row.iter().zip(&copy.types) {
-                    if value.is_null() {
-                        bytes.extend((-1_i32).to_be_bytes());
-                        continue;
-                    }
-                    let mut field = Vec::new();
-                    binary::write(value, *ty, &mut field)?;
-                    bytes.extend(i32::try_from(field.len()).unwrap_or(i32::MAX).to_be_bytes());
-                    bytes.extend(field);
-                }
-                out.push(bytes.into());
-                continue;
-            }
-            let shown = row.iter().zip(&copy.types).map(|(value, ty)| {
-                (!value.is_null()).then(|| {
-                    let mut shown = String::new();
-                    text::write(value, *ty, &context, &mut shown);
-                    shown
-                })
-            });
-            let fields: Vec<Option<String>> = shown.collect();
-            out.push(copy.line(&fields, false)?);
-        }
-        Ok((out, None))
+        self.apply_requested_settings()?; } Ok((data, tag))
     }
 }
 

@@ -1,85 +1,104 @@
 //! Cursors: DECLARE, FETCH, MOVE and CLOSE.
 //!
-//! A cursor reads its rows when they are asked for. Those that can go back, or outlive their
-//! transaction, read all of them at once and keep them.
+//! A cursor reads its rows from a portal when they are asked for. If it can scroll, it keeps those
+//! that it has read. One that outlives its transaction reads and keeps all of them at once.
+
+mod locked_rows;
+mod plan;
+mod position;
 
 use std::sync::Arc;
 
-use sqlparser::ast::{self, CloseCursor, Statement as Tree};
-
-use super::client::EngineSession;
-use super::statement::Kind;
-use meridian_sql_binder::ident;
-use meridian_sql_types::error::state;
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Row;
+use meridian_sql_parser::ast::{self, Direction};
+use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
-use crate::session::{Execution, Portal, Prepared, ResultColumn, Session, Statement};
-use crate::syntax::Direction;
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::session::{
+    CursorDeclaration, CursorName, Execution, Portal, Prepared, ResultColumn, Session,
+};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use self::locked_rows::LockedRows;
+pub(super) use self::plan::CursorPlan;
+use super::client::EngineSession;
+use super::describe::result_columns;
+use super::locks::changed_tables;
+use super::plans::{Plannable, check_result_type};
+use super::portal::OpenPortal;
+use super::statement::Command;
+
+/// A cursor without SCROLL can go back only until it has read so much. Most of them stream a large
+/// result forward.
+const IMPLICIT_SCROLL_BYTES: usize = 4 << 20;
 
 /// An open cursor.
 pub(super) struct Cursor {
     pub(super) columns: Vec<ResultColumn>,
-    source: Source,
-    /// The number of the portal that its query had.
-    number: u64,
+    portal: Portal,
+    /// How many rows it has read from the portal, and whether these are all.
+    count: usize,
+    is_exhausted: bool,
+    /// All of these rows, or none.
+    kept: Option<CountedRows>,
+    /// Whether it fails rather than give them up.
+    must_keep: bool,
     /// The row at which it stands, from 1; 0: before the first one.
     position: usize,
+    is_scrollable: bool,
     /// Whether it outlives its transaction.
-    is_held: bool,
+    is_holdable: bool,
     /// Whether that transaction is committed.
     is_committed: bool,
+    tables: Vec<Oid>,
+    locked: LockedRows,
+    _name: CursorName,
 }
 
-enum Source {
-    /// Rows that are read once. Whether there are more of them.
-    Portal(Portal, bool),
-    /// Rows that are kept.
-    Rows { rows: Vec<Row>, _held: Held },
+struct CountedRows {
+    rows: Vec<Row>,
+    held: Held,
 }
 
-/// The rows from a place to another one, from 1, and where the cursor stands afterwards.
-#[derive(Debug, PartialEq, Eq)]
-struct Step {
-    rows: Vec<usize>,
-    position: usize,
+impl CountedRows {
+    fn push(&mut self, row: Row) -> SqlResult<()> {
+        self.held.add_row(&row, size::slot::<Row>())?;
+        self.rows.push(row);
+        Ok(())
+    }
 }
 
-/// Moves a cursor over `count` rows.
-fn step(position: usize, count: usize, direction: Direction) -> Step {
-    let end = count + 1;
-    let place = |place: i64| usize::try_from(place).unwrap_or(0).min(end);
-    let signed = |place: usize| i64::try_from(place).unwrap_or(i64::MAX);
-    let single = |position: usize| Step {
-        rows: (1..end)
-            .contains(&position)
-            .then_some(position)
-            .into_iter()
-            .collect(),
-        position,
-    };
-    match direction {
-        Direction::AllForward => Step {
-            rows: (position + 1..end).collect(),
-            position: end,
-        },
-        Direction::AllBackward => Step {
-            rows: (1..position).rev().collect(),
-            position: 0,
-        },
-        Direction::By(0) => single(position),
-        Direction::By(distance) => {
-            let to = place(signed(position).saturating_add(distance));
-            let rows = if distance > 0 {
-                (position + 1..(to + 1).min(end)).collect()
-            } else {
-                (to.max(1)..position).rev().collect()
-            };
-            Step { rows, position: to }
+impl Cursor {
+    /// Takes the next row of the portal, which may also go into a result.
+    fn add(&mut self, row: Row, result: Option<&mut CountedRows>) -> SqlResult<()> {
+        self.count += 1;
+        let Some(kept) = &mut self.kept else {
+            return result.map_or(Ok(()), |result| result.push(row));
+        };
+        let copy = result.map(|result| (result, row.clone()));
+        let pushed = kept.push(row);
+        if self.must_keep {
+            pushed?;
+        } else if pushed.is_err() || kept.held.bytes() > IMPLICIT_SCROLL_BYTES {
+            self.kept = None;
         }
-        Direction::Absolute(number) if number < 0 => single(place(signed(end).saturating_add(number))),
-        Direction::Absolute(number) => single(place(number)),
-        Direction::Relative(distance) => single(place(signed(position).saturating_add(distance))),
+        copy.map_or(Ok(()), |(result, row)| result.push(row))
+    }
+
+    /// Adds the kept rows with these numbers to a result.
+    fn copy(&self, numbers: impl Iterator<Item = usize>, result: Option<&mut CountedRows>) -> SqlResult<()> {
+        let (Some(kept), Some(result)) = (&self.kept, result) else {
+            return Ok(());
+        };
+        for row in numbers
+            .filter_map(|number| kept.rows.get(number.checked_sub(1)?))
+            .cloned()
+        {
+            // The values are shared with the cursor, which counts them.
+            result.held.add(size::slot::<Row>() + size::owned_row(&row))?;
+            result.rows.push(row);
+        }
+        Ok(())
     }
 }
 
@@ -88,236 +107,228 @@ impl EngineSession {
         self.cursors.get(name).ok_or_else(|| unknown(name))
     }
 
+    fn cursor_mut(&mut self, name: &str) -> SqlResult<&mut Cursor> {
+        self.cursors.get_mut(name).ok_or_else(|| unknown(name))
+    }
+
+    fn counted_rows(&self) -> CountedRows {
+        CountedRows {
+            rows: Vec::new(),
+            held: self.engine.memory().hold(),
+        }
+    }
+
     /// Closes the cursors that do not outlive their transaction.
     pub(super) fn end_cursors(&mut self, is_committed: bool) {
-        self.cursors
-            .retain(|_, cursor| cursor.is_committed || cursor.is_held && is_committed);
-        self.cursors
-            .values_mut()
-            .for_each(|cursor| cursor.is_committed = true);
+        self.cursors.retain(|_, cursor| {
+            cursor.is_committed |= cursor.is_holdable && is_committed;
+            cursor.is_committed
+        });
     }
 
     /// Closes the portals that were opened after a savepoint, and their cursors.
     pub(super) fn end_portals_since(&mut self, first: u64) {
         self.portals.retain(|number, _| *number < first);
-        self.cursors.retain(|_, cursor| cursor.number < first);
+        self.cursors.retain(|_, cursor| cursor.portal.0 < first);
+    }
+
+    /// Fails if a command has changed a table that a cursor of the transaction reads.
+    pub(super) fn check_cursor_tables(&self, before: &Catalog, command: &str) -> SqlResult<()> {
+        let Some(open) = &self.open else { return Ok(()) };
+        for (name, cursor) in self.cursors.iter().filter(|(_, cursor)| !cursor.is_committed) {
+            if let Some(table) =
+                changed_tables(before, &open.catalog).find(|table| cursor.tables.contains(&table.oid))
+            {
+                let what = format!(
+                    "cannot {command} \"{}\" because cursor \"{name}\" is using it",
+                    table.name
+                );
+                return Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Close the cursor first."));
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn declare(
         &mut self,
+        prepared: &Arc<Prepared>,
         declare: &ast::Declare,
-        text: &str,
-        params: &[Datum],
-    ) -> SqlResult<()> {
-        let (Some(name), Some(query)) = (declare.names.first(), &declare.for_query) else {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "DECLARE needs the name of a cursor and a query",
-            ));
-        };
-        let is_held = declare.hold == Some(true);
-        if !is_held {
+        params: Vec<Datum>,
+    ) -> SqlResult<&'static str> {
+        // The plan is made of the query, and checks INSENSITIVE.
+        let ast::Declare {
+            name,
+            binary,
+            insensitive: _,
+            scroll,
+            hold,
+            query: _,
+        } = declare;
+        if !hold {
             self.needs_block("DECLARE CURSOR")?;
         }
         self.engine.budget.check_room()?;
-        let name = ident(name);
-        if self.cursors.contains_key(&name) {
-            return Err(SqlError::new(
-                state::DUPLICATE_CURSOR,
-                format!("cursor \"{name}\" already exists"),
-            ));
-        }
-        let statement = Arc::new(Statement::new(text, Some(Tree::Query(query.clone()))));
-        let types: Vec<_> = params.iter().map(|_| meridian_sql_types::Oid(0)).collect();
-        let prepared: Arc<Prepared> = Box::pin(self.prepare(&statement, &types)).await?;
-        let columns = prepared.columns.clone().unwrap_or_default();
-        let Execution::Rows(portal) = Box::pin(self.run_statement(prepared, params.to_vec())).await? else {
-            return Err(SqlError::new(
-                state::INVALID_CURSOR_STATE,
-                "the query of a cursor must return rows",
-            ));
+        let frame = self.frame(prepared, params).await?;
+        let planned = self.plan(&frame, Plannable::Cursor(declare))?;
+        let (Some(plan), Execution::Rows(portal)) = (
+            &planned.properties.cursor,
+            self.run_plan(&frame, &planned, false).await?,
+        ) else {
+            return Err(SqlError::internal("the query of a cursor returns no rows"));
         };
-        let source = if is_held || declare.scroll == Some(true) {
-            let (mut rows, mut held) = (Vec::new(), self.engine.memory().hold());
-            loop {
-                let batch = self.read(portal, 0).await?;
-                held.add_rows(&batch.rows)?;
-                rows.extend(batch.rows);
-                if batch.done.is_some() {
-                    break;
-                }
-            }
-            self.close(portal);
-            Source::Rows { rows, _held: held }
-        } else {
-            Source::Portal(portal, true)
+        let declaration = CursorDeclaration {
+            statement: prepared.statement.clone(),
+            is_holdable: *hold,
+            is_binary: *binary,
+            is_scrollable: plan.is_scrollable,
+            created_at: self.context.statement_time,
         };
         let cursor = Cursor {
-            columns,
-            source,
-            number: portal.0,
+            columns: result_columns(planned.columns.clone()),
+            portal,
+            count: 0,
+            is_exhausted: false,
+            kept: (*hold || plan.is_scrollable).then(|| self.counted_rows()),
+            must_keep: *hold || *scroll == Some(true),
             position: 0,
-            is_held,
+            is_scrollable: plan.is_scrollable,
+            is_holdable: *hold,
             is_committed: false,
+            tables: plan.tables.clone(),
+            locked: LockedRows::new(plan.locked.clone(), self.engine.memory().hold()),
+            _name: self.context.objects.add_cursor(&name.value, declaration)?,
         };
-        self.cursors.insert(name, cursor);
-        Ok(())
+        self.cursors.insert(name.value.clone(), cursor);
+        if *hold && let Err(error) = self.read_cursor(&name.value, 0, usize::MAX, None).await {
+            self.cursors.remove(&name.value);
+            return Err(error);
+        }
+        Ok("DECLARE CURSOR")
     }
 
     pub(super) async fn fetch_cursor(
         &mut self,
+        prepared: &Prepared,
         name: &str,
         direction: Direction,
         is_move: bool,
     ) -> SqlResult<Execution> {
-        let cursor = self.cursors.get_mut(name).ok_or_else(|| unknown(name))?;
-        let mut held = self.engine.memory().hold();
-        let (rows, count) = match &mut cursor.source {
-            Source::Rows { rows, .. } => {
-                let step = step(cursor.position, rows.len(), direction);
-                let found = step
-                    .rows
-                    .iter()
-                    .filter_map(|place| rows.get(place.checked_sub(1)?));
-                let mut copies = Vec::new();
-                for row in found.filter(|_| !is_move) {
-                    let copy = row.clone();
-                    held.add(size::slot::<Row>() + size::owned_row(&copy))?;
-                    copies.push(copy);
-                }
-                cursor.position = step.position;
-                (copies, step.rows.len())
+        let cursor = self.cursor_named(name)?;
+        check_result_type(
+            prepared,
+            cursor.columns.iter().map(|column| (&column.name, column.ty)),
+        )?;
+        if !cursor.is_exhausted && !self.portals.contains_key(&cursor.portal.0) {
+            let what = format!("portal \"{name}\" cannot be run");
+            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
+        }
+        let mut result = (!is_move).then(|| self.counted_rows());
+        let count = match position::forward(cursor.position, direction) {
+            Some((first, last)) => {
+                cursor.copy(first..=last.min(cursor.count), result.as_mut())?;
+                self.read_cursor(name, first, last, result.as_mut()).await?;
+                let cursor = self.cursor_mut(name)?;
+                cursor.position = last.min(cursor.count + 1);
+                (last.min(cursor.count) + 1).saturating_sub(first)
             }
-            Source::Portal(portal, has_more) => {
-                let (portal, has_more, position) = (*portal, *has_more, cursor.position);
-                if has_more && !self.portals.contains_key(&portal.0) {
-                    let what = format!("portal \"{name}\" cannot be run");
-                    return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
-                }
-                let (skipped, wanted) = forward(direction, position)?;
-                let (mut rows, mut passed) = (Vec::new(), 0);
-                let keep = |row: Row| {
-                    passed += 1;
-                    if passed > skipped && !is_move {
-                        held.add_row(&row, size::slot::<Row>())?;
-                        rows.push(row);
-                    }
-                    Ok(())
-                };
-                let is_at_end = !has_more
-                    || self
-                        .read_rows(portal, skipped.saturating_add(wanted), keep)
-                        .await?;
-                if let Some(cursor) = self.cursors.get_mut(name) {
-                    cursor.position = position + passed + usize::from(is_at_end);
-                    cursor.source = Source::Portal(portal, !is_at_end);
-                }
-                (rows, passed.saturating_sub(skipped))
-            }
+            None => self.scroll(name, direction, result.as_mut()).await?,
         };
-        if is_move {
-            return Ok(Execution::Done(format!("MOVE {count}")));
-        }
-        let execution = self.rows(rows, "FETCH");
-        if let Execution::Rows(portal) = &execution
-            && let Some(open) = self.portals.get_mut(&portal.0)
-        {
-            open.kind = Kind::Fetch(count);
-            open.held = Some(held);
-        }
-        Ok(execution)
+        Ok(match result {
+            None => Execution::Done(format!("MOVE {count}")),
+            Some(CountedRows { rows, held }) => self.add_portal(OpenPortal {
+                held: Some(held),
+                ..OpenPortal::of_rows(rows, Command::Fetch)
+            }),
+        })
     }
 
-    /// Gives up to `most` rows of a portal to `keep`. Returns whether the portal has no more.
-    async fn read_rows(
+    /// Moves a cursor in a direction that is not simply forward. Returns the number of rows.
+    async fn scroll(
         &mut self,
-        portal: Portal,
-        most: usize,
-        mut keep: impl FnMut(Row) -> SqlResult<()>,
-    ) -> SqlResult<bool> {
-        let mut count = 0;
-        while count < most {
-            let wanted = if most == usize::MAX { 0 } else { most - count };
-            let batch = self.read(portal, wanted).await?;
-            count += batch.rows.len();
-            if let Err(error) = batch.rows.into_iter().try_for_each(&mut keep) {
-                // The cursor has lost these rows.
-                self.portals.remove(&portal.0);
-                return Err(error);
+        name: &str,
+        direction: Direction,
+        result: Option<&mut CountedRows>,
+    ) -> SqlResult<usize> {
+        if matches!(direction, Direction::Absolute(..0)) && self.cursor_named(name)?.is_scrollable {
+            self.read_cursor(name, 0, usize::MAX, None).await?;
+        }
+        let cursor = self.cursor_mut(name)?;
+        let step = position::step(cursor.position, cursor.count, direction);
+        let stays = match direction {
+            Direction::By(0) | Direction::Relative(0) => result.is_none() || step.rows.is_empty(),
+            Direction::Absolute(0) => cursor.position == 0,
+            Direction::AllBackward => cursor.position == 0 && result.is_none(),
+            _ => false,
+        };
+        if !stays && (!cursor.is_scrollable || cursor.kept.is_none()) {
+            return Err(SqlError::new(
+                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "cursor can only scan forward",
+            )
+            .hint("Declare it with SCROLL option to enable backward scan."));
+        }
+        cursor.copy(step.rows.iter().copied(), result)?;
+        cursor.position = step.position;
+        Ok(step.rows.len())
+    }
+
+    /// Reads the portal up to row `last`. New rows from `first` on go into the result.
+    async fn read_cursor(
+        &mut self,
+        name: &str,
+        first: usize,
+        last: usize,
+        mut result: Option<&mut CountedRows>,
+    ) -> SqlResult<()> {
+        loop {
+            let cursor = self.cursor_named(name)?;
+            if cursor.is_exhausted || cursor.count >= last {
+                return Ok(());
+            }
+            let portal = cursor.portal;
+            let limit = if last == usize::MAX {
+                0
+            } else {
+                last - cursor.count
+            };
+            let batch = self.read(portal, limit).await?;
+            // After an error or a cancellation, the cursor has lost these rows.
+            self.reading = Some(portal);
+            let rows = self.without_changed_rows(name, batch.rows).await?;
+            let cursor = self.cursor_mut(name)?;
+            for mut row in rows {
+                row.truncate(cursor.columns.len());
+                let is_wanted = cursor.count + 1 >= first;
+                cursor.add(row, result.as_deref_mut().filter(|_| is_wanted))?;
             }
             if batch.done.is_some() {
+                cursor.is_exhausted = true;
                 self.portals.remove(&portal.0);
-                return Ok(true);
             }
+            self.reading = None;
         }
-        Ok(false)
     }
 
-    pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<()> {
-        let closed: Vec<Cursor> = match cursor {
-            CloseCursor::All => self.cursors.drain().map(|(_, cursor)| cursor).collect(),
-            CloseCursor::Specific { name } => {
-                let name = ident(name);
-                vec![self.cursors.remove(&name).ok_or_else(|| unknown(&name))?]
+    /// Closes a cursor, or all.
+    pub(super) fn close_cursor(&mut self, name: Option<&ast::Ident>) -> SqlResult<&'static str> {
+        let Some(name) = name else {
+            for cursor in std::mem::take(&mut self.cursors).into_values() {
+                self.close(cursor.portal);
             }
+            return Ok("CLOSE CURSOR ALL");
         };
-        for cursor in closed {
-            if let Source::Portal(portal, _) = cursor.source {
-                self.close(portal);
-            }
-        }
-        Ok(())
+        let cursor = self
+            .cursors
+            .remove(&name.value)
+            .ok_or_else(|| unknown(&name.value))?;
+        self.close(cursor.portal);
+        Ok("CLOSE CURSOR")
     }
-}
-
-/// How many rows a cursor that cannot go back skips and returns.
-fn forward(direction: Direction, position: usize) -> SqlResult<(usize, usize)> {
-    let position = i64::try_from(position).unwrap_or(i64::MAX);
-    let count = |count: i64| usize::try_from(count).ok();
-    let found = match direction {
-        Direction::AllForward => Some((0, usize::MAX)),
-        Direction::By(distance) if distance > 0 => count(distance).map(|count| (0, count)),
-        Direction::Absolute(number) if number > position => {
-            count(number - position - 1).map(|skipped| (skipped, 1))
-        }
-        Direction::Relative(distance) if distance > 0 => count(distance - 1).map(|skipped| (skipped, 1)),
-        _ => None,
-    };
-    found.ok_or_else(|| {
-        let what = "cursor can only scan forward";
-        SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
-            .hint("Declare it with SCROLL option to enable backward scan.")
-    })
 }
 
 fn unknown(name: &str) -> SqlError {
-    let what = format!("cursor \"{name}\" does not exist");
-    SqlError::new(state::INVALID_CURSOR_NAME, what)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// As PostgreSQL moves over five rows.
-    #[test]
-    fn steps() {
-        let at = |position, direction| {
-            let step = step(position, 5, direction);
-            (step.rows, step.position)
-        };
-        assert_eq!(at(0, Direction::By(2)), (vec![1, 2], 2));
-        assert_eq!(at(3, Direction::By(2)), (vec![4, 5], 5));
-        assert_eq!(at(4, Direction::By(2)), (vec![5], 6));
-        assert_eq!(at(6, Direction::By(2)), (vec![], 6));
-        assert_eq!(at(6, Direction::By(-2)), (vec![5, 4], 4));
-        assert_eq!(at(2, Direction::By(-2)), (vec![1], 0));
-        assert_eq!(at(2, Direction::By(0)), (vec![2], 2));
-        assert_eq!(at(2, Direction::AllForward), (vec![3, 4, 5], 6));
-        assert_eq!(at(3, Direction::AllBackward), (vec![2, 1], 0));
-        assert_eq!(at(3, Direction::Absolute(-1)), (vec![5], 5));
-        assert_eq!(at(3, Direction::Absolute(9)), (vec![], 6));
-        assert_eq!(at(3, Direction::Relative(-1)), (vec![2], 2));
-        assert_eq!(at(0, Direction::Absolute(0)), (vec![], 0));
-    }
+    SqlError::new(
+        state::INVALID_CURSOR_NAME,
+        format!("cursor \"{name}\" does not exist"),
+    )
 }

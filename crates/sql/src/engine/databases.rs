@@ -4,26 +4,27 @@
 //! So no engine needs to know of the others, and the first database has the keys that it always
 //! had.
 
+mod store;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
+use meridian_sql_ir::catalog::{Catalog, Database};
+use meridian_sql_ir::privileges::{Protected, refusal};
+use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
+use self::store::DatabaseStore;
 use super::audit::recorded;
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::{Engine, Options};
-use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
-use meridian_sql_ir::catalog::{Catalog, Database, keys};
-use crate::ddl::apply_options;
-use meridian_sql_types::error::state;
-use meridian_sql_ir::privileges::{Protected, refusal};
-use crate::session::{Statement, TransactionStatus};
-use meridian_sql_ir::store::{Begin, Hop, KeyValue, Outcome, Pages, Scan, Store, Transaction};
-use crate::syntax::{DatabaseOptions, redacted};
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use crate::ddl::{check_template, new_database};
+use crate::session::{Notice, Statement, TransactionStatus};
+use crate::syntax::redacted;
 
 /// How often a change is tried while others change databases, too.
 const ATTEMPTS: usize = 100;
@@ -107,7 +108,7 @@ impl Engines {
     fn engine(&self, database: &Database) -> Arc<Engine> {
         let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
         let open = || {
-            let store = Within {
+            let store = DatabaseStore {
                 inner: self.first.store.clone(),
                 database: Arc::new(database.clone()),
             };
@@ -133,7 +134,8 @@ impl Engines {
 
 /// A change of the databases.
 enum Change<'a> {
-    Create(&'a Database),
+    /// With the name of its template.
+    Create(&'a Database, Option<&'a str>),
     Drop {
         name: &'a str,
         if_exists: bool,
@@ -145,7 +147,7 @@ impl Change<'_> {
     /// Returns whether there was something to change.
     async fn apply(&self, txn: &dyn Transaction) -> SqlResult<bool> {
         let (name, if_exists, context) = match *self {
-            Self::Create(database) => return database.clone().add(txn).await.map(|()| true),
+            Self::Create(database, template) => { check_template(txn, template).await?; return database.clone().add(txn).await.map(|()| true); }
             Self::Drop {
                 name,
                 if_exists,
@@ -156,6 +158,7 @@ impl Change<'_> {
             return if if_exists { Ok(false) } else { Err(unknown(name)) };
         };
         Protected::database(&database).require_owner(context)?;
+if database.properties.is_template { return Err(SqlError::new(state::WRONG_OBJECT_TYPE, "cannot drop a template database").hint("Use ALTER DATABASE … IS_TEMPLATE false first.")); }
         let what = match name {
             _ if name == context.database => "cannot drop the currently open database",
             FIRST | MAINTENANCE => "cannot drop the first database of a cluster",
@@ -169,8 +172,7 @@ impl EngineSession {
     /// CREATE DATABASE.
     pub(super) async fn create_database(
         &mut self,
-        name: &str,
-        options: &DatabaseOptions,
+        create: &ast::CreateDatabase,
         statement: &Statement,
     ) -> SqlResult<()> {
         self.check_database_change("CREATE DATABASE")?;
@@ -182,20 +184,17 @@ impl EngineSession {
                     .hint("Administrators of the cluster may create databases."),
             );
         }
-        let mut database = Database::new(name, &context.user);
-        apply_options(&mut database, options, &context)?;
-        engine
-            .change_databases(Change::Create(&database), &context, statement)
-            .await
-    }
+let (database, template) = new_database(create, &context)?;
+engine.change_databases(Change::Create(&database, template.as_deref()), &context, statement).await.map(drop)
+}
 
     /// DROP DATABASE.
     pub(super) async fn drop_database(
         &mut self,
-        name: &str,
-        if_exists: bool,
-        statement: &Statement,
-    ) -> SqlResult<()> {
+        drop: &ast::DropDatabase, statement: &Statement) -> SqlResult<()> {
+        // Other sessions never keep a database from being dropped, which is what FORCE asks for.
+        let ast::DropDatabase { name, if_exists, force: _ } = drop;
+        let (name, if_exists) = (name.value.as_str(), *if_exists);
         self.check_database_change("DROP DATABASE")?;
         self.refresh_roles().await?;
         let (engine, context) = (self.engine.clone(), self.context.clone());
@@ -204,7 +203,11 @@ impl EngineSession {
             if_exists,
             context: &context,
         };
-        engine.change_databases(change, &context, statement).await
+        if !engine.change_databases(change, &context, statement).await? {
+ let error = SqlError::new("00000", format!("{}, skipping", unknown(name).message));
+ self.notices.push(Notice { severity: "NOTICE", error });
+}
+Ok(())
     }
 
     fn check_database_change(&self, what: &str) -> SqlResult<()> {
@@ -222,180 +225,22 @@ impl Engine {
         change: Change<'_>,
         context: &Context,
         statement: &Statement,
-    ) -> SqlResult<()> {
-        let mut attempts = 0;
+    ) -> SqlResult<bool> {
+let mut attempts = 0;
         loop {
             attempts += 1;
             let txn = self.store.begin(Begin::default()).await?;
             let applied = change.apply(&*txn).await;
             if !matches!(applied, Ok(true)) {
                 txn.rollback().await;
-                return applied.map(drop);
+                return applied;
             }
             Removals::check(&*txn, context, 0, |_| false).await?;
             match recorded(context, &[redacted(statement)], txn.commit()).await {
                 Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {}
-                result => return result,
+                result => return result.map(|()| true),
             }
         }
     }
 }
 
-/// The part of a store that belongs to one database.
-struct Within {
-    inner: Arc<dyn Store>,
-    database: Arc<Database>,
-}
-
-impl Store for Within {
-    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
-        async move {
-            let inner = self.inner.begin(begin).await?;
-            let database = self.database.clone();
-            Ok(Box::new(TransactionWithin { inner, database }) as Box<dyn Transaction>)
-        }
-        .boxed()
-    }
-
-    fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
-        let outer = |key| keys::outer(self.database.number, key);
-        self.inner.read(keys.iter().map(outer).collect())
-    }
-
-    fn wait(&self) -> BoxFuture<'_, ()> {
-        self.inner.wait()
-    }
-
-    fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
-        self.inner.sleep(millis)
-    }
-
-    fn outcome(&self, token: String) -> BoxFuture<'_, SqlResult<Outcome>> {
-        self.inner.outcome(token)
-    }
-}
-
-struct TransactionWithin {
-    inner: Box<dyn Transaction>,
-    database: Arc<Database>,
-}
-
-impl TransactionWithin {
-    fn outer(&self, key: &Bytes) -> Bytes {
-        keys::outer(self.database.number, key)
-    }
-
-    fn outer_range(&self, start: &Bytes, end: &Bytes) -> (Bytes, Bytes) {
-        keys::outer_range(self.database.number, start, end)
-    }
-
-    /// Lets an error name the key as the engine knows it.
-    fn inner_error(&self, mut error: SqlError) -> SqlError {
-        if let Some(key) = error.names.as_mut().and_then(|names| names.key.as_mut()) {
-            *key = keys::inner(self.database.number, key);
-        }
-        error
-    }
-
-    /// The sessions of a dropped database may still be open. They must not leave anything.
-    async fn check_exists(&self) -> SqlResult<()> {
-        match Database::find(&*self.inner, &self.database.name, true).await? {
-            Some(found) if found.number == self.database.number => Ok(()),
-            _ => Err(unknown(&self.database.name).detail("It was dropped after this session began.")),
-        }
-    }
-}
-
-impl Transaction for TransactionWithin {
-    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
-        let keys = keys.iter().map(|key| self.outer(key)).collect();
-        let found = self.inner.get(keys, for_update);
-        async move { found.await.map_err(|error| self.inner_error(error)) }.boxed()
-    }
-
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        let (start, end) = self.outer_range(&start, &end);
-        self.inner.check_range(start, end)
-    }
-
-    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
-        let (start, end) = self.outer_range(&scan.start, &scan.end);
-        let pages = self.inner.scan(Scan { start, end, ..scan });
-        async move {
-            let pages = pages.await.map_err(|error| self.inner_error(error))?;
-            let number = self.database.number;
-            Ok(Box::new(PagesWithin { pages, number }) as Box<dyn Pages>)
-        }
-        .boxed()
-    }
-
-    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        async move {
-            if key == keys::catalog_version() {
-                self.check_exists().await?;
-            }
-            let put = self.inner.put(self.outer(&key), value);
-            put.await.map_err(|error| self.inner_error(error))
-        }
-        .boxed()
-    }
-
-    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        let deleted = self.inner.delete(self.outer(&key));
-        async move { deleted.await.map_err(|error| self.inner_error(error)) }.boxed()
-    }
-
-    fn clear(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
-        let (start, end) = self.outer_range(&start, &end);
-        self.inner.clear(start, end)
-    }
-
-    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.inner.savepoint(name)
-    }
-
-    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.inner.rollback_to(name)
-    }
-
-    fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
-        let (start, end) = self.outer_range(&start, &end);
-        self.inner.count(start, end)
-    }
-
-    fn token(&self) -> Option<String> {
-        self.inner.token()
-    }
-
-    fn hops(&self) -> Vec<Hop> {
-        self.inner.hops()
-    }
-
-    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
-        async move {
-            let committed = self.inner.commit().await;
-            committed.map_err(|error| self.inner_error(error))
-        }
-        .boxed()
-    }
-
-    fn rollback(&self) -> BoxFuture<'_, ()> {
-        self.inner.rollback()
-    }
-}
-
-struct PagesWithin {
-    pages: Box<dyn Pages>,
-    number: u32,
-}
-
-impl Pages for PagesWithin {
-    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
-        async move {
-            let page = self.pages.next().await?;
-            let inner = |(key, value): KeyValue| (keys::inner(self.number, &key), value);
-            Ok(page.into_iter().map(inner).collect())
-        }
-        .boxed()
-    }
-}

@@ -2,92 +2,133 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast;
+use meridian_sql_binder::{Checks, Clause};
+use meridian_sql_ir::plan::QueryColumn;
+use meridian_sql_parser::ast::{self, Statement as Tree};
+use meridian_sql_types::session::{Prepared, ResultColumn, Statement};
+use meridian_sql_types::{Oid, SqlResult, settings};
 
 use super::client::EngineSession;
-use super::plans::bind;
-use super::statement::{Kind, ends_transaction};
-use super::transaction::failed;
-use super::utility::text_column;
-use meridian_sql_binder::{Binder, Checks, ident};
-use meridian_sql_ir::plan::QueryColumn;
-use crate::session::{Prepared, ResultColumn, Statement, TransactionStatus};
-use crate::syntax::Extension;
-use meridian_sql_types::{Oid, SqlResult};
+use super::explain;
+use super::frame::bind_argument;
+use super::plans::Plannable;
+use crate::syntax;
 
 impl EngineSession {
+    /// `given`: the types of the parameters; 0 for those to infer.
     pub(super) async fn describe(
         &mut self,
         statement: &Arc<Statement>,
         given: &[Oid],
     ) -> SqlResult<Arc<Prepared>> {
-        let known: Vec<Oid> = given
-            .iter()
-            .map(|oid| if oid.0 == 0 { Oid::UNKNOWN } else { *oid })
-            .collect();
-        let Some(tree) = &statement.tree else {
-            let columns = match &statement.extension {
-                Some(Extension::Fetch {
-                    cursor,
-                    is_move: false,
-                    ..
-                }) if self.status != TransactionStatus::Failed => {
-                    Some(self.cursor_named(&ident(cursor))?.columns.clone())
-                }
-                Some(Extension::ValidateAsync { .. }) => Some(vec![text_column("job_id")]),
-                _ => None,
-            };
-            return Ok(Arc::new(Prepared {
-                statement: statement.clone(),
-                parameters: known,
-                columns,
-            }));
+        self.check_not_failed(statement)?;
+        let mut prepared = Prepared {
+            statement: statement.clone(),
+            parameters: given
+                .iter()
+                .map(|oid| if oid.0 == 0 { Oid::UNKNOWN } else { *oid })
+                .collect(),
+            columns: None,
         };
-        if self.status == TransactionStatus::Failed && !ends_transaction(tree) {
-            return Err(failed());
-        }
-        if let ast::Statement::Declare { stmts, .. } = tree
-            && let [declare] = stmts.as_slice()
-            && let Some(query) = &declare.for_query
-        {
-            // Its parameters are those of the query.
-            let query = ast::Statement::Query(query.clone());
-            let query = Arc::new(Statement::new(statement.text.clone(), Some(query)));
-            return Ok(Arc::new(Prepared {
-                statement: statement.clone(),
-                parameters: Box::pin(self.describe(&query, given)).await?.parameters.clone(),
-                columns: None,
-            }));
-        }
-        if let Some(columns) = self.utility_columns(tree)? {
-            return Ok(Arc::new(Prepared {
-                statement: statement.clone(),
-                parameters: known,
-                columns,
-            }));
+        let Some(tree) = syntax::tree(statement) else {
+            return Ok(Arc::new(prepared));
+        };
+        prepared.columns = self.utility_columns(tree)?;
+        let body = analyzed_part(tree);
+        // Other statements are bound only for their parameters: that begins a transaction, and
+        // EXPLAIN ANALYZE can trace only one that it begins itself.
+        let may_have_parameters =
+            || (body.is_some() || matches!(tree, Tree::Call(_))) && syntax::source(statement).contains('$');
+        if Plannable::of(tree).is_none() && !may_have_parameters() {
+            return Ok(Arc::new(prepared));
         }
         self.follow_roles().await?;
         self.has_snapshot = true;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
-        let (parameters, columns) = {
-            // Each execution checks the privileges that it needs.
-            let binder = Binder::new(&catalog, &self.context, &search_path, &statement.text, known);
-            let mut binder = binder.checking(Checks::Names);
-            let query = bind(&mut binder, tree)?;
-            let parameters = binder
-                .params
-                .iter()
-                .map(|oid| if *oid == Oid::UNKNOWN { Oid::TEXT } else { *oid });
-            (parameters.collect(), query.columns)
-        };
-        Ok(Arc::new(Prepared {
-            statement: statement.clone(),
-            parameters,
-            columns: (!columns.is_empty()
-                || matches!(tree, ast::Statement::Query(_)) && Kind::of(tree) == Kind::Select)
-                .then(|| result_columns(columns)),
-        }))
+        // Each execution checks the privileges that it needs.
+        let mut binder = crate::binder(
+            &catalog,
+            &self.context,
+            &search_path,
+            &statement.text,
+            prepared.parameters,
+        )
+        .checking(Checks::Names);
+        if let Some(body) = body {
+            let columns = body.bind(&mut binder)?.columns;
+            if matches!(tree, Tree::Dml(dml) if !columns.is_empty() || matches!(dml, ast::Dml::Query(_))) {
+                prepared.columns = Some(result_columns(columns));
+            }
+        } else if let Tree::Call(call) = tree {
+            bind_argument(
+                &mut binder,
+                super::utility::job_argument(call)?,
+                Oid::TEXT,
+                Clause::Standalone("CALL arguments"),
+            )?;
+        }
+        let types = binder.params.iter();
+        prepared.parameters = types
+            .map(|oid| if *oid == Oid::UNKNOWN { Oid::TEXT } else { *oid })
+            .collect();
+        Ok(Arc::new(prepared))
+    }
+
+    fn utility_columns(&self, tree: &Tree) -> SqlResult<Option<Vec<ResultColumn>>> {
+        Ok(match tree {
+            Tree::Show(None) => Some(["name", "setting", "description"].map(text_column).to_vec()),
+            Tree::Show(Some(name)) => {
+                let setting = settings::find(&name.to_ascii_lowercase());
+                Some(vec![text_column(setting.map_or(name, |setting| setting.name))])
+            }
+            Tree::Explain(explain) => Some(vec![ResultColumn {
+                ty: explain::result_type(explain)?.into(),
+                ..text_column("QUERY PLAN")
+            }]),
+            Tree::Execute(execute) => self
+                .context
+                .objects
+                .statement(&execute.name.value)?
+                .columns
+                .clone(),
+            Tree::Fetch {
+                cursor,
+                is_move: false,
+                ..
+            } => Some(self.cursor_named(&cursor.value)?.columns.clone()),
+            Tree::Ddl(ddl) => match &**ddl {
+                ast::Ddl::CreateIndex(ast::CreateIndex { is_async: true, .. })
+                | ast::Ddl::AlterTable(ast::AlterTable { is_async: true, .. }) => {
+                    Some(vec![text_column("job_id")])
+                }
+                _ => None,
+            },
+            _ => None,
+        })
+    }
+}
+
+/// The part of a statement in which parameters may occur.
+fn analyzed_part(tree: &Tree) -> Option<Plannable<'_>> {
+    match tree {
+        Tree::Explain(explain) => analyzed_part(&explain.statement),
+        Tree::Ddl(ddl) => match &**ddl {
+            ast::Ddl::CreateTableAs(ast::CreateTableAs {
+                source: ast::TableSource::Query(query),
+                ..
+            }) => Some(Plannable::Query(query)),
+            _ => None,
+        },
+        _ => Plannable::of(tree),
+    }
+}
+
+fn text_column(name: &str) -> ResultColumn {
+    ResultColumn {
+        name: name.to_owned(),
+        ty: Oid::TEXT.into(),
+        source: (Oid(0), 0),
     }
 }
 

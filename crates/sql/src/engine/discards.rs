@@ -7,13 +7,14 @@
 
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
 use super::Engine;
 use super::locks::{changed_tables, rows_of};
-use super::transaction::Open;
-use meridian_sql_ir::catalog::{Catalog, Table, keys};
-use meridian_sql_types::error::state;
-use meridian_sql_ir::store::{Begin, Scan, Transaction};
-use meridian_sql_types::{SqlError, SqlResult};
+use super::transaction::TransactionState;
 
 /// The rows that a transaction block may discard: those from before its first such statement.
 pub(super) struct Discardable {
@@ -21,13 +22,13 @@ pub(super) struct Discardable {
     catalog: Arc<Catalog>,
 }
 
-impl Open {
+impl TransactionState {
     /// The tables that it has dropped or emptied without reading them. If it has read one, a replay
     /// shows whether it would treat the new rows differently.
     pub(super) fn discarded(&self) -> impl Iterator<Item = &Table> {
         changed_tables(&self.before, &self.catalog).filter(|table| {
             let now = self.catalog.table(table.oid);
-            now.is_none_or(|now| now.storage != table.storage) && !self.held.has_read(table.storage)
+            now.is_none_or(|now| now.storage != table.storage) && !self.scope.locks.has_read(table.storage)
         })
     }
 }
@@ -35,7 +36,7 @@ impl Open {
 impl Engine {
     /// Takes the snapshot after a schema change in a transaction block, if it is the first that
     /// discards rows.
-    pub(super) async fn note_discards(&self, open: &mut Open) -> SqlResult<()> {
+    pub(super) async fn note_discards(&self, open: &mut TransactionState) -> SqlResult<()> {
         if open.discardable.is_some() || open.discarded().next().is_none() {
             return Ok(());
         }
@@ -54,7 +55,7 @@ impl Engine {
 
 impl Discardable {
     /// Refuses a replay that discards other rows than these.
-    pub(super) async fn check(&self, replay: &Open) -> SqlResult<()> {
+    pub(super) async fn check(&self, replay: &TransactionState) -> SqlResult<()> {
         for table in replay.discarded() {
             // Rows of a large load can be older than the snapshot, though no table had them yet.
             let is_known = self.catalog.tables().any(|known| known.storage == table.storage);

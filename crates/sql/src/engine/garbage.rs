@@ -5,12 +5,12 @@ use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
-use meridian_sql_ir::catalog::keys;
-use meridian_sql_types::error::state;
-use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
-use meridian_sql_types::{Oid, SqlResult};
 
 /// How many entries one transaction deletes, and how many marks are read at once.
 const CHUNK: u64 = 1_000;

@@ -1,24 +1,26 @@
-//! Large loads: which tables can have their rows committed ahead, and how COPY survives a conflict.
+//! Bulk loads: which tables can have their rows committed ahead, and how COPY survives a conflict.
 //!
 //! The client has sent the data of COPY, and will not send it again. But if the rows were committed
 //! ahead, they are all there. So the repeated transaction publishes them, if its table has the
 //! definition under which they were written.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_types::mutation::{Rule, is_broken};
-
-use super::transaction::Open;
-use meridian_sql_types::SqlResult;
 use meridian_sql_ir::catalog::{self, Object, Table, keys};
 use meridian_sql_ir::store::Scan;
+use meridian_sql_parser::ast::QualifiedName;
+use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
+
+use super::lock;
+use super::transaction::TransactionState;
 
 /// The rows that a COPY has committed ahead.
 #[derive(Clone)]
 pub(super) struct Loaded {
     /// How many statements of the transaction were before it.
-    pub(super) place: usize,
+    pub(super) position: usize,
     /// The table with their number.
     pub(super) table: Arc<Table>,
     /// How many writes the rows needed.
@@ -27,7 +29,11 @@ pub(super) struct Loaded {
 
 impl Loaded {
     /// Publishes the rows in a transaction that runs again. Returns whether it could.
-    pub(super) async fn publish(&self, old: &Open, open: &mut Open) -> SqlResult<bool> {
+    pub(super) async fn publish(
+        &self,
+        old: &TransactionState,
+        open: &mut TransactionState,
+    ) -> SqlResult<bool> {
         let found = open.catalog.tables().find(|table| {
             let is_named = table.name == self.table.name && table.schema == self.table.schema;
             is_named && has_definition(table, &self.table)
@@ -36,31 +42,27 @@ impl Loaded {
             return Ok(false);
         };
         // Later statements of the transaction may have changed the rows.
-        if old.ahead.writes(self.table.storage).await != Some(self.writes) {
+        if old.bulk_load.writes(self.table.storage).await != Some(self.writes) {
             return Ok(false);
         }
         if open.is_shared(&table) && !open.is_empty(&table).await? {
             return Ok(false);
         }
-        open.place_at(&table, self.table.storage).await?;
+        open.move_to_storage(&table, self.table.storage).await?;
         Ok(true)
     }
 }
 
-impl Open {
+impl TransactionState {
     /// Lets the rows of a table be committed ahead, so that their number is not limited. Returns
     /// the table in this case. It must be one that this transaction has created or emptied. For a
     /// large load, another one without rows will do.
-    pub(super) async fn load_ahead(
+    pub(super) async fn begin_bulk_load(
         &mut self,
         table: &Table,
         is_large: bool,
     ) -> SqlResult<Option<Arc<Table>>> {
-        let is_written = self
-            .written_tables
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(&table.storage);
+        let is_written = lock(&self.scope.written_tables).contains(&table.storage);
         if is_written || !self.savepoints.is_empty() {
             return Ok(None);
         }
@@ -68,9 +70,23 @@ impl Open {
             return Ok(None);
         }
         match self.txn.write_ahead().await? {
-            Some(storage) => self.place_at(table, storage).await.map(Some),
+            Some(storage) => self.move_to_storage(table, storage).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// Makes the next INSERT into a table a bulk load. Returns whether the table allows that.
+    pub(super) async fn begin_bulk_insert(
+        &mut self,
+        name: &QualifiedName,
+        context: &Arc<Context>,
+        search_path: &[Oid],
+    ) -> SqlResult<bool> {
+        // It may be a view.
+        let Ok(table) = crate::binder(&self.catalog, context, search_path, "", Vec::new()).table(name) else {
+            return Ok(false);
+        };
+        Ok(self.begin_bulk_load(&table, true).await?.is_some())
     }
 
     /// Whether other transactions can write the table under its present number.
@@ -93,7 +109,7 @@ impl Open {
     }
 
     /// Lets a table have its rows under another number.
-    async fn place_at(&mut self, table: &Table, storage: u32) -> SqlResult<Arc<Table>> {
+    async fn move_to_storage(&mut self, table: &Table, storage: u32) -> SqlResult<Arc<Table>> {
         if self.is_shared(table) {
             // Transactions that write the old rows at the same time must fail.
             self.txn.put(keys::garbage(table.storage), Bytes::new()).await?;

@@ -18,14 +18,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::plan::TableMode;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::SqlResult;
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::transaction::Open;
-use meridian_sql_types::SqlResult;
-use meridian_sql_ir::catalog::{Catalog, Table, keys};
-use meridian_sql_executor::TableMode;
-use meridian_sql_ir::store::Transaction;
+use super::transaction::TransactionState;
 
 /// How many locked rows are read at once.
 const CHUNK: usize = 64;
@@ -33,7 +33,7 @@ const CHUNK: usize = 64;
 const SPARE_KEYS: usize = 200;
 const SPARE_BYTES: usize = 64 << 10;
 
-impl Open {
+impl TransactionState {
     /// Adds the writes and checks that stand for the locks. `is_block`: the client has ended the
     /// transaction with COMMIT, so it may have relied on the locks between its statements.
     pub(super) async fn enforce_locks(&self, is_block: bool) -> SqlResult<()> {
@@ -44,7 +44,7 @@ impl Open {
         // Locks from before SET TRANSACTION READ ONLY still count.
         self.subtransactions.set_read_only(self.begin.read_only);
         let mut excluded = BTreeSet::new();
-        for (storage, mode) in self.held.tables() {
+        for (storage, mode) in self.scope.locks.tables() {
             if self.shared_table(storage).is_none() {
                 continue;
             }
@@ -66,7 +66,7 @@ impl Open {
                 self.write_version(parent.storage).await?;
             }
             let changed = changed_tables(&self.before, &self.catalog).chain(parents);
-            let read = changed.filter(|table| self.held.has_read(table.storage));
+            let read = changed.filter(|table| self.scope.locks.has_read(table.storage));
             let discarded = self.discarded().filter(|_| self.discardable.is_some());
             excluded.extend(read.chain(discarded).map(|table| table.storage));
         }
@@ -77,7 +77,7 @@ impl Open {
                 }
             }
         }
-        let mut rows = self.held.unwritten_rows();
+        let mut rows = self.scope.locks.unwritten_rows();
         rows.retain(|key| {
             let storage = keys::storage(key).filter(|storage| !excluded.contains(storage));
             storage.is_some_and(|storage| self.shared_table(storage).is_some())

@@ -1,74 +1,78 @@
 //! How transactions are isolated, and whether they may write.
+//!
+//! DEFERRABLE promises that a serializable read-only transaction cannot fail. Here every snapshot
+//! is safe in that sense, so the mode never has to wait.
 
 use std::sync::Arc;
 
-use sqlparser::ast::{Statement as Tree, TransactionAccessMode, TransactionIsolationLevel, TransactionMode};
+use meridian_sql_ir::store::Begin;
+use meridian_sql_parser::ast::{IsolationLevel, Statement as Tree, TransactionMode};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::lock_table::lock_of;
-use meridian_sql_types::error::state;
-use meridian_sql_ir::store::Begin;
-use meridian_sql_types::{SqlError, SqlResult};
 
 const LEVEL_AFTER_QUERY: &str = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
 
 impl EngineSession {
-    /// How transactions begin that do not say it, also those of single statements.
-    pub(super) fn default_begin(&self) -> Begin {
-        Begin {
-            serializable: self.settings.is("default_transaction_isolation", "serializable"),
-            read_only: self.settings.is("default_transaction_read_only", "on"),
+    /// Takes the modes of transactions that name none, also those of single statements.
+    pub(super) fn reset_modes(&mut self) {
+        let settings = &self.context.settings;
+        self.begin = Begin {
+            serializable: default_level(&self.context) == IsolationLevel::Serializable,
+            read_only: settings.is_on("default_transaction_read_only"),
             ..Begin::default()
-        }
+        };
+        self.is_deferrable = settings.is_on("default_transaction_deferrable");
+        (self.isolation, self.isolation_before) = (None, None);
     }
 
     /// The isolation level. As in PostgreSQL, it is what the client has named, even if the
     /// transaction is isolated better.
-    pub(super) fn level(&self) -> TransactionIsolationLevel {
-        let default = || isolation_level(self.settings.text("default_transaction_isolation"));
+    fn level(&self) -> IsolationLevel {
         self.isolation
-            .or_else(default)
-            .unwrap_or(TransactionIsolationLevel::RepeatableRead)
+            .or(self.isolation_before)
+            .unwrap_or_else(|| default_level(&self.context))
     }
 
-    /// Its name.
-    pub(super) fn isolation(&self) -> &'static str {
-        match self.level() {
-            TransactionIsolationLevel::Serializable => "serializable",
-            TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
-            TransactionIsolationLevel::ReadCommitted => "read committed",
-            _ => "repeatable read",
+    /// READ ONLY still allows writes to temporary tables. Without those, the store can enforce it,
+    /// besides the check of each statement.
+    pub(super) fn refuses_all_writes(&self) -> bool {
+        self.begin.read_only && self.context.temporary_schema.is_none()
+    }
+
+    pub(super) fn set_read_only(&mut self, is_read_only: bool) {
+        self.begin.read_only = is_read_only;
+        if let Some(open) = &self.open {
+            open.subtransactions.set_read_only(self.refuses_all_writes());
         }
     }
 
-    /// Lets `current_setting()` tell the modes of the transaction, as SHOW does.
+    fn modes(&self, is_read_only: bool) -> [TransactionMode; 3] {
+        [
+            TransactionMode::Isolation(self.level()),
+            TransactionMode::ReadOnly(is_read_only),
+            TransactionMode::Deferrable(self.is_deferrable),
+        ]
+    }
+
+    /// Shows the modes of the transaction in the settings.
     pub(super) fn publish_modes(&mut self) {
-        let modes = [
-            ("transaction_isolation", self.isolation()),
-            (
-                "transaction_read_only",
-                if self.begin.read_only { "on" } else { "off" },
-            ),
-        ];
-        let published = |name: &str| self.context.settings.get(name).map(String::as_str);
-        if modes.iter().any(|(name, value)| published(name) != Some(value)) {
-            let modes = modes.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            Arc::make_mut(&mut Arc::make_mut(&mut self.context).settings).extend(modes);
+        for (name, value) in self.modes(self.begin.read_only).map(setting_of_mode) {
+            if self.context.settings.text(name) != value {
+                Arc::make_mut(&mut self.context).settings.publish(name, value);
+            }
         }
     }
 
-    /// The modes with which AND CHAIN begins the next transaction.
-    pub(super) fn chained_modes(&self) -> (Begin, Option<TransactionIsolationLevel>) {
+    /// The modes with which AND CHAIN begins the next transaction, and whether the client has named
+    /// the level.
+    pub(super) fn chained_modes(&self) -> ([TransactionMode; 3], bool) {
         // The access mode of subtransactions ends with them.
         let outermost = self.open.as_ref().and_then(|open| open.savepoints.first());
-        let read_only = outermost.map_or(self.begin.read_only, |savepoint| savepoint.is_read_only);
-        (
-            Begin {
-                read_only,
-                ..self.begin
-            },
-            self.isolation,
-        )
+        let modes = self.modes(outermost.map_or(self.begin.read_only, |savepoint| savepoint.is_read_only));
+        (modes, self.isolation.is_some())
     }
 
     /// Changes the modes of the running transaction, as far as PostgreSQL allows it.
@@ -78,8 +82,14 @@ impl EngineSession {
         let (mut begin, mut isolation) = (self.begin, self.isolation);
         for mode in modes {
             match *mode {
-                TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => begin.read_only = true,
-                TransactionMode::AccessMode(TransactionAccessMode::ReadWrite) => {
+                TransactionMode::Deferrable(_) if is_nested || self.has_snapshot => {
+                    return too_late(
+                        "SET TRANSACTION [NOT] DEFERRABLE must come before any query or savepoint",
+                    );
+                }
+                TransactionMode::Deferrable(is_deferrable) => self.is_deferrable = is_deferrable,
+                TransactionMode::ReadOnly(true) => begin.read_only = true,
+                TransactionMode::ReadOnly(false) => {
                     if begin.read_only && is_nested {
                         return too_late(
                             "cannot set transaction read-write mode inside a read-only transaction",
@@ -90,11 +100,10 @@ impl EngineSession {
                     }
                     begin.read_only = false;
                 }
-                TransactionMode::IsolationLevel(new) => {
+                TransactionMode::Isolation(new) => {
                     // READ COMMITTED is PostgreSQL's default, which may be named at any time.
-                    let is_default = new == TransactionIsolationLevel::ReadCommitted
-                        && isolation.is_none()
-                        && !begin.serializable;
+                    let is_default =
+                        new == IsolationLevel::ReadCommitted && isolation.is_none() && !begin.serializable;
                     let is_change = new != isolation.unwrap_or_else(|| self.level()) && !is_default;
                     if is_change && self.has_snapshot {
                         return too_late(LEVEL_AFTER_QUERY);
@@ -104,54 +113,90 @@ impl EngineSession {
                             "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction",
                         );
                     }
-                    begin.serializable = new == TransactionIsolationLevel::Serializable;
+                    begin.serializable = new == IsolationLevel::Serializable;
                     isolation = Some(new);
                 }
             }
         }
-        if let Some(open) = &self.open {
-            if open.begin.serializable == begin.serializable && (begin.read_only || !open.begin.read_only) {
-                open.subtransactions.set_read_only(begin.read_only);
-            } else if open.steps.iter().all(|step| lock_of(step).is_some()) {
-                // Nothing was read yet, so the transaction can begin again.
-                self.pending_locks.clone_from(&open.steps);
-                self.open = None;
-            } else {
+        if let Some(open) = &self.open
+            && (open.begin.serializable != begin.serializable || open.begin.read_only && !begin.read_only)
+        {
+            if !open.steps.iter().all(|step| lock_of(step).is_some()) {
                 return too_late(LEVEL_AFTER_QUERY);
             }
+            // Nothing was read yet, so the transaction can begin again.
+            self.pending_locks.clone_from(&open.steps);
+            self.open = None;
         }
         (self.begin, self.isolation) = (begin, isolation);
+        self.set_read_only(begin.read_only);
         Ok(())
     }
 }
 
-/// The isolation level with this name.
-pub(super) fn isolation_level(name: &str) -> Option<TransactionIsolationLevel> {
-    let levels = [
-        ("serializable", TransactionIsolationLevel::Serializable),
-        ("repeatable read", TransactionIsolationLevel::RepeatableRead),
-        ("read committed", TransactionIsolationLevel::ReadCommitted),
-        ("read uncommitted", TransactionIsolationLevel::ReadUncommitted),
-    ];
-    let found = levels
-        .into_iter()
-        .find(|(known, _)| known.eq_ignore_ascii_case(name));
-    found.map(|(_, level)| level)
+pub(super) fn level_name(level: IsolationLevel) -> &'static str {
+    match level {
+        IsolationLevel::Serializable => "serializable",
+        IsolationLevel::RepeatableRead => "repeatable read",
+        IsolationLevel::ReadCommitted => "read committed",
+        IsolationLevel::ReadUncommitted => "read uncommitted",
+    }
+}
+
+fn level_named(name: &str) -> IsolationLevel {
+    use IsolationLevel::{ReadCommitted, ReadUncommitted, RepeatableRead, Serializable};
+    let mut others = [Serializable, ReadCommitted, ReadUncommitted].into_iter();
+    others
+        .find(|level| level_name(*level) == name)
+        .unwrap_or(RepeatableRead)
+}
+
+pub(super) fn default_level(context: &Context) -> IsolationLevel {
+    level_named(context.settings.text("default_transaction_isolation"))
+}
+
+pub(super) fn on_or_off(is_on: bool) -> &'static str {
+    if is_on { "on" } else { "off" }
+}
+
+/// The name and the value of the setting that mirrors a mode.
+pub(super) fn setting_of_mode(mode: TransactionMode) -> (&'static str, &'static str) {
+    match mode {
+        TransactionMode::Isolation(level) => ("transaction_isolation", level_name(level)),
+        TransactionMode::ReadOnly(is_on) => ("transaction_read_only", on_or_off(is_on)),
+        TransactionMode::Deferrable(is_on) => ("transaction_deferrable", on_or_off(is_on)),
+    }
+}
+
+/// The reverse, for a canonical value.
+pub(super) fn mode_of_setting(name: &str, value: &str) -> Option<TransactionMode> {
+    match name {
+        "transaction_isolation" => Some(TransactionMode::Isolation(level_named(value))),
+        "transaction_read_only" => Some(TransactionMode::ReadOnly(value == "on")),
+        "transaction_deferrable" => Some(TransactionMode::Deferrable(value == "on")),
+        _ => None,
+    }
 }
 
 /// Whether PostgreSQL takes a snapshot for a statement.
 pub(super) fn takes_snapshot(tree: &Tree) -> bool {
     !matches!(
         tree,
-        Tree::StartTransaction { .. }
-            | Tree::Commit { .. }
-            | Tree::Rollback { .. }
-            | Tree::Savepoint { .. }
-            | Tree::ReleaseSavepoint { .. }
+        Tree::Transaction(_)
             | Tree::Lock(_)
-            | Tree::Set(_)
+            | Tree::Set { .. }
             | Tree::Reset(_)
-            | Tree::ShowVariable { .. }
-            | Tree::UNLISTEN { .. }
+            | Tree::Show(_)
+            | Tree::SetConstraints { .. }
+            | Tree::Fetch { .. }
+            | Tree::Unlisten(_)
+            | Tree::Checkpoint
+    )
+}
+
+pub(super) fn read_only(command: &str) -> SqlError {
+    SqlError::new(
+        state::READ_ONLY_SQL_TRANSACTION,
+        format!("cannot execute {command} in a read-only transaction"),
     )
 }

@@ -1,123 +1,247 @@
-//! Makes the plans of statements, and keeps them for their next execution.
+//! Plans statements, through the binder and the optimizer, and caches their plans.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use sqlparser::ast;
-
-use super::client::EngineSession;
 use meridian_sql_binder::Binder;
-use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_executor::Definitions;
+use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table};
+use meridian_sql_ir::expr::{Env, Expr};
+use meridian_sql_ir::logical;
+use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
+use meridian_sql_optimizer::{optimize, optimize_expr};
+use meridian_sql_parser::ast;
 use meridian_sql_types::error::{ErrorNames, state};
-use meridian_sql_ir::plan::Plan;
-use meridian_sql_optimizer::optimize;
 use meridian_sql_types::roles::Roles;
-use crate::session::Prepared;
+use meridian_sql_types::session::Prepared;
+use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
-/// A plan that is kept for the next execution.
-pub(super) struct Planned {
-    pub(super) prepared: std::sync::Weak<Prepared>,
-    /// For this catalogue. Its version would not do: two transactions may give the same one to
-    /// different catalogues, and only one of them can commit.
-    pub(super) catalog: std::sync::Weak<Catalog>,
-    pub(super) search_path: Arc<[Oid]>,
-    /// Privileges were checked for these.
-    pub(super) roles: Arc<Roles>,
-    pub(super) plan: Arc<Plan>,
-}
+use super::client::EngineSession;
+use super::cursor::CursorPlan;
+use super::frame::Frame;
+use super::statement::Command;
 
 /// The most plans that a session keeps.
 const MAX_PLANS: usize = 500;
 
-impl EngineSession {
-    /// The plan of a statement from an earlier execution.
-    pub(super) fn known_plan(&self, prepared: &Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<Arc<Plan>> {
-        let planned = self.plans.get(&(Arc::as_ptr(prepared) as usize))?;
-        let is_valid = std::ptr::eq(planned.catalog.as_ptr(), Arc::as_ptr(catalog))
-            && planned.prepared.strong_count() > 0
-            && Arc::ptr_eq(&planned.roles, &self.context.roles)
-            && planned.search_path == self.search_path(catalog);
-        is_valid.then(|| planned.plan.clone())
+/// A statement that runs as a plan.
+#[derive(Clone, Copy)]
+pub(super) enum Plannable<'a> {
+    Dml(&'a ast::Dml),
+    Query(&'a ast::Query),
+    Cursor(&'a ast::Declare),
+}
+
+/// Where the rows of a plan go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    Client,
+    Copy {
+        is_binary: bool,
+    },
+    /// Into the enclosing statement.
+    Engine,
+}
+
+/// A physical plan with what the session must know about it.
+pub(super) struct StatementPlan {
+    pub(super) plan: Arc<Plan>,
+    pub(super) columns: Vec<QueryColumn>,
+    pub(super) properties: Properties,
+}
+
+/// What a statement does, found before the optimizer may remove parts of it.
+pub(super) struct Properties {
+    pub(super) command: Command,
+    /// Whether it changes rows.
+    pub(super) writes: bool,
+    /// Its name if it changes or locks rows of a table that is not temporary.
+    pub(super) permanent_write: Option<&'static str>,
+    pub(super) cursor: Option<CursorPlan>,
+}
+
+/// A plan with all that its binding has read.
+pub(super) struct CachedPlan {
+    prepared: Weak<Prepared>,
+    /// Its version would not do: two transactions may give the same one to different catalogs, and
+    /// only one of them can commit.
+    catalog: Weak<Catalog>,
+    search_path: Arc<[Oid]>,
+    /// Privileges were checked for these.
+    roles: Arc<Roles>,
+    settings: Settings,
+    plan: Arc<StatementPlan>,
+}
+
+impl<'a> Plannable<'a> {
+    pub(super) fn of(statement: &'a ast::Statement) -> Option<Self> {
+        match statement {
+            ast::Statement::Dml(dml) => Some(Self::Dml(dml)),
+            ast::Statement::Declare(declare) => Some(Self::Cursor(declare)),
+            _ => None,
+        }
     }
 
-    /// The plan of a statement; kept for its next execution.
-    pub(super) fn plan(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        tree: &ast::Statement,
-        catalog: &Arc<Catalog>,
-    ) -> SqlResult<Arc<Plan>> {
-        if let Some(plan) = self.known_plan(prepared, catalog) {
-            return Ok(plan);
+    pub(super) fn bind(self, binder: &mut Binder<'_>) -> SqlResult<logical::Query> {
+        match self {
+            Self::Dml(dml) => binder.statement(dml),
+            Self::Query(query) => binder.query(query),
+            Self::Cursor(declare) => binder.query(&declare.query),
         }
-        let search_path = self.search_path(catalog);
-        let key = Arc::as_ptr(prepared) as usize;
-        let plan = Arc::new(plan(prepared, tree, catalog, &self.context, &search_path)?);
+    }
+
+    pub(super) fn command(self) -> Command {
+        match self {
+            Self::Dml(ast::Dml::Insert(_)) => Command::Insert,
+            Self::Dml(ast::Dml::Update(_)) => Command::Update,
+            Self::Dml(ast::Dml::Delete(_)) => Command::Delete,
+            Self::Dml(ast::Dml::Query(_)) | Self::Query(_) | Self::Cursor(_) => Command::Select,
+        }
+    }
+
+    /// The table of an INSERT, which may turn out to be a bulk load.
+    pub(super) fn inserted_table(self) -> Option<&'a ast::QualifiedName> {
+        match self {
+            Self::Dml(ast::Dml::Insert(insert)) => Some(&insert.table),
+            _ => None,
+        }
+    }
+}
+
+impl Properties {
+    fn of(plan: &logical::Plan, command: Command, context: &Context) -> Self {
+        let is_permanent = |table: &Table| Some(table.schema) != context.temporary_schema;
+        let (mut writes, mut permanent_write) = (false, None);
+        plan.visit(&mut |operator| match operator {
+            logical::Plan::Modify(modify) => {
+                writes = true;
+                if is_permanent(&modify.table) {
+                    permanent_write = Some(command.name());
+                }
+            }
+            logical::Plan::Lock(_, locks) if locks.iter().any(|lock| is_permanent(&lock.table)) => {
+                permanent_write.get_or_insert("SELECT FOR UPDATE");
+            }
+            _ => {}
+        });
+        Self {
+            command,
+            writes,
+            permanent_write,
+            cursor: None,
+        }
+    }
+}
+
+impl Frame {
+    pub(super) fn plan(&self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<StatementPlan> {
+        let mut binder = self.binder(text);
+        let mut query = body.bind(&mut binder)?;
+        self.check_parameters(&binder)?;
+        let columns = query.columns.clone();
+        let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
+        if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
+            query = binder.shown_query(query)?;
+        }
+        if let Plannable::Cursor(declare) = body {
+            properties.cursor = Some(CursorPlan::new(
+                declare,
+                &mut query,
+                properties.writes,
+                &mut binder,
+            )?);
+        }
+        let plan = Arc::new(optimize(query, &self.env.context, &self.env.catalog)?.plan);
+        Ok(StatementPlan {
+            plan,
+            columns,
+            properties,
+        })
+    }
+
+    /// Plans the frame's own statement, whose columns the client knows already.
+    pub(super) fn plan_prepared(&self, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
+        let planned = self.plan(&self.prepared.statement.text, body, Destination::Client)?;
+        let now = planned.columns.iter().map(|column| (&column.name, column.ty));
+        check_result_type(&self.prepared, now)?;
+        Ok(Arc::new(planned))
+    }
+}
+
+/// Refuses columns other than those that were described to the client.
+pub(super) fn check_result_type<'a>(
+    prepared: &'a Prepared,
+    now: impl Iterator<Item = (&'a String, meridian_sql_types::Type)>,
+) -> SqlResult<()> {
+    let known = prepared.columns.as_ref();
+    if known.is_none_or(|known| now.eq(known.iter().map(|column| (&column.name, column.ty)))) {
+        return Ok(());
+    }
+    // Drivers prepare the statement again if the error names this routine.
+    let names = ErrorNames {
+        routine: Some("RevalidateCachedQuery"),
+        ..ErrorNames::default()
+    };
+    Err(SqlError::new(
+        state::FEATURE_NOT_SUPPORTED,
+        "cached plan must not change result type",
+    )
+    .names(names))
+}
+
+impl EngineSession {
+    fn cached_plan(&self, prepared: &Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<&Arc<StatementPlan>> {
+        let cached = self.plans.get(&(Arc::as_ptr(prepared) as usize))?;
+        let is_valid = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(catalog))
+            && cached.prepared.strong_count() > 0
+            && Arc::ptr_eq(&cached.roles, &self.context.roles)
+            && cached.settings.binds_like(&self.context.settings)
+            && cached.search_path == self.search_path(catalog);
+        is_valid.then_some(&cached.plan)
+    }
+
+    /// The plan of a statement from an earlier execution.
+    pub(super) fn known_plan(&self, prepared: &Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<Arc<Plan>> {
+        self.cached_plan(prepared, catalog)
+            .map(|planned| planned.plan.clone())
+    }
+
+    /// The plan of a frame's statement; kept for its next execution.
+    pub(super) fn plan(&mut self, frame: &Frame, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
+        if let Some(plan) = self.cached_plan(&frame.prepared, &frame.env.catalog) {
+            return Ok(plan.clone());
+        }
+        let plan = frame.plan_prepared(body)?;
         if self.plans.len() >= MAX_PLANS {
-            self.plans
-                .retain(|_, planned| planned.prepared.strong_count() > 0);
+            self.plans.retain(|_, cached| cached.prepared.strong_count() > 0);
             if self.plans.len() >= MAX_PLANS {
                 self.plans.clear();
             }
         }
-        let planned = Planned {
-            prepared: Arc::downgrade(prepared),
-            catalog: Arc::downgrade(catalog),
-            search_path,
-            roles: self.context.roles.clone(),
+        let cached = CachedPlan {
+            prepared: Arc::downgrade(&frame.prepared),
+            catalog: Arc::downgrade(&frame.env.catalog),
+            search_path: frame.search_path.clone(),
+            roles: frame.env.context.roles.clone(),
+            settings: frame.env.context.settings.clone(),
             plan: plan.clone(),
         };
-        self.plans.insert(key, planned);
+        self.plans.insert(Arc::as_ptr(&frame.prepared) as usize, cached);
         Ok(plan)
     }
 }
 
-pub(super) fn bind(binder: &mut Binder<'_>, tree: &ast::Statement) -> SqlResult<meridian_sql_ir::plan::Query> {
-    match tree {
-        ast::Statement::Query(query) => binder.query(query),
-        other => binder.modify(other),
-    }
-}
+/// Lends the binder to the executor.
+pub(super) struct StoredDefinitions;
 
-pub(super) fn plan(
-    prepared: &Prepared,
-    tree: &ast::Statement,
-    catalog: &Catalog,
-    context: &Arc<Context>,
-    search_path: &[Oid],
-) -> SqlResult<Plan> {
-    let mut binder = Binder::new(
-        catalog,
-        context,
-        search_path,
-        &prepared.statement.text,
-        prepared.parameters.clone(),
-    );
-    let mut query = bind(&mut binder, tree)?;
-    if let Some(known) = &prepared.columns {
-        let now = query.columns.iter().map(|column| (&column.name, column.ty));
-        if !now.eq(known.iter().map(|column| (&column.name, column.ty))) {
-            // Drivers prepare the statement again if the error has this name.
-            let what = "cached plan must not change result type";
-            return Err(
-                SqlError::new(state::FEATURE_NOT_SUPPORTED, what).names(ErrorNames {
-                    routine: Some("RevalidateCachedQuery"),
-                    ..ErrorNames::default()
-                }),
-            );
-        }
+impl Definitions for StoredDefinitions {
+    fn rules(&self, table: &Table, env: &Env) -> SqlResult<TableRules> {
+        crate::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new()).rules(table)
     }
-    // Clients see names instead of the numbers of objects.
-    let mut exprs = Vec::new();
-    let mut has_names = false;
-    for (place, column) in query.columns.iter().enumerate() {
-        let expr = meridian_sql_ir::expr::Expr::column(place, column.ty);
-        let shown = binder.shown(expr)?;
-        has_names |= !matches!(shown.kind, meridian_sql_ir::expr::Kind::Column(_));
-        exprs.push(shown);
+
+    fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr> {
+        let bound =
+            crate::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new()).default(table, column)?;
+        optimize_expr(bound, &env.context, &env.catalog)
     }
-    if has_names {
-        query.plan = Plan::Project(Box::new(query.plan), exprs);
-    }
-    Ok(optimize(query.plan))
 }

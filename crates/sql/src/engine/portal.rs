@@ -1,17 +1,18 @@
 //! Rows that the client reads step by step.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_executor::{BATCH_BYTES, Rows, Run, produce};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::session::{Batch, Execution, Portal};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::statement::Kind;
-use super::transaction::Checksum;
-use meridian_sql_types::error::state;
-use meridian_sql_executor::{BATCH_BYTES, Rows, Run};
-use meridian_sql_types::memory::{Held, size};
-use crate::session::{Batch, Portal};
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use super::replay::Checksum;
+use super::statement::Command;
 
 /// The most that a session reads ahead.
 const READ_AHEAD_BYTES: usize = 256 << 20;
@@ -19,12 +20,12 @@ const READ_AHEAD_BYTES: usize = 256 << 20;
 /// Rows that the client has not read yet.
 pub(super) struct OpenPortal {
     pub(super) rows: Rows<'static>,
-    pub(super) kind: Kind,
+    pub(super) command: Command,
     pub(super) run: Option<Arc<Run>>,
     /// Rows that were read but not asked for yet.
-    pub(super) ready: Vec<Vec<Datum>>,
+    pub(super) ready: VecDeque<Vec<Datum>>,
     pub(super) checksum: Checksum,
-    /// The place of the statement among the steps of its transaction, until the last row was read.
+    /// The index of the statement among the steps of its transaction, until the last row was read.
     pub(super) step: Option<usize>,
     /// Whether `rows` is at its end, and the error that it ended with.
     pub(super) has_ended: bool,
@@ -34,6 +35,29 @@ pub(super) struct OpenPortal {
 }
 
 impl OpenPortal {
+    pub(super) fn new(rows: Rows<'static>, command: Command) -> Self {
+        Self {
+            rows,
+            command,
+            run: None,
+            ready: VecDeque::new(),
+            checksum: Checksum::default(),
+            step: None,
+            has_ended: false,
+            failure: None,
+            held: None,
+        }
+    }
+
+    /// For rows that are computed already. They are returned in batches.
+    pub(super) fn of_rows(rows: Vec<Vec<Datum>>, command: Command) -> Self {
+        let rows = produce(move |mut out| async move {
+            out.send_all(rows).await;
+            Ok(())
+        });
+        Self::new(rows, command)
+    }
+
     /// The next rows, to be added to those that are ready. `None`: there are no more.
     async fn next(&mut self) -> SqlResult<Option<Vec<Vec<Datum>>>> {
         if let Some(failure) = self.failure.take() {
@@ -67,27 +91,40 @@ fn sending_bytes(rows: &[Vec<Datum>]) -> usize {
 
 impl EngineSession {
     /// Keeps rows for the client.
-    pub(super) fn add_portal(&mut self, portal: OpenPortal) -> Portal {
+    pub(super) fn add_portal(&mut self, portal: OpenPortal) -> Execution {
         let number = self.next_portal;
         self.next_portal += 1;
         self.portals.insert(number, portal);
-        Portal(number)
+        Execution::Rows(Portal(number))
+    }
+
+    /// The result of a utility statement.
+    pub(super) fn rows(&mut self, rows: Vec<Vec<Datum>>, tag: &'static str) -> Execution {
+        self.add_portal(OpenPortal::of_rows(rows, Command::Utility(tag)))
+    }
+
+    /// The result of a point query, which is never replayed and so needs no checksum.
+    pub(super) fn ready_rows(&mut self, rows: Vec<Vec<Datum>>) -> Execution {
+        let mut portal = OpenPortal::new(stream::empty().boxed(), Command::Select);
+        portal.checksum.rows = rows.len() as u64;
+        (portal.ready, portal.has_ended) = (rows.into(), true);
+        self.add_portal(portal)
     }
 
     /// Reads what clients have not asked for yet, because the transaction is about to change
     /// something: the rows are those before the change. The part of a result that does not fit into
     /// memory is read later.
     pub(super) async fn read_ahead(&mut self) {
-        let most = READ_AHEAD_BYTES.min(self.engine.options.memory / 4 * 3);
+        let limit = READ_AHEAD_BYTES.min(self.engine.options.memory / 4 * 3);
         let held = self.portals.values().filter_map(|open| open.held.as_ref());
         let mut bytes: usize = held.map(Held::bytes).sum();
         for (number, open) in self
             .portals
             .iter_mut()
-            .filter(|(_, open)| open.kind == Kind::Select)
+            .filter(|(_, open)| open.command == Command::Select)
         {
             self.reading = Some(Portal(*number));
-            while !open.has_ended && open.failure.is_none() && bytes < most {
+            while !open.has_ended && open.failure.is_none() && bytes < limit {
                 match open.next().await {
                     Ok(Some(rows)) => {
                         let held = open.held.get_or_insert_with(|| self.engine.memory().hold());
@@ -105,17 +142,18 @@ impl EngineSession {
             }
         }
         self.reading = None;
+        self.note_locked_rows().await;
     }
 
     /// Reads rows for the client, which gets their text one at a time.
-    pub(super) async fn read_to_send(&mut self, portal: Portal, most: usize) -> SqlResult<Batch> {
+    pub(super) async fn read_to_send(&mut self, portal: Portal, limit: usize) -> SqlResult<Batch> {
         self.sending.clear();
-        let batch = self.read(portal, most).await?;
+        let batch = self.read(portal, limit).await?;
         self.sending.set(sending_bytes(&batch.rows))?;
         Ok(batch)
     }
 
-    pub(super) async fn read(&mut self, portal: Portal, most: usize) -> SqlResult<Batch> {
+    pub(super) async fn read(&mut self, portal: Portal, limit: usize) -> SqlResult<Batch> {
         let Some(open) = self.portals.get_mut(&portal.0) else {
             return Err(SqlError::new(
                 state::INVALID_CURSOR_NAME,
@@ -126,15 +164,15 @@ impl EngineSession {
         let mut has_ended = open.has_ended && open.failure.is_none();
         let mut bytes = 0;
         while !has_ended
-            && (open.ready.is_empty() || most > 0 && open.ready.len() <= most && bytes < BATCH_BYTES)
+            && (open.ready.is_empty() || limit > 0 && open.ready.len() <= limit && bytes < BATCH_BYTES)
         {
             match open.next().await? {
                 Some(rows) => {
-                    if most > 0 {
+                    if limit > 0 {
                         bytes += rows.iter().map(size::owned_row).sum::<usize>();
                     }
                     if open.ready.is_empty() {
-                        open.ready = rows;
+                        open.ready = rows.into();
                     } else {
                         open.ready.extend(rows);
                     }
@@ -146,26 +184,17 @@ impl EngineSession {
             }
         }
         self.reading = None;
-        let rest = if most > 0 && open.ready.len() > most {
-            open.ready.split_off(most)
-        } else {
-            Vec::new()
+        let rows: Vec<_> = match limit > 0 && open.ready.len() > limit {
+            true => open.ready.drain(..limit).collect(),
+            false => std::mem::take(&mut open.ready).into(),
         };
-        let rows = std::mem::replace(&mut open.ready, rest);
-        if open.ready.is_empty() && open.kind == Kind::Select && rows.len() <= most {
+        if open.ready.is_empty() && open.command == Command::Select && rows.len() <= limit {
             open.held = None;
         }
         if !has_ended || !open.ready.is_empty() {
-            return Ok(Batch { rows, done: None });
+            self.apply_requested_settings_so_far()?; return Ok(Batch { rows, done: None });
         }
-        let tag = match &open.run {
-            Some(run) => open.kind.tag(open.checksum.rows, run),
-            None => match open.kind {
-                Kind::Other(tag) => tag.to_owned(),
-                Kind::Fetch(count) => format!("FETCH {count}"),
-                _ => format!("SELECT {}", open.checksum.rows),
-            },
-        };
+        let tag = open.command.tag(open.checksum.rows, open.run.as_deref());
         if let (Some(step), Some(run)) = (open.step.take(), open.run.clone()) {
             let checksum = open.checksum.end(&tag);
             self.complete(step, checksum, &run);

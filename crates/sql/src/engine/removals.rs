@@ -19,13 +19,12 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::lock::Mutex;
-
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
+use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
-use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// How many descriptors one transaction changes.

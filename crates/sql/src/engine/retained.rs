@@ -3,18 +3,26 @@
 
 use std::sync::Arc;
 
+use meridian_sql_parser::{Options, ast, count_tokens, parse_with};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Held, Memory, size};
+use meridian_sql_types::session::{Notice, Statement};
+use meridian_sql_types::settings::Settings;
+
 use super::Engine;
 use super::lock_table::lock_of;
-use super::transaction::{Open, Step};
-use meridian_sql_types::memory::{Held, Memory, size};
-use crate::session::Statement;
-use meridian_sql_types::{SqlResult, syntax};
+use super::replay::Step;
+use super::transaction::TransactionState;
+use crate::syntax;
 
 /// Shorter texts are not counted. A session has a limited number of them.
 const COUNTED_TEXT: usize = 512;
 /// The memory for each token while a text is parsed and planned, and that of its tree and plan.
 const PARSING_BYTES: usize = 600;
 const TREE_BYTES: usize = 250;
+/// The memory of a short statement.
+const STATEMENT_BYTES: usize = 3 << 10;
 /// A transaction whose steps take more does not run again.
 const MAX_STEP_BYTES: usize = 64 << 20;
 
@@ -25,28 +33,55 @@ impl Engine {
     }
 
     /// Parses a text. Its memory counts as long as one of its statements lives.
-    pub(super) fn parse(&self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
-        if text.len() < COUNTED_TEXT {
-            return syntax::parse(text);
-        }
-        let tokens = syntax::count_tokens(text)?;
-        let mut held = self.memory().hold();
-        held.set(tokens * PARSING_BYTES + text.len() * 4)?;
-        let mut statements = syntax::parse(text)?;
-        held.set(tokens * TREE_BYTES + text.len() * 3)?;
-        let held = Arc::new(held);
-        for statement in &mut statements {
-            Arc::make_mut(statement).memory = Some(held.clone());
-        }
-        Ok(statements)
+    pub(super) fn parse(
+        &self,
+        text: &str,
+        settings: &Settings,
+        notices: &mut Vec<Notice>,
+    ) -> SqlResult<Vec<Arc<Statement>>> {
+        let options = Options {
+            standard_conforming_strings: settings.is_on("standard_conforming_strings"),
+            backslash_quote: settings.text("backslash_quote") != "off",
+            escape_string_warning: settings.is_on("escape_string_warning"),
+        };
+        let (parsed, memory) = if text.len() < COUNTED_TEXT {
+            (parse_with(text, options)?, None)
+        } else {
+            let (tokens, mut held) = (count_tokens(text)?, self.memory().hold());
+            held.set(tokens * PARSING_BYTES + text.len() * 4)?;
+            let parsed = parse_with(text, options)?;
+            held.set(tokens * TREE_BYTES + text.len() * 3)?;
+            (parsed, Some(Arc::new(held)))
+        };
+        let text: Arc<str> = text.into();
+        let statements = parsed.into_iter().map(|parsed| {
+            notices.extend(parsed.notices.into_iter().map(|error| Notice {
+                severity: if error.code == state::NAME_TOO_LONG {
+                    "NOTICE"
+                } else {
+                    "WARNING"
+                },
+                error,
+            }));
+            let mut statement = syntax::statement(text.clone(), parsed.source, parsed.statement, options);
+            statement.memory.clone_from(&memory);
+            Arc::new(statement)
+        });
+        Ok(statements.collect())
     }
 
-    /// The statement of PREPARE, which is a part of `text`.
-    pub(super) fn retain(&self, text: &str, tree: &sqlparser::ast::Statement) -> SqlResult<Arc<Statement>> {
-        let mut held = self.memory().hold();
-        let tokens = syntax::count_tokens(&tree.to_string())?;
-        held.set(size_of::<Statement>() + tokens * TREE_BYTES + text.len() * 3)?;
-        let mut statement = Statement::new(text, Some(tree.clone()));
+    /// The statement inside PREPARE, which keeps the text of the whole message.
+    pub(super) fn retain(&self, prepare: &Statement, tree: &ast::Statement) -> SqlResult<Arc<Statement>> {
+        let (source, mut held) = (syntax::source(prepare), self.memory().hold());
+        held.set(
+            STATEMENT_BYTES + count_tokens(source)? * TREE_BYTES + prepare.text.len() + source.len() * 2,
+        )?;
+        let mut statement = syntax::statement(
+            prepare.text.clone(),
+            prepare.source.clone(),
+            tree.clone(),
+            syntax::options(prepare),
+        );
         statement.memory = Some(Arc::new(held));
         Ok(Arc::new(statement))
     }
@@ -68,8 +103,8 @@ impl StepMemory {
     }
 }
 
-impl Open {
-    /// Remembers a statement, and returns its place. `None`: the transaction cannot run again, so
+impl TransactionState {
+    /// Remembers a statement, and returns its index. `None`: the transaction cannot run again, so
     /// it needs only a step besides LOCK TABLE, which shows that it has read or written.
     pub(super) fn add_step(&mut self, step: Step) -> Option<usize> {
         let statement = &step.prepared.statement;
@@ -78,7 +113,7 @@ impl Open {
         if last.is_none_or(|last| !Arc::ptr_eq(&last.text, &statement.text)) {
             match &statement.memory {
                 Some(held) => self.step_memory.trees += held.bytes(),
-                None => bytes += size_of::<Statement>(),
+                None => bytes += STATEMENT_BYTES,
             }
         }
         let StepMemory { held, trees } = &mut self.step_memory;

@@ -1,553 +1,269 @@
-//! Runs statements: queries and changes of rows as plans, the others as changes of the catalogue.
+//! Runs a client's statement in a frame, and logs it for a replay.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use futures::TryStreamExt;
-use sqlparser::ast;
-
-use super::Engine;
-use super::client::EngineSession;
-use super::lock_table;
-use super::modes::takes_snapshot;
-use super::plans::plan;
-use super::portal::OpenPortal;
-use super::transaction::{Checksum, Open, Step, checksum_of, failed};
-use meridian_sql_binder::Binder;
-use meridian_sql_ir::catalog::{Catalog, keys};
-use crate::ddl::{Ddl, Done};
-use meridian_sql_types::error::state;
-use meridian_sql_executor::{Rows, Run, SequenceCall, produce};
+use meridian_sql_executor::{Rows, Run, SequenceCall};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::plan::Plan;
-use crate::session::{Execution, Prepared, Statement, TransactionStatus};
-use crate::syntax::Extension;
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionStatus};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+use super::client::EngineSession;
+use super::frame::Frame;
+use super::modes::takes_snapshot;
+use super::plans::{Plannable, StatementPlan};
+use super::portal::OpenPortal;
+use super::replay::{Step, checksum_of};
+use crate::syntax;
 
 /// What a statement returns.
-pub(crate) enum Outcome {
-    /// A tag.
+pub(super) enum Outcome {
+    /// A command tag.
     Done(String),
-    /// Rows.
-    Rows(Rows<'static>, Kind),
+    Rows(Rows<'static>, Command),
 }
 
-/// The kind of a statement that returns rows, for its tag.
+/// What the command tag of a statement says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// SELECT
+pub(super) enum Command {
     Select,
-    /// INSERT
     Insert,
-    /// UPDATE
     Update,
-    /// DELETE
     Delete,
-    /// FETCH, with the number of its rows.
-    Fetch(usize),
-    /// A statement about the session, such as SHOW.
-    Other(&'static str),
+    Fetch,
+    /// A statement whose tag has no count, such as SHOW.
+    Utility(&'static str),
 }
 
-impl Kind {
-    pub(crate) fn of(statement: &ast::Statement) -> Self {
-        match statement {
-            ast::Statement::Insert(_) => Self::Insert,
-            ast::Statement::Update(_) => Self::Update,
-            ast::Statement::Delete(_) => Self::Delete,
-            ast::Statement::Query(query) => match &*query.body {
-                ast::SetExpr::Insert(_) => Self::Insert,
-                ast::SetExpr::Update(_) => Self::Update,
-                ast::SetExpr::Delete(_) => Self::Delete,
-                _ => Self::Select,
-            },
-            _ => Self::Select,
+impl Command {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Select => "SELECT",
+            Self::Insert => "INSERT",
+            Self::Update => "UPDATE",
+            Self::Delete => "DELETE",
+            Self::Fetch => "FETCH",
+            Self::Utility(name) => name,
         }
     }
 
     /// The tag of CommandComplete.
-    pub(crate) fn tag(self, rows: u64, run: &Run) -> String {
-        let affected = run.affected.load(std::sync::atomic::Ordering::Relaxed);
+    pub(super) fn tag(self, rows: u64, run: Option<&Run>) -> String {
+        let affected = run.map_or(0, |run| run.affected.load(Ordering::Relaxed));
         match self {
             Self::Select => format!("SELECT {rows}"),
             Self::Insert => format!("INSERT 0 {affected}"),
             Self::Update => format!("UPDATE {affected}"),
             Self::Delete => format!("DELETE {affected}"),
-            Self::Fetch(count) => format!("FETCH {count}"),
-            Self::Other(tag) => tag.to_owned(),
+            Self::Fetch => format!("FETCH {rows}"),
+            Self::Utility(name) => name.to_owned(),
         }
     }
 }
 
 impl EngineSession {
+    /// `depth`: how many EXECUTE statements enclose it.
     pub(super) async fn run_statement(
         &mut self,
         prepared: Arc<Prepared>,
         params: Vec<Datum>,
+        depth: usize,
     ) -> SqlResult<Execution> {
         let is_alone = std::mem::take(&mut self.is_alone);
-        let statement = prepared.statement.clone();
-        let Some(tree) = &statement.tree else {
-            return match &statement.extension {
-                Some(extension) => Box::pin(self.run_extension(&prepared, extension)).await,
-                None => Ok(Execution::Done(String::new())),
-            };
+        let Some(tree) = syntax::tree(&prepared.statement) else {
+            return Ok(Execution::Done(String::new()));
         };
-        if self.status == TransactionStatus::Failed && !ends_transaction(tree) {
-            return Err(failed());
-        }
+        self.check_not_failed(&prepared.statement)?;
+        self.depth = depth;
         self.begin_statement().await?;
         self.check_limits(tree)?;
         self.has_snapshot |= takes_snapshot(tree);
-        if let ast::Statement::Lock(_) = tree {
-            return Box::pin(self.lock_table(&prepared)).await;
-        }
-        if let ast::Statement::Copy {
-            source, to, target, ..
-        } = tree
-            && let Some(Extension::Copy(clauses)) = &statement.extension
-        {
-            return Box::pin(self.copy_statement(source, *to, target, clauses, &statement.text)).await;
-        }
-        if !is_planned(tree) {
+        match tree {
+            ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params, is_alone).await,
             // Boxed, because every query would otherwise allocate and move their large futures.
-            return match Box::pin(self.utility(tree, &statement.text, &params)).await? {
-                Some(execution) => Ok(execution),
-                None => Box::pin(self.run_change(&prepared)).await,
-            };
+            _ => Box::pin(self.run_utility(&prepared, tree, params)).await,
         }
+    }
+
+    pub(super) fn check_not_failed(&self, statement: &Statement) -> SqlResult<()> {
+        if self.status != TransactionStatus::Failed || statement.runs_after_failure() {
+            return Ok(());
+        }
+        let what = "current transaction is aborted, commands ignored until end of transaction block";
+        Err(SqlError::new(state::IN_FAILED_SQL_TRANSACTION, what))
+    }
+
+    /// The frame of a statement, in a transaction that begins now if there is none.
+    pub(super) async fn frame(&mut self, prepared: &Arc<Prepared>, params: Vec<Datum>) -> SqlResult<Frame> {
+        self.transaction().await?;
+        self.frame_after(prepared, params, Vec::new())
+    }
+
+    /// `earlier`: the sequence calls of an attempt that was undone.
+    fn frame_after(
+        &self,
+        prepared: &Arc<Prepared>,
+        params: Vec<Datum>,
+        earlier: Vec<SequenceCall>,
+    ) -> SqlResult<Frame> {
+        let open = self
+            .open
+            .as_ref()
+            .ok_or_else(|| SqlError::internal("no transaction"))?;
+        let values = params.into_iter().zip(&prepared.parameters);
+        let params = values.map(|(value, ty)| open.catalog.parameter(value, *ty, &self.context));
+        let env = Env {
+            params: params.collect::<SqlResult<_>>()?,
+            context: self.context.clone(),
+            catalog: open.catalog.clone(),
+            outer: Vec::new(),
+        };
+        let mut run = self.engine.new_run(open, &self.sequences, earlier);
+        run.is_read_only = self.begin.read_only;
+        Ok(Frame {
+            run: Arc::new(run),
+            env: Arc::new(env),
+            search_path: self.search_path(&open.catalog),
+            prepared: prepared.clone(),
+            depth: self.depth,
+        })
+    }
+
+    /// `is_alone`: it is the only statement of its transaction.
+    pub(super) async fn run_dml(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        dml: &ast::Dml,
+        params: Vec<Datum>,
+        is_alone: bool,
+    ) -> SqlResult<Execution> {
         if !self.portals.is_empty() {
             // Many small results that stay open must not use up what is kept for other sessions.
             self.engine.budget.check_room()?;
         }
-        if is_alone && let Some(execution) = self.run_at_once(&prepared, tree, &params).await? {
+        if is_alone
+            && matches!(dml, ast::Dml::Query(_))
+            && let Some(execution) = self.run_point_query(prepared, &params).await?
+        {
             return Ok(execution);
         }
-        if self.begin.read_only && is_change(tree) {
-            return Err(read_only(&statement));
-        }
-        if is_change(tree) {
-            self.read_ahead().await;
-        }
-        // Only a load may need them again.
-        let again = loaded_table(tree).map(|_| params.clone());
-        let mut taken = Vec::new();
-        match (
-            self.run_planned(&prepared, tree, params, false, &mut taken).await,
-            again,
-        ) {
-            // Too many rows, unless they can be committed ahead.
-            (Err(error), Some(params)) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
-                match Box::pin(self.begin_load(tree)).await? {
-                    true => self.run_planned(&prepared, tree, params, true, &mut taken).await,
-                    false => Err(error),
-                }
+        let body = Plannable::Dml(dml);
+        let has_fresh_snapshot = self.open.is_none() && !self.begin.serializable;
+        if self.open.is_none() {
+            let mut expected = self.expected(prepared, &params).unwrap_or_default();
+            if let Some(table) = body.inserted_table().filter(|_| has_fresh_snapshot) {
+                expected.reads.extend(self.expected_epochs(table));
             }
-            (result, _) => result,
+            Box::pin(self.begin_transaction(expected)).await?;
+        }
+        let frame = self.frame_after(prepared, params, Vec::new())?;
+        frame.run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot;
+        let plan = self.plan(&frame, body)?;
+        match self.run_plan(&frame, &plan, false).await {
+            Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
+                Box::pin(self.retry_as_bulk_load(frame, body)).await?.ok_or(error)
+            }
+            result => result,
         }
     }
 
-    /// Runs the transaction again up to now, so that the rows of INSERT … SELECT can be committed
-    /// ahead. Returns whether that is possible.
-    async fn begin_load(&mut self, tree: &ast::Statement) -> SqlResult<bool> {
-        let Some(open) = &self.open else {
-            return Ok(false);
-        };
-        if !open.is_replayable || !open.savepoints.is_empty() {
-            return Ok(false);
+    pub(super) async fn run_plan(
+        &mut self,
+        frame: &Frame,
+        plan: &Arc<StatementPlan>,
+        is_load: bool,
+    ) -> SqlResult<Execution> {
+        if plan.properties.writes && !self.portals.is_empty() {
+            Box::pin(self.read_ahead()).await;
         }
-        let engine = self.engine.clone();
-        let mut again = match engine.replay(open, &self.sequences).await {
+        let run = &frame.run;
+        let outcome = frame.start(plan).await?;
+        if !is_load && plan.properties.command == Command::Insert && run.txn.may_overflow(0, 0) {
+            // Reports now if there were too many writes, while the statement can still run again.
+            run.txn.get(vec![keys::catalog_version()], false).await?;
+        }
+        self.apply_requested_settings()?;
+        let step = Step {
+            plan: Some((Arc::downgrade(plan), Arc::downgrade(&frame.env.catalog))),
+            is_load,
+            ..Step::of(frame)
+        };
+        match outcome {
+            Outcome::Done(tag) => {
+                self.record(step, checksum_of(&tag), run);
+                Ok(Execution::Done(tag))
+            }
+            Outcome::Rows(rows, command) => {
+                // Its position in the log is that of its beginning, however late its rows are read.
+                let step = self.record(step, 0, run);
+                Ok(self.add_portal(OpenPortal {
+                    run: Some(run.clone()),
+                    step,
+                    ..OpenPortal::new(rows, command)
+                }))
+            }
+        }
+    }
+
+    /// Replays the transaction up to an INSERT that has too many rows, and runs that as a bulk
+    /// load. `None`: this is not possible.
+    async fn retry_as_bulk_load(
+        &mut self,
+        failed: Frame,
+        body: Plannable<'_>,
+    ) -> SqlResult<Option<Execution>> {
+        let open = self
+            .open
+            .as_ref()
+            .filter(|open| open.is_replayable && open.savepoints.is_empty());
+        let (Some(open), Some(table)) = (open, body.inserted_table()) else {
+            return Ok(None);
+        };
+        let earlier = std::mem::take(&mut failed.run.sequence_calls().made);
+        let (prepared, params) = (failed.prepared.clone(), failed.env.params.clone());
+        // Frees the memory of the first attempt.
+        drop(failed);
+        self.context.take_requests();
+        let mut again = match self.engine.replay(open, &self.sequences).await {
             Ok(Some(again)) => again,
             Err(error) if error.code == state::OBJECT_IN_USE => {
                 let conflict = SqlError::new(state::SERIALIZATION_FAILURE, error.message);
                 return Err(conflict.hint("Run the transaction again."));
             }
-            Ok(None) | Err(_) => return Ok(false),
+            Ok(None) | Err(_) => return Ok(None),
         };
         let path = self.search_path(&again.catalog);
-        let is_ahead = load_ahead(&mut again, tree, &self.context, &path).await?;
-        match is_ahead {
-            false => again.txn.rollback().await,
-            true => {
-                again.constraints.clone_from(&open.constraints);
-                if let Some(old) = self.open.replace(again) {
-                    old.txn.rollback().await;
-                }
-            }
+        if !again.begin_bulk_insert(table, &self.context, &path).await? {
+            again.txn.rollback().await;
+            return Ok(None);
         }
-        Ok(is_ahead)
+        again.set_constraint_modes(&self.constraints);
+        if let Some(old) = self.open.replace(again) {
+            old.txn.rollback().await;
+        }
+        let mut frame = self.frame_after(&prepared, Vec::new(), earlier)?;
+        Arc::make_mut(&mut frame.env).params = params;
+        let plan = self.plan(&frame, body)?;
+        self.run_plan(&frame, &plan, true).await.map(Some)
     }
 
-    /// `taken`: the values of sequences from a run that has failed, before and after this one.
-    async fn run_planned(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        tree: &ast::Statement,
-        params: Vec<Datum>,
-        is_load: bool,
-        taken: &mut Vec<SequenceCall>,
-    ) -> SqlResult<Execution> {
-        let has_fresh_snapshot = self.open.is_none() && !self.begin.serializable;
-        if self.open.is_none() {
-            let mut expected = self.expected(prepared, &params).unwrap_or_default();
-            if let Some(table) = loaded_table(tree).filter(|_| has_fresh_snapshot) {
-                expected.reads.extend(self.expected_epochs(table));
-            }
-            Box::pin(self.begin_transaction(expected)).await?;
-        }
-        let catalog = self.transaction().await?.catalog.clone();
-        // Only now does it have the time of the transaction.
-        let context = self.context.clone();
-        let values = params.into_iter().zip(&prepared.parameters);
-        let params: Arc<[Datum]> = values
-            .map(|(value, ty)| catalog.parameter(value, *ty, &context))
-            .collect::<SqlResult<_>>()?;
-        let search_path = self.search_path(&catalog);
-        let plan = self.plan(prepared, tree, &catalog)?;
-        let engine = self.engine.clone();
-        let sequences = self.sequences.clone();
-        let open = self.transaction().await?;
-        let run = engine.run(open, &sequences, std::mem::take(taken));
-        run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot;
-        let step = Step {
-            prepared: prepared.clone(),
-            plan: Some((Arc::downgrade(&plan), Arc::downgrade(&catalog))),
-            params: params.clone(),
-            context: context.clone(),
-            search_path,
-            taken: Vec::new(),
-            checksum: 0,
-            is_load,
-        };
-        let mut outcome = start_plan(&run, plan, open.catalog.clone(), &params, &context, tree).await;
-        if outcome.is_ok() && !is_load && loaded_table(tree).is_some() && open.txn.may_overflow(0, 0) {
-            // Reports now if there were too many writes, while the statement can still run again.
-            let written = open.txn.get(vec![keys::catalog_version()], false).await;
-            outcome = written.and(outcome);
-        }
-        let outcome = outcome.inspect_err(|_| *taken = std::mem::take(&mut run.sequence_calls().made))?;
-        self.apply_requested_settings()?;
-        match outcome {
-            Outcome::Done(tag) => {
-                self.record(step, checksum_of(&tag), &run);
-                Ok(Execution::Done(tag))
-            }
-            Outcome::Rows(rows, kind) => {
-                // Its place is that of its beginning, however late its rows are read.
-                let place = self.record(step, 0, &run);
-                Ok(Execution::Rows(self.add_portal(OpenPortal {
-                    rows,
-                    kind,
-                    run: Some(run),
-                    ready: Vec::new(),
-                    checksum: Checksum::default(),
-                    step: place,
-                    has_ended: false,
-                    failure: None,
-                    held: None,
-                })))
-            }
-        }
+    /// Logs a statement of the transaction, and returns its index.
+    pub(super) fn record(&mut self, mut step: Step, checksum: u64, run: &Run) -> Option<usize> {
+        step.constraints.clone_from(&self.constraints);
+        let index = self.open.as_mut()?.add_step(step)?;
+        self.complete(index, checksum, run);
+        Some(index)
     }
 
-    async fn run_extension(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        extension: &Extension,
-    ) -> SqlResult<Execution> {
-        if self.status == TransactionStatus::Failed {
-            return Err(failed());
-        }
-        self.begin_statement().await?;
-        match self.utility_extension(extension, &prepared.statement).await? {
-            Some(execution) => Ok(execution),
-            None => self.run_change(prepared).await,
-        }
-    }
-
-    /// Runs a statement that changes the catalogue.
-    pub(super) async fn run_change(&mut self, prepared: &Arc<Prepared>) -> SqlResult<Execution> {
-        self.has_snapshot = true;
-        if self.begin.read_only {
-            return Err(read_only(&prepared.statement));
-        }
-        self.refresh_roles().await?;
-        self.read_ahead().await;
-        let may_build = self.may_build(&prepared.statement);
-        let catalog = self.transaction().await?.catalog.clone();
-        let context = self.context.clone();
-        let search_path = self.search_path(&catalog);
-        let (engine, sequences) = (self.engine.clone(), self.sequences.clone());
-        let open = self.transaction().await?;
-        let run = engine.run(open, &sequences, Vec::new());
-        let statement = &prepared.statement;
-        let done = change_catalog(open, &run, &context, &search_path, statement, may_build).await?;
-        if self.status == TransactionStatus::Open {
-            engine.note_discards(self.transaction().await?).await?;
-        }
-        self.notices.extend(done.notices);
-        self.add_temporary(&done.temporary);
-        self.apply_requested_settings()?;
-        let step = Step {
-            prepared: prepared.clone(),
-            plan: None,
-            params: Arc::new([]),
-            context,
-            search_path,
-            taken: Vec::new(),
-            checksum: 0,
-            is_load: false,
-        };
-        self.record(step, checksum_of(&done.tag), &run);
-        if let Some(job) = done.completed_job {
-            // The job would get another number.
-            self.transaction().await?.is_replayable = false;
-            return Ok(self.rows(vec![vec![Datum::text(job.to_string())]], "ALTER TABLE"));
-        }
-        match done.building.is_empty() {
-            true => Ok(Execution::Done(done.tag)),
-            false => self.build(prepared, done.building, done.tag).await,
-        }
-    }
-
-    /// Runs a statement of the engine's own.
-    pub(super) async fn run_text(&mut self, text: &str) -> SqlResult<()> {
-        for statement in crate::syntax::parse(text)? {
-            let prepared = Arc::new(Prepared {
-                statement,
-                parameters: Vec::new(),
-                columns: None,
-            });
-            let recorded = self.open.as_ref().map_or(0, |open| open.changes.len());
-            self.run_change(&prepared).await?;
-            self.transaction().await?.changes.truncate(recorded);
-        }
-        Ok(())
-    }
-
-    /// Remembers a statement of the transaction, and returns its place.
-    pub(super) fn record(&mut self, step: Step, checksum: u64, run: &Run) -> Option<usize> {
-        let place = self.open.as_mut()?.add_step(step)?;
-        self.complete(place, checksum, run);
-        Some(place)
-    }
-
-    /// Remembers the result of a statement of the transaction.
-    pub(super) fn complete(&mut self, place: usize, checksum: u64, run: &Run) {
+    /// Logs the result of a statement of the transaction.
+    pub(super) fn complete(&mut self, index: usize, checksum: u64, run: &Run) {
         let steps = self.open.as_mut().map(|open| &mut open.steps);
-        if let Some(step) = steps.and_then(|steps| steps.get_mut(place)) {
+        if let Some(step) = steps.and_then(|steps| steps.get_mut(index)) {
             step.checksum = checksum;
-            step.taken.append(&mut run.sequence_calls().made);
+            step.sequence_calls.append(&mut run.sequence_calls().made);
         }
     }
-
-    /// Remembers temporary relations.
-    fn add_temporary(&mut self, tables: &[(Oid, bool)]) {
-        let Some(open) = self.open.as_mut().filter(|_| !tables.is_empty()) else {
-            return;
-        };
-        // Their schema has another number when the statements run again.
-        open.is_replayable = false;
-        let schema = tables
-            .iter()
-            .find_map(|(oid, _)| Some(open.catalog.object(*oid)?.schema()));
-        let ending = tables.iter().filter(|(_, ends)| *ends).map(|(oid, _)| *oid);
-        open.ending.extend(ending);
-        if schema.is_some() {
-            Arc::make_mut(&mut self.context).temporary_schema = schema;
-        }
-    }
-}
-
-/// Whether a statement is a query or changes rows.
-pub(super) fn is_planned(tree: &ast::Statement) -> bool {
-    matches!(
-        tree,
-        ast::Statement::Query(_)
-            | ast::Statement::Insert(_)
-            | ast::Statement::Update(_)
-            | ast::Statement::Delete(_)
-    )
-}
-
-/// Whether a query or a change of rows changes rows.
-pub(super) fn is_change(tree: &ast::Statement) -> bool {
-    let writes = |body: &ast::SetExpr| {
-        matches!(
-            body,
-            ast::SetExpr::Insert(_) | ast::SetExpr::Update(_) | ast::SetExpr::Delete(_)
-        )
-    };
-    match tree {
-        ast::Statement::Query(query) => {
-            let mut with = query.with.iter().flat_map(|with| &with.cte_tables);
-            writes(&query.body) || with.any(|cte| writes(&cte.query.body))
-        }
-        _ => true,
-    }
-}
-
-/// The table of an INSERT that may have many rows.
-fn loaded_table(tree: &ast::Statement) -> Option<&ast::ObjectName> {
-    let ast::Statement::Insert(insert) = tree else {
-        return None;
-    };
-    match &insert.table {
-        ast::TableObject::TableName(name) => Some(name),
-        _ => None,
-    }
-}
-
-/// Lets the rows of an INSERT be committed ahead, if its table allows it.
-pub(super) async fn load_ahead(
-    open: &mut Open,
-    tree: &ast::Statement,
-    context: &Arc<Context>,
-    search_path: &[Oid],
-) -> SqlResult<bool> {
-    let Some(name) = loaded_table(tree) else {
-        return Ok(false);
-    };
-    let catalog = open.catalog.clone();
-    let table = Binder::new(&catalog, context, search_path, "", Vec::new()).table(name)?;
-    Ok(open.load_ahead(&table, true).await?.is_some())
-}
-
-pub(super) fn ends_transaction(tree: &ast::Statement) -> bool {
-    matches!(
-        tree,
-        ast::Statement::Rollback { .. } | ast::Statement::Commit { .. }
-    )
-}
-
-async fn start_plan(
-    run: &Arc<Run>,
-    plan: Arc<Plan>,
-    catalog: Arc<Catalog>,
-    params: &Arc<[Datum]>,
-    context: &Arc<Context>,
-    tree: &ast::Statement,
-) -> SqlResult<Outcome> {
-    let env = Arc::new(Env {
-        context: context.clone(),
-        catalog,
-        params: params.clone(),
-        outer: Vec::new(),
-    });
-    let kind = Kind::of(tree);
-    let returns_rows =
-        !matches!(&*plan, Plan::Modify(modify) if !modify.returns_rows) && !ends_in_modify(&plan);
-    if !returns_rows {
-        Run::drain(run.rows(&plan, env)).await?;
-        return Ok(Outcome::Done(kind.tag(0, run)));
-    }
-    let shared = run.clone();
-    let rows = produce(move |mut out| async move {
-        let mut rows = shared.rows(&plan, env);
-        while let Some(batch) = rows.try_next().await? {
-            out.send(batch).await;
-        }
-        Ok(())
-    });
-    if kind == Kind::Select {
-        return Ok(Outcome::Rows(rows, kind));
-    }
-    // RETURNING: all rows are written before the first one is returned, however many the client
-    // reads.
-    Ok(Outcome::Rows(run.buffered(rows).await?, kind))
-}
-
-/// Whether a plan ends with a step that writes and returns nothing, below WITH.
-fn ends_in_modify(plan: &Plan) -> bool {
-    match plan {
-        Plan::With { body, .. } => ends_in_modify(body),
-        Plan::Modify(modify) => !modify.returns_rows,
-        _ => false,
-    }
-}
-
-async fn change_catalog(
-    open: &mut Open,
-    run: &Arc<Run>,
-    context: &Arc<Context>,
-    search_path: &[Oid],
-    statement: &Statement,
-    may_build: bool,
-) -> SqlResult<Done> {
-    let env = Env {
-        context: context.clone(),
-        catalog: open.catalog.clone(),
-        params: Arc::new([]),
-        outer: Vec::new(),
-    };
-    let done = Ddl::run(run, &env, search_path, statement, may_build).await?;
-    let Some(mut done) = done else {
-        return Err(SqlError::unsupported(first_words(statement, 2)));
-    };
-    if done.has_changed {
-        open.changes.push(crate::syntax::redacted(statement));
-    }
-    open.catalog = done.catalog.clone();
-    if done.tag == "SELECT" {
-        let affected = run.affected.load(std::sync::atomic::Ordering::Relaxed);
-        done.tag = format!("SELECT {affected}");
-    }
-    Ok(done)
-}
-
-/// The words with which a statement begins, in capitals.
-fn first_words(statement: &Statement, count: usize) -> String {
-    let shown = match &statement.tree {
-        Some(tree) => tree.to_string(),
-        None => statement.text.to_string(),
-    };
-    let words: Vec<&str> = shown.split_whitespace().take(count).collect();
-    words.join(" ").to_uppercase()
-}
-
-fn read_only(statement: &Statement) -> SqlError {
-    let what = format!(
-        "cannot execute {} in a read-only transaction",
-        first_words(statement, 1)
-    );
-    SqlError::new(state::READ_ONLY_SQL_TRANSACTION, what)
-}
-
-impl Engine {
-    /// Runs a statement of a transaction again.
-    pub(super) async fn start(&self, open: &mut Open, run: Arc<Run>, step: &Step) -> SqlResult<Outcome> {
-        let Step {
-            prepared,
-            params,
-            context,
-            search_path,
-            ..
-        } = step;
-        if let Some(tree) = prepared.statement.tree.as_ref().filter(|tree| is_planned(tree)) {
-            let known = step
-                .plan
-                .as_ref()
-                .filter(|(_, catalog)| std::ptr::eq(catalog.as_ptr(), &*open.catalog));
-            let plan = match known.and_then(|(plan, _)| plan.upgrade()) {
-                Some(plan) => plan,
-                None => Arc::new(plan(prepared, tree, &open.catalog, context, search_path)?),
-            };
-            return start_plan(&run, plan, open.catalog.clone(), params, context, tree).await;
-        }
-        if lock_table::lock_of(step).is_some() {
-            open.lock_tables(step)?;
-            return Ok(Outcome::Done(lock_table::TAG.to_owned()));
-        }
-        let statement = &prepared.statement;
-        let done = change_catalog(open, &run, context, search_path, statement, false).await?;
-        Ok(Outcome::Done(done.tag))
-    }
-}
-
-/// Reads all rows for their checksum.
-pub(super) async fn drain(mut rows: Rows<'static>, checksum: &mut Checksum) -> SqlResult<()> {
-    while let Some(batch) = rows.try_next().await? {
-        checksum.add(&batch);
-    }
-    Ok(())
 }

@@ -17,9 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-
-use meridian_sql_types::error::state;
 use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// With so many marks, or so many bytes written under them, the store is relieved of them. Both are
@@ -99,13 +98,13 @@ impl Log {
             .map_or(&mut self.released, |level| &mut level.writes)
     }
 
-    fn place(&self, name: &str) -> SqlResult<usize> {
-        let place = self.open.iter().rposition(|level| level.name == name);
-        place.ok_or_else(|| SqlError::internal(format!("no subtransaction is named {name}")))
+    fn position(&self, name: &str) -> SqlResult<usize> {
+        let position = self.open.iter().rposition(|level| level.name == name);
+        position.ok_or_else(|| SqlError::internal(format!("no subtransaction is named {name}")))
     }
 
-    fn release(&mut self, place: usize) {
-        for level in self.open.split_off(place) {
+    fn release(&mut self, position: usize) {
+        for level in self.open.split_off(position) {
             if let Some(outer) = self
                 .open
                 .last_mut()
@@ -121,8 +120,8 @@ impl Log {
     }
 
     /// Forgets the writes since a savepoint. Returns the first subtransaction that had any.
-    fn roll_back(&mut self, place: usize) -> Option<Level> {
-        let undone = self.open.split_off(place);
+    fn roll_back(&mut self, position: usize) -> Option<Level> {
+        let undone = self.open.split_off(position);
         self.bytes -= undone.iter().map(|level| level.writes.bytes).sum::<usize>();
         if let Some(level) = undone.first() {
             self.open.push(Level::new(level.name.clone()));
@@ -165,8 +164,8 @@ impl Subtransactions {
     /// Ends a savepoint and all later ones, and keeps their writes.
     pub(super) fn release(&self, name: &str) -> SqlResult<()> {
         let mut log = self.log();
-        let place = log.place(name)?;
-        log.release(place);
+        let position = log.position(name)?;
+        log.release(position);
         Ok(())
     }
 
@@ -217,8 +216,8 @@ impl Subtransactions {
                 .is_some_and(needs_mark)
                 .then(|| log.open.len() - 1)
         };
-        if let Some(place) = unmarked {
-            self.mark(place).await?;
+        if let Some(position) = unmarked {
+            self.mark(position).await?;
         }
         {
             // Before it is sent: a rollback must undo it even if this future is dropped.
@@ -239,8 +238,8 @@ impl Subtransactions {
         self.send(key, value).await
     }
 
-    /// Sets a mark for the open savepoint at this place.
-    async fn mark(&self, place: usize) -> SqlResult<()> {
+    /// Sets a mark for the open savepoint at this position.
+    async fn mark(&self, position: usize) -> SqlResult<()> {
         let mark = {
             let mut log = self.log();
             log.marks += 1;
@@ -250,7 +249,7 @@ impl Subtransactions {
         self.0.inner.savepoint(mark.to_string()).await?;
         let mut log = self.log();
         log.root = log.root.or(Some(mark));
-        if let Some(level) = log.open.get_mut(place) {
+        if let Some(level) = log.open.get_mut(position) {
             level.mark = Some(mark);
         }
         Ok(())
@@ -271,9 +270,9 @@ impl Subtransactions {
         for (key, value) in released.values {
             self.send(key, value).await?;
         }
-        for (place, writes) in open.into_iter().enumerate() {
-            if place >= first_marked && !writes.values.is_empty() {
-                self.mark(place).await?;
+        for (position, writes) in open.into_iter().enumerate() {
+            if position >= first_marked && !writes.values.is_empty() {
+                self.mark(position).await?;
             }
             for (key, value) in writes.values {
                 self.send(key, value).await?;
@@ -286,8 +285,8 @@ impl Subtransactions {
     async fn roll_back(&self, name: &str) -> SqlResult<()> {
         let mark = {
             let mut log = self.log();
-            let place = log.place(name)?;
-            let first = log.roll_back(place);
+            let position = log.position(name)?;
+            let first = log.roll_back(position);
             if first.is_none() && !log.is_torn {
                 return Ok(());
             }
@@ -307,6 +306,7 @@ impl Subtransactions {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Transaction for Subtransactions {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         self.0.inner.get(keys, for_update)
@@ -343,6 +343,20 @@ impl Transaction for Subtransactions {
 
     fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
         self.0.inner.count(start, end)
+    }
+
+    /// The log can redo single keys only.
+    fn clear(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Bulk loads are a layer above.
+    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn may_overflow(&self, _count: usize, _bytes: usize) -> bool {
+        false
     }
 
     fn token(&self) -> Option<String> {

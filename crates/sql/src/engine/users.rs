@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use super::client::EngineSession;
-use super::removals::Removals;
-use super::transaction::Open;
-use super::{Engine, Engines};
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{Login, Roles, SharedDirectory};
 use meridian_sql_types::{Context, SqlError, SqlResult};
+
+use super::client::EngineSession;
+use super::modes::on_or_off;
+use super::removals::Removals;
+use super::transaction::TransactionState;
+use super::{Engine, Engines};
 
 impl EngineSession {
     /// Lets the session work only while this login holds.
@@ -47,7 +50,10 @@ impl EngineSession {
             None => self.engine.removals.catch_up(roles, (self.engine.clock)()).await,
         };
         require_known(&roles, user)?;
-        Arc::make_mut(&mut self.context).roles = roles;
+        let is_superuser = on_or_off(roles.is_superuser(user));
+        let context = Arc::make_mut(&mut self.context);
+        context.settings.publish("is_superuser", is_superuser);
+        context.roles = roles;
         Ok(())
     }
 }
@@ -60,7 +66,7 @@ fn require_known(roles: &Roles, user: &str) -> SqlResult<()> {
     Err(SqlError::new(state::CANNOT_CONNECT_NOW, what).hint("Try again. If it lasts, run kv-cli doctor."))
 }
 
-impl Open {
+impl TransactionState {
     /// Refuses the commit of a descriptor that names a removed user or role.
     pub(super) async fn check_removals(&self, context: &Context) -> SqlResult<()> {
         let is_stored = |name: &str| {
@@ -74,7 +80,13 @@ impl Open {
 impl Engine {
     /// A session for the engine's own work. It has no user, and may do everything.
     pub(super) fn own_session(self: &Arc<Self>) -> SqlResult<EngineSession> {
-        let mut session = self.session(&Context::default().user, &[])?;
+        let mut session = EngineSession::new(
+            self.clone(),
+            &Catalog::default().database,
+            &Context::default().user,
+            "",
+            &[],
+        )?;
         let context = Arc::make_mut(&mut session.context);
         context.directory = SharedDirectory::default();
         context.roles = context.directory.0.roles();
@@ -93,7 +105,7 @@ impl Engines {
     }
 
     /// Takes privileges and objects away from removed users and roles, in all databases. Sessions
-    /// do that when they need it; this is for programs that read the catalogue without them.
+    /// do that when they need it; this is for programs that read the catalog without them.
     pub async fn apply_removals(&self) -> SqlResult<()> {
         let roles = self.first.directory.0.roles();
         self.first.removals.apply_if_used(&roles).await

@@ -1,340 +1,281 @@
-//! Statements about the session: transactions, settings, cursors and prepared statements.
+//! Dispatches the statements that are not DML, and runs the small ones.
 
-use std::sync::{Arc, PoisonError};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
 
-use sqlparser::ast::{self, Statement as Tree};
-
-use super::client::EngineSession;
-use super::explain::Options;
-use super::portal::OpenPortal;
-use super::set::show_name;
-use super::statement::Kind;
-use super::transaction::Checksum;
-use meridian_sql_binder::{ident, object_name};
+use meridian_sql_binder::Clause;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::error::state;
-use meridian_sql_executor::produce;
-use meridian_sql_ir::privileges::refusal;
-use crate::session::{Execution, Notice, Prepared, ResultColumn, Session, Statement};
-use crate::syntax::Extension;
+use meridian_sql_types::session::{Execution, Notice, Prepared};
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-/// Whether a utility statement returns rows: `None` if the statement is none.
-type UtilityColumns = Option<Option<Vec<ResultColumn>>>;
-
-/// Extensions whose functions exist here, at least those that are used most.
-const EXTENSIONS: [&str; 3] = ["plpgsql", "pgcrypto", "uuid-ossp"];
-/// Extensions that programs and dumps ask for in advance, also if they use nothing of them. What
-/// does use them fails by the name of the type or function.
-const EMPTY_EXTENSIONS: [&str; 8] = [
-    "btree_gin",
-    "btree_gist",
-    "citext",
-    "fuzzystrmatch",
-    "hstore",
-    "pg_stat_statements",
-    "pg_trgm",
-    "unaccent",
-];
-
-pub(super) fn text_column(name: &str) -> ResultColumn {
-    ResultColumn {
-        name: name.to_owned(),
-        ty: Oid::TEXT.into(),
-        source: (Oid(0), 0),
-    }
-}
+use super::client::EngineSession;
+use super::modes::read_only;
+use super::plans::check_result_type;
 
 impl EngineSession {
-    /// The columns of a statement about the session.
-    pub(super) fn utility_columns(&mut self, tree: &Tree) -> SqlResult<UtilityColumns> {
-        Ok(Some(match tree {
-            Tree::Query(_) | Tree::Insert(_) | Tree::Update(_) | Tree::Delete(_) => return Ok(None),
-            Tree::ShowVariable { variable } => match show_name(variable).as_str() {
-                "all" => Some(["name", "setting", "description"].map(text_column).to_vec()),
-                name => Some(vec![text_column(name)]),
-            },
-            Tree::Explain { analyze, options, .. } => Some(vec![ResultColumn {
-                ty: Options::new(*analyze, options.as_deref())?.result().into(),
-                ..text_column("QUERY PLAN")
-            }]),
-            Tree::CreateIndex(create) if create.r#async => Some(vec![text_column("job_id")]),
-            Tree::Execute { name: Some(name), .. } => {
-                self.prepared_named(&object_name(name).1)?.columns.clone()
-            }
-            _ => None,
-        }))
-    }
-
-    /// Runs a statement about the session. `None`: it is another one.
-    pub(super) async fn utility(
+    pub(super) async fn run_utility(
         &mut self,
+        prepared: &Arc<Prepared>,
         tree: &Tree,
-        text: &str,
-        params: &[Datum],
-    ) -> SqlResult<Option<Execution>> {
-        let done = |tag: &str| Ok(Some(Execution::Done(tag.to_owned())));
-        if let Some(tag) = self.control(tree).await? {
-            return done(tag);
-        }
-        match tree {
-            Tree::Set(set) => {
-                self.set(set)?;
-                done("SET")
+        params: Vec<Datum>,
+    ) -> SqlResult<Execution> {
+        let statement = &prepared.statement;
+        // Large futures are boxed, so that BEGIN and COMMIT do not pay for them.
+        let tag = match tree {
+            Tree::Dml(dml) => return Box::pin(self.run_dml(prepared, dml, params, false)).await,
+            Tree::Ddl(ddl) => return Box::pin(self.run_ddl(prepared, ddl, params)).await,
+            Tree::CreateDatabase(_) if self.begin.read_only => return Err(read_only("CREATE DATABASE")),
+            Tree::DropDatabase(_) if self.begin.read_only => return Err(read_only("DROP DATABASE")),
+            Tree::CreateDatabase(create) => {
+                Box::pin(self.create_database(create, statement)).await?;
+                "CREATE DATABASE"
             }
-            Tree::Reset(reset) => {
-                self.reset(&reset.reset)?;
-                done("RESET")
+            Tree::DropDatabase(drop) => {
+                Box::pin(self.drop_database(drop, statement)).await?;
+                "DROP DATABASE"
             }
-            Tree::ShowVariable { variable } => self.show(variable).await.map(Some),
-            Tree::Discard { object_type } => {
-                self.discard(object_type).await?;
-                done(&tree.to_string().to_uppercase())
+            Tree::Transaction(control) => self.control(control).await?,
+            Tree::Set { local, setting } => self.set(setting, *local, &statement.text).map(|()| "SET")?,
+            Tree::Reset(name) => self.reset(name.as_deref()).map(|()| "RESET")?,
+            Tree::Show(name) => return self.show(name.as_deref()).await,
+            Tree::SetConstraints { names, deferred } => {
+                Box::pin(self.set_constraints(names, *deferred)).await?
             }
-            Tree::Prepare {
-                name,
-                data_types,
-                statement,
-            } => {
-                let name = ident(name);
-                if self.prepared.contains_key(&name) {
-                    let what = format!("prepared statement \"{name}\" already exists");
-                    return Err(SqlError::new(state::DUPLICATE_PREPARED_STATEMENT, what));
-                }
-                let types = {
-                    let catalog = self.transaction().await?.catalog.clone();
-                    let path = self.search_path(&catalog);
-                    let binder = meridian_sql_binder::Binder::new(&catalog, &self.context, &path, text, Vec::new());
-                    data_types
-                        .iter()
-                        .map(|ty| binder.data_type(ty).map(|ty| ty.oid))
-                        .collect::<SqlResult<Vec<_>>>()?
-                };
-                let statement = self.engine.retain(text, statement)?;
-                let prepared = Box::pin(self.prepare(&statement, &types)).await?;
-                self.prepared.insert(name, prepared);
-                done("PREPARE")
+            Tree::Explain(explain) => {
+                let rows = Box::pin(self.explain(explain, prepared, params)).await?;
+                return Ok(self.rows(rows, "EXPLAIN"));
             }
-            Tree::Execute {
-                name: Some(name),
-                parameters,
-                ..
-            } => {
-                let name = object_name(name).1;
-                let prepared = self.prepared_named(&name)?;
-                if parameters.len() != prepared.parameters.len() {
-                    let what = format!("wrong number of parameters for prepared statement \"{name}\"");
-                    let detail = format!(
-                        "Expected {} parameters but got {}.",
-                        prepared.parameters.len(),
-                        parameters.len()
-                    );
-                    return Err(SqlError::new(state::SYNTAX_ERROR, what).detail(detail));
-                }
-                let values = self
-                    .values(parameters, &prepared.parameters, text, params)
-                    .await?;
-                Box::pin(self.run_statement(prepared, values)).await.map(Some)
-            }
-            Tree::Deallocate { name, .. } => {
-                let name = ident(name);
-                if name == "all" {
-                    self.prepared.clear();
-                    return done("DEALLOCATE ALL");
-                }
-                self.prepared.remove(&name).ok_or_else(|| no_statement(&name))?;
-                done("DEALLOCATE")
-            }
-            Tree::Declare { stmts, .. } => {
-                let [declare] = stmts.as_slice() else {
-                    return Err(SqlError::unsupported("several cursors at once"));
-                };
-                self.declare(declare, text, params).await?;
-                done("DECLARE CURSOR")
-            }
-            Tree::Close { cursor } => {
-                self.close_cursor(cursor)?;
-                match cursor {
-                    ast::CloseCursor::All => done("CLOSE CURSOR ALL"),
-                    ast::CloseCursor::Specific { .. } => done("CLOSE CURSOR"),
-                }
-            }
-            Tree::Explain {
-                statement,
-                analyze,
-                options,
-                ..
-            } => {
-                let options = Options::new(*analyze, options.as_deref())?;
-                let types: Vec<Oid> = params.iter().map(|_| Oid::UNKNOWN).collect();
-                let rows = self.explain(statement, text, params, &types, options).await?;
-                Ok(Some(self.rows(rows, "EXPLAIN")))
-            }
-            // Nothing is listened to.
-            Tree::UNLISTEN { .. } => done("UNLISTEN"),
-            Tree::Analyze(_) => done("ANALYZE"),
-            Tree::Vacuum(_) => done("VACUUM"),
-            Tree::CreateExtension(create) => {
-                let name = ident(&create.name);
-                if EMPTY_EXTENSIONS.contains(&name.as_str()) {
-                    let error =
-                        SqlError::new(state::WARNING, format!("the extension {name} is not supported"));
-                    self.notices.push(Notice {
-                        severity: "WARNING",
-                        error: error.detail("Its types, functions and operators do not exist."),
-                    });
-                } else if !EXTENSIONS.contains(&name.as_str()) {
-                    return Err(SqlError::unsupported(format!("the extension {name}")));
-                }
-                done("CREATE EXTENSION")
-            }
-            Tree::DropExtension(dropped) => {
-                let is_known = |name: &String| {
-                    EXTENSIONS.contains(&name.as_str()) || EMPTY_EXTENSIONS.contains(&name.as_str())
-                };
-                let unknown = dropped.names.iter().map(ident).find(|name| !is_known(name));
-                match unknown.filter(|_| !dropped.if_exists) {
-                    Some(name) => {
-                        let what = format!("extension \"{name}\" does not exist");
-                        Err(SqlError::new(state::UNDEFINED_OBJECT, what))
-                    }
-                    None => done("DROP EXTENSION"),
-                }
-            }
-            Tree::Call(call) if call.name.to_string() == "sys.wait_for_job" => {
-                self.wait_for_job(&call.args).await?;
-                done("CALL")
-            }
-            Tree::CreateRole(_)
-            | Tree::AlterRole { .. }
-            | Tree::CreateUser(_)
-            | Tree::GrantRole(_)
-            | Tree::RevokeRole(_)
-            | Tree::Drop {
-                object_type: ast::ObjectType::Role | ast::ObjectType::User,
-                ..
-            } => Err(SqlError::unsupported("changing users and roles")
-                .hint("They belong to the whole cluster: use kv-cli user and kv-cli role.")),
-            _ => Ok(None),
-        }
-    }
-
-    /// Runs a statement that sqlparser does not know, if it is about the session.
-    pub(super) async fn utility_extension(
-        &mut self,
-        extension: &Extension,
-        statement: &Statement,
-    ) -> SqlResult<Option<Execution>> {
-        self.check_limits_of(extension)?;
-        match extension {
-            Extension::Fetch {
+            Tree::Copy(copy) => return Box::pin(self.run_copy(prepared, copy, params)).await,
+            Tree::Prepare(prepare) => self.prepare_named(prepared, prepare).await?,
+            Tree::Execute(execute) => return Box::pin(self.execute_named(prepared, execute, params)).await,
+            Tree::Deallocate(name) => self.deallocate(name.as_ref())?,
+            Tree::Declare(declare) => Box::pin(self.declare(prepared, declare, params)).await?,
+            Tree::Fetch {
                 cursor,
                 direction,
                 is_move,
-            } => self
-                .fetch_cursor(&ident(cursor), *direction, *is_move)
-                .await
-                .map(Some),
-            Extension::SetConstraints { names, is_deferred } => {
-                self.wants_block("SET CONSTRAINTS");
-                self.set_constraints(names, *is_deferred).await?;
-                Ok(Some(Execution::Done("SET CONSTRAINTS".to_owned())))
+            } => {
+                return Box::pin(self.fetch_cursor(prepared, &cursor.value, *direction, *is_move)).await;
             }
-            Extension::CreateDatabase(name, options) => {
-                self.create_database(&ident(name), options, statement).await?;
-                Ok(Some(Execution::Done("CREATE DATABASE".to_owned())))
-            }
-            Extension::DropDatabase { name, if_exists } => {
-                self.drop_database(&ident(name), *if_exists, statement).await?;
-                Ok(Some(Execution::Done("DROP DATABASE".to_owned())))
-            }
-            Extension::Checkpoint if self.context.roles.is_superuser(&self.context.user) => {
-                Ok(Some(Execution::Done("CHECKPOINT".to_owned())))
-            }
-            Extension::Checkpoint => Err(refusal(
-                &self.context,
-                "must be superuser to do CHECKPOINT".to_owned(),
-            )),
-            Extension::Nothing(tag) => Ok(Some(Execution::Done((*tag).to_owned()))),
-            Extension::Missing(missing) => {
-                let (tag, error) = missing.run()?;
-                self.notices.push(Notice {
-                    severity: "NOTICE",
-                    error,
-                });
-                Ok(Some(Execution::Done(tag)))
-            }
-            _ => Ok(None),
-        }
+            Tree::Close(name) => self.close_cursor(name.as_ref())?,
+            Tree::Discard(what) => Box::pin(self.discard(*what)).await?,
+            Tree::Lock(_) => self.lock_table(prepared).await?,
+            Tree::Vacuum(vacuum) => self.vacuum(prepared, vacuum).await?,
+            Tree::Cluster(cluster) => Box::pin(self.cluster(prepared, cluster)).await?,
+            Tree::Checkpoint => self.checkpoint()?,
+            Tree::Call(call) => Box::pin(self.call(prepared, call, params)).await?,
+            // LISTEN is refused, so the session listens to no channel.
+            Tree::Unlisten(_) => "UNLISTEN",
+            Tree::Unsupported(unsupported) => return self.unsupported(unsupported),
+        };
+        Ok(Execution::Done(tag.to_owned()))
     }
 
-    /// Changes when foreign keys are checked. With IMMEDIATE, what waits is checked now.
-    async fn set_constraints(&mut self, names: &[ast::ObjectName], is_deferred: bool) -> SqlResult<()> {
-        let (context, sequences, engine) =
-            (self.context.clone(), self.sequences.clone(), self.engine.clone());
-        if names.is_empty() {
-            self.constraints = Some(is_deferred);
+    async fn prepare_named(
+        &mut self,
+        outer: &Arc<Prepared>,
+        prepare: &ast::Prepare,
+    ) -> SqlResult<&'static str> {
+        let ast::Prepare {
+            name,
+            types,
+            statement,
+        } = prepare;
+        let frame = self.frame(outer, Vec::new()).await?;
+        let resolve = |ty| Ok(frame.binder(&outer.statement.text).data_type(ty)?.oid);
+        let types: Vec<Oid> = types.iter().map(resolve).collect::<SqlResult<_>>()?;
+        let statement = self.engine.retain(&outer.statement, statement)?;
+        let prepared = self.describe(&statement, &types).await?;
+        self.context.objects.add_statement(
+            name.value.clone(),
+            prepared,
+            true,
+            self.context.statement_time,
+        )?;
+        Ok("PREPARE")
+    }
+
+    /// The transaction logs the named statement with the values of the arguments, so that its
+    /// replay does not depend on the name.
+    async fn execute_named(
+        &mut self,
+        outer: &Arc<Prepared>,
+        execute: &ast::Execute,
+        params: Vec<Datum>,
+    ) -> SqlResult<Execution> {
+        let frame = self.frame(outer, params).await?;
+        let inner = frame.enter_prepared(&outer.statement.text, execute).await?;
+        let columns = inner.prepared.columns.iter().flatten();
+        check_result_type(outer, columns.map(|column| (&column.name, column.ty)))?;
+        // A replay would leave `currval` without the calls in the arguments.
+        let has_called_sequence = !frame.run.sequence_calls().made.is_empty();
+        self.transaction().await?.is_replayable &= !has_called_sequence;
+        self.apply_requested_settings()?;
+        let mut running = pin!(self.run_statement(inner.prepared, inner.env.params.to_vec(), inner.depth));
+        // A statement of the protocol may be an EXECUTE itself.
+        poll_fn(|task| with_stack(|| running.as_mut().poll(task))).await
+    }
+
+    fn deallocate(&mut self, name: Option<&ast::Ident>) -> SqlResult<&'static str> {
+        let Some(name) = name else {
+            self.context.objects.statements().clear();
+            return Ok("DEALLOCATE ALL");
+        };
+        self.context
+            .objects
+            .deallocate(&name.value)
+            .map(|()| "DEALLOCATE")
+    }
+
+    /// Ends what the session has open, so that a pool can give it to another program.
+    async fn discard(&mut self, what: ast::Discard) -> SqlResult<&'static str> {
+        use ast::Discard::{All, Plans, Sequences, Temporary};
+        if what == All {
+            self.refuse_block("DISCARD ALL")?;
+            self.close_cursor(None)?;
+            self.reset(None)?;
+            self.reset(Some("role"))?;
+            self.deallocate(None)?;
+            self.locks.leave_all();
         }
-        let open = self.transaction().await?;
-        let mut keys = Vec::new();
+        if matches!(what, All | Plans) {
+            self.plans.clear();
+        }
+        if matches!(what, All | Sequences) {
+            self.sequences = Arc::default();
+            // A replay would bring the values back.
+            self.open.iter_mut().for_each(|open| open.is_replayable = false);
+        }
+        if matches!(what, All | Temporary)
+            && let Some(schema) = self.context.temporary_schema
+        {
+            self.run_text(&format!("DROP SCHEMA IF EXISTS pg_temp_{schema} CASCADE"))
+                .await?;
+            Arc::make_mut(&mut self.context).temporary_schema = None;
+        }
+        Ok(match what {
+            All => "DISCARD ALL",
+            Plans => "DISCARD PLANS",
+            Sequences => "DISCARD SEQUENCES",
+            Temporary => "DISCARD TEMP",
+        })
+    }
+
+    /// Changes when constraints are checked. With IMMEDIATE, what waits is checked now.
+    async fn set_constraints(
+        &mut self,
+        names: &[ast::QualifiedName],
+        is_deferred: bool,
+    ) -> SqlResult<&'static str> {
+        self.wants_block("SET CONSTRAINTS");
+        let catalog = self.transaction().await?.catalog.clone();
+        if names.is_empty() {
+            self.constraints.set_all(is_deferred);
+        }
         for name in names {
-            let name = object_name(name).1;
-            let mut all = open.catalog.tables().flat_map(|table| &table.foreign_keys);
-            let key = all.find(|key| key.name == name).ok_or_else(|| {
-                SqlError::new(
-                    state::UNDEFINED_OBJECT,
-                    format!("constraint \"{name}\" does not exist"),
-                )
-            })?;
-            if !key.is_deferrable {
-                let what = format!("constraint \"{name}\" is not deferrable");
-                return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            for (constraint, is_deferrable) in self.constraints_named(&catalog, name)? {
+                if is_deferred && !is_deferrable {
+                    let what = format!("constraint \"{}\" is not deferrable", name.name);
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                }
+                self.constraints.set(constraint, is_deferred);
             }
-            if is_deferred && !key.is_deferred {
-                return Err(SqlError::unsupported("SET CONSTRAINTS name DEFERRED")
-                    .hint("Use SET CONSTRAINTS ALL DEFERRED, or declare it INITIALLY DEFERRED."));
+        }
+        if let Some(open) = &mut self.open {
+            open.set_constraint_modes(&self.constraints);
+            if !is_deferred {
+                // A replay would not run the checks at this moment.
+                open.is_replayable &= open.steps.is_empty();
+                self.engine
+                    .check_deferred(open, Some(&self.constraints), &self.context, &self.sequences)
+                    .await?;
             }
-            keys.push(key.oid);
         }
-        if names.is_empty() {
-            *open.constraints.lock().unwrap_or_else(PoisonError::into_inner) = Some(is_deferred);
-        }
-        if is_deferred {
-            return Ok(());
-        }
-        // Not replayed: the checks ran at this moment.
-        open.is_replayable &= open.steps.is_empty();
-        engine.check_deferred(open, &keys, &context, &sequences).await
+        Ok("SET CONSTRAINTS")
     }
 
-    /// A result that is computed already.
-    pub(super) fn rows(&mut self, rows: Vec<Vec<Datum>>, tag: &'static str) -> Execution {
-        let rows = produce(move |mut out| async move {
-            out.send_all(rows).await;
-            Ok(())
+    /// All constraints with a name in the first schema that has one, and whether each is deferrable.
+    fn constraints_named(&self, catalog: &Catalog, name: &ast::QualifiedName) -> SqlResult<Vec<(Oid, bool)>> {
+        if name
+            .database
+            .as_ref()
+            .is_some_and(|database| *database != self.context.database)
+        {
+            return Err(SqlError::unsupported(format!(
+                "the cross-database reference {name}"
+            )));
+        }
+        let schemas = match &name.schema {
+            Some(schema) => [catalog.schema_for(schema, &self.context)?].into(),
+            None => self.search_path(catalog),
+        };
+        let mut found = schemas.iter().map(|schema| {
+            let tables = catalog.tables().filter(|table| table.schema == *schema);
+            let named = tables.filter_map(|table| {
+                let constraint = table.constraint_named(&name.name)?;
+                Some((constraint, table.initially_deferred(constraint).is_some()))
+            });
+            named.collect::<Vec<_>>()
         });
-        Execution::Rows(self.add_portal(OpenPortal {
-            rows,
-            kind: Kind::Other(tag),
-            run: None,
-            ready: Vec::new(),
-            checksum: Checksum::default(),
-            step: None,
-            has_ended: false,
-            failure: None,
-            held: None,
-        }))
+        found.find(|named| !named.is_empty()).ok_or_else(|| {
+            SqlError::new(
+                state::UNDEFINED_OBJECT,
+                format!("constraint \"{}\" does not exist", name.name),
+            )
+        })
     }
 
-    /// The token with which the outcome of the transaction can be found later.
-    pub(super) async fn commit_token(&mut self) -> SqlResult<String> {
-        self.needs_block("SHOW meridian.commit_token")?;
-        let open = self.transaction().await?;
-        // Run again, it would be another transaction, and the client would be told that this one is
-        // not committed.
-        open.is_replayable = false;
-        open.txn
-            .token()
-            .ok_or_else(|| SqlError::unsupported("the commit token of this store"))
+    async fn call(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        call: &ast::Call,
+        params: Vec<Datum>,
+    ) -> SqlResult<&'static str> {
+        let argument = job_argument(call)?;
+        let frame = self.frame(prepared, params).await?;
+        let job = frame.argument(
+            &prepared.statement.text,
+            argument,
+            Oid::TEXT,
+            Clause::Standalone("CALL arguments"),
+        )?;
+        let Datum::Text(job) = frame.evaluate(job).await? else {
+            return Err(SqlError::new(
+                state::NULL_VALUE_NOT_ALLOWED,
+                "the job must not be null",
+            ));
+        };
+        let is_unused = |open: &mut super::transaction::TransactionState| {
+            open.is_replayable
+                && open.steps.is_empty()
+                && open.loaded.is_empty()
+                && open.savepoints.is_empty()
+        };
+        // The job may take longer than a transaction may, and later statements should see its index.
+        if let Some(unused) = self.open.take_if(is_unused) {
+            unused.txn.rollback().await;
+        }
+        self.wait_for_job(&job).await.map(|()| "CALL")
+    }
+
+    fn unsupported(&mut self, unsupported: &ast::Unsupported) -> SqlResult<Execution> {
+        if unsupported.tag.ends_with(" ROLE") {
+            return Err(SqlError::unsupported("changing users and roles")
+                .hint("They belong to the whole cluster: use kv-cli user and kv-cli role."));
+        }
+        let (tag, error) = unsupported.outcome()?;
+        if self.begin.read_only {
+            return Err(read_only(&tag));
+        }
+        self.notices.push(Notice {
+            severity: "NOTICE",
+            error,
+        });
+        Ok(Execution::Done(tag))
     }
 
     pub(super) fn warn(&mut self, code: &'static str, what: &str) {
@@ -343,43 +284,45 @@ impl EngineSession {
             error: SqlError::new(code, what),
         });
     }
-
-    pub(super) fn prepared_named(&self, name: &str) -> SqlResult<Arc<Prepared>> {
-        let lent = self.lent.as_ref().filter(|(known, _)| known == name);
-        let found = self.prepared.get(name).or(lent.map(|(_, prepared)| prepared));
-        found.cloned().ok_or_else(|| no_statement(name))
-    }
-
-    /// The values of the parameters of EXECUTE.
-    pub(super) async fn values(
-        &mut self,
-        exprs: &[ast::Expr],
-        types: &[Oid],
-        text: &str,
-        params: &[Datum],
-    ) -> SqlResult<Vec<Datum>> {
-        let catalog = self.transaction().await?.catalog.clone();
-        let path = self.search_path(&catalog);
-        let mut binder = meridian_sql_binder::Binder::new(&catalog, &self.context, &path, text, Vec::new());
-        let env = meridian_sql_ir::expr::Env {
-            context: self.context.clone(),
-            catalog: catalog.clone(),
-            params: params.to_vec().into(),
-            outer: Vec::new(),
-        };
-        let mut values = Vec::new();
-        for (expr, ty) in exprs.iter().zip(types) {
-            let bound = binder.table_expression(expr, &meridian_sql_binder::Scope::default(), "EXECUTE")?;
-            let bound = binder.coerce(bound, (*ty).into(), meridian_sql_types::types::cast::CastContext::Assignment)?;
-            values.push(bound.eval(&[], &env)?);
-        }
-        Ok(values)
-    }
 }
 
-fn no_statement(name: &str) -> SqlError {
-    SqlError::new(
-        state::INVALID_SQL_STATEMENT_NAME,
-        format!("prepared statement \"{name}\" does not exist"),
-    )
+/// The argument of `sys.wait_for_job`, which is the only procedure.
+pub(super) fn job_argument(call: &ast::Call) -> SqlResult<&ast::Expr> {
+    // `sql_syntax` matters only for printing.
+    let ast::Call {
+        name,
+        arguments,
+        star,
+        distinct,
+        variadic,
+        order_by,
+        within_group,
+        filter,
+        over,
+        sql_syntax: _,
+    } = call;
+    let is_plain = !(*star || *distinct || *variadic || *within_group)
+        && order_by.is_empty()
+        && filter.is_none()
+        && over.is_none();
+    match arguments.as_slice() {
+        [
+            ast::Argument {
+                name: parameter,
+                value,
+            },
+        ] if is_plain
+            && name.dotted() == "sys.wait_for_job"
+            && parameter
+                .as_ref()
+                .is_none_or(|parameter| parameter.value == "job_id") =>
+        {
+            Ok(value)
+        }
+        _ => Err(SqlError::new(
+            state::UNDEFINED_FUNCTION,
+            format!("procedure {} does not exist", name.dotted()),
+        )
+        .hint("The only procedure is sys.wait_for_job(job_id text).")),
+    }
 }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-
-use super::Engine;
-use meridian_sql_binder::rules;
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_executor::{decode, entries};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, read_range};
 use meridian_sql_types::{Context, SqlResult};
+
+use super::Engine;
 
 impl Engine {
     /// Describes each entry of an index that has no row, and each row that lacks an entry in a
@@ -41,7 +40,7 @@ impl Engine {
 /// Computes the entries of all rows again, and describes where the stored ones differ.
 fn compare(catalog: &Arc<Catalog>, table: &Table, stored: &BTreeMap<Bytes, Bytes>) -> SqlResult<Vec<String>> {
     let context = Arc::new(Context::default());
-    let rules = rules(catalog, &context, table)?;
+    let rules = crate::binder(catalog, &context, &[], "", Vec::new()).rules(table)?;
     let env = Env {
         context,
         catalog: catalog.clone(),

@@ -1,19 +1,43 @@
-//! Lists of privileges, as `pg_catalog` and `information_schema` show them.
+//! Access control lists, as `aclitem[]`.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeSet};
 
-use super::Record;
-use super::relations::{oid, text};
-use super::roles::{number, shown_owner};
-use meridian_sql_ir::catalog::{self, Database, Object, PG_CATALOG};
-use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Protected};
-use meridian_sql_types::value::Array;
-use meridian_sql_types::{Datum, Oid};
+use meridian_sql_ir::catalog::{Database, Object, PG_CATALOG, Schema};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::privileges::{Acl, Class, Granted, PUBLIC, Privilege, Protected};
+use meridian_sql_ir::privileges::inquiry::{role_oid, role_name};
+use meridian_sql_ir::system::{Relation};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::error::{state};
+use meridian_sql_types::value::{Array};
+use meridian_sql_functions::{Rows};
+use meridian_sql_ir::privileges::inquiry::unrecognized;
+
+use crate::system::declare::{NO_OID, relation};
+use crate::system::roles::{owner_oid, shown_owner};
+use crate::system::arguments::{oid_at, text_at, is_true_at, rows_of};
+
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_default_acl = 826;
+        |env| for ((schema, owner, class, letter), oid) in defaults(env).into_iter().zip(1 << 30..);
+        oid: oid = Oid(oid),
+        defaclrole: oid = owner_oid(env, owner),
+        defaclnamespace: oid = if schema.oid == PG_CATALOG { NO_OID } else { schema.oid },
+        defaclobjtype: char = letter,
+        defaclacl: aclitem_array =
+            items(&renamed(schema.default_acl(class, owner), owner, shown_owner(env, owner))),
+    },
+];
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("acldefault", &[Oid::CHAR, Oid::OID], Oid(1034), default_list),
+    Descriptor::catalog("makeaclitem", &[Oid::OID, Oid::OID, Oid::TEXT, Oid::BOOL], Oid::ACLITEM, make_item),
+Descriptor::catalog_set("aclexplode", &[Oid(1034)], &[("grantor", Oid::OID), ("grantee", Oid::OID), ("privilege_type", Oid::TEXT), ("is_grantable", Oid::BOOL)], explode),];
 
 /// The entries of a list, with the name under which its owner is shown.
-fn entries(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
+fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
     let mut all = Acl::default();
     for mut entry in acl.0 {
         for name in [&mut entry.to, &mut entry.by] {
@@ -26,111 +50,86 @@ fn entries(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
     all.0
 }
 
-fn array(entries: &[Granted]) -> Datum {
-    let values = entries.iter().map(|entry| text(entry.to_string())).collect();
-    Datum::Array(Arc::new(Array::new(Oid::ACLITEM, values)))
+fn items(entries: &[Granted]) -> Vec<String> {
+    entries.iter().map(ToString::to_string).collect()
 }
 
-/// The access control list of an object; NULL while it is the default.
-pub(super) fn of_object(env: &Env, object: &Object) -> Datum {
-    let found = Protected::object(object);
+/// The complete list of an object.
+pub(super) fn entries(env: &Env, object: &Object) -> Vec<Granted> {
+    renamed(Protected::object(object).listed(), object.owner(), shown_owner(env, object.owner()))
+}
+
+/// The list of an object, unless it is the default.
+pub(super) fn of_object(env: &Env, object: &Object) -> Option<Vec<String>> {
     // Dumps take NULL for what this schema has in a new database.
-    if found.is_default() && object.oid() != catalog::PUBLIC {
-        return Datum::Null;
-    }
-    array(&entries(
-        found.listed(),
-        found.owner,
-        shown_owner(env, found.owner),
-    ))
+    let is_public = object.oid() == meridian_sql_ir::catalog::PUBLIC;
+    (is_public || !Protected::object(object).is_default()).then(|| items(&entries(env, object)))
 }
 
 /// The same for a database.
-pub(super) fn of_database(env: &Env, database: &Database) -> Datum {
+pub(super) fn of_database(env: &Env, database: &Database) -> Option<Vec<String>> {
     let found = Protected::database(database);
-    let shown = match found.owner {
-        DATABASE_OWNER => super::roles::bootstrap_user(env),
-        owner => shown_owner(env, owner),
-    };
-    match found.is_default() {
-        true => Datum::Null,
-        false => array(&entries(found.listed(), found.owner, shown)),
-    }
+    (!found.is_default()).then(|| items(&renamed(found.listed(), found.owner, super::databases::owner(env, database))))
 }
 
-/// pg_default_acl
-pub(super) fn defaults(env: &Env) -> Vec<Record> {
-    let letters = [
-        (Class::Table, "r"),
-        (Class::Sequence, "S"),
-        (Class::Type, "T"),
-        (Class::Schema, "n"),
-    ];
+fn defaults(env: &Env) -> Vec<(&Schema, &str, Class, &'static str)> {
+    let letters = [(Class::Table, "r"), (Class::Sequence, "S"), (Class::Function, "f"), (Class::Type, "T"), (Class::Schema, "n")];
     let mut all = Vec::new();
-    let mut numbers = (1 << 30..).map(Oid);
-    for object in env.catalog.objects() {
-        let Object::Schema(schema) = &**object else {
-            continue;
-        };
+    for schema in env.catalog.objects().filter_map(|object| object.as_schema()) {
         for (class, letter) in letters {
-            let known = schema
-                .default_grants
-                .iter()
-                .filter(|known| known.kind == class.name());
+            let known = schema.default_grants.iter().filter(|known| known.kind == class.name());
             let owners: BTreeSet<&str> = known.map(|known| known.owner.as_str()).collect();
-            for (owner, own_number) in owners.into_iter().zip(&mut numbers) {
-                let listed = entries(schema.default_acl(class, owner), owner, shown_owner(env, owner));
-                all.push(vec![
-                    ("oid", oid(own_number)),
-                    ("defaclrole", oid(number(env, owner))),
-                    (
-                        "defaclnamespace",
-                        oid(if schema.oid == PG_CATALOG {
-                            Oid(0)
-                        } else {
-                            schema.oid
-                        }),
-                    ),
-                    ("defaclobjtype", text(letter)),
-                    ("defaclacl", array(&listed)),
-                ]);
-            }
+            all.extend(owners.into_iter().map(|owner| (schema, owner, class, letter)));
         }
     }
     all
 }
 
-/// information_schema.table_privileges: what the user's roles were granted, or have granted.
-pub(super) fn table_privileges(env: &Env) -> Vec<Record> {
-    let (roles, user) = (&env.context.roles, &env.context.user);
-    let is_own = |role: &str| role == PUBLIC || roles.is_superuser(user) || roles.has(user, role);
-    let mut all = Vec::new();
-    for object in env
-        .catalog
-        .objects()
-        .filter(|object| Class::of(object) == Class::Table)
-    {
-        let owner = shown_owner(env, object.owner());
-        let listed = entries(Protected::object(object).listed(), object.owner(), owner);
-        for entry in listed
-            .iter()
-            .filter(|entry| is_own(&entry.to) || is_own(&entry.by))
-        {
-            let grantee = if entry.to == PUBLIC { "PUBLIC" } else { &entry.to };
-            for privilege in entry.privileges.iter() {
-                let is_grantable = entry.grantable.has(privilege) || entry.to == owner;
-                all.push(vec![
-                    ("grantor", text(entry.by.as_str())),
-                    ("grantee", text(grantee)),
-                    ("table_catalog", text(env.context.database.as_str())),
-                    ("table_schema", text(env.catalog.schema_name(object.schema()))),
-                    ("table_name", text(object.name())),
-                    ("privilege_type", text(privilege.name())),
-                    ("is_grantable", text(if is_grantable { "YES" } else { "NO" })),
-                    ("with_hierarchy", text("NO")),
-                ]);
-            }
+fn role_text(env: &Env, oid: Oid) -> String {
+    let name = role_name(&env.context, &env.catalog, oid).or((oid == NO_OID).then_some(PUBLIC));
+    name.map_or_else(|| oid.to_string(), str::to_owned)
+}
+
+/// The privileges for a kind of object if nothing was granted. Dumps hold only the difference.
+fn default_list(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let owner = role_text(env, oid_at(args, 1));
+    let only = |all: &[Privilege]| Acl(vec![Granted::new(&owner, &owner, all.iter().copied().collect())]);
+    let list = match text_at(args, 0) {
+        "c" => Acl::default(),
+        "r" => Class::Table.defaults(&owner),
+        "s" => Class::Sequence.defaults(&owner),
+        "n" => Class::Schema.defaults(&owner),
+        "d" => Class::Database.defaults(&owner),
+        "f" => Class::Function.defaults(&owner),
+        "l" | "T" => Class::Type.defaults(&owner),
+        "L" => only(&[Privilege::Select, Privilege::Update]),
+        "t" => only(&[Privilege::Create]),
+        "F" | "S" => only(&[Privilege::Usage]),
+        other => return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, format!("unrecognized object type \"{other}\""))),
+    };
+    Ok(Datum::Array(Array::new(Oid::ACLITEM, items(&list.0).into_iter().map(Datum::text).collect()).into()))
+}
+
+fn make_item(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let name = text_at(args, 2);
+    let privileges = [Privilege::named(name).ok_or_else(|| unrecognized(name))?].into_iter().collect();
+    let mut entry = Granted::new(&role_text(env, oid_at(args, 0)), &role_text(env, oid_at(args, 1)), privileges);
+    if is_true_at(args, 3) {
+        entry.grantable = privileges;
+    }
+    Ok(Datum::text(entry.to_string()))
+}
+
+fn explode(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
+    let [Datum::Array(list)] = args else { return Ok(rows_of(Vec::new())) };
+    let role = |name: &str| Datum::Oid(role_oid(&env.context, name));
+    let mut rows = Vec::new();
+    for item in &list.values {
+        let entry = item.as_text().and_then(Granted::parse);
+        let entry = entry.ok_or_else(|| SqlError::new(state::INVALID_TEXT_REPRESENTATION, "an aclitem must have the form grantee=privileges/grantor"))?;
+        for privilege in entry.privileges.iter() {
+            rows.push(vec![role(&entry.by), role(&entry.to), Datum::text(privilege.name()), Datum::Bool(entry.grantable.has(privilege))]);
         }
     }
-    all
+    Ok(rows_of(rows))
 }

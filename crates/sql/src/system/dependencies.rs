@@ -1,111 +1,203 @@
-//! The rows of `pg_depend`. Dumps order their objects by them, and `pg_restore --jobs` decides
-//! from them what may run at the same time.
+//! Which objects need which others. DROP follows these dependencies, and `pg_depend` shows them.
+//!
+//! They are derived from the descriptors, so they cannot be out of date.
 
-use super::relations::{PG_CLASS, PG_CONSTRAINT, default_number, oid, referenced_index, shown_indexes, text};
-use super::{Record, describe};
-use meridian_sql_ir::catalog::{Object, Table};
-use meridian_sql_ir::expr::Env;
-use meridian_sql_types::{Datum, Oid};
+mod graph;
+mod target;
 
-const PG_ATTRDEF: Oid = Oid(2604);
+use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, View};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::system::{Relation};
+use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-/// The object keeps the other one from being dropped.
-const NORMAL: &str = "n";
-/// It is dropped with the other one.
-const AUTOMATIC: &str = "a";
-/// It is a part of the other one.
-const INTERNAL: &str = "i";
+use crate::system::{builtins, shown_indexes, expressions, views};
+use crate::system::declare::{relation};
+use crate::system::arguments::{oid_at, int_at, text_or_null};
+pub(crate) use self::graph::Graph;
+pub(crate) use self::target::Target;
+pub(super) use self::target::{PG_CLASS, part_oid};
 
-/// The catalogue that lists an object, and its number there.
-type Address = (Oid, Oid);
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_depend = 2608;
+        |env| for (dependent, referenced, kind) in listed(env);
+        classid: oid = dependent.0,
+        objid: oid = dependent.1,
+        objsubid: int4 = dependent.2,
+        refclassid: oid = referenced.0,
+        refobjid: oid = referenced.1,
+        refobjsubid: int4 = referenced.2,
+        deptype: char = kind,
+    },
+];
 
-/// `column` is 0 for the whole object `on`.
-fn dependency(object: Address, on: Address, column: u32, kind: &str) -> Record {
-    vec![
-        ("classid", oid(object.0)),
-        ("objid", oid(object.1)),
-        ("refclassid", oid(on.0)),
-        ("refobjid", oid(on.1)),
-        (
-            "refobjsubid",
-            Datum::Int4(i32::try_from(column).unwrap_or_default()),
-        ),
-        ("deptype", text(kind)),
-    ]
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("pg_describe_object", &[Oid::OID, Oid::OID, Oid::INT4], Oid::TEXT, describe_object),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Only CASCADE drops the dependent with the referenced object.
+    Normal,
+    /// It is always dropped with it.
+    Automatic,
+    /// It is a part of it, and cannot be dropped alone.
+    Internal,
 }
 
-const fn relation(number: Oid) -> Address {
-    (PG_CLASS, number)
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Dependency {
+    pub(crate) dependent: Target,
+    pub(crate) referenced: Target,
+    pub(crate) kind: Kind,
 }
 
-pub(super) fn records(env: &Env) -> Vec<Record> {
-    let mut all = Vec::new();
-    for object in env.catalog.objects() {
-        match &**object {
-            Object::Sequence(sequence) => {
-                let Some((table, id)) = sequence.owned_by else {
-                    continue;
-                };
+type Address = (Oid, Oid, u32);
+
+fn listed(env: &Env) -> impl Iterator<Item = (Address, Address, &'static str)> {
+    env.catalog.objects().flat_map(|object| of_object(env, object)).map(|found| {
+        let kind = match found.kind { Kind::Normal => "n", Kind::Automatic => "a", Kind::Internal => "i" };
+        (found.dependent.address(&env.catalog), found.referenced.address(&env.catalog), kind)
+    })
+}
+
+fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let named = |kind, ty| Some(format!("{kind} {}", super::identifiers::name_of(env, oid_at(args, 1), ty)?));
+    let class = builtins().relation_by_oid(oid_at(args, 0)).map(|class| class.name);
+    Ok(text_or_null(match class {
+        Some("pg_type") => named("type", Oid::REGTYPE),
+        Some("pg_proc") => named("function", Oid::REGPROCEDURE),
+        Some("pg_operator") => named("operator", Oid::REGOPERATOR),
+        Some("pg_authid") => named("role", Oid::REGROLE),
+        _ => int_at(args, 2).and_then(|id| Target::at(&env.catalog, (oid_at(args, 0), oid_at(args, 1), id))).map(|found| found.describe(env)),
+    }))
+}
+
+/// The dependencies of an object and its parts.
+fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
+    let mut found = Collector { env, object, all: Vec::new() };
+    let own = Target::Object(object.oid());
+    if object.as_schema().is_none() {
+        found.add(own, Target::Object(object.schema()), Kind::Normal);
+    }
+    object.columns().for_each(|column| found.column(column));
+    match object {
+        Object::Schema(schema) => {
+            for extension in &schema.extensions {
+                found.add(Target::Extension(extension.oid), own, Kind::Normal);
+            }
+        }
+        Object::Table(table) => {
+            shown_indexes(table).for_each(|index| found.index(table, index));
+            found.constraints(table);
+        }
+        Object::View(view) => found.view(view),
+        Object::Sequence(sequence) => {
+            if let Some((table, id)) = sequence.owned_by {
                 let column = env.catalog.table(table).and_then(|table| table.column(id));
-                let is_identity = column.is_some_and(|column| column.identity.is_some());
-                let kind = if is_identity { INTERNAL } else { AUTOMATIC };
-                all.push(dependency(relation(sequence.oid), relation(table), id, kind));
+                // A former serial column may own a second sequence.
+                let is_identity = column.is_some_and(|column| super::sequences::is_identity_of(sequence, column));
+                found.add(own, Target::Column(table, id), if is_identity { Kind::Internal } else { Kind::Automatic });
             }
-            Object::Table(table) => {
-                add_defaults(&mut all, table);
-                add_indexes(&mut all, table);
-                add_constraints(&mut all, table, env);
-            }
-            Object::View(view) => {
-                let used = view.uses.iter().filter(|used| **used != view.oid);
-                all.extend(used.map(|used| dependency(relation(view.oid), relation(*used), 0, NORMAL)));
-            }
-            _ => {}
         }
+        Object::Enum(_) => {}
     }
-    all
+    found.all
 }
 
-fn add_defaults(all: &mut Vec<Record>, table: &Table) {
-    for column in table.columns.iter().filter(|column| column.identity.is_none()) {
-        let Some(default) = &column.default else { continue };
-        let own = (PG_ATTRDEF, default_number(table, column));
-        all.push(dependency(own, relation(table.oid), column.id, AUTOMATIC));
-        for sequence in describe::named_relations(default) {
-            all.push(dependency(own, relation(sequence), 0, NORMAL));
-        }
-    }
+fn index_expressions(index: &Index) -> impl Iterator<Item = &String> {
+    index.columns.iter().filter_map(|key| key.expression.as_ref()).chain(&index.predicate)
 }
 
-fn add_indexes(all: &mut Vec<Record>, table: &Table) {
-    for index in shown_indexes(table) {
-        let mut own = relation(index.oid);
-        if table.index_constraints().any(|(other, _)| other.oid == index.oid) {
-            own = (PG_CONSTRAINT, index.oid);
-            all.push(dependency(relation(index.oid), own, 0, INTERNAL));
-        }
-        for part in &index.columns {
-            all.push(dependency(own, relation(table.oid), part.column, AUTOMATIC));
-        }
-    }
+struct Collector<'a> {
+    env: &'a Env,
+    object: &'a Object,
+    all: Vec<Dependency>,
 }
 
-fn add_constraints(all: &mut Vec<Record>, table: &Table, env: &Env) {
-    // Other checks are dumped within their table.
-    for check in table.checks.iter().filter(|check| check.is_unchecked) {
-        all.push(dependency(
-            (PG_CONSTRAINT, check.oid),
-            relation(table.oid),
-            0,
-            AUTOMATIC,
-        ));
-    }
-    for key in &table.foreign_keys {
-        let own = (PG_CONSTRAINT, key.oid);
-        for (from, to) in key.columns.iter().zip(&key.to_columns) {
-            all.push(dependency(own, relation(table.oid), *from, AUTOMATIC));
-            all.push(dependency(own, relation(key.to), *to, NORMAL));
+impl Collector<'_> {
+    fn add(&mut self, dependent: Target, referenced: Target, kind: Kind) {
+        let dependency = Dependency { dependent, referenced, kind };
+        // What is built in cannot be dropped.
+        let exists = match referenced {
+            Target::Object(oid) | Target::Column(oid, _) => oid != PG_CATALOG && self.env.catalog.object(oid).is_some(),
+            _ => true,
+        };
+        if exists && !self.all.contains(&dependency) {
+            self.all.push(dependency);
         }
-        all.extend(referenced_index(env, key).map(|index| dependency(own, relation(index), 0, NORMAL)));
+    }
+
+    /// What a definition uses, by object and column. `own`: the kind within the same relation.
+    fn uses(&mut self, dependent: Target, used: &[(Oid, u32)], own: Kind) {
+        for &(oid, id) in used {
+            let referenced = match id {
+                0 if used.iter().any(|other| other.0 == oid && other.1 != 0) => continue,
+                0 if self.env.catalog.object(oid).is_some() => Target::Object(oid),
+                0 => match self.env.catalog.index(oid) {
+                    Some((table, index)) if index.is_constraint => Target::Constraint(table.oid, oid),
+                    Some(_) => Target::Index(oid),
+                    None => continue,
+                },
+                _ => Target::Column(oid, id),
+            };
+            self.add(dependent, referenced, if oid == self.object.oid() { own } else { Kind::Normal });
+        }
+    }
+
+    fn used_by(&self, text: &str, ty: Option<Type>) -> Vec<(Oid, u32)> {
+        expressions::dependencies(&self.env.catalog, &self.env.context, self.object.as_table(), text, ty)
+    }
+
+    fn column(&mut self, column: &Column) {
+        let oid = self.object.oid();
+        let (own, default) = (Target::Column(oid, column.id), Target::Default(oid, column.id));
+        let ty = self.env.catalog.enum_array(column.ty.oid).unwrap_or(column.ty.oid);
+        if self.env.catalog.enum_type(ty).is_some() {
+            // A view cannot lose a column.
+            self.add(self.object.as_view().map_or(own, |_| Target::Query(oid)), Target::Object(ty), Kind::Normal);
+        }
+        if let Some(text) = super::attributes::expression_of(column) {
+            self.add(default, own, if column.generated.is_some() { Kind::Internal } else { Kind::Automatic });
+            self.uses(default, &self.used_by(text, Some(column.ty)), Kind::Normal);
+        }
+    }
+
+    fn index(&mut self, table: &Table, index: &Index) {
+        let mut own = Target::Index(index.oid);
+        if index.is_constraint {
+            own = Target::Constraint(table.oid, index.oid);
+            self.add(Target::Index(index.oid), own, Kind::Internal);
+        }
+        let columns: Vec<_> = index.column_ids().iter().chain(&index.included).map(|id| (table.oid, *id)).collect();
+        self.uses(own, &columns, Kind::Automatic);
+        for text in index_expressions(index) {
+            self.uses(own, &self.used_by(text, None), Kind::Automatic);
+        }
+    }
+
+    fn constraints(&mut self, table: &Table) {
+        for check in &table.checks {
+            let mut used = self.used_by(&check.condition, None);
+            used.push((table.oid, 0));
+            self.uses(Target::Constraint(table.oid, check.oid), &used, Kind::Automatic);
+        }
+        for key in &table.foreign_keys {
+            let own = Target::Constraint(table.oid, key.oid);
+            for (from, to) in key.columns.iter().zip(&key.to_columns) {
+                self.add(own, Target::Column(table.oid, *from), Kind::Automatic);
+                self.add(own, Target::Column(key.to, *to), Kind::Normal);
+            }
+            if let Some(index) = super::constraints::referenced_index(&self.env.catalog, key) {
+                self.add(own, Target::Index(index.oid), Kind::Normal);
+            }
+        }
+    }
+
+    fn view(&mut self, view: &View) {
+        let query = Target::Query(view.oid);
+        self.add(query, Target::Object(view.oid), Kind::Internal);
+        self.uses(query, &views::dependencies(&self.env.catalog, &self.env.context, view), Kind::Internal);
     }
 }

@@ -7,10 +7,12 @@
 //! | `generate` | draws tables and queries |
 //! | `evaluate` | the second evaluator |
 //! | `store` | a store in memory for the engine |
+//! | `plans` | recorded plans, on the same store |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 mod evaluate;
 mod generate;
+mod plans;
 mod query;
 mod store;
 

@@ -5,36 +5,33 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::{AlterTableOperation, FunctionArguments, Statement as Tree, TableConstraint};
-
-use super::super::client::EngineSession;
+use meridian_sql_parser::ast::{self, Constraint, ConstraintKind, Ddl, TableAction};
 use meridian_sql_types::error::state;
 use meridian_sql_ir::privileges::refusal;
-use crate::session::{Execution, Prepared, Statement, TransactionStatus};
-use crate::syntax::Extension;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::super::client::EngineSession;
+use crate::session::{Execution, Prepared, Statement};
 
 impl EngineSession {
     /// Whether a statement may commit before its index is complete: only alone, because what comes
     /// with it belongs to the same transaction.
     pub(in crate::engine) fn may_build(&self, statement: &Statement) -> bool {
-        let adds_index = match &statement.tree {
-            Some(Tree::CreateIndex(_)) => true,
-            Some(Tree::AlterTable(alter)) => matches!(
-                alter.operations.as_slice(),
-                [AlterTableOperation::AddConstraint {
-                    constraint: TableConstraint::Unique(_),
-                    ..
-                }]
+        let adds_index = match ddl(statement) {
+            Some(Ddl::CreateIndex(_) | Ddl::Reindex(_)) => true,
+            // A job cannot tell duplicates in the index of a deferrable constraint.
+            Some(Ddl::AlterTable(alter)) => matches!(
+                alter.actions.as_slice(),
+                [TableAction::AddConstraint(Constraint { kind: ConstraintKind::Key(key), deferrable: false, .. })] if !key.primary
             ),
-            _ => matches!(statement.extension, Some(Extension::Reindex { .. })),
+            _ => false,
         };
         let is_first = self.open.as_ref().is_none_or(|open| open.steps.is_empty());
         adds_index
-            && self.status == TransactionStatus::Idle
+            && !self.is_in_block()
             && is_first
             && self.portals.is_empty()
-            && crate::syntax::parse(&statement.text).is_ok_and(|all| all.len() == 1)
+            
     }
 
     /// Commits the descriptors of indexes, and builds them.
@@ -56,7 +53,7 @@ impl EngineSession {
             }
             Err(error) => return Err(error),
         }
-        if matches!(&prepared.statement.tree, Some(Tree::CreateIndex(create)) if create.r#async) {
+        if matches!(ddl(&prepared.statement), Some(Ddl::CreateIndex(create)) if create.is_async) {
             return Ok(self.job_ids(&indexes));
         }
         // They stay here only if this future is dropped.
@@ -79,15 +76,13 @@ impl EngineSession {
     }
 
     /// CALL sys.wait_for_job('…')
-    pub(in crate::engine) async fn wait_for_job(&mut self, args: &FunctionArguments) -> SqlResult<()> {
-        let unknown = |shown: &str| {
-            let what = format!("job \"{shown}\" does not exist");
+    pub(in crate::engine) async fn wait_for_job(&mut self, job: &str) -> SqlResult<()> {
+        let unknown = || {
+            let what = format!("job \"{job}\" does not exist");
             SqlError::new(state::UNDEFINED_OBJECT, what)
         };
-        let shown = args.to_string();
-        let shown = shown.trim_matches(['(', ')', '\'']);
-        let index = shown.parse().map(Oid).map_err(|_| unknown(shown))?;
-        let job = self.engine.job(index).await?.ok_or_else(|| unknown(shown))?;
+        let index = job.parse().map(Oid).map_err(|_| unknown())?;
+        let job = self.engine.job(index).await?.ok_or_else(unknown)?;
         let catalog = self.engine.known_catalog();
         if !job.is_visible(&catalog, &self.context) {
             return Err(refusal(
@@ -109,5 +104,12 @@ impl EngineSession {
                 }
             }
         }
+    }
+}
+
+fn ddl(statement: &Statement) -> Option<&Ddl> {
+    match crate::syntax::tree(statement)? {
+        ast::Statement::Ddl(ddl) => Some(ddl),
+        _ => None,
     }
 }

@@ -4,16 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use super::super::Engine;
-use super::super::transaction::Open;
-use meridian_sql_binder::rules;
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_types::error::state;
 use meridian_sql_executor::{decode, entry, not_unique, rest_of_key};
-use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+
+use super::super::Engine;
+use super::super::transaction::TransactionState;
 
 /// A step ends with the page that brings its rows to so many bytes.
 const STEP_BYTES: usize = 4 << 20;
@@ -76,11 +75,11 @@ impl Engine {
     }
 
     /// Adds the entries of the next rows. After the last one, readers get the index.
-    async fn add_next(&self, open: &Open, table: &Table, job: &mut Job, most: u64) -> SqlResult<()> {
+    async fn add_next(&self, open: &TransactionState, table: &Table, job: &mut Job, limit: u64) -> SqlResult<()> {
         let txn = &*open.txn;
         // Like writers: the commit fails if the descriptor is no longer this one.
         txn.get(vec![keys::table_version(table.storage)], true).await?;
-        let rows = next_rows(txn, table, &job.position, most).await?;
+        let rows = next_rows(txn, table, &job.position, limit).await?;
         let Some((last, _)) = rows.last() else {
             job.state = JobState::Done;
             let mut table = table.clone();
@@ -165,17 +164,17 @@ struct Wanted {
     key: Bytes,
     value: Bytes,
     is_unique: bool,
-    row: meridian_sql_ir::expr::Row,
+    row: Row,
 }
 
 /// The entries of an index for these rows.
 fn entries_of(table: &Table, index: Oid, rows: &[KeyValue], env: &Env) -> SqlResult<Vec<Wanted>> {
-    let rules = rules(&env.catalog, &env.context, table)?;
-    let place = place_of(table, index);
+    let rules = crate::binder(&env.catalog, &env.context, &[], "", Vec::new()).rules(table)?;
+    let position = position_of(table, index);
     let mut all = Vec::with_capacity(rows.len());
     for (key, value) in rows {
         let row = decode(table, value, &env.catalog)?;
-        if let Some(found) = entry(table, &rules, place, &rest_of_key(key), &row, env)? {
+        if let Some(found) = entry(table, &rules, position, &rest_of_key(key), &row, env)? {
             all.push(Wanted {
                 key: found.key,
                 value: found.value,
@@ -187,14 +186,14 @@ fn entries_of(table: &Table, index: Oid, rows: &[KeyValue], env: &Env) -> SqlRes
     Ok(all)
 }
 
-fn duplicate(table: &Table, index: Oid, row: &meridian_sql_ir::expr::Row, env: &Env) -> SqlResult<SqlError> {
-    let rules = rules(&env.catalog, &env.context, table)?;
-    Ok(not_unique(table, &rules, place_of(table, index), row, env))
+fn duplicate(table: &Table, index: Oid, row: &Row, env: &Env) -> SqlResult<SqlError> {
+    let rules = crate::binder(&env.catalog, &env.context, &[], "", Vec::new()).rules(table)?;
+    Ok(not_unique(table, &rules, position_of(table, index), row, env))
 }
 
-fn place_of(table: &Table, index: Oid) -> usize {
-    let place = table.indexes.iter().position(|known| known.oid == index);
-    place.unwrap_or(table.indexes.len())
+fn position_of(table: &Table, index: Oid) -> usize {
+    let position = table.indexes.iter().position(|known| known.oid == index);
+    position.unwrap_or(table.indexes.len())
 }
 
 /// The rows after a position.
@@ -202,7 +201,7 @@ async fn next_rows(
     txn: &dyn Transaction,
     table: &Table,
     position: &[u8],
-    most: u64,
+    limit: u64,
 ) -> SqlResult<Vec<KeyValue>> {
     let primary = table.primary().map_or(0, |index| index.id);
     let (mut start, end) = keys::entries(table.storage, primary);
@@ -212,7 +211,7 @@ async fn next_rows(
     let scan = Scan {
         start,
         end,
-        limit: most,
+        limit,
         ..Scan::default()
     };
     let mut pages = txn.scan(scan).await?;

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use encoding_rs::Encoding;
-
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -74,8 +73,8 @@ impl Charset {
         }
         let character = |byte: &u8| match byte.checked_sub(128) {
             None => Ok(char::from(*byte)),
-            Some(place) => {
-                let found = self.high.get(usize::from(place)).copied().flatten();
+            Some(position) => {
+                let found = self.high.get(usize::from(position)).copied().flatten();
                 found.ok_or_else(|| untranslatable(&[*byte], &self.name, "UTF8"))
             }
         };

@@ -1,8 +1,9 @@
 //! Splits a line of text or CSV into its fields.
 
-use super::format::{Format, FormatKind, malformed};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
+
+use super::format::{Format, FormatKind, malformed};
 
 /// The fields of a line. `None` is NULL.
 pub(super) fn split(line: &[u8], format: &Format) -> SqlResult<Vec<Option<String>>> {
@@ -25,10 +26,10 @@ pub(super) fn split(line: &[u8], format: &Format) -> SqlResult<Vec<Option<String
 
 /// Applies FORCE_NOT_NULL and FORCE_NULL.
 pub(super) fn force(fields: &mut [Option<String>], format: &Format) {
-    for (place, field) in fields.iter_mut().enumerate() {
+    for (position, field) in fields.iter_mut().enumerate() {
         match field {
-            None if format.force_not_null.contains(&place) => *field = Some(format.null.clone()),
-            Some(text) if format.force_null.contains(&place) && *text == format.null => *field = None,
+            None if format.force_not_null.contains(&position) => *field = Some(format.null.clone()),
+            Some(text) if format.force_null.contains(&position) && *text == format.null => *field = None,
             _ => {}
         }
     }
@@ -51,8 +52,8 @@ fn text_field(line: &[u8], delimiter: u8) -> (Vec<u8>, usize) {
 
 /// The byte that the text after a backslash stands for, and the length of that text.
 fn unescape(text: &[u8]) -> Option<(u8, usize)> {
-    let number = |skipped: usize, radix: u32, most: usize| {
-        let digits = text.iter().skip(skipped).take(most);
+    let number = |skipped: usize, radix: u32, limit: usize| {
+        let digits = text.iter().skip(skipped).take(limit);
         let digits = digits.map_while(|digit| char::from(*digit).to_digit(radix));
         let (value, count) = digits.fold((0, 0), |(value, count), digit| (value * radix + digit, count + 1));
         let [low, ..] = value.to_le_bytes();

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::charset::Charset;
+use meridian_sql_parser::ast::{Parameter, Value};
 use meridian_sql_types::error::state;
-use crate::syntax::CopyArgument;
 use meridian_sql_types::{SqlError, SqlResult};
+
+use super::charset::Charset;
 
 /// The beginning of the binary format.
 pub(super) const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
@@ -30,11 +31,12 @@ pub(super) struct Format {
     pub(super) kind: FormatKind,
     pub(super) delimiter: u8,
     pub(super) null: String,
+    pub(super) freeze: bool,
     pub(super) header: Header,
     pub(super) quote: u8,
     pub(super) escape: u8,
     pub(super) charset: Option<Charset>,
-    /// The places of the columns with FORCE_QUOTE, FORCE_NOT_NULL and FORCE_NULL.
+    /// The positions of the columns with FORCE_QUOTE, FORCE_NOT_NULL and FORCE_NULL.
     pub(super) force_quote: Vec<usize>,
     pub(super) force_not_null: Vec<usize>,
     pub(super) force_null: Vec<usize>,
@@ -63,32 +65,29 @@ pub(super) struct Columns<'a> {
 }
 
 /// The options of a statement by their names.
-struct Options<'a>(BTreeMap<&'a str, &'a CopyArgument>);
+struct Options<'a>(BTreeMap<&'a str, &'a Parameter>);
 
 impl<'a> Options<'a> {
-    fn new(given: &'a [(String, CopyArgument)]) -> SqlResult<Self> {
+    fn new(given: &'a [Parameter]) -> SqlResult<Self> {
         let mut options = BTreeMap::new();
-        for (name, argument) in given {
+        for option in given {
+            let name = &option.name.value;
             if !OPTIONS.contains(&name.as_str()) {
                 return Err(syntax(format!("option \"{name}\" not recognized")));
             }
-            if options.insert(name.as_str(), argument).is_some() {
+            if options.insert(name.as_str(), option).is_some() {
                 return Err(syntax("conflicting or redundant options"));
             }
         }
         Ok(Self(options))
     }
 
-    fn text(&self, name: &str) -> SqlResult<Option<&'a str>> {
-        match self.0.get(name) {
-            None => Ok(None),
-            Some(CopyArgument::Text(text)) => Ok(Some(text)),
-            Some(_) => Err(syntax(format!("{name} requires a parameter"))),
-        }
+    fn text(&self, name: &str) -> SqlResult<Option<String>> {
+        self.0.get(name).map(|option| option.text()).transpose()
     }
 
     fn byte(&self, name: &str) -> SqlResult<Option<u8>> {
-        match self.text(name)?.map(str::as_bytes) {
+        match self.text(name)?.as_deref().map(str::as_bytes) {
             None => Ok(None),
             Some([byte]) => Ok(Some(*byte)),
             Some(_) => Err(refused(format!(
@@ -97,23 +96,13 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// `None`: the argument is no Boolean value.
-    fn flag(&self, name: &str) -> Option<bool> {
-        match self.0.get(name) {
-            None => Some(false),
-            Some(CopyArgument::None) => Some(true),
-            Some(CopyArgument::Text(text)) => match text.to_lowercase().as_str() {
-                "true" | "on" | "1" => Some(true),
-                "false" | "off" | "0" => Some(false),
-                _ => None,
-            },
-            Some(_) => None,
-        }
+    fn flag(&self, name: &str) -> SqlResult<bool> {
+        self.0.get(name).map_or(Ok(false), |option| option.boolean())
     }
 
     fn header(&self, to: bool) -> SqlResult<Header> {
         let is_match = matches!(self.text("header"), Ok(Some(text)) if text.eq_ignore_ascii_case("match"));
-        match self.flag("header") {
+        match self.flag("header").ok() {
             Some(true) => Ok(Header::Present),
             Some(false) => Ok(Header::Absent),
             None if is_match && to => Err(refused("cannot use \"match\" with HEADER in COPY TO")),
@@ -122,9 +111,9 @@ impl<'a> Options<'a> {
         }
     }
 
-    fn places(&self, option: &str, columns: &Columns<'_>) -> SqlResult<Vec<usize>> {
-        let place = |name: &String| match columns.copied.iter().position(|known| known == name) {
-            Some(place) => Ok(place),
+    fn positions(&self, option: &str, columns: &Columns<'_>) -> SqlResult<Vec<usize>> {
+        let position = |name: &String| match columns.copied.iter().position(|known| known == name) {
+            Some(position) => Ok(position),
             None if columns.known.contains(name) => {
                 let what = format!(
                     "{} column \"{name}\" not referenced by COPY",
@@ -137,10 +126,10 @@ impl<'a> Options<'a> {
                 format!("column \"{name}\" does not exist"),
             )),
         };
-        match self.0.get(option) {
+        match self.0.get(option).map(|option| &option.value) {
             None => Ok(Vec::new()),
-            Some(CopyArgument::Columns(names)) => names.iter().map(place).collect(),
-            Some(CopyArgument::All) if option == "force_quote" => Ok((0..columns.copied.len()).collect()),
+            Some(Some(Value::List(names))) => names.iter().map(position).collect(),
+            Some(Some(Value::Star)) if option == "force_quote" => Ok((0..columns.copied.len()).collect()),
             Some(_) => Err(invalid(format!(
                 "argument to option \"{option}\" must be a list of column names"
             ))),
@@ -173,36 +162,38 @@ impl<'a> Options<'a> {
 }
 
 impl Format {
-    pub(super) fn new(given: &[(String, CopyArgument)], to: bool, columns: &Columns<'_>) -> SqlResult<Self> {
+    pub(super) fn new(given: &[Parameter], to: bool, columns: &Columns<'_>) -> SqlResult<Self> {
         let options = Options::new(given)?;
-        let kind = match options.text("format")?.map(str::to_lowercase).as_deref() {
+        let kind = match options.text("format")?.as_deref() {
             None | Some("text") => FormatKind::Text,
             Some("csv") => FormatKind::Csv,
             Some("binary") => FormatKind::Binary,
             Some(other) => return Err(invalid(format!("COPY format \"{other}\" not recognized"))),
         };
         options.check_use(kind, to)?;
-        options
-            .flag("freeze")
-            .ok_or_else(|| syntax("freeze requires a Boolean value"))?;
         let (delimiter, null) = if kind == FormatKind::Csv {
             (b',', "")
         } else {
             (b'\t', "\\N")
         };
         let quote = options.byte("quote")?.unwrap_or(b'"');
-        let charset = options.text("encoding")?.map(Charset::named).transpose()?;
+        let charset = options
+            .text("encoding")?
+            .as_deref()
+            .map(Charset::named)
+            .transpose()?;
         let format = Self {
             kind,
             delimiter: options.byte("delimiter")?.unwrap_or(delimiter),
-            null: options.text("null")?.unwrap_or(null).to_owned(),
+            null: options.text("null")?.unwrap_or_else(|| null.to_owned()),
+            freeze: options.flag("freeze")?,
             header: options.header(to)?,
             quote,
             escape: options.byte("escape")?.unwrap_or(quote),
             charset: charset.flatten().filter(|_| kind != FormatKind::Binary),
-            force_quote: options.places("force_quote", columns)?,
-            force_not_null: options.places("force_not_null", columns)?,
-            force_null: options.places("force_null", columns)?,
+            force_quote: options.positions("force_quote", columns)?,
+            force_not_null: options.positions("force_not_null", columns)?,
+            force_null: options.positions("force_null", columns)?,
         };
         format.check()?;
         Ok(format)

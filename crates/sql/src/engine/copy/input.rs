@@ -3,31 +3,30 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use sqlparser::ast::{Expr, ObjectName};
+use meridian_sql_executor::Run;
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_parser::ast::Expr;
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
 use super::fields;
 use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
 use super::lines::{Found, Lines};
-use meridian_sql_ir::catalog::Table;
-use meridian_sql_types::error::state;
-use meridian_sql_executor::Run;
-use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_types::memory::Held;
-use meridian_sql_ir::plan::Plan;
-use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
+use crate::engine::Frame;
 
 /// The longest row.
 const MAX_ROW: usize = 64 << 20;
 
 /// A table whose rows are not committed ahead yet.
 pub(super) struct CopyTable {
-    pub(super) name: ObjectName,
-    /// The places of the columns.
-    pub(super) places: Vec<usize>,
+    pub(super) table: Arc<Table>,
+    /// The positions of the columns.
+    pub(super) positions: Vec<usize>,
     /// WHERE
-    pub(super) filter: Option<Box<Expr>>,
-    /// How many keys a row needs.
-    pub(super) indexes: usize,
+    pub(super) filter: Option<Expr>,
     /// Whether the transaction could run again before COPY.
     pub(super) was_replayable: bool,
 }
@@ -51,13 +50,14 @@ pub(in crate::engine) struct CopyIn {
     /// Whether the header of the binary format was read.
     pub(super) has_begun: bool,
     pub(super) has_ended: bool,
+    /// An error that waits for the data, so that psql does not take that for statements.
+    pub(super) refusal: Option<SqlError>,
     /// The table until the first rows are written.
     pub(super) target: Option<CopyTable>,
     /// The table if its rows are committed ahead, and the transaction could run again before.
-    pub(super) ahead: Option<Arc<Table>>,
-    pub(super) run: Arc<Run>,
+    pub(super) bulk_load: Option<Arc<Table>>,
+    pub(super) frame: Frame,
     pub(super) plan: Arc<Plan>,
-    pub(super) env: Arc<Env>,
 }
 
 impl CopyIn {
@@ -78,9 +78,9 @@ impl CopyIn {
             return Ok(());
         }
         self.bytes = 0;
-        self.run.set_cte(0, Arc::new(rows));
-        Run::drain(self.run.rows(&self.plan, self.env.clone())).await?;
-        self.count += self.run.affected.load(Ordering::Relaxed);
+        self.frame.run.set_input(rows);
+        Run::drain(self.frame.run.rows(&self.plan, self.frame.env.clone())).await?;
+        self.count += self.frame.run.affected.load(Ordering::Relaxed);
         Ok(())
     }
 
@@ -136,11 +136,11 @@ impl CopyIn {
     }
 
     fn at(&self, error: SqlError) -> SqlError {
-        let place = format!("COPY {}, line {}", self.table, self.line + 1);
+        let position = format!("COPY {}, line {}", self.table, self.line + 1);
         let detail = error
             .detail
             .clone()
-            .map_or_else(|| place.clone(), |detail| format!("{detail} {place}"));
+            .map_or_else(|| position.clone(), |detail| format!("{detail} {position}"));
         error.detail(detail)
     }
 
@@ -181,7 +181,11 @@ impl CopyIn {
         fields::force(&mut fields, &self.format);
         let value = |(field, ty): (Option<String>, &Type)| match field {
             None => Ok(Datum::Null),
-            Some(field) => self.env.catalog.read_text(&field, *ty, &self.env.context),
+            Some(field) => self
+                .frame
+                .env
+                .catalog
+                .read_text(&field, *ty, &self.frame.env.context),
         };
         fields.into_iter().zip(&self.types).map(value).collect()
     }
@@ -203,6 +207,10 @@ impl CopyIn {
             };
             if !data.starts_with(SIGNATURE) {
                 return Err(malformed("COPY file signature not recognized"));
+            }
+            // The high half of the flags marks changes of the format that a reader must know.
+            if data.get(11..13) != Some(&[0, 0]) {
+                return Err(malformed("unrecognized critical flags in COPY file header"));
             }
             start = 19 + usize::try_from(length).map_err(|_| malformed("invalid COPY file header"))?;
             if data.len() < start {
@@ -237,7 +245,7 @@ impl CopyIn {
         Ok(start)
     }
 
-    /// The row at this place, and where the next one begins. `None`: it is not complete. No row:
+    /// The row at this position, and where the next one begins. `None`: it is not complete. No row:
     /// the end.
     fn binary_row(&self, data: &[u8], start: usize) -> SqlResult<Option<(Option<Row>, usize)>> {
         let mut at = start;
@@ -269,17 +277,16 @@ impl CopyIn {
             else {
                 return Ok(None);
             };
-            let Ok(length) = usize::try_from(length) else {
+            if length == -1 {
                 row.push(Datum::Null);
                 continue;
-            };
-            if length > MAX_ROW {
-                return Err(malformed("invalid field size"));
             }
+            let length = usize::try_from(length).ok().filter(|length| *length <= MAX_ROW);
+            let length = length.ok_or_else(|| malformed("invalid field size"))?;
             let Some(bytes) = take(length) else {
                 return Ok(None);
             };
-            row.push(self.env.catalog.read_binary(bytes, *ty)?);
+            row.push(self.frame.env.catalog.read_binary(bytes, *ty)?);
         }
         Ok(Some((Some(row), at)))
     }

@@ -1,7 +1,8 @@
 //! Finds the lines of text and CSV in data that arrives in parts of any size.
 
-use super::format::{Format, FormatKind, malformed};
 use meridian_sql_types::{SqlError, SqlResult};
+
+use super::format::{Format, FormatKind, malformed};
 
 /// The search for the end of a line.
 #[derive(Default)]

@@ -1,10 +1,12 @@
 //! Writes the rows of COPY … TO STDOUT.
 
-use bytes::Bytes;
-
-use super::format::{Format, FormatKind};
+use bytes::{BufMut, Bytes};
+use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
-use meridian_sql_types::{SqlResult, Type};
+use meridian_sql_types::types::{binary, text};
+use meridian_sql_types::{Context, Datum, SqlResult, Type};
+
+use super::format::{Format, FormatKind, Header, SIGNATURE};
 
 /// COPY … TO STDOUT.
 pub(in crate::engine) struct CopyOut {
@@ -17,11 +19,64 @@ pub(in crate::engine) struct CopyOut {
 }
 
 impl CopyOut {
+    /// The next data, and at the end the tag.
+    pub(super) async fn next(&mut self, context: &Context) -> SqlResult<(Vec<Bytes>, Option<String>)> {
+        let (mut out, is_binary) = (Vec::new(), self.format.kind == FormatKind::Binary);
+        if !std::mem::replace(&mut self.has_begun, true) {
+            if is_binary {
+                out.push(Bytes::from([SIGNATURE, &[0; 8]].concat()));
+            } else if self.format.header != Header::Absent {
+                let names: Vec<Option<String>> = self.names.iter().cloned().map(Some).collect();
+                out.push(self.line(&names, true)?);
+            }
+        }
+        let Some(batch) = self.rows.try_next().await? else {
+            out.extend(is_binary.then_some(Bytes::from_static(&[0xff, 0xff])));
+            return Ok((out, Some(format!("COPY {}", self.count))));
+        };
+        for row in batch {
+            self.count += 1;
+            out.push(if is_binary {
+                self.binary_row(&row)?
+            } else {
+                self.text_row(&row, context)?
+            });
+        }
+        Ok((out, None))
+    }
+
+    fn binary_row(&self, row: &[Datum]) -> SqlResult<Bytes> {
+        let mut bytes = Vec::new();
+        bytes.put_i16(row.len().try_into().unwrap_or(i16::MAX));
+        for (value, ty) in row.iter().zip(&self.types) {
+            if value.is_null() {
+                bytes.put_i32(-1);
+                continue;
+            }
+            let mut field = Vec::new();
+            binary::write(value, *ty, &mut field)?;
+            bytes.put_i32(field.len().try_into().unwrap_or(i32::MAX));
+            bytes.extend(field);
+        }
+        Ok(bytes.into())
+    }
+
+    fn text_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
+        let fields = row.iter().zip(&self.types).map(|(value, ty)| {
+            (!value.is_null()).then(|| {
+                let mut shown = String::new();
+                text::write(value, *ty, context, &mut shown);
+                shown
+            })
+        });
+        self.line(&fields.collect::<Vec<_>>(), false)
+    }
+
     /// A line with these fields.
-    pub(super) fn line(&self, fields: &[Option<String>], is_header: bool) -> SqlResult<Bytes> {
+    fn line(&self, fields: &[Option<String>], is_header: bool) -> SqlResult<Bytes> {
         let mut line = Vec::new();
-        for (place, field) in fields.iter().enumerate() {
-            if place > 0 {
+        for (position, field) in fields.iter().enumerate() {
+            if position > 0 {
                 line.push(self.format.delimiter);
             }
             let Some(field) = field else {
@@ -31,7 +86,7 @@ impl CopyOut {
             if self.format.kind == FormatKind::Csv {
                 let (quote, escape) = (self.format.quote, self.format.escape);
                 let needs_quotes = *field == self.format.null
-                    || !is_header && self.format.force_quote.contains(&place)
+                    || !is_header && self.format.force_quote.contains(&position)
                     || field == "\\." && fields.len() == 1
                     || field.bytes().any(|byte| {
                         byte == quote || byte == self.format.delimiter || byte == b'\n' || byte == b'\r'

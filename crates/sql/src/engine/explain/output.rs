@@ -6,12 +6,15 @@ use super::Options;
 use super::tree::Node;
 use meridian_sql_executor::Measure;
 use meridian_sql_ir::store::Hop;
+use meridian_sql_types::stack::with_stack;
 
 /// Everything that EXPLAIN has found out.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Explained {
     pub(super) root: Option<Node>,
-    pub(super) planning_micros: i64,
+    /// The names and values for the option SETTINGS.
+pub(super) settings: Vec<(&'static str, String)>,
+pub(super) planning_micros: i64,
     /// `None`: the statement did not run.
     pub(super) execution_micros: Option<i64>,
     /// The way of its transaction through the cluster.
@@ -25,8 +28,11 @@ impl Explained {
         if let Some(root) = &self.root {
             show(root, 0, options, &mut lines);
         }
-        if options.has_summary {
-            lines.push(format!("Planning Time: {} ms", millis(self.planning_micros)));
+        if !self.settings.is_empty() {
+let settings: Vec<_> = self.settings.iter().map(|(name, value)| format!("{name} = '{value}'")).collect();
+lines.push(format!("Settings: {}", settings.join(", ")));
+}
+if options.has_summary { lines.push(format!("Planning Time: {} ms", millis(self.planning_micros)));
             if let Some(micros) = self.execution_micros {
                 lines.push(format!("Execution Time: {} ms", millis(micros)));
             }
@@ -54,8 +60,11 @@ impl Explained {
         if let Some(root) = &self.root {
             whole.add("Plan", Value::Object(plan(root, None, options)));
         }
-        if options.has_summary {
-            whole.add("Planning Time", Value::Millis(self.planning_micros));
+        if options.has_settings {
+let settings = self.settings.iter().map(|(name, value)| (*name, Value::Text(value.clone())));
+whole.add("Settings", Value::Object(Object(settings.collect())));
+}
+if options.has_summary { whole.add("Planning Time", Value::Millis(self.planning_micros));
             if let Some(micros) = self.execution_micros {
                 whole.add("Execution Time", Value::Millis(micros));
             }
@@ -96,7 +105,7 @@ fn averages(measure: Measure) -> (i64, i64, u64) {
     (measure.first_micros / by, measure.total_micros / by, rows)
 }
 
-/// Appends the line of a step and those of its inputs.
+/// Appends the line of an operator and those of its inputs.
 fn show(node: &Node, depth: usize, options: Options, lines: &mut Vec<String>) {
     let mut line = match depth {
         0 => node.title.clone(),
@@ -116,18 +125,17 @@ fn show(node: &Node, depth: usize, options: Options, lines: &mut Vec<String>) {
         };
     }
     lines.push(line);
-    if options.is_verbose && !node.output.is_empty() {
-        let indent = " ".repeat(depth * 6 + 2);
-        lines.push(format!("{indent}Output: {}", node.output.join(", ")));
-    }
-    for input in &node.inputs {
-        show(input, depth + 1, options, lines);
-    }
+    if options.is_verbose {
+let indent = " ".repeat(depth * 6 + 2);
+if !node.output.is_empty() { lines.push(format!("{indent}Output: {}", node.output.join(", "))); }
+lines.extend(node.details.iter().map(|(label, text)| format!("{indent}{label}: {text}")));
+}
+for input in &node.inputs { with_stack(|| show(input, depth + 1, options, lines)); }
 }
 
 fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
     let mut object = Object::default();
-    for (name, value) in &node.fields {
+    for (name, value) in node.fields.iter().chain(node.details.iter().filter(|_| options.is_verbose)) {
         object.add(name, Value::Text(value.clone()));
     }
     if let Some(parent) = parent {
@@ -150,7 +158,7 @@ fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
     if !node.inputs.is_empty() {
         let sides = ["Outer"].into_iter().chain(std::iter::repeat("Inner"));
         let inputs = node.inputs.iter().zip(sides);
-        let inputs = inputs.map(|(input, side)| Value::Object(plan(input, Some(side), options)));
+        let inputs = inputs.map(|(input, side)| Value::Object(with_stack(|| plan(input, Some(side), options))));
         object.add("Plans", Value::List(inputs.collect()));
     }
     object
@@ -195,7 +203,7 @@ impl Serialize for Value {
             #[allow(clippy::cast_precision_loss)] // 2^53 microseconds are 285 years
             Self::Millis(micros) => (*micros as f64 / 1_000.0).serialize(serializer),
             Self::List(values) => values.serialize(serializer),
-            Self::Object(object) => object.serialize(serializer),
+            Self::Object(object) => with_stack(|| object.serialize(serializer)),
         }
     }
 }

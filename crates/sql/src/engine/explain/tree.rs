@@ -1,16 +1,21 @@
-//! A plan as EXPLAIN shows it: only the steps that matter to readers.
+//! A plan as EXPLAIN shows it, with its expressions as text.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use meridian_sql_executor::{Measure, Measures, measure_key};
-use meridian_sql_ir::expr::{Env, Expr};
-use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, SetOperation, TableScan};
+use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::plan::{Grouping, Join, Plan, SortKey, SubPlan, SubPlanKind, TableScan};
+use meridian_sql_types::stack::with_stack;
+
+use super::titles;
 use crate::syntax::quoted;
 use crate::system::bound_text;
 
-/// A step with its inputs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Longer expressions are not shown. Nested subqueries can double their length with each level.
+const MAX_TEXT_BYTES: usize = 4 << 10;
+
+/// An operator with its inputs.
+#[derive(Debug, Default)]
 pub(super) struct Node {
     /// What it is, as in the text form.
     pub(super) title: String,
@@ -21,224 +26,216 @@ pub(super) struct Node {
     pub(super) inputs: Vec<Node>,
     /// Its columns, for VERBOSE.
     pub(super) output: Vec<String>,
+    /// Its conditions and keys with their labels, for VERBOSE.
+    pub(super) details: Vec<(&'static str, String)>,
 }
 
-/// What the nodes of a plan show.
-pub(super) struct Shown<'a> {
-    pub(super) env: &'a Env,
-    pub(super) measures: Option<&'a Measures>,
-    /// How often each table is read so far.
-    pub(super) scans: RefCell<HashMap<String, usize>>,
+impl Node {
+    fn detail(&mut self, label: &'static str, parts: &[String], separator: &str) {
+        if !parts.is_empty() {
+            self.details.push((label, parts.join(separator)));
+        }
+    }
 }
 
-impl Shown<'_> {
+pub(super) fn describe(plan: &Plan, env: &Env, measures: Option<&Measures>, is_verbose: bool) -> Node {
+    Describer { env, measures, is_verbose, scans: BTreeMap::new(), outer: Vec::new() }.node(plan)
+}
+
+struct Describer<'a> {
+    env: &'a Env,
+    measures: Option<&'a Measures>,
+    is_verbose: bool,
+    /// How often each relation has been read so far.
+    scans: BTreeMap<String, usize>,
+    /// The columns of the enclosing rows, the nearest one last.
+    outer: Vec<Vec<String>>,
+}
+
+impl Describer<'_> {
+    fn node(&mut self, plan: &Plan) -> Node {
+        let mut inputs: Vec<Node> = Vec::new();
+        plan.for_each_input(&mut |input| {
+            inputs.push(match (plan, inputs.first()) {
+                (Plan::Join(join), Some(left)) if join.is_lateral => self.inside(&left.output, input),
+                (Plan::Recursive { .. }, Some(_)) => self.inside(&[], input),
+                _ => self.node(input),
+            });
+        });
+        let row = match plan {
+            Plan::Join(_) => inputs.iter().flat_map(|input| input.output.clone()).collect(),
+            Plan::With { .. } => inputs.last().map(|body| body.output.clone()).unwrap_or_default(),
+            _ => inputs.first().map(|input| input.output.clone()).unwrap_or_default(),
+        };
+        let mut node = match titles::operator(plan) {
+            Some(node) => Node { inputs, measure: self.measure(measure_key(plan)), ..node },
+            None => inputs.pop().unwrap_or_default(),
+        };
+        node.output = self.output(plan, &row);
+        self.add_details(plan, &row, &mut node);
+        for subplan in plan.subplans() {
+            let rows = with_stack(|| self.inside(&row, &subplan.plan));
+            node.inputs.push(Node { measure: rows.measure, inputs: vec![rows], ..Node::new(subplan_name(subplan)) });
+        }
+        node
+    }
+
+    fn inside(&mut self, row: &[String], plan: &Plan) -> Node {
+        self.outer.push(row.to_vec());
+        let node = self.node(plan);
+        self.outer.pop();
+        node
+    }
+
+    fn measure(&self, key: usize) -> Option<Measure> {
+        self.measures?.of(key)
+    }
+
+    /// The columns of an operator whose expressions are over `row`.
+    fn output(&mut self, plan: &Plan, row: &[String]) -> Vec<String> {
+        let appended = |columns: Vec<String>| [row.to_vec(), columns].concat();
+        match plan {
+            Plan::Values(rows) => self.numbered("*VALUES*", rows.first().map_or(0, Vec::len)),
+            Plan::Scan(scan) => self.columns(&scan.table.name, scan.table.columns.iter().map(|column| &*column.name)),
+            Plan::System(relation) => self.columns(relation.name, relation.columns.iter().map(|(name, _)| *name)),
+            Plan::Cte(_, width) => self.numbered("cte", *width),
+            Plan::Function(scan) | Plan::ProjectSet(_, scan) => appended(self.numbered("function", scan.width())),
+            Plan::Project(_, exprs) => self.texts(exprs, row),
+            Plan::Aggregate(grouping) => self.grouped(grouping, row),
+            Plan::Window(_, calls) => appended(calls.iter().map(|call| self.call(call.function.name, &call.args, row) + " OVER (?)").collect()),
+            Plan::Modify(modify) if modify.returns_rows => {
+                let written = modify.table.columns.iter().map(|column| quoted(&column.name));
+                let others = row.iter().skip(modify.table.columns.len()).take(modify.others);
+                written.chain(others.cloned()).collect()
+            }
+            Plan::Modify(_) => Vec::new(),
+            _ => row.to_vec(),
+        }
+    }
+
+    fn grouped(&self, grouping: &Grouping, row: &[String]) -> Vec<String> {
+        let mut output = self.texts(&grouping.keys, row);
+        output.extend(grouping.aggregates.iter().map(|call| match call.args.is_empty() {
+            true => format!("{}(*)", call.function.name),
+            false => self.call(call.function.name, &call.args, row),
+        }));
+        for keys in &grouping.groupings {
+            output.push(self.call("GROUPING", keys.iter().filter_map(|key| grouping.keys.get(*key)), row));
+        }
+        output
+    }
+
+    fn add_details(&mut self, plan: &Plan, row: &[String], node: &mut Node) {
+        match plan {
+            Plan::Scan(scan) => self.scan_details(scan, node),
+            Plan::Filter(_, condition) => node.details.push(("Filter", self.text(condition, row))),
+            Plan::OneTimeFilter(_, condition) => node.details.push(("One-Time Filter", self.text(condition, row))),
+            Plan::HashLookup(lookup) => {
+                let pairs = lookup.keys.iter().zip(&lookup.values);
+                let pairs: Vec<_> = pairs.map(|(key, value)| format!("({} = {})", self.text(key, row), self.text(value, &[]))).collect();
+                node.detail("Hash Cond", &pairs, " AND ");
+            }
+            Plan::Join(join) => self.join_details(join, row, node),
+            Plan::Sort(_, keys) => {
+                let keys: Vec<_> = keys.iter().map(|key| self.text(&key.expr, row) + direction(key)).collect();
+                node.detail("Order By", &keys, ", ");
+            }
+            _ => {}
+        }
+    }
+
+    fn join_details(&mut self, join: &Join, row: &[String], node: &mut Node) {
+        let (left, right) = row.split_at_checked(join.left_width).unwrap_or_default();
+        let pairs: Vec<_> = join.keys.iter().map(|(a, b)| format!("({} = {})", self.text(a, left), self.text(b, right))).collect();
+        node.detail("Hash Cond", &pairs, " AND ");
+        node.detail("Join Filter", &self.texts(&join.condition, row), "");
+        if let Some(scan) = &join.lookup {
+            let mut lookup = Node { measure: self.measure(measure_key(scan)), output: right.to_vec(), ..titles::scan(scan) };
+            self.outer.push(left.to_vec());
+            self.scan_details(scan, &mut lookup);
+            self.outer.pop();
+            node.inputs.insert(1, lookup);
+        }
+    }
+
+    fn scan_details(&self, scan: &TableScan, node: &mut Node) {
+        let bound = |position: usize, operator: &str, value: &Expr| {
+            let key = scan.table.indexes.get(scan.index)?.columns.get(position)?;
+            let column = node.output.get(scan.table.position(key.column)?)?;
+            Some(format!("({column} {operator} {})", self.text(value, &[])))
+        };
+        let mut bounds: Vec<_> = scan.equal.iter().enumerate().filter_map(|(position, value)| bound(position, "=", value)).collect();
+        let next = scan.equal.len();
+        bounds.extend(scan.any.iter().filter_map(|values| bound(next, "= ANY", values)));
+        for (edge, included, excluded) in [(&scan.from, ">=", ">"), (&scan.to, "<=", "<")] {
+            bounds.extend(edge.iter().filter_map(|(value, is_included)| bound(next, if *is_included { included } else { excluded }, value)));
+        }
+        node.detail("Index Cond", &bounds, " AND ");
+        node.detail("Filter", &self.texts(&scan.filter, &node.output), "");
+        node.detail("Limit Hint", &self.texts(&scan.limit, &[]), " + ");
+    }
+
     /// The columns of a relation. If the plan reads it again, it gets another name.
-    fn columns<'c>(&self, relation: &str, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
-        let mut scans = self.scans.borrow_mut();
-        let count = scans.entry(relation.to_owned()).or_default();
+    fn columns<'c>(&mut self, relation: &str, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
+        let count = self.scans.entry(relation.to_owned()).or_default();
         let name = match *count {
             0 => quoted(relation),
             count => quoted(&format!("{relation}_{count}")),
         };
         *count += 1;
-        columns
-            .map(|column| format!("{name}.{}", quoted(column)))
-            .collect()
+        columns.map(|column| format!("{name}.{}", quoted(column))).collect()
     }
 
-    fn texts<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>, input: &[String]) -> Vec<String> {
-        let text = |expr: &Expr| bound_text(self.env, input, expr).unwrap_or_else(|| "?column?".to_owned());
-        exprs.into_iter().map(text).collect()
+    fn numbered(&mut self, relation: &str, width: usize) -> Vec<String> {
+        let names: Vec<String> = (1..=width).map(|number| format!("column{number}")).collect();
+        self.columns(relation, names.iter().map(String::as_str))
     }
 
-    /// The columns of a step, whose inputs are known.
-    fn output(&self, plan: &Plan, node: &Node) -> Vec<String> {
-        let of = |input: Option<&Node>| input.map_or_else(Vec::new, |input| input.output.clone());
-        let numbered = |relation: &str, width: usize| {
-            let names: Vec<String> = (1..=width).map(|number| format!("column{number}")).collect();
-            self.columns(relation, names.iter().map(String::as_str))
-        };
-        match plan {
-            Plan::Values(rows) => numbered("*VALUES*", rows.first().map_or(0, Vec::len)),
-            Plan::Scan(scan) => {
-                let columns = scan.table.columns.iter().map(|column| column.name.as_str());
-                self.columns(&scan.table.name, columns)
-            }
-            Plan::System(relation) => {
-                self.columns(relation.name, relation.columns.iter().map(|(name, _)| *name))
-            }
-            Plan::Function(scan) => numbered("function", scan.width()),
-            Plan::Cte(_, width) => numbered("cte", *width),
-            Plan::Join(_) => [of(node.inputs.first()), of(node.inputs.last())].concat(),
-            Plan::Aggregate(grouping) => {
-                let mut output = self.texts(&grouping.keys, &of(node.inputs.first()));
-                for call in &grouping.aggregates {
-                    let args = self.texts(&call.args, &of(node.inputs.first())).join(", ");
-                    output.push(format!("{}({args})", call.function.name));
-                }
-                output
-            }
-            Plan::With { .. } => of(node.inputs.last()),
-            Plan::Modify(_) => Vec::new(),
-            _ => of(node.inputs.first()),
-        }
-    }
-}
-
-impl Node {
-    fn new(title: impl Into<String>, inputs: Vec<Self>) -> Self {
-        let title = title.into();
-        Self {
-            fields: vec![("Node Type", title.clone())],
-            title,
-            measure: None,
-            inputs,
-            output: Vec::new(),
-        }
+    fn call<'e>(&self, name: &str, args: impl IntoIterator<Item = &'e Expr>, row: &[String]) -> String {
+        format!("{name}({})", self.texts(args, row).join(", "))
     }
 
-    fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        self.fields.push((name, value.into()));
-        self
+    fn texts<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>, row: &[String]) -> Vec<String> {
+        exprs.into_iter().map(|expr| self.text(expr, row)).collect()
     }
-}
 
-/// The node of a plan, with those of its inputs.
-pub(super) fn node(plan: &Plan, shown: &Shown<'_>) -> Node {
-    let one = |input: &Plan| vec![node(input, shown)];
-    let mut found = match plan {
-        // It only computes columns.
-        Plan::Project(input, exprs) => {
-            let mut found = node(input, shown);
-            found.output = shown.texts(exprs, &found.output);
-            return found;
+    fn text(&self, expr: &Expr, row: &[String]) -> String {
+        if !self.is_verbose {
+            return String::new();
         }
-        Plan::Values(rows) if rows.iter().all(Vec::is_empty) => Node::new("Result", Vec::new()),
-        Plan::Values(_) => Node::new("Values Scan", Vec::new()),
-        Plan::Scan(table) => scan(table),
-        Plan::System(relation) => {
-            let mut node = Node::new("System Scan", Vec::new()).with("Relation Name", relation.name);
-            node.title = format!("System Scan on {}", relation.name);
-            node
-        }
-        Plan::Function(_) => Node::new("Function Scan", Vec::new()),
-        Plan::Filter(input, _) => Node::new("Filter", one(input)),
-        Plan::Apply(input, subqueries) => {
-            let inner = subqueries.iter().map(|subquery| node(&subquery.plan, shown));
-            Node::new(
-                "Subqueries",
-                std::iter::once(node(input, shown)).chain(inner).collect(),
-            )
-        }
-        Plan::Join(inner) => join(inner, shown),
-        Plan::Aggregate(grouping) => match grouping.keys.is_empty() {
-            true => Node::new("Aggregate", one(&grouping.input)),
-            false => Node::new("HashAggregate", one(&grouping.input)),
-        },
-        Plan::Window(input, _) => Node::new("WindowAgg", one(input)),
-        Plan::Sort { input, .. } => Node::new("Sort", one(input)),
-        Plan::Distinct(input, _) => Node::new("Unique", one(input)),
-        Plan::Limit {
-            input,
-            offset: None,
-            limit: None,
-            ..
-        } => Node::new("Subquery Scan", one(input)),
-        Plan::Limit { input, .. } => Node::new("Limit", one(input)),
-        Plan::Set {
-            operation,
-            all,
-            inputs,
-        } => {
-            let title = match (operation, all) {
-                (SetOperation::Union, true) => "Append",
-                (SetOperation::Union, false) => "Union",
-                (SetOperation::Intersect, true) => "Intersect All",
-                (SetOperation::Intersect, false) => "Intersect",
-                (SetOperation::Except, true) => "Except All",
-                (SetOperation::Except, false) => "Except",
+        // To the deparser, all values from elsewhere are columns.
+        let (mut expr, mut names) = (expr.clone(), Vec::new());
+        expr.replace(&mut |node| {
+            let name = match &node.kind {
+                Kind::Column(position) => row.get(*position).cloned(),
+                Kind::Outer(level, position) => self.outer.iter().rev().nth(*level).and_then(|row| row.get(*position)).cloned(),
+                Kind::SubPlan(subplan) => Some(format!("({})", subplan_name(subplan))),
+                _ => return None,
             };
-            Node::new(title, inputs.iter().map(|input| node(input, shown)).collect())
-        }
-        Plan::With { query, body, .. } => Node::new("With", vec![node(query, shown), node(body, shown)]),
-        Plan::Recursive { first, step, .. } => {
-            Node::new("Recursive Union", vec![node(first, shown), node(step, shown)])
-        }
-        Plan::Cte(..) => Node::new("CTE Scan", Vec::new()),
-        Plan::Lock(input, _) => Node::new("LockRows", one(input)),
-        Plan::Modify(modify) => {
-            let (operation, input) = match &modify.operation {
-                Operation::Insert { input, .. } => ("Insert", input),
-                Operation::Update { input, .. } => ("Update", input),
-                Operation::Delete { input } => ("Delete", input),
-            };
-            let mut node = Node::new("ModifyTable", one(input))
-                .with("Operation", operation)
-                .with("Relation Name", &*modify.table.name);
-            node.title = format!("{operation} on {}", modify.table.name);
-            node
-        }
-    };
-    found.measure = shown.measures.and_then(|measures| measures.of(measure_key(plan)));
-    found.output = shown.output(plan, &found);
-    found
-}
-
-fn join(join: &Join, shown: &Shown<'_>) -> Node {
-    let kind = match join.kind {
-        JoinKind::Inner => "Inner",
-        JoinKind::Left => "Left",
-        JoinKind::Right => "Right",
-        JoinKind::Full => "Full",
-    };
-    let mut inputs = vec![node(&join.left, shown)];
-    if let Some(lookup) = &join.lookup {
-        let mut found = scan(lookup);
-        found.measure = shown
-            .measures
-            .and_then(|measures| measures.of(measure_key(lookup)));
-        inputs.push(found);
-    }
-    inputs.push(node(&join.right, shown));
-    // With a lookup, the number of left rows decides while the statement runs.
-    let method = match (join.is_lateral || join.keys.is_empty(), &join.lookup) {
-        (_, Some(_)) => "Lookup or Hash",
-        (true, None) => "Nested Loop",
-        (false, None) => "Hash",
-    };
-    let title = match (method, join.kind) {
-        ("Nested Loop", JoinKind::Inner) => method.to_owned(),
-        (_, JoinKind::Inner) => format!("{method} Join"),
-        _ => format!("{method} {kind} Join"),
-    };
-    let name = if method == "Nested Loop" {
-        method.to_owned()
-    } else {
-        format!("{method} Join")
-    };
-    Node {
-        title,
-        ..Node::new(name, inputs).with("Join Type", kind)
+            names.push(name.unwrap_or_else(unnamed));
+            Some(Expr::column(names.len() - 1, node.ty))
+        });
+        bound_text(self.env, &names, &expr).filter(|text| text.len() <= MAX_TEXT_BYTES).unwrap_or_else(unnamed)
     }
 }
 
-fn scan(scan: &TableScan) -> Node {
-    let index = scan.table.indexes.get(scan.index);
-    let index = index.map_or("", |index| &index.name);
-    let is_bounded = !scan.equal.is_empty() || scan.any.is_some() || scan.from.is_some() || scan.to.is_some();
-    let backwards = if scan.is_reverse { " Backward" } else { "" };
-    let table = &scan.table.name;
-    let direction = if scan.is_reverse { "Backward" } else { "Forward" };
-    let mut node = match is_bounded || scan.index > 0 {
-        true => Node {
-            title: format!("Index Scan{backwards} using {index} on {table}"),
-            ..Node::new("Index Scan", Vec::new()).with("Index Name", index)
-        },
-        false => Node {
-            title: format!("Seq Scan{backwards} on {table}"),
-            ..Node::new("Seq Scan", Vec::new())
-        },
-    };
-    node = node.with("Relation Name", &**table);
-    node.with("Scan Direction", direction)
+fn unnamed() -> String {
+    "?column?".to_owned()
+}
+
+fn subplan_name(subplan: &SubPlan) -> &'static str {
+    match (&subplan.kind, &subplan.cache) {
+        (SubPlanKind::Hashed(_), _) => "Hashed SubPlan",
+        (_, Some(_)) => "InitPlan",
+        (_, None) => "SubPlan",
+    }
+}
+
+fn direction(key: &SortKey) -> &'static str {
+    match (key.is_descending, key.nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, true) => " DESC",
+        (true, false) => " DESC NULLS LAST",
+    }
 }

@@ -1,8 +1,8 @@
 use futures::executor::block_on;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::*;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 type Keys = BTreeMap<Bytes, Option<Bytes>>;
 

@@ -1,0 +1,85 @@
+//! COMMENT ON.
+
+use meridian_sql_ir::catalog::{Object, PartComment, Table};
+use meridian_sql_parser::ast::{self, CommentTarget, ObjectKind, QualifiedName};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::Ddl;
+use crate::system::names;
+
+impl Ddl<'_> {
+    pub(super) async fn comment(&mut self, comment: &ast::Comment) -> SqlResult<&'static str> {
+        let ast::Comment { target, text } = comment;
+        let text = text.clone().filter(|text| !text.is_empty());
+        match target {
+            CommentTarget::Object { kind, name } => self.comment_on_object(*kind, name, text).await?,
+            CommentTarget::Column { relation, name } => {
+                let oid = self.owned_number(relation)?;
+                let Some(object) = self.catalog.object(oid).filter(|found| found.as_sequence().is_none()) else {
+                    let what = format!("cannot set comment on relation \"{}\"", relation.name);
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).detail("Only the columns of tables and views have comments."));
+                };
+                let id = names::column(object, &name.value)?.id;
+                self.change(oid, |object| {
+                    if let Some(column) = object.column_mut(id) {
+                        column.comment = text;
+                    }
+                });
+            }
+            CommentTarget::Constraint { table, name } => {
+                let found = self.catalog.table(self.owned_number(table)?);
+                let found = found.and_then(|found| Some((found.clone(), found.constraint_named(&name.value)?)));
+                let (table, oid) = found.ok_or_else(|| {
+                    let what = format!("constraint \"{}\" for table \"{}\" does not exist", name.value, table.name);
+                    SqlError::new(state::UNDEFINED_OBJECT, what)
+                })?;
+                self.comment_on_part(table, oid, true, text);
+            }
+        }
+        Ok("COMMENT")
+    }
+
+    async fn comment_on_object(&mut self, kind: ObjectKind, name: &QualifiedName, text: Option<String>) -> SqlResult<()> {
+        let oid = match kind {
+            ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence => {
+                self.require_kind(self.relation_named(name)?, &name.name, kind)?;
+                self.owned_number(name)?
+            }
+            ObjectKind::Type => self.owned_enum(name)?,
+            ObjectKind::Schema => self.owned_schema(name)?,
+            ObjectKind::Index => {
+                let (table, oid) = self.owned_index(name)?;
+                self.comment_on_part(table, oid, false, text);
+                return Ok(());
+            }
+            ObjectKind::Extension => {
+                let (schema, mut extension) = self.owned_extension(&name.name)?;
+                extension.comment = text;
+                self.put_extension(schema, extension);
+                return Ok(());
+            }
+            ObjectKind::Database => match self.owned_database(&name.name).await {
+                // A dump may be restored into a database with another name.
+                Err(error) if error.code == state::INVALID_CATALOG_NAME => {
+                    self.warn(error);
+                    return Ok(());
+                }
+                found => {
+                    let mut database = found?;
+                    database.properties.comment = text;
+                    return self.put_database(database).await;
+                }
+            },
+        };
+        self.change(oid, |object| object.set_comment(text));
+        Ok(())
+    }
+
+    /// Sets or removes the comment on an index or a constraint.
+    pub(super) fn comment_on_part(&mut self, mut table: Table, oid: Oid, is_constraint: bool, text: Option<String>) {
+        table.part_comments.retain(|known| known.oid != oid || known.is_constraint != is_constraint);
+        table.part_comments.extend(text.map(|text| PartComment { oid, is_constraint, text }));
+        self.put(Object::Table(table));
+    }
+}

@@ -1,0 +1,203 @@
+//! Brings the rows and index entries of a table in line with its new descriptor.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_executor::{Run, Writer, deferrable_prefix, entries, not_unique};
+use meridian_sql_ir::catalog::{Job, Table, keys};
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::plan::{TableRules, TableScan};
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Datum, SqlResult};
+
+use super::validate::{Retyped, null_violation};
+use crate::ddl::Ddl;
+
+/// Entries for more rows might not fit into the transaction.
+const MANY_ROWS: usize = 2_000;
+
+/// The values that a rewrite gives to columns, by id, as expressions over the old row.
+pub(super) type NewValues = BTreeMap<u32, Expr>;
+
+/// Writes the entries of new indexes, and refuses duplicates.
+struct IndexLoader<'t> {
+    table: &'t Table,
+    rules: TableRules,
+    env: Arc<Env>,
+    /// The position of the first new index.
+    first: usize,
+    unique_keys: HashSet<Bytes>,
+}
+
+impl IndexLoader<'_> {
+    async fn add(&mut self, run: &Run, row: &Row) -> SqlResult<()> {
+        for entry in entries(self.table, &self.rules, row, &self.env)? {
+            if entry.index < self.first {
+                continue;
+            }
+            let unique_key = match entry.is_unique {
+                true => Some(entry.key.clone()),
+                false => deferrable_prefix(self.table, entry.index, row),
+            };
+            if unique_key.is_some_and(|key| !self.unique_keys.insert(key)) {
+                return Err(not_unique(self.table, &self.rules, entry.index, row, &self.env));
+            }
+            run.txn.put(entry.key, entry.value).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Ddl<'_> {
+    /// The last phase of ALTER TABLE. `retyped`: the columns that were given a type.
+    pub(super) async fn backfill(&mut self, old: &Table, values: &NewValues, retyped: BTreeSet<u32>) -> SqlResult<()> {
+        let mut table = self.current_table(old.oid)?;
+        let key = |table: &Table| table.primary().map(|index| index.oid);
+        let mut retyped = Retyped { columns: retyped, with_new_values: BTreeSet::new() };
+        self.check_retyped_keys(&table, &retyped)?;
+        if !values.is_empty() || key(old) != key(&table) {
+            retyped.with_new_values = self.rewrite(old, &mut table, values).await?;
+        } else {
+            if let Some(first) = table.indexes.iter().position(|index| index.id >= old.next_index) {
+                self.fill_indexes(&mut table, first).await?;
+            }
+            if table.storage == old.storage {
+                self.validate_not_null(old, &table).await?;
+            }
+        }
+        self.put_table(table.clone());
+        self.validate_constraints(old, &table, &retyped).await
+    }
+
+    /// Fills the indexes from `first` on. For a large table, a job does that later if it may.
+    /// Otherwise the commit fails if others write the table meanwhile.
+    pub(super) async fn fill_indexes(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
+        if !self.is_large(table, first).await? {
+            self.add_entries(table, first).await
+        } else if self.may_build {
+            self.schedule_builds(table, first).await
+        } else {
+            self.rewrite(&table.clone(), table, &NewValues::new()).await.map(drop)
+        }
+    }
+
+    /// Leaves the entries of the indexes from `first` on to jobs.
+    pub(super) async fn schedule_builds(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
+        for index in table.indexes.iter_mut().skip(first) {
+            index.is_building = true;
+            self.building.push(index.oid);
+            let mut job = Job::new(index.oid, table.oid, index.name.clone(), self.context.statement_time);
+            job.is_replacement = index.replaces.is_some();
+            job.store(&*self.run.txn).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the entries of the indexes from `first` on are too many for the transaction.
+    async fn is_large(&self, table: &Table, first: usize) -> SqlResult<bool> {
+        let env = self.env();
+        let rules = self.binder().rules(table)?;
+        let scan = TableScan::all(Arc::new(table.clone()));
+        let mut rows = self.run.scan_online(&scan, env.clone());
+        let (mut read, mut count, mut bytes) = (0, 0, 0);
+        while let Some(batch) = rows.try_next().await? {
+            read += batch.len();
+            for row in batch {
+                for entry in entries(table, &rules, &row, &env)? {
+                    if entry.index >= first {
+                        count += 1;
+                        bytes += entry.key.len() + entry.value.len();
+                    }
+                }
+            }
+            if read > MANY_ROWS || self.run.txn.may_overflow(count, bytes) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn index_loader<'t>(&self, table: &'t Table, first: usize) -> SqlResult<IndexLoader<'t>> {
+        Ok(IndexLoader { table, rules: self.binder().rules(table)?, env: self.env(), first, unique_keys: HashSet::new() })
+    }
+
+    async fn add_entries(&self, table: &Table, first: usize) -> SqlResult<()> {
+        let mut loader = self.index_loader(table, first)?;
+        let scan = TableScan::all(Arc::new(table.clone()));
+        let mut rows = self.run.scan(&scan, loader.env.clone(), true);
+        while let Some(batch) = rows.try_next().await? {
+            for row in batch {
+                loader.add(self.run, &row).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the rows with all indexes to new storage, which nobody else sees and which therefore
+    /// takes any amount. Checks NOT NULL and uniqueness. Returns the columns in which a value has
+    /// changed.
+    pub(super) async fn rewrite(&mut self, old: &Table, new: &mut Table, values: &NewValues) -> SqlResult<BTreeSet<u32>> {
+        // Old rows are read with the new columns after their own, to get the missing values.
+        let mut source = old.clone();
+        source.columns.extend(new.columns.iter().filter(|column| column.id >= old.next_column).cloned());
+        new.storage = match self.run.txn.write_ahead().await? {
+            Some(number) => number,
+            None => self.oid().await?.0,
+        };
+        for column in &mut new.columns {
+            column.missing = None;
+        }
+        new.set_built();
+        let changed = self.copy_rows(source, new, values).await?;
+        self.discard(old.storage).await?;
+        // Nobody knows the new storage yet, but the key must exist for those who will check it.
+        self.run.txn.put(keys::table_version(new.storage), Bytes::new()).await?;
+        Ok(changed)
+    }
+
+    async fn copy_rows(&self, old: Table, new: &Table, values: &NewValues) -> SqlResult<BTreeSet<u32>> {
+        let mut loader = self.index_loader(new, 0)?;
+        let env = loader.env.clone();
+        let generator = self.generator(&old, &loader).await?;
+        let sources: Vec<_> = new.columns.iter().map(|column| (column.id, old.position(column.id))).collect();
+        let (mut changed, mut null_error) = (BTreeSet::new(), None);
+        let scan = TableScan::all(Arc::new(old));
+        let mut rows = self.run.scan(&scan, env.clone(), true);
+        while let Some(batch) = rows.try_next().await? {
+            for row in batch {
+                let mut copy = Row::with_capacity(sources.len());
+                for (id, position) in &sources {
+                    let before = position.and_then(|position| row.get(position)).cloned().unwrap_or(Datum::Null);
+                    let Some(value) = values.get(id) else {
+                        copy.push(before);
+                        continue;
+                    };
+                    let value = self.run.eval(value, &row, &env).await?;
+                    changed.extend(order::compare(&before, &value).is_ne().then_some(*id));
+                    copy.push(value);
+                }
+                generator.complete(&mut copy)?;
+                match null_violation(new, &copy, &env) {
+                    None => loader.add(self.run, &copy).await?,
+                    // For a new key alone, PostgreSQL reports duplicates before NULLs.
+                    Some(error) if values.is_empty() => null_error = null_error.or(Some(error)),
+                    Some(error) => return Err(error),
+                }
+            }
+        }
+        null_error.map_or(Ok(changed), Err)
+    }
+
+    /// A writer that only computes hidden keys and new generated columns. It checks nothing, since
+    /// old rows may violate NOT VALID constraints.
+    async fn generator(&self, old: &Table, loader: &IndexLoader<'_>) -> SqlResult<Writer<'_>> {
+        let mut table = loader.table.clone();
+        table.columns.iter_mut().for_each(|column| column.not_null = false);
+        let mut rules = loader.rules.clone();
+        rules.checks.clear();
+        rules.generated.retain(|(position, _)| table.columns.get(*position).is_some_and(|column| column.id >= old.next_column));
+        Writer::new(self.run, loader.env.clone(), Arc::new(table), Arc::new(rules)).await
+    }
+}

@@ -1,0 +1,82 @@
+//! CREATE TABLE AS and SELECT INTO.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use meridian_sql_binder::Checks;
+use meridian_sql_executor::Writer;
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::plan::QueryColumn;
+use meridian_sql_parser::ast::{self, Ident, TableSource};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+use super::columns::stored_collation;
+use crate::ddl::Ddl;
+use crate::engine::Nested;
+
+/// How many rows are written at once.
+const CHUNK: usize = 1_000;
+
+impl Ddl<'_> {
+    pub(in crate::ddl) async fn create_table_as(&mut self, create: &ast::CreateTableAs) -> SqlResult<&'static str> {
+        let ast::CreateTableAs { name, persistence, if_not_exists, columns: names, options, source, with_data } = create;
+        let (columns, query) = match source {
+            TableSource::Query(query) if !with_data => (self.frame.binder(self.text).checking(Checks::Names).query(query)?.columns, None),
+            TableSource::Query(query) => {
+                let query = self.frame.nest_query(self.text, query)?;
+                (query.columns.clone(), Some(query))
+            }
+            TableSource::Execute(execute) => {
+                let execute = ast::Statement::Execute(Box::new(execute.clone()));
+                let query = self.frame.nest(self.text, &execute).await?;
+                (query.columns.clone(), with_data.then_some(query))
+            }
+        };
+        let Some(mut table) = self.new_table(name, *persistence, *if_not_exists, options).await? else {
+            return Ok("CREATE TABLE AS");
+        };
+        self.add_result_columns(&mut table, &columns, names)?;
+        self.add_hidden_key(&mut table).await?;
+        let Some(query) = query else {
+            self.put_table(table);
+            return Ok("CREATE TABLE AS");
+        };
+        self.load_result(table, &query).await?;
+        Ok("SELECT")
+    }
+
+    fn add_result_columns(&self, table: &mut Table, results: &[QueryColumn], names: &[Ident]) -> SqlResult<()> {
+        if names.len() > results.len() {
+            return Err(SqlError::new(state::SYNTAX_ERROR, "too many column names were specified"));
+        }
+        for (position, result) in results.iter().enumerate() {
+            let name = names.get(position).map_or(&result.name, |name| &name.value);
+            let mut column = self.new_column(table, name, result.ty)?;
+            column.collation = result.collation.and_then(|collation| stored_collation(collation, result.ty.oid));
+            table.columns.push(column);
+        }
+        Ok(())
+    }
+
+    async fn load_result(&mut self, mut table: Table, query: &Nested) -> SqlResult<()> {
+        if let Some(number) = self.run.txn.write_ahead().await? {
+            table.storage = number;
+        }
+        self.put_table(table.clone());
+        let mut held = self.run.memory.hold();
+        let rows = query.frame.run.all_rows(&query.plan, query.frame.env.clone(), &mut held).await?;
+        let count = u64::try_from(rows.len()).unwrap_or(u64::MAX);
+        let rules = Arc::new(self.binder().rules(&table)?);
+        let mut writer = Writer::new(self.run, self.env(), Arc::new(table), rules).await?;
+        let mut rows = rows.into_iter();
+        while !rows.as_slice().is_empty() {
+            let mut chunk: Vec<_> = rows.by_ref().take(CHUNK).collect();
+            // The writer fills in the hidden key.
+            chunk.iter_mut().for_each(|row| row.push(Datum::Null));
+            writer.insert(chunk, None).await?;
+        }
+        self.run.affected.store(count, Ordering::Relaxed);
+        Ok(())
+    }
+}

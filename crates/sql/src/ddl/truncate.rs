@@ -1,0 +1,72 @@
+//! TRUNCATE. A table gets new storage, and garbage collection removes the old rows.
+
+use meridian_sql_ir::catalog::{FIRST_OID, Object, Table};
+use meridian_sql_ir::privileges::{Privilege};
+use meridian_sql_parser::ast::{self, ObjectKind};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::Ddl;
+
+
+impl Ddl<'_> {
+    pub(super) async fn truncate(&mut self, truncate: &ast::Truncate) -> SqlResult<&'static str> {
+        let ast::Truncate { tables: names, restart_identity, cascade } = truncate;
+        let mut tables: Vec<Table> = Vec::new();
+        // ONLY leaves out child tables, and there is no inheritance.
+        for ast::Relation { name, only: _ } in names {
+            let oid = self.relation_named(name)?;
+            self.require_kind(oid, &name.name, ObjectKind::Table)?;
+            if oid.0 < FIRST_OID {
+                self.require_owner(oid)?;
+            }
+            self.require(oid, Privilege::Truncate)?;
+            if tables.iter().all(|known| known.oid != oid) {
+                tables.push((*self.binder().table(name)?).clone());
+            }
+        }
+        self.add_referring_tables(&mut tables, *cascade)?;
+        let mut sequences = Vec::new();
+        for table in &tables {
+            self.refuse_pending_checks(table, "TRUNCATE")?;
+            for sequence in self.catalog.sequences_of(table.oid).filter(|_| *restart_identity) {
+                self.require_owner(sequence.oid)?;
+                sequences.push(sequence.clone());
+            }
+        }
+        for mut table in tables {
+            self.discard(table.storage).await?;
+            table.storage = self.oid().await?.0;
+            table.set_built();
+            self.put(Object::Table(table));
+        }
+        for sequence in sequences {
+            self.restart(sequence, None).await?;
+        }
+        Ok("TRUNCATE TABLE")
+    }
+
+    /// Adds the tables whose foreign keys lead to these, or without CASCADE refuses them.
+    fn add_referring_tables(&mut self, tables: &mut Vec<Table>, cascade: bool) -> SqlResult<()> {
+        let catalog = self.before.clone();
+        let mut next = 0;
+        while let Some((oid, name)) = tables.get(next).map(|table| (table.oid, table.name.clone())) {
+            for (other, _) in catalog.references_to(oid) {
+                if tables.iter().any(|known| known.oid == other.oid) {
+                    continue;
+                }
+                if !cascade {
+                    let what = "cannot truncate a table referenced in a foreign key constraint";
+                    return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+                        .detail(format!("Table \"{}\" references \"{name}\".", other.name))
+                        .hint(format!("Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.", other.name)));
+                }
+                self.require(other.oid, Privilege::Truncate)?;
+                self.notice(SqlError::new("00000", format!("truncate cascades to table \"{}\"", other.name)));
+                tables.push(other.clone());
+            }
+            next += 1;
+        }
+        Ok(())
+    }
+}

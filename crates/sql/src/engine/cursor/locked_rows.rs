@@ -1,0 +1,123 @@
+//! A cursor FOR UPDATE skips the rows that its own transaction has changed since DECLARE.
+//!
+//! Before the transaction writes, the cursor notes a hash of each stored row that it has yet to
+//! return, and FETCH compares it. So a change that was rolled back to a savepoint does not count.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_executor::row_key;
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::{Datum, SqlResult};
+
+use crate::engine::EngineSession;
+
+/// How many rows are read at once.
+const CHUNK: usize = 64;
+
+#[derive(Clone)]
+pub(super) struct LockedTable {
+    pub(super) table: Arc<Table>,
+    /// The hidden columns of the cursor that hold its primary key.
+    pub(super) key: Range<usize>,
+}
+
+pub(super) struct LockedRows {
+    tables: Vec<LockedTable>,
+    /// `None` until the transaction writes.
+    hashes: Option<BTreeMap<Bytes, u64>>,
+    held: Held,
+}
+
+impl LockedRows {
+    pub(super) fn new(tables: Vec<LockedTable>, held: Held) -> Self {
+        Self {
+            tables,
+            hashes: None,
+            held,
+        }
+    }
+
+    fn keys(&self, row: &Row) -> Vec<Bytes> {
+        let keys = self.tables.iter().filter_map(|LockedTable { table, key }| {
+            // The row of an outer join may be missing.
+            let values = row
+                .get(key.clone())
+                .filter(|values| !values.iter().any(Datum::is_null))?;
+            Some(row_key(table, values))
+        });
+        keys.collect()
+    }
+
+    async fn current_hashes(&self, rows: &[Row], txn: &dyn Transaction) -> SqlResult<BTreeMap<Bytes, u64>> {
+        let mut hashes = BTreeMap::new();
+        for chunk in rows.chunks(CHUNK) {
+            let keys: Vec<Bytes> = chunk.iter().flat_map(|row| self.keys(row)).collect();
+            let values = txn.get(keys.clone(), false).await?;
+            let hasher = BuildHasherDefault::<DefaultHasher>::default();
+            hashes.extend(
+                keys.into_iter()
+                    .zip(values.iter().map(|value| hasher.hash_one(value))),
+            );
+        }
+        Ok(hashes)
+    }
+
+    async fn note(&mut self, rows: &[Row], txn: &dyn Transaction) -> SqlResult<()> {
+        if self.hashes.is_none() && !self.tables.is_empty() {
+            let hashes = self.current_hashes(rows, txn).await?;
+            self.held.set(
+                hashes
+                    .keys()
+                    .map(|key| key.len() + size::slot::<(Bytes, u64)>())
+                    .sum(),
+            )?;
+            self.hashes = Some(hashes);
+        }
+        Ok(())
+    }
+}
+
+impl EngineSession {
+    /// Follows [`Self::read_ahead`].
+    pub(in crate::engine) async fn note_locked_rows(&mut self) {
+        let Some(open) = &self.open else { return };
+        for cursor in self.cursors.values_mut() {
+            let Some(portal) = self.portals.get_mut(&cursor.portal.0) else {
+                continue;
+            };
+            if let Err(error) = cursor
+                .locked
+                .note(portal.ready.make_contiguous(), &*open.txn)
+                .await
+            {
+                portal.ready.clear();
+                portal.failure = Some(error);
+            }
+        }
+    }
+
+    pub(super) async fn without_changed_rows(
+        &mut self,
+        name: &str,
+        mut rows: Vec<Row>,
+    ) -> SqlResult<Vec<Row>> {
+        let (Some(cursor), Some(open)) = (self.cursors.get(name), &mut self.open) else {
+            return Ok(rows);
+        };
+        if let Some(before) = &cursor.locked.hashes {
+            let (now, count) = (cursor.locked.current_hashes(&rows, &*open.txn).await?, rows.len());
+            let is_same = |key: &Bytes| before.get(key).is_none_or(|hash| now.get(key) == Some(hash));
+            rows.retain(|row| cursor.locked.keys(row).iter().all(is_same));
+            // A replay reads the whole cursor where it was declared.
+            open.is_replayable &= rows.len() == count;
+        }
+        Ok(rows)
+    }
+}

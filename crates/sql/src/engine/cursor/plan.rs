@@ -1,0 +1,113 @@
+//! What the query of a cursor allows.
+
+use meridian_sql_binder::Binder;
+use meridian_sql_ir::logical::{Plan, Query, QueryColumn, RowLock, SetOperation};
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::locked_rows::LockedTable;
+
+/// What a cursor knows about its query.
+pub(in crate::engine) struct CursorPlan {
+    pub(super) is_scrollable: bool,
+    /// The tables that it reads.
+    pub(super) tables: Vec<Oid>,
+    pub(super) locked: Vec<LockedTable>,
+}
+
+impl CursorPlan {
+    /// Checks the options against the query, and appends the keys of locked rows to its columns.
+    pub(in crate::engine) fn new(
+        declare: &ast::Declare,
+        query: &mut Query,
+        writes: bool,
+        binder: &mut Binder<'_>,
+    ) -> SqlResult<Self> {
+        if writes {
+            return Err(SqlError::unsupported(
+                "DECLARE CURSOR with a data-modifying statement in WITH",
+            ));
+        }
+        let (mut locked, mut keys) = (Vec::new(), Vec::new());
+        if !declare.query.locking.is_empty() {
+            check_locking(declare)?;
+            for RowLock { table, key } in outermost_locks(&query.plan) {
+                let start = query.columns.len();
+                for value in key {
+                    let id = binder.new_column();
+                    query.columns.push(QueryColumn {
+                        id,
+                        name: String::new(),
+                        ty: value.ty,
+                        source: (Oid(0), 0),
+                        collation: None,
+                    });
+                    keys.push((id, value.clone()));
+                }
+                locked.push(LockedTable {
+                    table: table.clone(),
+                    key: start..query.columns.len(),
+                });
+            }
+        }
+        query.plan = query.plan.take().project(keys);
+        let mut tables = Vec::new();
+        query.plan.visit(&mut |operator| {
+            if let Plan::Scan(table, _) = operator {
+                tables.push(table.oid);
+            }
+        });
+        let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
+        Ok(Self {
+            is_scrollable,
+            tables,
+            locked,
+        })
+    }
+}
+
+fn check_locking(declare: &ast::Declare) -> SqlResult<()> {
+    let (code, option) = if declare.hold {
+        (state::FEATURE_NOT_SUPPORTED, "WITH HOLD")
+    } else if declare.scroll == Some(true) {
+        (state::FEATURE_NOT_SUPPORTED, "SCROLL")
+    } else if declare.insensitive {
+        (state::INVALID_CURSOR_DEFINITION, "INSENSITIVE")
+    } else {
+        return Ok(());
+    };
+    Err(SqlError::new(
+        code,
+        format!("a cursor that is declared {option} cannot lock rows"),
+    )
+    .hint("Remove that option, or FOR UPDATE or FOR SHARE."))
+}
+
+fn outermost_locks(mut plan: &Plan) -> &[RowLock] {
+    while let Plan::Project(input, _) | Plan::Limit(input, _) | Plan::With(_, input) = plan {
+        plan = input;
+    }
+    match plan {
+        Plan::Lock(_, locks) => locks,
+        _ => &[],
+    }
+}
+
+/// Without SCROLL or NO SCROLL, PostgreSQL lets a cursor go back over a scan or a sort.
+fn scrolls_by_default(mut plan: &Plan) -> bool {
+    while let Plan::Project(input, _)
+    | Plan::Filter(input, _)
+    | Plan::Limit(input, _)
+    | Plan::Barrier(input)
+    | Plan::With(_, input) = plan
+    {
+        plan = input;
+    }
+    match plan {
+        Plan::Scan(..) | Plan::System(..) | Plan::Cte(..) | Plan::Functions(..) | Plan::Sort(..) => true,
+        Plan::Values(rows, _) => rows.len() > 1,
+        Plan::Set(set) => set.all && set.operation == SetOperation::Union,
+        _ => false,
+    }
+}

@@ -1,0 +1,94 @@
+//! What EXPLAIN calls each operator.
+
+use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, SetOperation, TableScan};
+
+use super::tree::Node;
+
+impl Node {
+    pub(super) fn new(kind: &str) -> Self {
+        Self::default().titled(kind.to_owned()).with("Node Type", kind)
+    }
+
+    fn titled(self, title: String) -> Self {
+        Self { title, ..self }
+    }
+
+    fn with(mut self, name: &'static str, value: &str) -> Self {
+        self.fields.push((name, value.to_owned()));
+        self
+    }
+}
+
+/// The node of an operator, without its inputs. `None`: it is shown as a part of its input.
+pub(super) fn operator(plan: &Plan) -> Option<Node> {
+    Some(match plan {
+        Plan::Project(..) | Plan::Snapshot(_) => return None,
+        Plan::Values(rows) if rows.iter().all(Vec::is_empty) => Node::new("Result"),
+        Plan::Values(_) | Plan::Input => Node::new("Values Scan"),
+        Plan::Scan(table) => scan(table),
+        Plan::System(relation) => Node::new("System Scan").titled(format!("System Scan on {}", relation.name)).with("Relation Name", relation.name),
+        Plan::Cte(..) => Node::new("CTE Scan"),
+        Plan::Function(_) => Node::new("Function Scan"),
+        Plan::ProjectSet(..) => Node::new("ProjectSet"),
+        Plan::Filter(..) => Node::new("Filter"),
+        Plan::OneTimeFilter(..) => Node::new("Result"),
+        Plan::HashLookup(_) => Node::new("Hash Lookup"),
+        Plan::Join(inner) => join(inner),
+        Plan::Aggregate(grouping) if grouping.keys.is_empty() => Node::new("Aggregate"),
+        Plan::Aggregate(_) => Node::new("HashAggregate"),
+        Plan::Window(..) => Node::new("WindowAgg"),
+        Plan::Sort(..) => Node::new("Sort"),
+        Plan::Distinct(..) => Node::new("Unique"),
+        Plan::Limit(..) => Node::new("Limit"),
+        Plan::Set { operation, all, .. } => Node::new(match (operation, all) {
+            (SetOperation::Union, true) => "Append",
+            (SetOperation::Union, false) => "Union",
+            (SetOperation::Intersect, true) => "Intersect All",
+            (SetOperation::Intersect, false) => "Intersect",
+            (SetOperation::Except, true) => "Except All",
+            (SetOperation::Except, false) => "Except",
+        }),
+        Plan::With { .. } => Node::new("With"),
+        Plan::Recursive { .. } => Node::new("Recursive Union"),
+        Plan::Lock(..) => Node::new("LockRows"),
+        Plan::Modify(modify) => {
+            let operation = match modify.operation {
+                Operation::Insert(_) => "Insert",
+                Operation::Update(_) => "Update",
+                Operation::Delete => "Delete",
+            };
+            Node::new("ModifyTable").titled(format!("{operation} on {}", modify.table.name)).with("Operation", operation).with("Relation Name", &modify.table.name)
+        }
+    })
+}
+
+fn join(join: &Join) -> Node {
+    let kind = match join.kind {
+        JoinKind::Inner => "Inner",
+        JoinKind::Left => "Left",
+        JoinKind::Right => "Right",
+        JoinKind::Full => "Full",
+    };
+    // With a lookup, the number of left rows decides while the statement runs.
+    let (method, name) = match (join.keys.is_empty(), &join.lookup) {
+        (_, Some(_)) => ("Lookup or Hash", "Lookup or Hash Join"),
+        (true, None) => ("Nested Loop", "Nested Loop"),
+        (false, None) => ("Hash", "Hash Join"),
+    };
+    let node = Node::new(name).with("Join Type", kind);
+    match join.kind {
+        JoinKind::Inner => node,
+        _ => node.titled(format!("{method} {kind} Join")),
+    }
+}
+
+pub(super) fn scan(scan: &TableScan) -> Node {
+    let table = &scan.table.name;
+    let index = scan.table.indexes.get(scan.index).map_or("", |index| &index.name);
+    let (backward, direction) = if scan.is_reverse { (" Backward", "Backward") } else { ("", "Forward") };
+    let node = match scan.bounds().next().is_some() || scan.index > 0 {
+        true => Node::new("Index Scan").titled(format!("Index Scan{backward} using {index} on {table}")).with("Index Name", index),
+        false => Node::new("Seq Scan").titled(format!("Seq Scan{backward} on {table}")),
+    };
+    node.with("Relation Name", table).with("Scan Direction", direction)
+}

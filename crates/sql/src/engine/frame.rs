@@ -1,0 +1,263 @@
+//! The frame of a statement: all that it needs to run, and to run other statements inside itself.
+//!
+//! A frame does not borrow its session. The user and the settings are those of its context, and the
+//! transaction is that of its run. A nested frame shares the transaction, the memory account and the
+//! log of sequence calls, so a replay of the outermost statement repeats the nested ones too.
+
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use meridian_sql_binder::{Binder, Clause};
+use meridian_sql_executor::{Measures, Rows, Run, produce};
+use meridian_sql_ir::expr::{Env, Expr};
+use meridian_sql_ir::plan::{Plan, QueryColumn};
+use meridian_sql_optimizer::optimize_expr;
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::Prepared;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::modes::read_only;
+use super::plans::{Destination, Plannable, Properties, StatementPlan};
+use super::statement::{Command, Outcome};
+
+/// How deep statements may be nested.
+const MAX_DEPTH: usize = 64;
+
+/// The environment of one running statement.
+#[derive(Clone)]
+pub(crate) struct Frame {
+    pub(crate) run: Arc<Run>,
+    /// The user, the settings, the catalog and the values of the parameters.
+    pub(crate) env: Arc<Env>,
+    pub(crate) search_path: Arc<[Oid]>,
+    /// The statement to which the parameters belong.
+    pub(super) prepared: Arc<Prepared>,
+    /// How many statements enclose this one.
+    pub(super) depth: usize,
+}
+
+/// A statement inside another one, ready to run.
+pub(crate) struct Nested {
+    pub(crate) frame: Frame,
+    pub(crate) plan: Arc<Plan>,
+    pub(crate) columns: Vec<QueryColumn>,
+    pub(super) properties: Properties,
+}
+
+impl Frame {
+    pub(crate) fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {
+        let types = self.prepared.parameters.clone();
+        crate::binder(
+            &self.env.catalog,
+            &self.env.context,
+            &self.search_path,
+            text,
+            types,
+        )
+    }
+
+    /// The frame of a statement inside this one, which inherits everything.
+    fn child(&self) -> SqlResult<Self> {
+        if self.depth >= MAX_DEPTH {
+            return Err(
+                SqlError::new(state::STATEMENT_TOO_COMPLEX, "statements are nested too deeply")
+                    .hint(format!("At most {MAX_DEPTH} levels are possible.")),
+            );
+        }
+        Ok(Self {
+            run: Arc::new(self.run.nested()),
+            depth: self.depth + 1,
+            ..self.clone()
+        })
+    }
+
+    /// Plans DML, DECLARE or EXECUTE as a part of this statement.
+    pub(crate) async fn nest(&self, text: &str, statement: &ast::Statement) -> SqlResult<Nested> {
+        let ast::Statement::Execute(execute) = statement else {
+            return self.nest_for(text, plannable(Some(statement))?, Destination::Engine);
+        };
+        let frame = self.enter_prepared(text, execute).await?;
+        let statement = frame.prepared.statement.clone();
+        frame.into_nested(
+            &statement.text,
+            plannable(crate::syntax::tree(&statement))?,
+            Destination::Engine,
+        )
+    }
+
+    /// Plans a query as a part of this statement.
+    pub(crate) fn nest_query(&self, text: &str, query: &ast::Query) -> SqlResult<Nested> {
+        self.nest_for(text, Plannable::Query(query), Destination::Engine)
+    }
+
+    pub(super) fn nest_for(&self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<Nested> {
+        self.child()?.into_nested(text, body, to)
+    }
+
+    fn into_nested(self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<Nested> {
+        let StatementPlan {
+            plan,
+            columns,
+            properties,
+        } = self.plan(text, body, to)?;
+        Ok(Nested {
+            frame: self,
+            plan,
+            columns,
+            properties,
+        })
+    }
+
+    /// The frame of the statement that EXECUTE names, with the arguments as its parameters.
+    pub(super) async fn enter_prepared(&self, text: &str, execute: &ast::Execute) -> SqlResult<Self> {
+        let ast::Execute { name, arguments } = execute;
+        let prepared = self.env.context.objects.statement_to_execute(&name.value)?;
+        let (expected, given) = (prepared.parameters.len(), arguments.len());
+        // PostgreSQL does not look at the arguments of a statement without parameters.
+        if expected != given && expected > 0 {
+            let what = format!(
+                "wrong number of parameters for prepared statement \"{}\"",
+                name.value
+            );
+            return Err(SqlError::new(state::SYNTAX_ERROR, what)
+                .detail(format!("Expected {expected} parameters but got {given}.")));
+        }
+        let bound: Vec<Expr> = arguments
+            .iter()
+            .zip(&prepared.parameters)
+            .map(|(argument, ty)| {
+                self.argument(text, argument, *ty, Clause::Standalone("EXECUTE parameters"))
+            })
+            .collect::<SqlResult<_>>()?;
+        let mut params = Vec::new();
+        for argument in bound {
+            params.push(self.evaluate(argument).await?);
+        }
+        let env = Arc::new(Env {
+            params: params.into(),
+            ..(*self.env).clone()
+        });
+        Ok(Self {
+            env,
+            prepared,
+            ..self.child()?
+        })
+    }
+
+    /// Binds an argument of EXECUTE or CALL.
+    pub(super) fn argument(
+        &self,
+        text: &str,
+        argument: &ast::Expr,
+        ty: Oid,
+        clause: Clause,
+    ) -> SqlResult<Expr> {
+        let mut binder = self.binder(text);
+        let bound = bind_argument(&mut binder, argument, ty, clause)?;
+        self.check_parameters(&binder).map(|()| bound)
+    }
+
+    pub(super) async fn evaluate(&self, expr: Expr) -> SqlResult<Datum> {
+        let expr = optimize_expr(expr, &self.env.context, &self.env.catalog)?;
+        self.run.eval(&expr, &[], &self.env).await
+    }
+
+    /// Refuses parameters for which this frame has no value.
+    pub(super) fn check_parameters(&self, binder: &Binder<'_>) -> SqlResult<()> {
+        let last = binder.params.len();
+        match last > self.prepared.parameters.len() {
+            true => Err(SqlError::new(
+                state::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${last}"),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn check_access_mode(&self, properties: &Properties) -> SqlResult<()> {
+        match properties.permanent_write {
+            Some(command) if self.run.is_read_only => Err(read_only(command)),
+            _ => Ok(()),
+        }
+    }
+
+    fn stream(&self, plan: Arc<Plan>, to: Destination) -> Rows<'static> {
+        let (run, env) = (self.run.clone(), self.env.clone());
+        produce(move |mut out| async move {
+            let mut rows = match to {
+                Destination::Copy { .. } => run.rows_to_write(&plan, env),
+                Destination::Client | Destination::Engine => run.rows(&plan, env),
+            };
+            while let Some(batch) = rows.try_next().await? {
+                out.send(batch).await;
+            }
+            Ok(())
+        })
+    }
+
+    /// Starts a plan whose result goes to the client.
+    pub(super) async fn start(&self, planned: &StatementPlan) -> SqlResult<Outcome> {
+        let StatementPlan {
+            plan,
+            columns,
+            properties,
+        } = planned;
+        self.check_access_mode(properties)?;
+        let command = properties.command;
+        if command != Command::Select && columns.is_empty() {
+            Run::drain(self.run.rows(plan, self.env.clone())).await?;
+            return Ok(Outcome::Done(command.tag(0, Some(&self.run))));
+        }
+        let rows = self.stream(plan.clone(), Destination::Client);
+        // All rows are written before the first one is returned, however many the client reads.
+        let rows = if properties.writes {
+            self.run.buffered(rows).await?
+        } else {
+            rows
+        };
+        Ok(Outcome::Rows(rows, command))
+    }
+}
+
+impl Nested {
+    /// Runs the statement while its rows are read.
+    pub(crate) fn rows(&self) -> SqlResult<Rows<'static>> {
+        self.rows_for(Destination::Engine)
+    }
+
+    pub(super) fn rows_for(&self, to: Destination) -> SqlResult<Rows<'static>> {
+        self.frame.check_access_mode(&self.properties)?;
+        Ok(self.frame.stream(self.plan.clone(), to))
+    }
+
+    /// Lets its run count what the operators do.
+    pub(crate) fn measure(&mut self) {
+        let mut run = self.frame.run.nested();
+        run.measures = Some(Measures::default());
+        self.frame.run = Arc::new(run);
+    }
+}
+
+fn plannable(statement: Option<&ast::Statement>) -> SqlResult<Plannable<'_>> {
+    statement
+        .and_then(Plannable::of)
+        .ok_or_else(|| SqlError::unsupported("a utility statement inside another statement"))
+}
+
+pub(super) fn bind_argument(
+    binder: &mut Binder<'_>,
+    argument: &ast::Expr,
+    ty: Oid,
+    clause: Clause,
+) -> SqlResult<Expr> {
+    let bound = binder.with_table_row(None, clause, |binder| binder.expr(argument))?;
+    binder
+        .coerce(bound, ty.into(), CastContext::Assignment)
+        .map_err(|error| match error.code {
+            state::CANNOT_COERCE => SqlError::new(state::DATATYPE_MISMATCH, error.message)
+                .hint("Cast the argument to the type of its parameter."),
+            _ => error,
+        })
+}

@@ -1,0 +1,133 @@
+//! Limits the rows and bytes that a transaction changes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+const ROWS: u64 = 3_000;
+const BYTES: u64 = 10 << 20;
+
+/// A transaction that counts the rows that it changes.
+pub(super) struct Counted {
+    inner: Arc<dyn Transaction>,
+    catalog: Arc<Catalog>,
+    rows: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl Counted {
+    pub(super) fn new(inner: Arc<dyn Transaction>, catalog: Arc<Catalog>) -> Self {
+        Self {
+            inner,
+            catalog,
+            rows: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
+        }
+    }
+
+    fn count(&self, key: &Bytes, value: usize) -> SqlResult<()> {
+        let is_row = keys::storage(key).is_some_and(|storage| {
+            let table = self.catalog.tables().find(|table| table.storage == storage);
+            table.is_some_and(|table| {
+                let rows = keys::index(storage, table.primary().map_or(0, |index| index.id));
+                key.starts_with(&rows)
+            })
+        });
+        if !is_row {
+            return Ok(());
+        }
+        let size = (key.len() + value) as u64;
+        let exceeded = |what: &str| {
+            let what = format!("the transaction changes more than {what}, the limit of Aurora DSQL");
+            Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what))
+        };
+        if self.rows.fetch_add(1, Ordering::Relaxed) >= ROWS {
+            return exceeded("3000 rows");
+        }
+        if self.bytes.fetch_add(size, Ordering::Relaxed) + size > BYTES {
+            return exceeded("10 MiB");
+        }
+        Ok(())
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl Transaction for Counted {
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        self.inner.get(keys, for_update)
+    }
+
+    fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.check_at_commit(key)
+    }
+
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.check_range(start, end)
+    }
+
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.inner.scan(scan)
+    }
+
+    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        match self.count(&key, value.len()) {
+            Ok(()) => self.inner.put(key, value),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
+    }
+
+    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        match self.count(&key, 0) {
+            Ok(()) => self.inner.delete(key),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
+    }
+
+    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.savepoint(name)
+    }
+
+    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.rollback_to(name)
+    }
+
+    fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
+        self.inner.count(start, end)
+    }
+
+    /// The rows must be counted one by one.
+    fn clear(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// DSQL has no bulk loads.
+    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn may_overflow(&self, _count: usize, _bytes: usize) -> bool {
+        false
+    }
+
+    fn token(&self) -> Option<String> {
+        self.inner.token()
+    }
+
+    fn hops(&self) -> Vec<Hop> {
+        self.inner.hops()
+    }
+
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.commit()
+    }
+
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        self.inner.rollback()
+    }
+}

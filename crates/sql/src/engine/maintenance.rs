@@ -1,0 +1,186 @@
+//! VACUUM, ANALYZE, CLUSTER and CHECKPOINT.
+//!
+//! They check their names, options and privileges, and have no work to do: the store collects its
+//! own garbage, keeps rows in the order of their keys, and makes each commit durable. The optimizer
+//! uses no statistics.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_sql_binder::Found;
+use meridian_sql_ir::catalog::Object;
+use meridian_sql_ir::privileges::{owns, refusal, require_owner};
+use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::Prepared;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::client::EngineSession;
+use super::frame::Frame;
+
+const MAX_WORKERS: i64 = 1024;
+
+impl EngineSession {
+    pub(super) async fn vacuum(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        vacuum: &ast::Vacuum,
+    ) -> SqlResult<&'static str> {
+        let ast::Vacuum {
+            is_vacuum,
+            options,
+            tables,
+        } = vacuum;
+        let tag = if *is_vacuum { "VACUUM" } else { "ANALYZE" };
+        let enabled = enabled_options(tag, options)?;
+        if *is_vacuum {
+            check_combination(&enabled, tables.iter().any(|(_, columns)| !columns.is_empty()))?;
+            self.refuse_block(tag)?;
+        }
+        let frame = self.frame(prepared, Vec::new()).await?;
+        for (name, columns) in tables {
+            if let Some(reason) = reason_to_skip(&frame, name, columns)? {
+                self.warn(
+                    state::WARNING,
+                    &format!("{tag} skips \"{}\": {reason}", name.name),
+                );
+            }
+        }
+        Ok(tag)
+    }
+
+    pub(super) async fn cluster(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        cluster: &ast::Cluster,
+    ) -> SqlResult<&'static str> {
+        const TAG: &str = "CLUSTER";
+        let ast::Cluster { options, table, index } = cluster;
+        enabled_options(TAG, options)?;
+        let Some(name) = table else {
+            return self.refuse_block(TAG).map(|()| TAG);
+        };
+        let frame = self.frame(prepared, Vec::new()).await?;
+        let table = frame.binder("").table(name)?;
+        frame.env.catalog.object(table.oid).map_or(Ok(()), |object| require_owner(&self.context, object))?;
+        match index {
+            Some(_) if self.begin.read_only => return Err(super::modes::read_only(TAG)),
+            Some(index) => self.run_text(&format!("ALTER TABLE {name} CLUSTER ON {index}")).await?,
+            None if table.indexes.iter().any(|index| index.is_clustered) => {}
+            None => {
+                let what = format!("there is no previously clustered index for table \"{}\"", table.name);
+                return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+            }
+        }
+        Ok(TAG)
+    }
+
+    pub(super) fn checkpoint(&self) -> SqlResult<&'static str> {
+        match self.context.roles.is_superuser(&self.context.user) {
+            true => Ok("CHECKPOINT"),
+            false => Err(refusal(
+                &self.context,
+                "must be superuser to do CHECKPOINT".to_owned(),
+            )),
+        }
+    }
+}
+
+/// Checks the options of a command, and returns those that are on.
+fn enabled_options<'a>(command: &str, options: &'a [ast::Parameter]) -> SqlResult<BTreeSet<&'a str>> {
+    let mut enabled = BTreeSet::from(["process_toast"]);
+    for option in options {
+        let name = option.name.value.as_str();
+        let is_on = match (command, name) {
+            ("VACUUM", "index_cleanup")
+                if option.text().is_ok_and(|text| text.eq_ignore_ascii_case("auto")) =>
+            {
+                true
+            }
+            (_, "verbose") | ("VACUUM" | "ANALYZE", "skip_locked")
+            | ("VACUUM", "analyze" | "freeze" | "full" | "disable_page_skipping")
+            | ("VACUUM", "index_cleanup" | "process_toast" | "truncate") => option.boolean()?,
+            ("VACUUM", "parallel") => match option.integer()? {
+                workers @ 0..=MAX_WORKERS => workers > 0,
+                _ => {
+                    return Err(SqlError::new(
+                        state::SYNTAX_ERROR,
+                        format!("PARALLEL must be between 0 and {MAX_WORKERS}"),
+                    ));
+                }
+            },
+            _ => {
+                return Err(SqlError::new(
+                    state::SYNTAX_ERROR,
+                    format!("unrecognized {command} option \"{name}\""),
+                ));
+            }
+        };
+        if is_on {
+            enabled.insert(name);
+        } else {
+            enabled.remove(name);
+        }
+    }
+    Ok(enabled)
+}
+
+fn check_combination(enabled: &BTreeSet<&str>, has_columns: bool) -> SqlResult<()> {
+    let is_on = |name: &str| enabled.contains(name);
+    let conflicts = [
+        (is_on("full") && is_on("parallel"), "VACUUM FULL with PARALLEL"),
+        (
+            is_on("full") && is_on("disable_page_skipping"),
+            "VACUUM FULL with DISABLE_PAGE_SKIPPING",
+        ),
+        (
+            is_on("full") && !is_on("process_toast"),
+            "VACUUM FULL without PROCESS_TOAST",
+        ),
+        (has_columns && !is_on("analyze"), "a column list without ANALYZE"),
+    ];
+    conflicts
+        .iter()
+        .find(|(applies, _)| *applies)
+        .map_or(Ok(()), |(_, what)| Err(SqlError::unsupported(what)))
+}
+
+/// Looks up a relation and its columns.
+fn reason_to_skip(
+    frame: &Frame,
+    name: &ast::QualifiedName,
+    columns: &[ast::Ident],
+) -> SqlResult<Option<&'static str>> {
+    const NO_TABLE: Option<&str> = Some("it is not a table");
+    let context = &frame.env.context;
+    let found = match frame.binder("").existing_relation(name) {
+        Err(error) if error.code == state::WRONG_OBJECT_TYPE => return Ok(NO_TABLE),
+        found => found?,
+    };
+    let known: Vec<&str> = match &found {
+        Found::System(relation) => relation.columns.iter().map(|(name, _)| *name).collect(),
+        Found::Object(object) if !owns(&context.roles, &context.user, object) => {
+            return Ok(Some("it has another owner"));
+        }
+        Found::Object(object) => match &**object {
+            Object::Table(table) => table.visible().map(|column| column.name.as_str()).collect(),
+            _ => return Ok(NO_TABLE),
+        },
+    };
+    let mut seen = BTreeSet::new();
+    for column in columns.iter().map(|column| column.value.as_str()) {
+        let error = |code, what| {
+            SqlError::new(
+                code,
+                format!("column \"{column}\" of relation \"{}\" {what}", name.name),
+            )
+        };
+        if !known.contains(&column) {
+            return Err(error(state::UNDEFINED_COLUMN, "does not exist"));
+        }
+        if !seen.insert(column) {
+            return Err(error(state::DUPLICATE_COLUMN, "appears more than once"));
+        }
+    }
+    Ok(None)
+}

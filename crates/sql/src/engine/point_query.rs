@@ -1,0 +1,103 @@
+//! Queries for single rows, without a transaction.
+//!
+//! A query must use the catalog of its snapshot. Nearly always that is the one that this process
+//! knows. So a query that is alone and has a plan for it reads its rows together with the version
+//! of the catalog, in one step. If the version is another one, the query runs in a transaction.
+//!
+//! In the same way, a transaction reads the rows of its first statement together with the version.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_sql_parser::ast;
+
+use super::cached::Expected;
+use super::client::EngineSession;
+use meridian_sql_ir::catalog::{Catalog, is_current, keys};
+use meridian_sql_executor::point;
+use meridian_sql_ir::expr::Env;
+
+use crate::session::{Execution, Prepared};
+use crate::system::named_relations;
+use meridian_sql_types::{Datum, SqlResult};
+
+impl EngineSession {
+    /// What a statement needs first, if the catalog is still the one that this process knows.
+    pub(super) fn expected(&self, prepared: &Arc<Prepared>, params: &[Datum]) -> Option<Expected> {
+        let catalog = self.engine.known_catalog();
+        let plan = self.known_plan(prepared, &catalog)?;
+        let env = self.guessed_env(catalog, prepared, params)?;
+        let checks = match plan.main_modify() { Some(modify) if !is_broken(Rule::TableVersion) => {
+                vec![keys::table_version(modify.table.storage)]
+            }
+            _ => Vec::new(),
+        };
+        let reads = point::first_keys(&plan, &env).unwrap_or_default();
+        Some(Expected { reads, checks })
+    }
+
+    /// The epochs of the sequences that an INSERT into this table will probably read.
+    pub(super) fn expected_epochs(&self, table: &ast::QualifiedName) -> Vec<Bytes> {
+        let catalog = self.engine.known_catalog();
+        let path = self.search_path(&catalog);
+        let Ok(table) = crate::binder(&catalog, &self.context, &path, "", Vec::new()).table(table) else {
+            return Vec::new();
+        };
+        let defaults = table
+            .columns
+            .iter()
+            .filter_map(|column| column.default.as_deref());
+        defaults
+            .flat_map(named_relations)
+            .map(keys::sequence_epoch)
+            .collect()
+    }
+
+    /// `None` stands for all errors, because with an old catalog they may be wrong.
+    fn guessed_env(&self, catalog: Arc<Catalog>, prepared: &Prepared, params: &[Datum]) -> Option<Env> {
+        let values = params.iter().cloned().zip(&prepared.parameters);
+        let values = values.map(|(value, ty)| catalog.parameter(value, *ty, &self.context).ok());
+        Some(Env {
+            params: values.collect::<Option<_>>()?,
+            context: self.context.clone(),
+            catalog,
+            outer: Vec::new(),
+        })
+    }
+
+    /// Runs a query that is the only statement of its transaction. `None`: it needs a transaction.
+    pub(super) async fn run_point_query(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        
+        params: &[Datum],
+    ) -> SqlResult<Option<Execution>> {
+        let catalog = self.engine.known_catalog();
+        if catalog.version == 0  {
+            return Ok(None);
+        }
+        let plan = self.known_plan(prepared, &catalog);
+        let Some(plan) = plan.filter(|plan| point::is_possible(plan)) else {
+            return Ok(None);
+        };
+        let context = Arc::make_mut(&mut self.context);
+        context.transaction_time = context.statement_time;
+        let Some(env) = self.guessed_env(catalog, prepared, params) else {
+            return Ok(None);
+        };
+        let Ok(Some(mut wanted)) = point::keys(&plan, &env) else {
+            return Ok(None);
+        };
+        wanted.push(keys::catalog_version());
+        let Some(mut found) = self.engine.store.read(wanted).await? else {
+            return Ok(None);
+        };
+        if !is_current(&env.catalog, found.pop().flatten().as_ref()) {
+            return Ok(None);
+        }
+        let rows = point::rows(&plan, found, &env)?;
+        Ok(Some(self.ready_rows(rows)))
+}
+}

@@ -1,0 +1,266 @@
+//! Replays a transaction after a conflict.
+//!
+//! If a transaction conflicts at its commit, the engine runs its statements again on a new
+//! snapshot. If every result is what the client has received already, the client cannot tell the
+//! difference, and the transaction commits. Otherwise the client gets the conflict.
+
+use std::fmt::{self, Write};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex, Weak};
+
+use futures::TryStreamExt;
+use meridian_sql_executor::{ConstraintModes, SequenceCall, SequenceState};
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::session::Prepared;
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Context, Datum, Oid, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
+
+use super::frame::Frame;
+use super::plans::{Plannable, StatementPlan};
+use super::statement::Outcome;
+use super::transaction::TransactionState;
+use super::{Engine, lock, lock_table};
+use crate::syntax;
+
+/// A statement of a transaction, with what the client has seen of its result.
+#[derive(Clone)]
+pub(super) struct Step {
+    pub(super) prepared: Arc<Prepared>,
+    /// Its plan, while the session keeps it, with the catalog for which it was made.
+    pub(super) plan: Option<(Weak<StatementPlan>, Weak<Catalog>)>,
+    pub(super) params: Arc<[Datum]>,
+    pub(super) context: Arc<Context>,
+    pub(super) search_path: Arc<[Oid]>,
+    /// The values that sequences have returned.
+    pub(super) sequence_calls: Vec<SequenceCall>,
+    pub(super) constraints: ConstraintModes,
+    /// Of the tag and all rows.
+    pub(super) checksum: u64,
+    /// It was a bulk load.
+    pub(super) is_load: bool,
+/// The engine has run it for itself, so it is not audited.
+pub(super) is_internal: bool,
+}
+
+impl Step {
+    /// The statement of a frame, still without a result.
+    pub(super) fn of(frame: &Frame) -> Self {
+        Self {
+            prepared: frame.prepared.clone(),
+            plan: None,
+            params: frame.env.params.clone(),
+            context: frame.env.context.clone(),
+            search_path: frame.search_path.clone(),
+            sequence_calls: Vec::new(),
+            constraints: ConstraintModes::default(),
+            checksum: 0,
+            is_load: false, is_internal: false,
+        }
+    }
+
+    fn body(&self) -> Option<Plannable<'_>> {
+        syntax::tree(&self.prepared.statement).and_then(Plannable::of)
+    }
+}
+
+impl Engine {
+    /// Runs the statements of a transaction again. `None`: a result differs.
+    pub(super) async fn replay(
+        self: &Arc<Self>,
+        old: &TransactionState,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<Option<TransactionState>> {
+        let mut expected = old.cached.expected_again();
+        if old.begin.serializable {
+            // The commit would check these keys even if this run does not read them.
+            expected.reads.clear();
+        }
+        // The session keeps its own values unless this run replaces the old one.
+        let rewound = old.sequences_before.get().map_or_else(
+            || sequences.clone(),
+            |before| Arc::new(Mutex::new(before.clone())),
+        );
+        let mut open = self.open_for(old.begin, &old.locks, expected).await?;
+        let repeated = self.repeat_steps(old, &mut open, &rewound).await;
+        if !matches!(repeated, Ok(true)) {
+            open.txn.rollback().await;
+            return repeated.map(|_| None);
+        }
+        open.discardable.clone_from(&old.discardable);
+        for load in &old.loaded {
+            old.bulk_load.hand_over(load.table.storage, &open.bulk_load).await;
+        }
+        open.loaded.clone_from(&old.loaded);
+        let reached = lock(&rewound).clone();
+        *lock(sequences) = reached;
+        Ok(Some(open))
+    }
+
+    /// Returns whether all results are the same.
+    async fn repeat_steps(
+        &self,
+        old: &TransactionState,
+        open: &mut TransactionState,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<bool> {
+        let mut loaded = old.loaded.iter().peekable();
+        for index in 0..=old.steps.len() {
+            while let Some(load) = loaded.next_if(|load| load.position == index) {
+                if !matches!(load.publish(old, open).await, Ok(true)) {
+                    return Ok(false);
+                }
+            }
+            let Some(step) = old.steps.get(index) else { break };
+            if step.is_load
+                && let Some(table) = step.body().and_then(Plannable::inserted_table)
+                && !open
+                    .begin_bulk_insert(table, &step.context, &step.search_path)
+                    .await?
+            {
+                return Ok(false);
+            }
+            let checksum = self.repeat(step, open, sequences).await;
+            // The session has applied the calls of `set_config()` in the first run.
+            step.context.take_requests();
+            if checksum? != step.checksum && !is_broken(Rule::SameResults) {
+                return Ok(false);
+            }
+            open.steps.push(step.clone());
+        }
+        if let Some(discardable) = &old.discardable {
+            discardable.check(open).await?;
+        }
+        Ok(true)
+    }
+
+    /// Runs one statement again, and returns the checksum of its result.
+    async fn repeat(
+        &self,
+        step: &Step,
+        open: &mut TransactionState,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<u64> {
+        if lock_table::lock_of(step).is_some() {
+            return open.lock_tables(step).map(|()| step.checksum);
+        }
+        open.set_constraint_modes(&step.constraints);
+        let mut run = self.new_run(open, sequences, step.sequence_calls.clone());
+        run.is_repeated = true;
+        let frame = Frame {
+            run: Arc::new(run),
+            env: Arc::new(Env {
+                context: step.context.clone(),
+                catalog: open.catalog.clone(),
+                params: step.params.clone(),
+                outer: Vec::new(),
+            }),
+            search_path: step.search_path.clone(),
+            prepared: step.prepared.clone(),
+            depth: 0,
+        };
+        let Some(body) = step.body() else {
+            let recorded = open.changes.len();
+let done = open.change_catalog(&frame, false).await?;
+if step.is_internal { open.changes.truncate(recorded); }
+return Ok(checksum_of(&done.tag));
+        };
+        let known = step
+            .plan
+            .as_ref()
+            .filter(|(_, catalog)| std::ptr::eq(catalog.as_ptr(), &*open.catalog));
+        let plan = known
+            .and_then(|(plan, _)| plan.upgrade())
+            .map_or_else(|| frame.plan_prepared(body), Ok)?;
+        match frame.start(&plan).await? {
+            Outcome::Done(tag) => Ok(checksum_of(&tag)),
+            Outcome::Rows(mut rows, command) => {
+                let mut checksum = Checksum::default();
+                while let Some(batch) = rows.try_next().await? {
+                    checksum.add(&batch);
+                }
+                Ok(checksum.end(&command.tag(checksum.rows, Some(&frame.run))))
+            }
+        }
+    }
+}
+
+/// The checksum of a result without rows.
+pub(super) fn checksum_of(tag: &str) -> u64 {
+    Checksum::default().end(tag)
+}
+
+/// The checksum of a result while it is read.
+#[derive(Clone, Default)]
+pub(super) struct Checksum {
+    hasher: DefaultHasher,
+    pub(super) rows: u64,
+}
+
+impl Checksum {
+    pub(super) fn add(&mut self, rows: &[Vec<Datum>]) {
+        for row in rows {
+            self.rows += 1;
+            for value in row {
+                match value {
+                    Datum::Null => self.hasher.write_u8(0),
+                    // Equal values of these types can look different, like 1.0 and 1.00.
+                    Datum::Numeric(_)
+                    | Datum::Interval(_)
+                    | Datum::Float4(_)
+                    | Datum::Float8(_)
+                    | Datum::TimeTz(..)
+                    | Datum::Jsonb(_)
+                    | Datum::Array(_)
+                    | Datum::Record(_) => {
+                        // It cannot fail.
+                        let _ = write!(self, "{value:?};");
+                    }
+                    value => order::hash(value, &mut self.hasher),
+                }
+            }
+        }
+    }
+
+    pub(super) fn end(&self, tag: &str) -> u64 {
+        let mut hasher = self.hasher.clone();
+        tag.hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+/// The text of a large value is hashed piece by piece, because it is many times larger still.
+impl Write for Checksum {
+    fn write_str(&mut self, piece: &str) -> fmt::Result {
+        self.hasher.write(piece.as_bytes());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_sql_types::types::text;
+
+    #[test]
+    fn values_that_look_different_have_different_checksums() {
+        let checksum = |ty: Oid, shown: &str| {
+            let value = text::parse(shown, ty.into(), &Context::default()).unwrap_or_default();
+            let mut checksum = Checksum::default();
+            checksum.add(&[vec![value]]);
+            checksum.end("SELECT 1")
+        };
+        let pairs = [
+            (Oid::NUMERIC, "1.0", "1.00"),
+            (Oid::INTERVAL, "1 month", "30 days"),
+            (Oid::FLOAT8, "0", "-0"),
+            (Oid::TEXT, "a", "b"),
+            (Oid::JSONB, "[1.0]", "[1.00]"),
+        ];
+        for (ty, a, b) in pairs {
+            assert_ne!(checksum(ty, a), checksum(ty, b), "{a} {b}");
+            assert_eq!(checksum(ty, a), checksum(ty, a));
+        }
+    }
+}

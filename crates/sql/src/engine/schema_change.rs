@@ -1,0 +1,246 @@
+//! Runs DDL in a session's transaction, and ends temporary tables with it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use meridian_sql_ir::catalog::Table;
+use meridian_sql_parser::ast;
+use meridian_sql_types::session::{Execution, Prepared, TransactionStatus};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::client::EngineSession;
+use super::frame::Frame;
+use super::lock;
+use super::modes::read_only;
+use super::replay::{Step, checksum_of};
+use super::transaction::TransactionState;
+use crate::ddl::{Ddl, Done};
+use crate::syntax::{self, quoted};
+
+impl EngineSession {
+    /// Runs a client's DDL.
+    pub(super) async fn run_ddl(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        ddl: &ast::Ddl,
+        params: Vec<Datum>,
+    ) -> SqlResult<Execution> {
+        let tag = &command_name(ddl);
+        if self.begin.read_only {
+            return Err(read_only(tag));
+        }
+        if let Some(command) = nontransactional(ddl)? {
+            self.refuse_block(command)?;
+        }
+        let before = self.open.as_ref().map(|open| open.catalog.clone());
+        let execution = self.run_change_with(prepared, params).await?;
+        match (ddl, before) {
+            (
+                ast::Ddl::Drop(_)
+                | ast::Ddl::Truncate(_)
+                | ast::Ddl::AlterTable(_)
+                | ast::Ddl::CreateIndex(_),
+                Some(before),
+            ) => {
+                self.check_cursor_tables(&before, tag)?;
+            }
+            // By the time of a replay, the name may stand for another statement.
+            (ast::Ddl::CreateTableAs(create), _) if matches!(create.source, ast::TableSource::Execute(_)) => {
+                self.transaction().await?.is_replayable = false;
+            }
+            _ => {}
+        }
+        Ok(execution)
+    }
+
+    /// Runs DDL without parameters.
+    pub(super) async fn run_change(&mut self, prepared: &Arc<Prepared>) -> SqlResult<Execution> {
+        self.run_change_with(prepared, Vec::new()).await
+    }
+
+    async fn run_change_with(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        params: Vec<Datum>,
+    ) -> SqlResult<Execution> {
+        self.has_snapshot = true;
+        self.refresh_roles().await?;
+        self.read_ahead().await;
+        let may_build = self.may_build(&prepared.statement);
+        let frame = self.frame(prepared, params).await?;
+        let done = self
+            .transaction()
+            .await?
+            .change_catalog(&frame, may_build)
+            .await?;
+        if self.status == TransactionStatus::Open {
+            let engine = self.engine.clone();
+            engine.note_discards(self.transaction().await?).await?;
+        }
+        self.notices.extend(done.notices);
+        self.add_temporary(&done.temporary);
+        self.apply_requested_settings()?;
+        self.record(Step::of(&frame), checksum_of(&done.tag), &frame.run);
+        if let Some(job) = done.completed_job {
+            // The job would get another number.
+            self.transaction().await?.is_replayable = false;
+            return Ok(self.rows(vec![vec![Datum::text(job.to_string())]], "ALTER TABLE"));
+        }
+        match done.building.is_empty() {
+            true => Ok(Execution::Done(done.tag)),
+            false => self.build(prepared, done.building, done.tag).await,
+        }
+    }
+
+    /// Runs DDL of the engine's own, which leaves no notice and no line in the audit log.
+    pub(super) async fn run_text(&mut self, text: &str) -> SqlResult<()> {
+        for statement in syntax::parse(text)? {
+            let prepared = Arc::new(Prepared {
+                statement,
+                parameters: Vec::new(),
+                columns: None,
+            });
+            let recorded = self.open.as_ref().map_or(0, |open| open.changes.len());
+            let notices = self.notices.len();
+            self.run_change(&prepared).await?;
+            self.notices.truncate(notices);
+            let open = self.transaction().await?;
+    open.changes.truncate(recorded);
+    if let Some(step) = open.steps.last_mut() { step.is_internal |= Arc::ptr_eq(&step.prepared, &prepared); }
+        }
+        Ok(())
+    }
+
+    /// Remembers temporary relations, and whether they have ON COMMIT DROP.
+    fn add_temporary(&mut self, tables: &[(Oid, bool)]) {
+        let Some(open) = self.open.as_mut().filter(|_| !tables.is_empty()) else {
+            return;
+        };
+        // Their schema has another number in a replay.
+        open.is_replayable = false;
+        let schema = tables
+            .iter()
+            .find_map(|(oid, _)| Some(open.catalog.object(*oid)?.schema()));
+        open.dropped_on_commit
+            .extend(tables.iter().filter(|(_, ends)| *ends).map(|(oid, _)| *oid));
+        if schema.is_some() {
+            Arc::make_mut(&mut self.context).temporary_schema = schema;
+        }
+    }
+
+    /// ON COMMIT DROP and ON COMMIT DELETE ROWS.
+    pub(super) async fn run_on_commit_actions(&mut self, schema: Oid) -> SqlResult<()> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let text = open.on_commit_actions(schema);
+        if text.is_empty() {
+            return Ok(());
+        }
+        // Deferred constraints must see the rows.
+        open.savepoints.clear();
+        self.engine
+            .check_deferred(open, None, &self.context, &self.sequences)
+            .await?;
+        self.run_text(&text).await
+    }
+}
+
+impl TransactionState {
+    /// Runs the DDL of a frame. `may_build`: it may leave the entries of an index for a job.
+    pub(super) async fn change_catalog(&mut self, frame: &Frame, may_build: bool) -> SqlResult<Done> {
+        let statement = &frame.prepared.statement;
+        let Some(ast::Statement::Ddl(tree)) = syntax::tree(statement) else { return Err(SqlError::internal("the statement is not DDL")); };
+let mut done = Box::pin(Ddl::run(frame, statement, tree, may_build)).await?;
+        if done.has_changed {
+            self.changes.push(syntax::redacted(statement));
+        }
+        self.catalog = done.catalog.clone();
+        if done.tag == "SELECT" {
+            done.tag = format!("SELECT {}", frame.run.affected.load(Ordering::Relaxed));
+        }
+        Ok(done)
+    }
+
+    /// The statements for the temporary tables of this schema.
+    fn on_commit_actions(&self, schema: Oid) -> String {
+        let names = |tables: &[&Table]| {
+            let name = |table: &&Table| {
+                format!(
+                    "{}.{}",
+                    quoted(self.catalog.schema_name(schema)),
+                    quoted(&table.name)
+                )
+            };
+            tables.iter().map(name).collect::<Vec<_>>().join(", ")
+        };
+        let own = || self.catalog.tables().filter(|table| table.schema == schema);
+        let dropped: Vec<&Table> = own()
+            .filter(|table| self.dropped_on_commit.contains(&table.oid))
+            .collect();
+        let emptied: Vec<&Table> = own().filter(|table| table.deletes_rows_on_commit).collect();
+        let may_have_rows = |table: &&Table| {
+            lock(&self.scope.written_tables).contains(&table.storage)
+                || self.shared_table(table.storage).is_none()
+        };
+        let mut text = String::new();
+        if emptied.iter().any(may_have_rows) {
+            text += &format!("TRUNCATE {};", names(&emptied));
+        }
+        if !dropped.is_empty() {
+            text += &format!("DROP TABLE {} CASCADE", names(&dropped));
+        }
+        text
+    }
+}
+
+/// The name of a statement that PostgreSQL refuses in a transaction block.
+fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
+    Ok(match ddl {
+        ast::Ddl::CreateIndex(create) if create.concurrently => Some("CREATE INDEX CONCURRENTLY"),
+        ast::Ddl::Drop(drop) if drop.concurrently => Some("DROP INDEX CONCURRENTLY"),
+        ast::Ddl::Reindex(reindex) => {
+            let option = reindex
+                .options
+                .iter()
+                .rfind(|option| option.name.value == "concurrently");
+            match reindex.target {
+                _ if option.map_or(Ok(false), ast::Parameter::boolean)? => Some("REINDEX CONCURRENTLY"),
+                ast::ReindexTarget::Index | ast::ReindexTarget::Table => None,
+                ast::ReindexTarget::Schema => Some("REINDEX SCHEMA"),
+                ast::ReindexTarget::Database => Some("REINDEX DATABASE"),
+                ast::ReindexTarget::System => Some("REINDEX SYSTEM"),
+            }
+        }
+        _ => None,
+    })
+}
+
+/// The name of a statement in errors.
+fn command_name(ddl: &ast::Ddl) -> String {
+    let name = match ddl {
+        ast::Ddl::AlterTable(ast::AlterTable { kind, .. }) | ast::Ddl::AlterObject(ast::AlterObject { kind, .. }) => {
+            return format!("ALTER {}", kind.name().to_uppercase());
+        }
+        ast::Ddl::Drop(drop) => return format!("DROP {}", drop.kind.name().to_uppercase()),
+        ast::Ddl::Grant(grant) if grant.change.is_grant => "GRANT",
+ast::Ddl::Grant(_) => "REVOKE",
+ast::Ddl::CreateTable(_) => "CREATE TABLE",
+ast::Ddl::CreateTableAs(_) => "CREATE TABLE AS",
+ast::Ddl::CreateIndex(_) => "CREATE INDEX",
+ast::Ddl::CreateView(_) => "CREATE VIEW",
+ast::Ddl::CreateSequence(_) => "CREATE SEQUENCE",
+ast::Ddl::CreateEnum(_) => "CREATE TYPE",
+ast::Ddl::CreateSchema(_) => "CREATE SCHEMA",
+ast::Ddl::CreateExtension(_) => "CREATE EXTENSION",
+ast::Ddl::AlterSequence(_) => "ALTER SEQUENCE",
+ast::Ddl::AlterEnum(_) => "ALTER TYPE",
+ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
+ast::Ddl::UpdateExtension { .. } => "ALTER EXTENSION",
+ast::Ddl::Truncate(_) => "TRUNCATE TABLE",
+ast::Ddl::Comment(_) => "COMMENT",
+ast::Ddl::Reindex(_) => "REINDEX",
+ast::Ddl::AlterDefaultPrivileges(_) => "ALTER DEFAULT PRIVILEGES",
+ast::Ddl::DropOwned { .. } => "DROP OWNED",
+ast::Ddl::ReassignOwned { .. } => "REASSIGN OWNED",
+};
+name.to_owned()
+}

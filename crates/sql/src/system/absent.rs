@@ -1,0 +1,314 @@
+//! Relations and functions about kinds of objects that cannot be created. Tools query them anyway.
+
+use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, PG_CATALOG};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::system::{Relation};
+use meridian_sql_types::{Datum, Oid, SqlResult};
+
+use crate::system::{names};
+use crate::system::declare::{relation};
+
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_amproc = 2603;
+        empty;
+        oid: oid, amprocfamily: oid, amproclefttype: oid, amprocrighttype: oid, amprocnum: int2,
+        amproc: regproc,
+    },
+    relation! {
+        PG_CATALOG.pg_conversion = 2607;
+        empty;
+        oid: oid, conname: name, connamespace: oid, conowner: oid, conforencoding: int4,
+        contoencoding: int4, conproc: regproc, condefault: bool,
+    },
+    relation! {
+        PG_CATALOG.pg_event_trigger = 3466;
+        empty;
+        oid: oid, evtname: name, evtevent: name, evtowner: oid, evtfoid: oid, evtenabled: char,
+        evttags: text_array,
+    },
+    relation! {
+        PG_CATALOG.pg_foreign_data_wrapper = 2328;
+        empty;
+        oid: oid, fdwname: name, fdwowner: oid, fdwhandler: oid, fdwvalidator: oid,
+        fdwacl: aclitem_array, fdwoptions: text_array,
+    },
+    relation! {
+        PG_CATALOG.pg_foreign_server = 1417;
+        empty;
+        oid: oid, srvname: name, srvowner: oid, srvfdw: oid, srvtype: text, srvversion: text,
+        srvacl: aclitem_array, srvoptions: text_array,
+    },
+    relation! {
+        PG_CATALOG.pg_foreign_table = 3118;
+        empty;
+        ftrelid: oid, ftserver: oid, ftoptions: text_array,
+    },
+    relation! {
+        PG_CATALOG.pg_inherits = 2611;
+        empty;
+        inhrelid: oid, inhparent: oid, inhseqno: int4, inhdetachpending: bool,
+    },
+    relation! {
+        PG_CATALOG.pg_init_privs = 3394;
+        empty;
+        objoid: oid, classoid: oid, objsubid: int4, privtype: char, initprivs: aclitem_array,
+    },
+    relation! {
+        PG_CATALOG.pg_largeobject = 2613, is_restricted = true;
+        empty;
+        loid: oid, pageno: int4, data: bytea,
+    },
+    relation! {
+        PG_CATALOG.pg_largeobject_metadata = 2995;
+        empty;
+        oid: oid, lomowner: oid, lomacl: aclitem_array,
+    },
+    relation! {
+        PG_CATALOG.pg_matviews = 12038;
+        empty;
+        schemaname: name, matviewname: name, matviewowner: name, tablespace: name, hasindexes: bool,
+        ispopulated: bool, definition: text,
+    },
+    relation! {
+        PG_CATALOG.pg_parameter_acl = 6243;
+        empty;
+        oid: oid, parname: text, paracl: aclitem_array,
+    },
+    relation! {
+        PG_CATALOG.pg_partitioned_table = 3350;
+        empty;
+        partrelid: oid, partstrat: char, partnatts: int2, partdefid: oid, partattrs: int2vector,
+        partclass: oidvector, partcollation: oidvector, partexprs: text,
+    },
+    relation! {
+        PG_CATALOG.pg_policies = 12018;
+        empty;
+        schemaname: name, tablename: name, policyname: name, permissive: text, roles: name_array,
+        cmd: text, qual: text, with_check: text,
+    },
+    relation! {
+        PG_CATALOG.pg_policy = 3256;
+        empty;
+        oid: oid, polname: name, polrelid: oid, polcmd: char, polpermissive: bool,
+        polroles: oid_array, polqual: text, polwithcheck: text,
+    },
+    relation! {
+        PG_CATALOG.pg_prepared_xacts = 12090;
+        empty;
+        transaction: text, gid: text, prepared: timestamptz, owner: name, database: name,
+    },
+    relation! {
+        PG_CATALOG.pg_publication = 6104;
+        empty;
+        oid: oid, pubname: name, pubowner: oid, puballtables: bool, pubinsert: bool,
+        pubupdate: bool, pubdelete: bool, pubtruncate: bool, pubviaroot: bool,
+    },
+    relation! {
+        PG_CATALOG.pg_publication_namespace = 6237;
+        empty;
+        oid: oid, pnpubid: oid, pnnspid: oid,
+    },
+    relation! {
+        PG_CATALOG.pg_publication_rel = 6106;
+        empty;
+        oid: oid, prpubid: oid, prrelid: oid, prqual: text, prattrs: int2vector,
+    },
+    relation! {
+        PG_CATALOG.pg_publication_tables = 12068;
+        empty;
+        pubname: name, schemaname: name, tablename: name, attnames: name_array, rowfilter: text,
+    },
+    relation! {
+        PG_CATALOG.pg_range = 3541;
+        empty;
+        rngtypid: oid, rngsubtype: oid, rngmultitypid: oid, rngcollation: oid, rngsubopc: oid,
+        rngcanonical: regproc, rngsubdiff: regproc,
+    },
+    relation! {
+        PG_CATALOG.pg_replication_slots = 12257;
+        empty;
+        slot_name: name, plugin: name, slot_type: text, datoid: oid, database: name,
+        temporary: bool, active: bool, active_pid: int4, xmin: text, catalog_xmin: text,
+        restart_lsn: text, confirmed_flush_lsn: text, wal_status: text, safe_wal_size: int8,
+        two_phase: bool,
+    },
+    relation! {
+        PG_CATALOG.pg_rules = 12023;
+        empty;
+        schemaname: name, tablename: name, rulename: name, definition: text,
+    },
+    relation! {
+        PG_CATALOG.pg_seclabel = 3596;
+        empty;
+        objoid: oid, classoid: oid, objsubid: int4, provider: text, label: text,
+    },
+    relation! {
+        PG_CATALOG.pg_seclabels = 12099;
+        empty;
+        objoid: oid, classoid: oid, objsubid: int4, objtype: text, objnamespace: oid, objname: text,
+        provider: text, label: text,
+    },
+    relation! {
+        PG_CATALOG.pg_shseclabel = 3592;
+        empty;
+        objoid: oid, classoid: oid, provider: text, label: text,
+    },
+    relation! {
+        PG_CATALOG.pg_stat_replication = 12227;
+        empty;
+        pid: int4, usesysid: oid, usename: name, application_name: text, client_addr: inet,
+        client_hostname: text, client_port: int4, backend_start: timestamptz, backend_xmin: text,
+        state: text, sent_lsn: text, write_lsn: text, flush_lsn: text, replay_lsn: text,
+        write_lag: interval, flush_lag: interval, replay_lag: interval, sync_priority: int4,
+        sync_state: text, reply_time: timestamptz,
+    },
+    relation! {
+        PG_CATALOG.pg_statistic_ext = 3381;
+        empty;
+        oid: oid, stxrelid: oid, stxname: name, stxnamespace: oid, stxowner: oid,
+        stxstattarget: int4, stxkeys: int2vector, stxkind: char_array, stxexprs: text,
+    },
+    relation! {
+        PG_CATALOG.pg_statistic_ext_data = 3429, is_restricted = true;
+        empty;
+        stxoid: oid, stxdinherit: bool, stxdndistinct: text, stxddependencies: text, stxdmcv: text,
+        stxdexpr: text,
+    },
+    relation! {
+        PG_CATALOG.pg_subscription = 6100;
+        empty;
+        oid: oid, subdbid: oid, subskiplsn: text, subname: name, subowner: oid, subenabled: bool,
+        subbinary: bool, substream: bool, subtwophasestate: char, subdisableonerr: bool,
+        subconninfo: text, subslotname: name, subsynccommit: text, subpublications: text_array,
+    },
+    relation! {
+        PG_CATALOG.pg_transform = 3576;
+        empty;
+        oid: oid, trftype: oid, trflang: oid, trffromsql: regproc, trftosql: regproc,
+    },
+    relation! {
+        PG_CATALOG.pg_trigger = 2620;
+        empty;
+        oid: oid, tgrelid: oid, tgparentid: oid, tgname: name, tgfoid: oid, tgtype: int2,
+        tgenabled: char, tgisinternal: bool, tgconstrrelid: oid, tgconstrindid: oid,
+        tgconstraint: oid, tgdeferrable: bool, tginitdeferred: bool, tgnargs: int2,
+        tgattr: int2vector, tgargs: bytea, tgqual: text, tgoldtable: name, tgnewtable: name,
+    },
+    relation! {
+        PG_CATALOG.pg_ts_config = 3602;
+        empty;
+        oid: oid, cfgname: name, cfgnamespace: oid, cfgowner: oid, cfgparser: oid,
+    },
+    relation! {
+        PG_CATALOG.pg_ts_dict = 3600;
+        empty;
+        oid: oid, dictname: name, dictnamespace: oid, dictowner: oid, dicttemplate: oid,
+        dictinitoption: text,
+    },
+    relation! {
+        PG_CATALOG.pg_ts_parser = 3601;
+        empty;
+        oid: oid, prsname: name, prsnamespace: oid, prsstart: regproc, prstoken: regproc,
+        prsend: regproc, prsheadline: regproc, prslextype: regproc,
+    },
+    relation! {
+        PG_CATALOG.pg_ts_template = 3764;
+        empty;
+        oid: oid, tmplname: name, tmplnamespace: oid, tmplinit: regproc, tmpllexize: regproc,
+    },
+    relation! {
+        PG_CATALOG.pg_user_mapping = 1418, is_restricted = true;
+        empty;
+        oid: oid, umuser: oid, umserver: oid, umoptions: text_array,
+    },
+    relation! {
+        PG_CATALOG.pg_user_mappings = 12327;
+        empty;
+        umid: oid, srvid: oid, srvname: name, umuser: oid, usename: name, umoptions: text_array,
+    },
+    relation! {
+        INFORMATION_SCHEMA.domains = 13320;
+        empty;
+        domain_catalog: name, domain_schema: name, domain_name: name, data_type: varchar,
+        character_maximum_length: int4, character_octet_length: int4, character_set_catalog: name,
+        character_set_schema: name, character_set_name: name, collation_catalog: name,
+        collation_schema: name, collation_name: name, numeric_precision: int4,
+        numeric_precision_radix: int4, numeric_scale: int4, datetime_precision: int4,
+        interval_type: varchar, interval_precision: int4, domain_default: varchar,
+        udt_catalog: name, udt_schema: name, udt_name: name, scope_catalog: name,
+        scope_schema: name, scope_name: name, maximum_cardinality: int4, dtd_identifier: name,
+    },
+    relation! {
+        INFORMATION_SCHEMA.domain_constraints = 13310;
+        empty;
+        constraint_catalog: name, constraint_schema: name, constraint_name: name,
+        domain_catalog: name, domain_schema: name, domain_name: name, is_deferrable: yes_or_no,
+        initially_deferred: yes_or_no,
+    },
+    relation! {
+        INFORMATION_SCHEMA.column_domain_usage = 13280;
+        empty;
+        domain_catalog: name, domain_schema: name, domain_name: name, table_catalog: name,
+        table_schema: name, table_name: name, column_name: name,
+    },
+    relation! {
+        INFORMATION_SCHEMA.foreign_tables = 13541;
+        empty;
+        foreign_table_catalog: name, foreign_table_schema: name, foreign_table_name: name,
+        foreign_server_catalog: name, foreign_server_name: name,
+    },
+    relation! {
+        INFORMATION_SCHEMA.triggers = 13440;
+        empty;
+        trigger_catalog: name, trigger_schema: name, trigger_name: name,
+        event_manipulation: varchar, event_object_catalog: name, event_object_schema: name,
+        event_object_table: name, action_order: int4, action_condition: varchar,
+        action_statement: varchar, action_orientation: varchar, action_timing: varchar,
+        action_reference_old_table: name, action_reference_new_table: name,
+        action_reference_old_row: name, action_reference_new_row: name, created: timestamptz,
+    },
+    relation! {
+        INFORMATION_SCHEMA.user_defined_types = 13463;
+        empty;
+        user_defined_type_catalog: name, user_defined_type_schema: name,
+        user_defined_type_name: name, user_defined_type_category: varchar,
+        is_instantiable: yes_or_no, is_final: yes_or_no, ordering_form: varchar,
+        ordering_category: varchar, ordering_routine_catalog: name, ordering_routine_schema: name,
+        ordering_routine_name: name, reference_type: varchar, data_type: varchar,
+        character_maximum_length: int4, character_octet_length: int4, character_set_catalog: name,
+        character_set_schema: name, character_set_name: name, collation_catalog: name,
+        collation_schema: name, collation_name: name, numeric_precision: int4,
+        numeric_precision_radix: int4, numeric_scale: int4, datetime_precision: int4,
+        interval_type: varchar, interval_precision: int4, source_dtd_identifier: name,
+        ref_dtd_identifier: name,
+    },
+];
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("pg_get_triggerdef", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog("pg_get_triggerdef", &[Oid::OID, Oid::BOOL], Oid::TEXT, no_such_object),
+    Descriptor::catalog("pg_get_partkeydef", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog("pg_get_partition_constraintdef", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog("pg_get_statisticsobjdef", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog("pg_get_statisticsobjdef_columns", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog("pg_get_function_sqlbody", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog("pg_conversion_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog("pg_statistics_obj_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog("pg_ts_config_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog("pg_ts_dict_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog("pg_ts_parser_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog("pg_ts_template_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog("row_security_active", &[Oid::OID], Oid::BOOL, has_no_policy),
+    Descriptor::catalog("row_security_active", &[Oid::TEXT], Oid::BOOL, has_no_policy),
+];
+
+/// PostgreSQL's answer for an identifier that belongs to no object of the kind.
+fn no_such_object(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::Null)
+}
+
+fn has_no_policy(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    names::relation_of(env, args.first()).map(|_| Datum::Bool(false))
+}

@@ -1,0 +1,69 @@
+//! Databases, and the one tablespace.
+
+use meridian_sql_ir::catalog::{Database, PG_CATALOG};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::privileges::{DATABASE_OWNER};
+use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, role_oid, bootstrap_user};
+use meridian_sql_ir::system::{Relation, Needs};
+use meridian_sql_types::{Oid};
+
+use crate::system::{acl};
+use crate::system::declare::{NULL, NO_OID, relation};
+use crate::system::roles::{shown_owner};
+
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_database = 1262, needs = Needs::Databases;
+        |env| for database in &env.catalog.databases;
+        oid: oid = database.oid(),
+        datname: name = &database.name,
+        datdba: oid = role_oid(&env.context, owner(env, database)),
+        encoding: int4 = super::encodings::UTF8,
+        datlocprovider: char = if database.properties.icu_locale.is_some() { "i" } else { "c" },
+        datistemplate: bool = database.properties.is_template,
+        datallowconn: bool = database.allows_connections,
+        datconnlimit: int4 = database.connection_limit.map_or(-1, i64::from),
+        datfrozenxid: text = NULL,
+        datminmxid: text = NULL,
+        dattablespace: oid = DEFAULT_TABLESPACE,
+        datcollate: text = database.properties.collate.as_deref().unwrap_or("C"),
+        datctype: text = database.properties.ctype.as_deref().unwrap_or("C.UTF-8"),
+        daticulocale: text = database.properties.icu_locale.as_ref(),
+        datcollversion: text = NULL,
+        datacl: aclitem_array = acl::of_database(env, database),
+    },
+    relation! {
+        PG_CATALOG.pg_db_role_setting = 2964, needs = Needs::Databases;
+        |env| for database in env.catalog.databases.iter().filter(|it| !it.properties.settings.is_empty());
+        setdatabase: oid = database.oid(),
+        setrole: oid = NO_OID,
+        setconfig: text_array = super::classes::option_list(&database.properties.settings),
+    },
+    relation! {
+        PG_CATALOG.pg_shdescription = 2396, needs = Needs::Databases;
+        |env| for database in env.catalog.databases.iter().filter(|it| it.properties.comment.is_some());
+        objoid: oid = database.oid(),
+        classoid: oid = PG_DATABASE,
+        description: text = database.properties.comment.as_ref(),
+    },
+    relation! {
+        PG_CATALOG.pg_tablespace = 1213;
+        |_| for &(oid, name) in TABLESPACES;
+        oid: oid = oid,
+        spcname: name = name,
+        spcowner: oid = BOOTSTRAP,
+        spcacl: aclitem_array = NULL,
+        spcoptions: text_array = NULL,
+    },
+];
+
+pub(super) const PG_DATABASE: Oid = Oid(1262);
+const DEFAULT_TABLESPACE: Oid = Oid(1663);
+pub(super) const TABLESPACES: &[(Oid, &str)] = &[(DEFAULT_TABLESPACE, "pg_default")];
+
+pub(super) fn owner<'a>(env: &'a Env, database: &'a Database) -> &'a str {
+    match database.owner.as_str() {
+        DATABASE_OWNER => bootstrap_user(&env.context),
+        owner => shown_owner(env, owner),
+    }
+}

@@ -1,0 +1,160 @@
+//! How a system relation is declared: each column once, with its type and its value.
+//!
+//! No column has a default, and a value of the wrong type does not compile.
+
+use meridian_sql_types::value::{Array, Interval};
+use meridian_sql_types::{Datum, Oid};
+
+/// A [`Relation`](meridian_sql_ir::system::Relation). The types are those of [`column`].
+///
+/// ```text
+/// relation! {
+///     PG_CATALOG.pg_sequence = 2224;
+///     |env| for sequence in sequences(env);
+///     seqrelid: oid = sequence.oid,
+///     seqstart: int8 = sequence.start,
+/// }
+/// ```
+///
+/// `, is_restricted = true` or `, needs = Needs::Jobs` may follow the identifier. A relation that
+/// cannot have rows says `empty;` instead of the loop, and has no values.
+macro_rules! relation {
+    (
+        $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
+        empty;
+        $($column:ident : $ty:ident),+ $(,)?
+    ) => {
+        relation!(@build $schema $name $oid, [$($field $option,)*], |_| Ok(Vec::new()), $($column $ty)+)
+    };
+    (
+        $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
+        |$env:pat_param| for $item:pat in $items:expr;
+        $($column:ident : $ty:ident = $value:expr),+ $(,)?
+    ) => {
+        relation!(@build $schema $name $oid, [$($field $option,)*], |$env| {
+            use $crate::system::declare::{Value, column};
+            let mut rows = Vec::new();
+            for $item in $items {
+                let mut row = Vec::with_capacity([$(stringify!($column)),+].len());
+                $(Value::<column::$ty::Kind>::push_to($value, &mut row);)+
+                rows.push(row);
+            }
+            Ok(rows)
+        }, $($column $ty)+)
+    };
+    (
+        @build $schema:ident $name:ident $oid:expr, [$($field:ident $option:expr,)*], $rows:expr,
+        $($column:ident $ty:ident)+
+    ) => {
+        meridian_sql_ir::system::Relation {
+            $($field: $option,)*
+            ..meridian_sql_ir::system::Relation {
+                oid: $oid,
+                schema: $schema,
+                name: stringify!($name),
+                columns: &[$((stringify!($column), $crate::system::declare::column::$ty::TYPE)),+],
+                is_restricted: false,
+                needs: meridian_sql_ir::system::Needs::Nothing,
+                rows: $rows,
+            }
+        }
+    };
+}
+pub(crate) use relation;
+
+/// NULL, in a column of any type.
+pub(crate) const NULL: Datum = Datum::Null;
+/// The identifier that refers to no object.
+pub(crate) const NO_OID: Oid = Oid(0);
+
+/// A Rust value that fits columns of a kind.
+pub(crate) trait Value<Kind>: Sized {
+    fn datum(self) -> Datum;
+
+    /// There are about a thousand columns, so each should cost no more code than a call.
+    #[inline(never)]
+    fn push_to(self, row: &mut Vec<Datum>) {
+        row.push(self.datum());
+    }
+}
+
+impl<Kind> Value<Kind> for Datum {
+    fn datum(self) -> Datum {
+        self
+    }
+}
+
+impl<Kind, T: Value<Kind>> Value<Kind> for Option<T> {
+    fn datum(self) -> Datum {
+        self.map_or(Datum::Null, T::datum)
+    }
+}
+
+/// The types of columns. Where PostgreSQL has a type that the engine lacks, the column is `text`.
+pub(crate) mod column {
+    macro_rules! types {
+        ($($name:ident $oid:literal $kind:ty,)+) => {$(
+            pub(crate) mod $name {
+                #[allow(unused_imports)] // Only some kinds are declared there.
+                use super::super::*;
+                pub(crate) const TYPE: meridian_sql_types::Oid = meridian_sql_types::Oid($oid);
+                #[allow(dead_code)] // Some types occur only in empty relations.
+                pub(crate) type Kind = $kind;
+            }
+        )+};
+    }
+
+    types! {
+        bool 16 bool, bytea 17 Datum, char 18 String, name 19 String, int8 20 i64, int2 21 i16,
+        int4 23 i32, regproc 24 Oid, text 25 String, oid 26 Oid, float4 700 f32, float8 701 f64,
+        inet 869 Datum, varchar 1043 String, yes_or_no 1043 YesOrNo, timestamptz 1184 Datum,
+        interval 1186 Interval, regtype 2206 Oid,
+        int2vector 22 List<i16, 21, 0>, oidvector 30 List<Oid, 26, 0>,
+        char_array 1002 List<String, 18, 1>, name_array 1003 List<String, 19, 1>,
+        int2_array 1005 List<i16, 21, 1>, text_array 1009 List<String, 25, 1>,
+        oid_array 1028 List<Oid, 26, 1>, aclitem_array 1034 List<String, 1033, 1>,
+        regtype_array 2211 List<Oid, 2206, 1>,
+    }
+}
+
+/// How `information_schema` writes a boolean.
+pub(crate) struct YesOrNo;
+
+/// An array with this element type and lower bound.
+pub(crate) struct List<Kind, const ELEMENT: u32, const LOWER: i32>(std::marker::PhantomData<Kind>);
+
+impl<Kind, T: Value<Kind>, const ELEMENT: u32, const LOWER: i32> Value<List<Kind, ELEMENT, LOWER>> for Vec<T> {
+    fn datum(self) -> Datum {
+        let mut array = Array::new(Oid(ELEMENT), self.into_iter().map(T::datum).collect());
+        array.dimensions.iter_mut().for_each(|(lower, _)| *lower = LOWER);
+        Datum::Array(array.into())
+    }
+}
+
+macro_rules! values {
+    ($($kind:ty: $($ty:ty),+ => |$value:ident| $datum:expr;)+) => {$($(
+        impl Value<$kind> for $ty {
+            fn datum(self) -> Datum {
+                let $value = self;
+                $datum
+            }
+        }
+    )+)+};
+}
+
+values! {
+    bool: bool => |value| Datum::Bool(value);
+    YesOrNo: bool => |value| Datum::text(if value { "YES" } else { "NO" });
+    String: &str, String => |value| Datum::text(value);
+    String: &String => |value| Datum::text(value.as_str());
+    Oid: Oid => |value| Datum::Oid(value);
+    i16: i16 => |value| Datum::Int2(value);
+    i16: i32, u32, usize => |value| Datum::Int2(value.try_into().unwrap_or(i16::MAX));
+    i32: i32 => |value| Datum::Int4(value);
+    i32: i64, u32, usize => |value| Datum::Int4(value.try_into().unwrap_or(i32::MAX));
+    i64: i64 => |value| Datum::Int8(value);
+    i64: i32 => |value| Datum::Int8(value.into());
+    i64: u64 => |value| Datum::Int8(value.try_into().unwrap_or(i64::MAX));
+    f32: f32 => |value| Datum::Float4(value);
+    Interval: Interval => |value| Datum::Interval(value);
+}

@@ -1,0 +1,87 @@
+//! The dependencies around the targets of a DROP.
+//!
+//! Finding those of a definition means binding it, so only objects that may matter are looked at.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meridian_sql_ir::catalog::{Object};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_types::{Oid};
+
+use super::{Dependency, Kind, Target, index_expressions, of_object};
+
+pub(crate) struct Graph<'a> {
+    env: &'a Env,
+    /// The objects whose own dependencies are known.
+    loaded: BTreeSet<Oid>,
+    /// The objects whose dependents are known.
+    searched: BTreeSet<Oid>,
+    dependents: BTreeMap<Target, Vec<Dependency>>,
+    wholes: BTreeMap<Target, Target>,
+}
+
+impl<'a> Graph<'a> {
+    pub(crate) fn new(env: &'a Env) -> Self {
+        Self { env, loaded: BTreeSet::new(), searched: BTreeSet::new(), dependents: BTreeMap::new(), wholes: BTreeMap::new() }
+    }
+
+    /// What depends on a target, or for a relation on one of its columns.
+    pub(crate) fn dependents(&mut self, target: Target) -> Vec<Dependency> {
+        if let Some(object) = self.object_of(target) && self.searched.insert(object.oid()) {
+            for other in self.env.catalog.objects().filter(|other| may_depend(other, object)) {
+                self.load(other);
+            }
+        }
+        self.dependents.get(&target).cloned().unwrap_or_default()
+    }
+
+    /// That of which a target is an internal part.
+    pub(crate) fn whole_of(&mut self, part: Target) -> Option<Target> {
+        self.load(self.object_of(part)?);
+        self.wholes.get(&part).copied()
+    }
+
+    fn object_of(&self, target: Target) -> Option<&'a Object> {
+        Some(self.env.catalog.object(target.object(&self.env.catalog)?)?)
+    }
+
+    fn load(&mut self, object: &Object) {
+        if !self.loaded.insert(object.oid()) {
+            return;
+        }
+        for dependency in of_object(self.env, object) {
+            if dependency.kind == Kind::Internal {
+                self.wholes.insert(dependency.dependent, dependency.referenced);
+            }
+            if let Target::Column(relation, _) = dependency.referenced {
+                self.dependents.entry(Target::Object(relation)).or_default().push(dependency);
+            }
+            self.dependents.entry(dependency.referenced).or_default().push(dependency);
+        }
+    }
+}
+
+/// False only if no part of `object` depends on a part of `on`.
+fn may_depend(object: &Object, on: &Object) -> bool {
+    let oid = on.oid();
+    // An expression reaches another relation only through a literal with its identifier or name.
+    let mentions = |text: &String| {
+        let name = on.name().split(['"', '\'', '\\']).next().unwrap_or_default();
+        text.contains(&oid.to_string()) || text.to_ascii_lowercase().contains(&name.to_ascii_lowercase())
+    };
+    let in_columns = || object.columns().flat_map(|column| column.default.iter().chain(&column.generated)).any(mentions);
+    match (object, on) {
+        (_, Object::Schema(_)) => object.schema() == oid,
+        (_, Object::Enum(_)) => true,
+        (Object::Schema(_) | Object::Enum(_), _) => false,
+        (Object::Sequence(sequence), _) => sequence.owned_by.is_some_and(|(table, _)| table == oid),
+        (Object::View(view), _) => view.oid == oid || view.uses.contains(&oid) || mentions(&view.query) || in_columns(),
+        (Object::Table(table), _) => {
+            table.oid == oid
+                || table.foreign_keys.iter().any(|key| key.to == oid)
+                || in_columns()
+                || table.checks.iter().any(|check| mentions(&check.condition))
+                || table.indexes.iter().flat_map(index_expressions).any(mentions)
+        }
+    }
+}

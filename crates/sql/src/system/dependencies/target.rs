@@ -1,0 +1,113 @@
+//! The objects, and the parts of objects, between which there are dependencies.
+
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_types::{Oid};
+
+use crate::system::{builtins, names};
+use crate::system::extensions::installed;
+
+pub(in crate::system) const PG_TYPE: Oid = Oid(1247);
+pub(in crate::system) const PG_CLASS: Oid = Oid(1259);
+const PG_ATTRDEF: Oid = Oid(2604);
+const PG_CONSTRAINT: Oid = Oid(2606);
+const PG_NAMESPACE: Oid = Oid(2615);
+const PG_REWRITE: Oid = Oid(2618);
+const PG_EXTENSION: Oid = Oid(3079);
+
+/// Something that can be dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
+    /// A schema, table, view, sequence or type.
+    Object(Oid),
+    /// A relation, and the id of its column.
+    Column(Oid, u32),
+    /// The default or the generation expression of such a column.
+    Default(Oid, u32),
+    Index(Oid),
+    /// A table, and its constraint.
+    Constraint(Oid, Oid),
+    /// The query of a view.
+    Query(Oid),
+    Extension(Oid),
+}
+
+/// An identifier for a numbered part of an object, which stores none of its own.
+pub(in crate::system) fn part_oid(object: Oid, number: u32) -> Oid {
+    Oid(object.0.wrapping_mul(2_048).wrapping_add(number))
+}
+
+impl Target {
+    /// The object whose descriptor holds it.
+    pub(crate) fn object(self, catalog: &Catalog) -> Option<Oid> {
+        match self {
+            Self::Object(oid) | Self::Column(oid, _) | Self::Default(oid, _) | Self::Constraint(oid, _) | Self::Query(oid) => Some(oid),
+            Self::Index(oid) => catalog.index(oid).map(|(table, _)| table.oid),
+            Self::Extension(_) => None,
+        }
+    }
+
+    /// The system relation that lists it, its identifier there, and its column number.
+    pub(in crate::system) fn address(self, catalog: &Catalog) -> (Oid, Oid, u32) {
+        match self {
+            Self::Object(oid) => match catalog.object(oid).map(|object| &**object) {
+                Some(Object::Schema(_)) => (PG_NAMESPACE, oid, 0),
+                Some(Object::Enum(_)) => (PG_TYPE, oid, 0),
+                _ => (PG_CLASS, oid, 0),
+            },
+            Self::Column(oid, id) => (PG_CLASS, oid, id),
+            Self::Default(oid, id) => (PG_ATTRDEF, part_oid(oid, id), 0),
+            Self::Index(oid) => (PG_CLASS, oid, 0),
+            Self::Constraint(_, oid) => (PG_CONSTRAINT, oid, 0),
+            Self::Query(oid) => (PG_REWRITE, oid, 0),
+            Self::Extension(oid) => (PG_EXTENSION, oid, 0),
+        }
+    }
+
+    /// The reverse of [`Self::address`], if there is such an object.
+    pub(in crate::system) fn at(catalog: &Catalog, address: (Oid, Oid, u32)) -> Option<Self> {
+        let (class, oid, id) = address;
+        let found = match (class, catalog.object(oid)) {
+            (PG_CONSTRAINT, _) => Self::Constraint(catalog.tables().find(|table| table.constraints().any(|(_, known)| known == oid))?.oid, oid),
+            (PG_ATTRDEF, _) => catalog.objects().find_map(|object| {
+                let column = object.columns().find(|column| part_oid(object.oid(), column.id) == oid)?;
+                Some(Self::Default(object.oid(), column.id))
+            })?,
+            (PG_EXTENSION, _) => installed(catalog).iter().any(|(_, found)| found.oid == oid).then_some(Self::Extension(oid))?,
+            (PG_REWRITE, object) => Self::Query(object?.as_view()?.oid),
+            (_, Some(_)) if id == 0 => Self::Object(oid),
+            (_, Some(object)) => Self::Column(oid, object.columns().find(|column| column.id == id)?.id),
+            (_, None) if oid.0 < FIRST_OID => builtins().relation_by_oid(oid).map(|_| Self::Object(oid))?,
+            (_, None) => Self::Index(catalog.index(oid)?.1.oid),
+        };
+        (found.address(catalog) == address).then_some(found)
+    }
+
+    /// What messages call it.
+    pub(crate) fn describe(self, env: &Env) -> String {
+        let relation = |oid| names::relation_name(env, oid).unwrap_or_default();
+        let whole = |oid| Self::Object(oid).describe(env);
+        match self {
+            Self::Object(oid) => match env.catalog.object(oid).map(|object| &**object) {
+                Some(Object::Schema(schema)) => format!("schema {}", schema.name),
+                Some(Object::Enum(_)) => format!("type {}", names::type_name(env, oid)),
+                other => format!("{} {}", other.map_or("table", Object::kind), relation(oid)),
+            },
+            Self::Column(oid, id) => {
+                let column = env.catalog.object(oid).and_then(|object| object.columns().find(|column| column.id == id));
+                format!("column {} of {}", column.map_or("", |column| &column.name), whole(oid))
+            }
+            Self::Default(oid, id) => format!("default value for {}", Self::Column(oid, id).describe(env)),
+            Self::Index(oid) => format!("index {}", relation(oid)),
+            Self::Constraint(table, oid) => {
+                let found = env.catalog.table(table).and_then(|table| table.constraints().find(|(_, known)| *known == oid));
+                format!("constraint {} on {}", found.map_or("", |(name, _)| name), whole(table))
+            }
+            Self::Query(oid) => format!("rule _RETURN on {}", whole(oid)),
+            Self::Extension(oid) => {
+                let found = installed(&env.catalog).into_iter().find(|(_, found)| found.oid == oid);
+                format!("extension {}", found.map(|(_, found)| found.name).unwrap_or_default())
+            }
+        }
+    }
+}

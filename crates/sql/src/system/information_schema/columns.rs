@@ -1,0 +1,235 @@
+//! Columns and their types.
+
+use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Identity, Sequence};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::system::{Relation};
+use meridian_sql_types::{Datum, Oid, Type};
+use meridian_sql_types::types::datetime::fields;
+
+use crate::system::{expressions};
+use crate::system::declare::{NULL, NO_OID, relation};
+use crate::system::arguments::{oid_at, int_at};
+use super::{FOR_COLUMNS, NONE, Needed, shown_relations};
+use crate::system::attributes::{columns_of, expression_of};
+use crate::system::classes::Entry;
+use crate::system::constraints::columns_read;
+use crate::system::{sequences, types};
+
+pub(in crate::system) static RELATIONS: &[Relation] = &[
+    relation! {
+        INFORMATION_SCHEMA.columns = 13295;
+        |env| for (class, column, is_updatable) in all(env, FOR_COLUMNS);
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(class.schema),
+        table_name: name = class.name,
+        column_name: name = &column.name,
+        ordinal_position: int4 = position(&class, &column),
+        column_default: varchar = expression(env, &class, &column, false),
+        is_nullable: yes_or_no = !column.not_null,
+        data_type: varchar = data_type(env, column.ty.oid),
+        character_maximum_length: int4 = char_max_length(column.ty),
+        character_octet_length: int4 = char_octet_length(column.ty),
+        numeric_precision: int4 = numeric_precision(column.ty),
+        numeric_precision_radix: int4 = numeric_precision_radix(column.ty),
+        numeric_scale: int4 = numeric_scale(column.ty),
+        datetime_precision: int4 = datetime_precision(column.ty),
+        interval_type: varchar = interval_type(column.ty),
+        interval_precision: int4 = NULL,
+        character_set_catalog: name = NULL,
+        character_set_schema: name = NULL,
+        character_set_name: name = NULL,
+        collation_catalog: name = column.collation.as_ref().map(|_| &env.context.database),
+        collation_schema: name = column.collation.as_ref().map(|_| "pg_catalog"),
+        collation_name: name = column.collation.as_ref(),
+        domain_catalog: name = NULL,
+        domain_schema: name = NULL,
+        domain_name: name = NULL,
+        udt_catalog: name = &env.context.database,
+        udt_schema: name = type_schema(env, column.ty.oid),
+        udt_name: name = type_name(env, column.ty.oid),
+        scope_catalog: name = NULL,
+        scope_schema: name = NULL,
+        scope_name: name = NULL,
+        maximum_cardinality: int4 = NULL,
+        dtd_identifier: name = position(&class, &column).to_string(),
+        is_self_referencing: yes_or_no = false,
+        is_identity: yes_or_no = column.identity.is_some(),
+        identity_generation: varchar =
+            column.identity.map(|kind| if kind == Identity::Always { "ALWAYS" } else { "BY DEFAULT" }),
+        identity_start: varchar = identity(env, &column).map(|found| found.start.to_string()),
+        identity_increment: varchar = identity(env, &column).map(|found| found.increment.to_string()),
+        identity_maximum: varchar = identity(env, &column).map(|found| found.max.to_string()),
+        identity_minimum: varchar = identity(env, &column).map(|found| found.min.to_string()),
+        identity_cycle: yes_or_no = identity(env, &column).is_some_and(|found| found.cycles),
+        is_generated: varchar = if column.generated.is_some() { "ALWAYS" } else { "NEVER" },
+        generation_expression: varchar = expression(env, &class, &column, true),
+        is_updatable: yes_or_no = is_updatable,
+    },
+    relation! {
+        INFORMATION_SCHEMA.element_types = 13493;
+        |env| for (class, column, element) in arrays(env);
+        object_catalog: name = &env.context.database,
+        object_schema: name = env.catalog.schema_name(class.schema),
+        object_name: name = class.name,
+        object_type: varchar = "TABLE",
+        collection_type_identifier: name = position(&class, &column).to_string(),
+        data_type: varchar = data_type(env, element),
+        character_maximum_length: int4 = NULL,
+        character_octet_length: int4 = NULL,
+        character_set_catalog: name = NULL,
+        character_set_schema: name = NULL,
+        character_set_name: name = NULL,
+        collation_catalog: name = column.collation.as_ref().map(|_| &env.context.database),
+        collation_schema: name = column.collation.as_ref().map(|_| "pg_catalog"),
+        collation_name: name = column.collation.as_ref(),
+        numeric_precision: int4 = NULL,
+        numeric_precision_radix: int4 = NULL,
+        numeric_scale: int4 = NULL,
+        datetime_precision: int4 = NULL,
+        interval_type: varchar = NULL,
+        interval_precision: int4 = NULL,
+        domain_default: varchar = NULL,
+        udt_catalog: name = &env.context.database,
+        udt_schema: name = type_schema(env, element),
+        udt_name: name = type_name(env, element),
+        scope_catalog: name = NULL,
+        scope_schema: name = NULL,
+        scope_name: name = NULL,
+        maximum_cardinality: int4 = NULL,
+        dtd_identifier: name = format!("a{}", position(&class, &column)),
+    },
+    relation! {
+        INFORMATION_SCHEMA.column_udt_usage = 13290;
+        |env| for (class, column, _) in all(env, NONE);
+        udt_catalog: name = &env.context.database,
+        udt_schema: name = type_schema(env, column.ty.oid),
+        udt_name: name = type_name(env, column.ty.oid),
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(class.schema),
+        table_name: name = class.name,
+        column_name: name = &column.name,
+    },
+    relation! {
+        INFORMATION_SCHEMA.column_column_usage = 13275;
+        |env| for (class, base, generated) in generated(env);
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(class.schema),
+        table_name: name = class.name,
+        column_name: name = &base.name,
+        dependent_column: name = &generated.name,
+    },
+];
+
+pub(in crate::system) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("_pg_char_max_length", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, char_max_length))).in_schema("information_schema"),
+    Descriptor::catalog("_pg_char_octet_length", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, char_octet_length))).in_schema("information_schema"),
+    Descriptor::catalog("_pg_numeric_precision", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, numeric_precision))).in_schema("information_schema"),
+    Descriptor::catalog("_pg_numeric_precision_radix", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, numeric_precision_radix))).in_schema("information_schema"),
+    Descriptor::catalog("_pg_numeric_scale", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, numeric_scale))).in_schema("information_schema"),
+    Descriptor::catalog("_pg_datetime_precision", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, datetime_precision))).in_schema("information_schema"),
+];
+
+/// Each column with its relation, and whether it can be assigned.
+fn all(env: &Env, needed: Needed) -> Vec<(Entry<'_>, Column, bool)> {
+    let mut all = Vec::new();
+    for class in shown_relations(env, needed) {
+        let updatable = class.updatable_columns(env).into_iter().flatten().chain(std::iter::repeat(false));
+        let columns = columns_of(env, &class).into_iter().zip(updatable).filter(|(column, _)| column.ty.oid != NO_OID);
+        all.extend(columns.map(|(column, is_updatable)| (class, column, is_updatable)));
+    }
+    all
+}
+
+fn arrays(env: &Env) -> impl Iterator<Item = (Entry<'_>, Column, Oid)> {
+    all(env, FOR_COLUMNS).into_iter().filter_map(|(class, column, _)| {
+        let element = types::Entry::of(&env.catalog, column.ty.oid)?.element?;
+        Some((class, column, element))
+    })
+}
+
+fn generated(env: &Env) -> Vec<(Entry<'_>, &Column, &Column)> {
+    let mut all = Vec::new();
+    for (class, table) in shown_relations(env, NONE).filter_map(|class| Some((class, class.table()?))) {
+        for column in table.visible() {
+            let read = column.generated.iter().flat_map(|text| columns_read(env, table, text));
+            all.extend(read.filter_map(|id| Some((class, table.column(id)?, column))));
+        }
+    }
+    all
+}
+
+/// Dropped columns leave gaps, and a hidden key does not.
+fn position(class: &Entry<'_>, column: &Column) -> u32 {
+    let mut others = class.table().into_iter().flat_map(|table| &table.columns);
+    column.id - u32::from(others.any(|other| other.is_hidden && other.id < column.id))
+}
+
+fn expression(env: &Env, class: &Entry<'_>, column: &Column, is_generated: bool) -> Option<String> {
+    let text = expression_of(column).filter(|_| column.generated.is_some() == is_generated)?;
+    Some(expressions::shown(env, class.table(), text, Some(column.ty), false))
+}
+
+fn identity<'a>(env: &'a Env, column: &Column) -> Option<&'a Sequence> {
+    column.identity.and_then(|_| sequences::all(env).find(|found| sequences::is_identity_of(found, column)))
+}
+
+pub(super) fn data_type(env: &Env, ty: Oid) -> &'static str {
+    match ty.element().or_else(|| env.catalog.enum_array(ty)) {
+        Some(_) => "ARRAY",
+        None => ty.built_in().map_or("USER-DEFINED", |found| found.sql_name),
+    }
+}
+
+pub(super) fn type_schema(env: &Env, ty: Oid) -> Option<&str> {
+    types::Entry::of(&env.catalog, ty).map(|found| env.catalog.schema_name(found.schema))
+}
+
+pub(super) fn type_name(env: &Env, ty: Oid) -> Option<String> {
+    types::Entry::of(&env.catalog, ty).map(|found| found.name)
+}
+
+fn figure(args: &[Datum], of: fn(Type) -> Option<i32>) -> Datum {
+    int_at(args, 1).and_then(|modifier| of(Type { oid: oid_at(args, 0), modifier })).map_or(Datum::Null, Datum::Int4)
+}
+
+fn char_max_length(ty: Type) -> Option<i32> {
+    (matches!(ty.oid, Oid::VARCHAR | Oid::BPCHAR) && ty.modifier > 4).then(|| ty.modifier - 4)
+}
+
+fn char_octet_length(ty: Type) -> Option<i32> {
+    matches!(ty.oid, Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR).then(|| char_max_length(ty).map_or(1 << 30, |length| length.saturating_mul(4)))
+}
+
+pub(super) fn numeric_precision(ty: Type) -> Option<i32> {
+    match ty.oid {
+        Oid::INT2 => Some(16), Oid::INT4 => Some(32), Oid::INT8 => Some(64), Oid::FLOAT4 => Some(24), Oid::FLOAT8 => Some(53),
+        Oid::NUMERIC if ty.modifier >= 4 => Some((ty.modifier - 4) >> 16),
+        _ => None,
+    }
+}
+
+fn numeric_precision_radix(ty: Type) -> Option<i32> {
+    if ty.oid == Oid::NUMERIC { Some(10) } else { numeric_precision(ty).map(|_| 2) }
+}
+
+fn numeric_scale(ty: Type) -> Option<i32> {
+    match ty.oid {
+        Oid::INT2 | Oid::INT4 | Oid::INT8 => Some(0),
+        Oid::NUMERIC if ty.modifier >= 4 => Some((ty.modifier - 4) & 0xffff),
+        _ => None,
+    }
+}
+
+fn datetime_precision(ty: Type) -> Option<i32> {
+    match ty.oid {
+        Oid::DATE => Some(0),
+        Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => Some((ty.modifier & 0xffff).min(6)),
+        _ => None,
+    }
+}
+
+fn interval_type(ty: Type) -> Option<String> {
+    let name = (ty.oid == Oid::INTERVAL).then(|| fields::type_name(ty.modifier))?;
+    name.strip_prefix("interval ").map(str::to_uppercase)
+}

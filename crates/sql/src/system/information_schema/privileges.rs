@@ -1,0 +1,118 @@
+//! The roles of the user, and what they have granted or were granted.
+
+use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Object};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::privileges::{Class, DATABASE_OWNER, PUBLIC, Privilege};
+use meridian_sql_ir::system::{Relation};
+
+use crate::system::{acl};
+use crate::system::declare::{relation};
+use crate::system::roles::{shown_owner};
+use crate::system::{databases, roles};
+
+pub(in crate::system) static RELATIONS: &[Relation] = &[
+    relation! {
+        INFORMATION_SCHEMA.table_privileges = 13416;
+        |env| for grant in grants(env, Class::Table, true);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(grant.object.schema()),
+        table_name: name = grant.object.name(),
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+        with_hierarchy: yes_or_no = grant.privilege == Privilege::Select,
+    },
+    relation! {
+        INFORMATION_SCHEMA.role_table_grants = 13421;
+        |env| for grant in grants(env, Class::Table, false);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(grant.object.schema()),
+        table_name: name = grant.object.name(),
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+        with_hierarchy: yes_or_no = grant.privilege == Privilege::Select,
+    },
+    relation! {
+        INFORMATION_SCHEMA.column_privileges = 13285;
+        |env| for (grant, column) in of_columns(env, true);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(grant.object.schema()),
+        table_name: name = grant.object.name(),
+        column_name: name = &column.name,
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    },
+    relation! {
+        INFORMATION_SCHEMA.role_column_grants = 13344;
+        |env| for (grant, column) in of_columns(env, false);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(grant.object.schema()),
+        table_name: name = grant.object.name(),
+        column_name: name = &column.name,
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    },
+    relation! {
+        INFORMATION_SCHEMA.usage_privileges = 13454;
+        |env| for grant in grants(env, Class::Sequence, true).filter(|it| it.privilege == Privilege::Usage);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        object_catalog: name = &env.context.database,
+        object_schema: name = env.catalog.schema_name(grant.object.schema()),
+        object_name: name = grant.object.name(),
+        object_type: varchar = "SEQUENCE",
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    },
+    relation! {
+        INFORMATION_SCHEMA.enabled_roles = 13325;
+        |env| for role in roles::all(env).into_iter().filter(|role| is_enabled(env, &role.name));
+        role_name: name = role.name,
+    },
+    relation! {
+        INFORMATION_SCHEMA.applicable_roles = 13236;
+        |env| for (member, role) in applicable(env);
+        grantee: name = member,
+        role_name: name = role,
+        is_grantable: yes_or_no = false,
+    },
+];
+
+#[derive(Clone)]
+struct Grant<'a> { object: &'a Object, to: String, by: String, privilege: Privilege, is_grantable: bool }
+
+fn is_enabled(env: &Env, role: &str) -> bool {
+    let role = if role == DATABASE_OWNER { &env.catalog.database.owner } else { role };
+    env.context.roles.is_superuser(&env.context.user) || env.context.roles.has(&env.context.user, role)
+}
+
+fn applicable(env: &Env) -> impl Iterator<Item = (&str, &str)> {
+    let implicit = (databases::owner(env, &env.catalog.database), DATABASE_OWNER);
+    roles::memberships(env).chain([implicit]).filter(|(member, _)| is_enabled(env, member))
+}
+
+/// `with_public`: also what others have granted to everyone.
+fn grants(env: &Env, class: Class, with_public: bool) -> impl Iterator<Item = Grant<'_>> {
+    let mut all = Vec::new();
+    for object in env.catalog.objects().filter(|object| Class::of(object) == class) {
+        for entry in acl::entries(env, object) {
+            if is_enabled(env, &entry.to) || is_enabled(env, &entry.by) || with_public && entry.to == PUBLIC {
+                let is_owner = env.context.roles.has(&entry.to, shown_owner(env, object.owner()));
+                all.extend(entry.privileges.iter().map(|privilege| Grant { object, to: entry.to.clone(), by: entry.by.clone(), privilege, is_grantable: is_owner || entry.grantable.has(privilege) }));
+            }
+        }
+    }
+    all.into_iter()
+}
+
+fn of_columns(env: &Env, with_public: bool) -> impl Iterator<Item = (Grant<'_>, &Column)> {
+    let all = grants(env, Class::Table, with_public).filter(|grant| super::FOR_COLUMNS(grant.privilege));
+    all.flat_map(|grant| grant.object.columns().map(move |column| (grant.clone(), column)))
+}

@@ -1,0 +1,79 @@
+//! The views of a session's own state.
+
+use meridian_sql_ir::catalog::PG_CATALOG;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::Datum;
+use meridian_sql_types::settings::{Access, SETTINGS, Setting, ValueType};
+
+use super::declare::{NULL, relation};
+
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_settings = 12104;
+        |env| for (setting, key) in visible_settings();
+        name: text = setting.name,
+        setting: text = env.context.settings.text(&key),
+        unit: text = setting.unit.map(|unit| unit.name()),
+        category: text = NULL,
+        short_desc: text = setting.description(),
+        extra_desc: text = NULL,
+        context: text = match setting.access {
+            Access::User => "user",
+            Access::Superuser => "superuser",
+            Access::Internal => "internal",
+        },
+        vartype: text = match setting.ty {
+            ValueType::Bool => "bool",
+            ValueType::Integer(..) => "integer",
+            ValueType::Real(..) => "real",
+            ValueType::Enum(_) => "enum",
+            ValueType::Text(_) => "string",
+        },
+        source: text = match env.context.settings.text(&key) {
+            _ if setting.is_transaction_mode() => "override",
+            value if value != env.context.settings.reset_value(&key) => "session",
+            value if value != setting.default => "client",
+            _ => "default",
+        },
+        min_val: text = setting.bounds().map(|(min, _)| min),
+        max_val: text = setting.bounds().map(|(_, max)| max),
+        enumvals: text_array = match setting.ty {
+            ValueType::Enum(words) => Some(words.to_vec()),
+            _ => None,
+        },
+        boot_val: text = setting.default,
+        reset_val: text = env.context.settings.reset_value(&key),
+        // No setting comes from a file.
+        sourcefile: text = NULL,
+        sourceline: int4 = NULL,
+        pending_restart: bool = false,
+    },
+    relation! {
+        PG_CATALOG.pg_cursors = 12077;
+        |env| for (name, cursor) in env.context.objects.cursors().iter();
+        name: text = name,
+        statement: text = Datum::Text(cursor.statement.text.clone()),
+        is_holdable: bool = cursor.is_holdable,
+        is_binary: bool = cursor.is_binary,
+        is_scrollable: bool = cursor.is_scrollable,
+        creation_time: timestamptz = Datum::TimestampTz(cursor.created_at),
+    },
+    relation! {
+        PG_CATALOG.pg_prepared_statements = 12095;
+        |env| for (name, named) in env.context.objects.statements().iter();
+        name: text = name,
+        statement: text = Datum::Text(named.prepared.statement.text.clone()),
+        prepare_time: timestamptz = Datum::TimestampTz(named.prepared_at),
+        parameter_types: regtype_array = named.prepared.parameters.clone(),
+        from_sql: bool = named.is_from_sql,
+        // Plans never depend on the values of parameters.
+        generic_plans: int8 = named.executions,
+        custom_plans: int8 = 0_i64,
+    },
+];
+
+/// The settings with their names in lower case.
+fn visible_settings() -> impl Iterator<Item = (&'static Setting, String)> {
+    let visible = SETTINGS.iter().filter(|setting| !setting.is_hidden);
+    visible.map(|setting| (setting, setting.name.to_ascii_lowercase()))
+}

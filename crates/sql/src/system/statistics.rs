@@ -1,0 +1,236 @@
+//! Statistics and sizes. None are collected, so the objects are listed with NULL for each figure.
+
+use meridian_sql_ir::catalog::{PG_CATALOG};
+use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::system::{Relation, Needs};
+use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_types::types::cast::cast;
+
+use crate::system::declare::{NULL, relation};
+use crate::system::{classes, indexes};
+
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_stat_all_tables = 12142;
+        |env| for table in classes::all(env).filter(|class| class.kind() == "r");
+        relid: oid = table.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = table.name,
+        seq_scan: int8 = NULL,
+        seq_tup_read: int8 = NULL,
+        idx_scan: int8 = NULL,
+        idx_tup_fetch: int8 = NULL,
+        n_tup_ins: int8 = NULL,
+        n_tup_upd: int8 = NULL,
+        n_tup_del: int8 = NULL,
+        n_tup_hot_upd: int8 = NULL,
+        n_live_tup: int8 = NULL,
+        n_dead_tup: int8 = NULL,
+        n_mod_since_analyze: int8 = NULL,
+        n_ins_since_vacuum: int8 = NULL,
+        last_vacuum: timestamptz = NULL,
+        last_autovacuum: timestamptz = NULL,
+        last_analyze: timestamptz = NULL,
+        last_autoanalyze: timestamptz = NULL,
+        vacuum_count: int8 = NULL,
+        autovacuum_count: int8 = NULL,
+        analyze_count: int8 = NULL,
+        autoanalyze_count: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_stat_user_tables = 12161;
+        |env| for table in classes::all(env).filter(|class| class.table().is_some());
+        relid: oid = table.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = table.name,
+        seq_scan: int8 = NULL,
+        seq_tup_read: int8 = NULL,
+        idx_scan: int8 = NULL,
+        idx_tup_fetch: int8 = NULL,
+        n_tup_ins: int8 = NULL,
+        n_tup_upd: int8 = NULL,
+        n_tup_del: int8 = NULL,
+        n_tup_hot_upd: int8 = NULL,
+        n_live_tup: int8 = NULL,
+        n_dead_tup: int8 = NULL,
+        n_mod_since_analyze: int8 = NULL,
+        n_ins_since_vacuum: int8 = NULL,
+        last_vacuum: timestamptz = NULL,
+        last_autovacuum: timestamptz = NULL,
+        last_analyze: timestamptz = NULL,
+        last_autoanalyze: timestamptz = NULL,
+        vacuum_count: int8 = NULL,
+        autovacuum_count: int8 = NULL,
+        analyze_count: int8 = NULL,
+        autoanalyze_count: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_statio_all_tables = 12170;
+        |env| for table in classes::all(env).filter(|class| class.kind() == "r");
+        relid: oid = table.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = table.name,
+        heap_blks_read: int8 = NULL,
+        heap_blks_hit: int8 = NULL,
+        idx_blks_read: int8 = NULL,
+        idx_blks_hit: int8 = NULL,
+        toast_blks_read: int8 = NULL,
+        toast_blks_hit: int8 = NULL,
+        tidx_blks_read: int8 = NULL,
+        tidx_blks_hit: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_statio_user_tables = 12179;
+        |env| for table in classes::all(env).filter(|class| class.table().is_some());
+        relid: oid = table.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = table.name,
+        heap_blks_read: int8 = NULL,
+        heap_blks_hit: int8 = NULL,
+        idx_blks_read: int8 = NULL,
+        idx_blks_hit: int8 = NULL,
+        toast_blks_read: int8 = NULL,
+        toast_blks_hit: int8 = NULL,
+        tidx_blks_read: int8 = NULL,
+        tidx_blks_hit: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_stat_all_indexes = 12183;
+        |env| for (table, index) in indexes::all(env);
+        relid: oid = table.oid,
+        indexrelid: oid = index.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = &table.name,
+        indexrelname: name = &index.name,
+        idx_scan: int8 = NULL,
+        idx_tup_read: int8 = NULL,
+        idx_tup_fetch: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_stat_user_indexes = 12192;
+        |env| for (table, index) in indexes::all(env);
+        relid: oid = table.oid,
+        indexrelid: oid = index.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = &table.name,
+        indexrelname: name = &index.name,
+        idx_scan: int8 = NULL,
+        idx_tup_read: int8 = NULL,
+        idx_tup_fetch: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_statio_all_indexes = 12196;
+        |env| for (table, index) in indexes::all(env);
+        relid: oid = table.oid,
+        indexrelid: oid = index.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = &table.name,
+        indexrelname: name = &index.name,
+        idx_blks_read: int8 = NULL,
+        idx_blks_hit: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_statio_user_indexes = 12205;
+        |env| for (table, index) in indexes::all(env);
+        relid: oid = table.oid,
+        indexrelid: oid = index.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = &table.name,
+        indexrelname: name = &index.name,
+        idx_blks_read: int8 = NULL,
+        idx_blks_hit: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_stat_database = 12266, needs = Needs::Databases;
+        |env| for database in &env.catalog.databases;
+        datid: oid = database.oid(),
+        datname: name = &database.name,
+        numbackends: int4 = NULL,
+        xact_commit: int8 = NULL,
+        xact_rollback: int8 = NULL,
+        blks_read: int8 = NULL,
+        blks_hit: int8 = NULL,
+        tup_returned: int8 = NULL,
+        tup_fetched: int8 = NULL,
+        tup_inserted: int8 = NULL,
+        tup_updated: int8 = NULL,
+        tup_deleted: int8 = NULL,
+        conflicts: int8 = NULL,
+        temp_files: int8 = NULL,
+        temp_bytes: int8 = NULL,
+        deadlocks: int8 = NULL,
+        checksum_failures: int8 = NULL,
+        checksum_last_failure: timestamptz = NULL,
+        blk_read_time: float8 = NULL,
+        blk_write_time: float8 = NULL,
+        session_time: float8 = NULL,
+        active_time: float8 = NULL,
+        idle_in_transaction_time: float8 = NULL,
+        sessions: int8 = NULL,
+        sessions_abandoned: int8 = NULL,
+        sessions_fatal: int8 = NULL,
+        sessions_killed: int8 = NULL,
+        stats_reset: timestamptz = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_stats = 12053;
+        empty;
+        schemaname: name, tablename: name, attname: name, inherited: bool, null_frac: float4,
+        avg_width: int4, n_distinct: float4, most_common_vals: text, most_common_freqs: text,
+        histogram_bounds: text, correlation: float4, most_common_elems: text,
+        most_common_elem_freqs: text, elem_count_histogram: text,
+    },
+    // Sessions and their locks are not published.
+    relation! {
+        PG_CATALOG.pg_stat_activity = 12222;
+        empty;
+        datid: oid, datname: name, pid: int4, leader_pid: int4, usesysid: oid, usename: name,
+        application_name: text, client_addr: inet, client_hostname: text, client_port: int4,
+        backend_start: timestamptz, xact_start: timestamptz, query_start: timestamptz,
+        state_change: timestamptz, wait_event_type: text, wait_event: text, state: text,
+        backend_xid: text, backend_xmin: text, query_id: int8, query: text, backend_type: text,
+    },
+    relation! {
+        PG_CATALOG.pg_locks = 12073;
+        empty;
+        locktype: text, database: oid, relation: oid, page: int4, tuple: int2, virtualxid: text,
+        transactionid: text, classid: oid, objid: oid, objsubid: int2, virtualtransaction: text,
+        pid: int4, mode: text, granted: bool, fastpath: bool, waitstart: timestamptz,
+    },
+];
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("pg_table_size", &[Oid::REGCLASS], Oid::INT8, unknown),
+    Descriptor::catalog("pg_total_relation_size", &[Oid::REGCLASS], Oid::INT8, unknown),
+    Descriptor::catalog("pg_relation_size", &[Oid::REGCLASS], Oid::INT8, unknown),
+    Descriptor::catalog("pg_indexes_size", &[Oid::REGCLASS], Oid::INT8, unknown),
+    Descriptor::catalog("pg_database_size", &[Oid::NAME], Oid::INT8, unknown),
+    Descriptor::catalog("pg_database_size", &[Oid::OID], Oid::INT8, unknown),
+    Descriptor::catalog("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),
+    Descriptor::catalog("pg_size_pretty", &[Oid::NUMERIC], Oid::TEXT, size_text),
+];
+
+fn unknown(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::Null)
+}
+
+/// A size with the unit in which it has up to five digits, rounded half away from zero.
+fn size_text(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let value = args.first().cloned().unwrap_or_default();
+    let ty = if matches!(value, Datum::Int8(_)) { Oid::INT8 } else { Oid::NUMERIC };
+    let text = cast(value, ty.into(), Oid::TEXT.into(), true, &env.context)?;
+    let text = text.as_text().unwrap_or_default();
+    let bytes = text.split('.').next().and_then(|whole| whole.parse::<i128>().ok());
+    let Some(bytes) = bytes.filter(|bytes| bytes.unsigned_abs() >= 10 * 1_024) else {
+        return Ok(Datum::text(format!("{text} bytes")));
+    };
+    // Half units, so that the last step can round.
+    let (mut halves, mut unit) = (bytes / 512, "kB");
+    for larger in ["MB", "GB", "TB", "PB"] {
+        if halves.unsigned_abs() >= 20 * 1_024 - 1 {
+            (halves, unit) = (halves / 1_024, larger);
+        }
+    }
+    Ok(Datum::text(format!("{} {unit}", (halves + halves.signum()) / 2)))
+}

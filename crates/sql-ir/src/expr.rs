@@ -16,7 +16,6 @@ use meridian_sql_types::collation::Collation;
 use meridian_sql_types::{Datum, Oid, Type};
 
 pub use arrays::check_dimensions;
-pub use compare::quantified;
 pub use eval::{Env, eval_all};
 
 use crate::function::Descriptor;

@@ -6,7 +6,13 @@ use super::Env;
 use crate::function::Descriptor;
 
 /// `left op ANY (values)`, or ALL.
-pub fn quantified(left: &Datum, values: &[Datum], operator: &Descriptor, is_all: bool, env: &Env) -> SqlResult<Datum> {
+pub(super) fn quantified(
+    left: &Datum,
+    values: &[Datum],
+    operator: &Descriptor,
+    is_all: bool,
+    env: &Env,
+) -> SqlResult<Datum> {
     let mut result = Datum::Bool(is_all);
     let mut pair = [left.clone(), Datum::Null];
     for value in values {

@@ -27,15 +27,26 @@ fn same_kind(this: &Expr, other: &Expr) -> bool {
         (Kind::SubPlan(a), Kind::SubPlan(b)) => a == b,
         (Kind::Operand, Kind::Operand) => true,
         (Kind::Call { function: f, args: a }, Kind::Call { function: g, args: b })
-        | (Kind::VariadicCall { function: f, args: a }, Kind::VariadicCall { function: g, args: b }) => f == g && a == b,
+        | (Kind::VariadicCall { function: f, args: a }, Kind::VariadicCall { function: g, args: b }) => {
+            f == g && a == b
+        }
         (Kind::Let { value: a, body: x }, Kind::Let { value: b, body: y })
         | (Kind::IsDistinct(a, x), Kind::IsDistinct(b, y)) => a == b && x == y,
         (Kind::Collate(a, x), Kind::Collate(b, y)) => x == y && a == b,
         // Without a modifier, an explicit cast does the same as an implicit one.
-        (Kind::Cast { input: a, is_explicit: x }, Kind::Cast { input: b, is_explicit: y }) => {
-            this.ty == other.ty && (x == y || this.ty.modifier < 0) && a == b
-        }
-        (Kind::ToEnum(a), Kind::ToEnum(b)) | (Kind::Not(a), Kind::Not(b)) | (Kind::IsNull(a), Kind::IsNull(b)) => a == b,
+        (
+            Kind::Cast {
+                input: a,
+                is_explicit: x,
+            },
+            Kind::Cast {
+                input: b,
+                is_explicit: y,
+            },
+        ) => this.ty == other.ty && (x == y || this.ty.modifier < 0) && a == b,
+        (Kind::ToEnum(a), Kind::ToEnum(b))
+        | (Kind::Not(a), Kind::Not(b))
+        | (Kind::IsNull(a), Kind::IsNull(b)) => a == b,
         (Kind::And(a), Kind::And(b))
         | (Kind::Or(a), Kind::Or(b))
         | (Kind::Coalesce(a), Kind::Coalesce(b))
@@ -45,10 +56,21 @@ fn same_kind(this: &Expr, other: &Expr) -> bool {
         (Kind::Case(a, x), Kind::Case(b, y)) => a == b && x == y,
         (Kind::Extreme(a, x), Kind::Extreme(b, y)) => x == y && a == b,
         (Kind::NamedRow(a, x), Kind::NamedRow(b, y)) => x == y && a == b,
-        (Kind::Quantified { function: f, is_all: x, .. }, Kind::Quantified { function: g, is_all: y, .. }) => {
-            f == g && x == y && this.children() == other.children()
+        (
+            Kind::Quantified {
+                function: f,
+                is_all: x,
+                ..
+            },
+            Kind::Quantified {
+                function: g,
+                is_all: y,
+                ..
+            },
+        ) => f == g && x == y && this.children() == other.children(),
+        (Kind::Subscript { array: a, indexes: x }, Kind::Subscript { array: b, indexes: y }) => {
+            a == b && x == y
         }
-        (Kind::Subscript { array: a, indexes: x }, Kind::Subscript { array: b, indexes: y }) => a == b && x == y,
         (Kind::Field(a, i), Kind::Field(b, j)) => i == j && a == b,
         _ => false,
     }
@@ -81,4 +103,45 @@ fn same_scales(a: &Json, b: &Json) -> bool {
         (Json::Object(a), Json::Object(b)) => a.iter().zip(b).all(|((_, a), (_, b))| same_scales(a, b)),
         _ => true,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_sql_types::types::text;
+    use meridian_sql_types::{Context, Oid, Type};
+
+    use super::*;
+
+    #[test]
+    fn equal_constants_that_print_differently_are_different_expressions() {
+        let cases = [
+            (Oid::NUMERIC, "1.0", "1.00"),
+            (Oid::FLOAT8, "0", "-0"),
+            (Oid::INTERVAL, "1 day", "24 hours"),
+            (Oid::JSONB, r#"{"a": [1.0]}"#, r#"{"a": [1]}"#),
+        ];
+        for (ty, a, b) in cases {
+            let constant =
+                |written| Expr::constant(text::parse(written, ty.into(), &Context::default()).unwrap(), ty);
+            assert_eq!(constant(a), constant(a));
+            assert_ne!(constant(a), constant(b));
+        }
+    }
+
+    #[test]
+    fn casts_differ_only_if_they_can_give_different_results() {
+        let cast = |modifier, is_explicit| {
+            let input = Box::new(Expr::column(0, Oid::TEXT));
+            Expr::new(
+                Kind::Cast { input, is_explicit },
+                Type {
+                    oid: Oid::VARCHAR,
+                    modifier,
+                },
+            )
+        };
+        assert_eq!(cast(-1, true), cast(-1, false));
+        assert_ne!(cast(5, true), cast(5, false));
+        assert_ne!(cast(5, true), cast(6, true));
+    }
 }

@@ -10,7 +10,8 @@ use meridian_sql_types::types::{cast, order};
 use meridian_sql_types::value::Record;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
-use super::{Expr, Kind, Row, arrays, quantified};
+use super::compare::quantified;
+use super::{Expr, Kind, Row, arrays};
 use crate::catalog::Catalog;
 use crate::function::Descriptor;
 
@@ -120,9 +121,15 @@ impl Expr {
                 let _scratch = cast_scratch(&value, input.ty, self.ty, env)?;
                 cast::cast(value, input.ty, self.ty, *is_explicit, &env.context)?
             }
-            (Kind::Field(_, index), Datum::Record(fields)) => fields.get(*index).cloned().ok_or_else(missing)?,
+            (Kind::Field(_, index), Datum::Record(fields)) => {
+                fields.get(*index).cloned().ok_or_else(missing)?
+            }
             (Kind::Collate(..) | Kind::Not(_) | Kind::ToEnum(_) | Kind::Field(..), value) => value,
-            _ => return Err(SqlError::internal("an expression cannot be computed from its children")),
+            _ => {
+                return Err(SqlError::internal(
+                    "an expression cannot be computed from its children",
+                ));
+            }
         })
     }
 }
@@ -175,7 +182,9 @@ impl Evaluator<'_> {
             }),
             Kind::Operand => Ok(operand.clone()),
             Kind::Var(_) | Kind::Subquery(_) => Err(SqlError::internal("an expression was not lowered")),
-            Kind::SubPlan(_) => Err(SqlError::internal("a subquery was evaluated outside the executor")),
+            Kind::SubPlan(_) => Err(SqlError::internal(
+                "a subquery was evaluated outside the executor",
+            )),
             Kind::Call { function, args } => self.call(function, args, expr.ty.oid),
             Kind::Let { value, body } => {
                 let (value, mut scratch) = (self.value(value)?, env.context.memory.scratch());
@@ -194,7 +203,9 @@ impl Evaluator<'_> {
             }
             Kind::Coalesce(args) => {
                 let mut values = args.iter().map(|arg| self.value(arg));
-                values.find(|value| !matches!(value, Ok(Datum::Null))).unwrap_or(Ok(Datum::Null))
+                values
+                    .find(|value| !matches!(value, Ok(Datum::Null)))
+                    .unwrap_or(Ok(Datum::Null))
             }
             Kind::Cast { input, .. }
             | Kind::Collate(input, _)
@@ -207,10 +218,13 @@ impl Evaluator<'_> {
             | Kind::Extreme(args, _)
             | Kind::Array(args)
             | Kind::Row(args)
-            | Kind::NamedRow(args, _) => expr.apply(self.values(args, &mut env.context.memory.scratch())?, env),
-            Kind::IsDistinct(a, b) | Kind::Quantified { left: a, array: b, .. } => {
-                expr.apply(vec![self.value(a)?, self.value(b)?], env)
+            | Kind::NamedRow(args, _) => {
+                expr.apply(self.values(args, &mut env.context.memory.scratch())?, env)
             }
+            Kind::IsDistinct(a, b)
+            | Kind::Quantified {
+                left: a, array: b, ..
+            } => expr.apply(vec![self.value(a)?, self.value(b)?], env),
             Kind::Subscript { .. } => {
                 let values = expr.children().into_iter().map(|child| self.value(child));
                 expr.apply(values.collect::<SqlResult<_>>()?, env)
@@ -226,7 +240,11 @@ impl Evaluator<'_> {
             return call(function, &[a.clone(), b.clone()], result, self.env);
         }
         // PostgreSQL folds such a call while planning, so its other arguments cannot fail.
-        if function.is_strict && args.iter().any(|arg| matches!(arg.kind, Kind::Const(Datum::Null))) {
+        if function.is_strict
+            && args
+                .iter()
+                .any(|arg| matches!(arg.kind, Kind::Const(Datum::Null)))
+        {
             return Ok(Datum::Null);
         }
         let mut scratch = self.env.context.memory.scratch();
@@ -268,11 +286,23 @@ fn call_variadic(function: &Descriptor, mut args: Vec<Datum>, result: Oid, env: 
 
 fn extreme(values: Vec<Datum>, wanted: Ordering, ty: Oid) -> Datum {
     let compare = |a: &Datum, b: &Datum| match (a, b) {
-        (Datum::Text(a), Datum::Text(b)) if ty == Oid::BPCHAR => a.trim_end_matches(' ').cmp(b.trim_end_matches(' ')),
+        (Datum::Text(a), Datum::Text(b)) if ty == Oid::BPCHAR => {
+            a.trim_end_matches(' ').cmp(b.trim_end_matches(' '))
+        }
         _ => order::compare(a, b),
     };
-    let better = |best, value| if compare(&value, &best) == wanted { value } else { best };
-    values.into_iter().filter(|value| !value.is_null()).reduce(better).unwrap_or_default()
+    let better = |best, value| {
+        if compare(&value, &best) == wanted {
+            value
+        } else {
+            best
+        }
+    };
+    values
+        .into_iter()
+        .filter(|value| !value.is_null())
+        .reduce(better)
+        .unwrap_or_default()
 }
 
 fn missing() -> SqlError {

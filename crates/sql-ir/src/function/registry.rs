@@ -14,7 +14,8 @@ const FIRST_ID: u32 = 7_000;
 
 /// The operand types of each built-in operator, as descriptors refer to them.
 static OPERANDS: LazyLock<Vec<Vec<Oid>>> = LazyLock::new(|| {
-    let operands = |operator: &built_in::Operator| operator.left.into_iter().chain([operator.right]).collect();
+    let operands =
+        |operator: &built_in::Operator| operator.left.into_iter().chain([operator.right]).collect();
     built_in::operators().map(operands).collect()
 });
 
@@ -36,7 +37,11 @@ impl Registry {
         for function in built_in::all().map(Descriptor::of_function) {
             descriptors.push(function);
             if CONCATENATIONS.contains(&function.name) {
-                descriptors.push(Descriptor { name: "||", is_operator: true, ..function });
+                descriptors.push(Descriptor {
+                    name: "||",
+                    is_operator: true,
+                    ..function
+                });
             }
         }
         descriptors.extend(built_in::sets().map(Descriptor::of_set));
@@ -72,6 +77,22 @@ impl Registry {
 
     /// The one with this id.
     pub fn get(&self, id: FunctionId) -> Option<&Descriptor> {
-        self.descriptors.get(usize::try_from(id.0.checked_sub(FIRST_ID)?).ok()?)
+        self.descriptors
+            .get(usize::try_from(id.0.checked_sub(FIRST_ID)?).ok()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn its_id_and_its_signature_each_identify_a_function() {
+        let registry = Registry::new(Vec::new());
+        for function in registry.all() {
+            assert_eq!(registry.get(function.id), Some(function));
+            assert_eq!(registry.exact(function.name, function.args), Some(function));
+        }
+        assert_eq!(registry.get(FunctionId::UNREGISTERED), None);
     }
 }

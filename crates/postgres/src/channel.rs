@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{
-    CopyFormat, Execution, Portal, Prepared, ResultColumn, Session, Statement, StatementKind, TransactionStatus,
+    CopyFormat, Execution, Portal, Prepared, ResultColumn, Session, Statement, StatementKind,
+    TransactionStatus,
 };
 use meridian_sql_types::{Datum, Oid, SqlError};
 
@@ -94,7 +95,10 @@ impl Channel {
                     StatementKind::Fetch { cursor, .. } => self.cursor_formats(cursor, columns.len()),
                     _ => Vec::new(),
                 };
-                self.io.responses.columns(columns, &formats).map_err(Stop::Refused)?;
+                self.io
+                    .responses
+                    .columns(columns, &formats)
+                    .map_err(Stop::Refused)?;
                 let sent = self.send_rows(portal, columns, &formats, 0).await?;
                 Ok(sent.done.unwrap_or_default())
             }

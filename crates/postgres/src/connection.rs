@@ -46,7 +46,8 @@ impl Connection {
             completed: None,
             is_skipping: false,
             is_ready: false,
-            is_due: false, deadline: None,
+            is_due: false,
+            deadline: None,
         }
     }
 
@@ -80,8 +81,10 @@ impl Connection {
     }
 
     fn ready(&mut self) {
-        if self.channel.is_idle() { self.deadline = None; }
- self.channel.ready();
+        if self.channel.is_idle() {
+            self.deadline = None;
+        }
+        self.channel.ready();
         self.is_ready = true;
         self.is_due = true;
     }
@@ -125,7 +128,9 @@ impl Connection {
             self.interrupts.forget();
             self.deadline = match self.channel.session.timeout_ms("transaction_timeout") {
                 0 => None,
-                ms => self.deadline.or_else(|| Some(Instant::now() + Duration::from_millis(ms))),
+                ms => self
+                    .deadline
+                    .or_else(|| Some(Instant::now() + Duration::from_millis(ms))),
             };
         }
         match self.deadline {
@@ -187,7 +192,9 @@ impl Connection {
                 self.channel.session.abort();
                 error
             }
-            Stop::Fatal(_) | Stop::Gone => return Err(stop), }; self.channel.send_notices();
+            Stop::Fatal(_) | Stop::Gone => return Err(stop),
+        };
+        self.channel.send_notices();
         if self.channel.session.context().settings.is_on("exit_on_error") {
             return Err(Stop::Fatal(error));
         }

@@ -117,7 +117,9 @@ impl Interrupts {
     }
 
     /// Waits for the first message of a transaction, unless the server drains.
-    pub(crate) async fn between_transactions<T>(&self, timeout_ms: u64,
+    pub(crate) async fn between_transactions<T>(
+        &self,
+        timeout_ms: u64,
         wait: impl Future<Output = Result<T, Stop>>,
     ) -> Result<T, Stop> {
         tokio::select! {

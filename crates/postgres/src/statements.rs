@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_sql_types::{Context, Datum};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, CursorName, Portal, Prepared, Session};
+use meridian_sql_types::{Context, Datum};
 
 use crate::stop::Stop;
 use crate::values::Format;
@@ -41,18 +41,29 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    pub(crate) fn add_statement(&mut self, name: String, prepared: Arc<Prepared>, context: &Context) -> Result<(), Stop> {
+    pub(crate) fn add_statement(
+        &mut self,
+        name: String,
+        prepared: Arc<Prepared>,
+        context: &Context,
+    ) -> Result<(), Stop> {
         if name.is_empty() {
             self.unnamed = Some(prepared);
             return Ok(());
         }
-        context.objects.add_statement(name, prepared, false, context.clock_time()).map_err(Stop::Refused)
+        context
+            .objects
+            .add_statement(name, prepared, false, context.clock_time())
+            .map_err(Stop::Refused)
     }
 
     pub(crate) fn statement(&self, name: &str, context: &Context) -> Result<Arc<Prepared>, Stop> {
         match name {
             "" => self.unnamed.clone().ok_or_else(|| {
-                Stop::refused(state::INVALID_SQL_STATEMENT_NAME, "unnamed prepared statement does not exist")
+                Stop::refused(
+                    state::INVALID_SQL_STATEMENT_NAME,
+                    "unnamed prepared statement does not exist",
+                )
             }),
             _ => context.objects.statement(name).map_err(Stop::Refused),
         }
@@ -91,10 +102,18 @@ impl Named {
                 is_scrollable: false,
                 created_at: context.clock_time(),
             };
-            Some(context.objects.add_cursor(&name, declaration).map_err(Stop::Refused)?)
+            Some(
+                context
+                    .objects
+                    .add_cursor(&name, declaration)
+                    .map_err(Stop::Refused)?,
+            )
         };
         if self.portals.len() >= MAX_PORTALS {
-            return Err(Stop::refused(state::PROGRAM_LIMIT_EXCEEDED, "the session has too many portals"));
+            return Err(Stop::refused(
+                state::PROGRAM_LIMIT_EXCEEDED,
+                "the session has too many portals",
+            ));
         }
         self.portals.insert(name, (bound, registered));
         Ok(())
@@ -145,11 +164,19 @@ mod tests {
         });
         let (mut named, context) = (Named::default(), Context::default());
         for number in 0..MAX_STATEMENTS {
-            assert!(named.add_statement(number.to_string(), prepared.clone(), &context).is_ok());
+            assert!(
+                named
+                    .add_statement(number.to_string(), prepared.clone(), &context)
+                    .is_ok()
+            );
         }
         let refused = named.add_statement("one more".to_owned(), prepared.clone(), &context);
         assert!(matches!(refused, Err(Stop::Refused(error)) if error.code == "54000"));
         named.remove_statement("7", &context);
-        assert!(named.add_statement("one more".to_owned(), prepared, &context).is_ok());
+        assert!(
+            named
+                .add_statement("one more".to_owned(), prepared, &context)
+                .is_ok()
+        );
     }
 }

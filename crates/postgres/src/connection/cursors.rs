@@ -25,10 +25,15 @@ impl Connection {
     /// Runs FETCH or MOVE for a portal, and returns the tag. `None`: it is another statement, or
     /// the session has the cursor.
     pub(super) async fn step_portal(&mut self, statement: &Arc<Statement>) -> Result<Option<String>, Stop> {
-        let StatementKind::Fetch { cursor: name, forward, is_move } = &statement.kind else {
+        let StatementKind::Fetch {
+            cursor: name,
+            forward,
+            is_move,
+        } = &statement.kind
+        else {
             return Ok(None);
         };
-                let Ok(bound) = self.named.portal(name) else {
+        let Ok(bound) = self.named.portal(name) else {
             return Ok(None);
         };
         let Some(limit) = *forward else {

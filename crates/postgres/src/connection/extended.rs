@@ -43,7 +43,7 @@ impl Connection {
         if name.is_empty() {
             self.named.remove_statement("", self.channel.session.context());
         }
-                let mut statements = self.channel.session.parse(text)?;
+        let mut statements = self.channel.session.parse(text)?;
         statements.retain(|statement| !statement.is_empty());
         let statement = match statements.as_slice() {
             [] => None,
@@ -57,7 +57,7 @@ impl Connection {
         };
         let prepared = match statement {
             Some(statement) => {
-                                let timeout_ms = self.statement_timeout_ms();
+                let timeout_ms = self.statement_timeout_ms();
                 let preparing = self.channel.prepare(statement, &types);
                 self.interrupts.guard(timeout_ms, preparing).await?
             }
@@ -67,13 +67,16 @@ impl Connection {
                 columns: None,
             }),
         };
-        self.named.add_statement(name, prepared, self.channel.session.context())?;
+        self.named
+            .add_statement(name, prepared, self.channel.session.context())?;
         self.channel.io.responses.parsed();
         Ok(())
     }
 
     fn bind(&mut self, bind: Bind) -> Result<(), Stop> {
-        let prepared = self.named.statement_to_execute(&bind.statement, self.channel.session.context())?;
+        let prepared = self
+            .named
+            .statement_to_execute(&bind.statement, self.channel.session.context())?;
         self.channel.check_transaction(&prepared.statement)?;
         let session = self.channel.session.as_mut();
         let parameters = parameters(&bind, &prepared, session.context()).map_err(Stop::Refused)?;
@@ -177,8 +180,10 @@ impl Connection {
         formats: &[Format],
         limit: usize,
     ) -> Result<(Progress, Option<String>), Stop> {
-        if let Some(tag) = self.close_portal(&prepared.statement) { return Ok((Progress::Used, Some(tag))); }
-let timeout_ms = self.statement_timeout_ms();
+        if let Some(tag) = self.close_portal(&prepared.statement) {
+            return Ok((Progress::Used, Some(tag)));
+        }
+        let timeout_ms = self.statement_timeout_ms();
         let channel = &mut self.channel;
         let running = async {
             Ok(match channel.execute(prepared.clone(), parameters).await? {

@@ -15,6 +15,7 @@ impl Connection {
         self.named.remove_statement("", self.channel.session.context());
         self.named.remove_portal("", self.channel.session.as_mut());
         let statements = self.channel.session.parse(text)?;
+        self.channel.send_notices();
         if statements.len() > 1 {
             self.channel.session.begin_implicit_block();
         }
@@ -31,11 +32,13 @@ impl Connection {
 
     async fn run_statement(&mut self, statement: &Arc<Statement>) -> Result<String, Stop> {
         self.channel.check_transaction(statement)?;
-        if let Some(tag) = self.close_portal(statement) { return Ok(tag); }
-if let Some(tag) = self.step_portal(statement).await? {
+        if let Some(tag) = self.close_portal(statement) {
             return Ok(tag);
         }
-                let timeout_ms = self.statement_timeout_ms();
+        if let Some(tag) = self.step_portal(statement).await? {
+            return Ok(tag);
+        }
+        let timeout_ms = self.statement_timeout_ms();
         let running = self.channel.run(statement);
         let tag = if is_commit(statement) {
             running.await?
@@ -43,7 +46,7 @@ if let Some(tag) = self.step_portal(statement).await? {
             self.interrupts.guard(timeout_ms, running).await?
         };
         self.end_portals_with(statement);
-                Ok(tag)
+        Ok(tag)
     }
 
     /// Sends the tag or the error, and waits for the next command.

@@ -194,8 +194,12 @@ impl FakeSession {
                 self.status = TransactionStatus::Idle;
                 done(text)
             }
-            "DEALLOCATE s" => self.context.objects.deallocate("s").and_then(|()| done("DEALLOCATE")),
-"SELECT error" => {
+            "DEALLOCATE s" => self
+                .context
+                .objects
+                .deallocate("s")
+                .and_then(|()| done("DEALLOCATE")),
+            "SELECT error" => {
                 let names = ErrorNames {
                     schema: Some("public".to_owned()),
                     table: Some("t".to_owned()),

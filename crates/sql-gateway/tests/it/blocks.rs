@@ -8,6 +8,9 @@
 //! POSTGRES=127.0.0.1:5432 SCRIPTS=2000 cargo test --test it blocks::live -- --ignored
 //! ```
 //! With `RECORD=1` and without `SCRIPTS`, this writes the file anew.
+//!
+//! `blocks/utility.txt` has the same for settings, cursors and other utility statements. Add
+//! messages there, and record their responses with `blocks::record_utility`.
 
 mod scripts;
 mod wire;
@@ -29,6 +32,14 @@ const RECORDED: u64 = 60;
 
 fn verdicts() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/it/blocks/verdicts.txt")
+}
+
+fn messages(transcript: &str) -> Vec<String> {
+    transcript
+        .lines()
+        .filter(|line| !line.starts_with(' '))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Each message of a script, with the responses on the next line.
@@ -64,13 +75,34 @@ async fn difference(script: &[String], expected: &str) -> Option<String> {
 #[tokio::test]
 async fn scripts_get_the_responses_of_postgresql() {
     let text = std::fs::read_to_string(verdicts()).unwrap();
-    let mut differences = Vec::new();
     assert!(text.split("\n\n").count() > usize::try_from(RECORDED).unwrap());
-    for expected in text.split("\n\n") {
-        let script: Vec<String> = expected.lines().step_by(2).map(str::to_owned).collect();
-        differences.extend(difference(&script, expected).await);
+    assert_same_responses(&text).await;
+}
+
+#[tokio::test]
+async fn utility_statements_get_the_responses_of_postgresql() {
+    assert_same_responses(&std::fs::read_to_string(verdicts().with_file_name("utility.txt")).unwrap()).await;
+}
+
+async fn assert_same_responses(transcripts: &str) {
+    let mut differences = Vec::new();
+    for expected in transcripts.split("\n\n") {
+        differences.extend(difference(&messages(expected), expected).await);
     }
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
+}
+
+#[tokio::test]
+#[ignore = "needs a PostgreSQL server"]
+async fn record_utility() {
+    let address: SocketAddr = std::env::var("POSTGRES").unwrap().parse().unwrap();
+    let (path, mut transcripts) = (verdicts().with_file_name("utility.txt"), Vec::new());
+    for script in std::fs::read_to_string(&path).unwrap().split("\n\n") {
+        transcripts.push(transcript(address, &messages(script)).await);
+    }
+    let text = transcripts.join("\n\n") + "\n";
+    std::fs::write(path, &text).unwrap();
+    assert_same_responses(&text).await;
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ mod orphans;
 mod row_locks;
 mod sequences;
 mod server;
+mod session_state;
 mod sessions;
 mod shortcuts;
 mod time_zones;

@@ -96,6 +96,10 @@ fn table_query(
     ))
 }
 
+fn has_into(query: &ast::Query) -> bool {
+    matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some())
+}
+
 fn column_names(table: &Table) -> Vec<String> {
     table.visible().map(|column| column.name.clone()).collect()
 }
@@ -159,6 +163,9 @@ impl EngineSession {
                 let (query, known) = table_query(&frame, name, columns)?;
                 self.copy_to(&frame, Plannable::Query(&query), &known, options)
                     .await
+            }
+            CopySource::Query(ast::Dml::Query(query)) if has_into(query) => {
+                Err(SqlError::unsupported("COPY (SELECT INTO)"))
             }
             CopySource::Query(dml) => self.copy_to(&frame, Plannable::Dml(dml), &[], options).await,
         }
@@ -385,7 +392,9 @@ impl EngineSession {
         let (data, tag) = copy.next(&self.context).await?;
         if tag.is_some() {
             self.copies.remove(&portal.0);
-        self.apply_requested_settings()?; } Ok((data, tag))
+            self.apply_requested_settings()?;
+        }
+        Ok((data, tag))
     }
 }
 

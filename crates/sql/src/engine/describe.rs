@@ -15,12 +15,25 @@ use super::plans::Plannable;
 use crate::syntax;
 
 impl EngineSession {
-    /// `given`: the types of the parameters; 0 for those to infer.
+    /// For the protocol, where a parameter whose type nothing determines is a text.
     pub(super) async fn describe(
         &mut self,
         statement: &Arc<Statement>,
         given: &[Oid],
     ) -> SqlResult<Arc<Prepared>> {
+        let mut prepared = self.infer_types(statement, given).await?;
+        for ty in prepared.parameters.iter_mut().filter(|ty| **ty == Oid::UNKNOWN) {
+            *ty = Oid::TEXT;
+        }
+        Ok(Arc::new(prepared))
+    }
+
+    /// `given`: the types of the parameters; 0 for those to infer.
+    pub(super) async fn infer_types(
+        &mut self,
+        statement: &Arc<Statement>,
+        given: &[Oid],
+    ) -> SqlResult<Prepared> {
         self.check_not_failed(statement)?;
         let mut prepared = Prepared {
             statement: statement.clone(),
@@ -31,7 +44,7 @@ impl EngineSession {
             columns: None,
         };
         let Some(tree) = syntax::tree(statement) else {
-            return Ok(Arc::new(prepared));
+            return Ok(prepared);
         };
         prepared.columns = self.utility_columns(tree)?;
         let body = analyzed_part(tree);
@@ -40,7 +53,7 @@ impl EngineSession {
         let may_have_parameters =
             || (body.is_some() || matches!(tree, Tree::Call(_))) && syntax::source(statement).contains('$');
         if Plannable::of(tree).is_none() && !may_have_parameters() {
-            return Ok(Arc::new(prepared));
+            return Ok(prepared);
         }
         self.follow_roles().await?;
         self.has_snapshot = true;
@@ -68,11 +81,8 @@ impl EngineSession {
                 Clause::Standalone("CALL arguments"),
             )?;
         }
-        let types = binder.params.iter();
-        prepared.parameters = types
-            .map(|oid| if *oid == Oid::UNKNOWN { Oid::TEXT } else { *oid })
-            .collect();
-        Ok(Arc::new(prepared))
+        prepared.parameters = binder.params;
+        Ok(prepared)
     }
 
     fn utility_columns(&self, tree: &Tree) -> SqlResult<Option<Vec<ResultColumn>>> {

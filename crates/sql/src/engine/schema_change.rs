@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, Prepared, TransactionStatus};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -32,23 +33,30 @@ impl EngineSession {
         if let Some(command) = nontransactional(ddl)? {
             self.refuse_block(command)?;
         }
-        let before = self.open.as_ref().map(|open| open.catalog.clone());
-        let execution = self.run_change_with(prepared, params).await?;
-        match (ddl, before) {
-            (
-                ast::Ddl::Drop(_)
-                | ast::Ddl::Truncate(_)
-                | ast::Ddl::AlterTable(_)
-                | ast::Ddl::CreateIndex(_),
-                Some(before),
-            ) => {
-                self.check_cursor_tables(&before, tag)?;
+        if let ast::Ddl::CreateTableAs(create) = ddl
+            && let ast::TableSource::Execute(execute) = &create.source
+        {
+            let named = self.context.objects.statement(&execute.name.value)?;
+            if !matches!(
+                syntax::tree(&named.statement),
+                Some(ast::Statement::Dml(ast::Dml::Query(_)))
+            ) {
+                return Err(SqlError::new(
+                    state::WRONG_OBJECT_TYPE,
+                    "prepared statement is not a SELECT",
+                ));
             }
             // By the time of a replay, the name may stand for another statement.
-            (ast::Ddl::CreateTableAs(create), _) if matches!(create.source, ast::TableSource::Execute(_)) => {
-                self.transaction().await?.is_replayable = false;
-            }
-            _ => {}
+            self.transaction().await?.is_replayable = false;
+        }
+        let needs_unused_table = matches!(
+            ddl,
+            ast::Ddl::Drop(_) | ast::Ddl::Truncate(_) | ast::Ddl::AlterTable(_) | ast::Ddl::CreateIndex(_)
+        );
+        let before = self.open.as_ref().map(|open| open.catalog.clone());
+        let execution = self.run_change_with(prepared, params).await?;
+        if let Some(before) = before.filter(|_| needs_unused_table) {
+            self.check_cursor_tables(&before, tag)?;
         }
         Ok(execution)
     }
@@ -105,8 +113,10 @@ impl EngineSession {
             self.run_change(&prepared).await?;
             self.notices.truncate(notices);
             let open = self.transaction().await?;
-    open.changes.truncate(recorded);
-    if let Some(step) = open.steps.last_mut() { step.is_internal |= Arc::ptr_eq(&step.prepared, &prepared); }
+            open.changes.truncate(recorded);
+            if let Some(step) = open.steps.last_mut() {
+                step.is_internal |= Arc::ptr_eq(&step.prepared, &prepared);
+            }
         }
         Ok(())
     }
@@ -148,8 +158,10 @@ impl TransactionState {
     /// Runs the DDL of a frame. `may_build`: it may leave the entries of an index for a job.
     pub(super) async fn change_catalog(&mut self, frame: &Frame, may_build: bool) -> SqlResult<Done> {
         let statement = &frame.prepared.statement;
-        let Some(ast::Statement::Ddl(tree)) = syntax::tree(statement) else { return Err(SqlError::internal("the statement is not DDL")); };
-let mut done = Box::pin(Ddl::run(frame, statement, tree, may_build)).await?;
+        let Some(ast::Statement::Ddl(tree)) = syntax::tree(statement) else {
+            return Err(SqlError::internal("the statement is not DDL"));
+        };
+        let mut done = Box::pin(Ddl::run(frame, statement, tree, may_build)).await?;
         if done.has_changed {
             self.changes.push(syntax::redacted(statement));
         }
@@ -217,30 +229,31 @@ fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
 /// The name of a statement in errors.
 fn command_name(ddl: &ast::Ddl) -> String {
     let name = match ddl {
-        ast::Ddl::AlterTable(ast::AlterTable { kind, .. }) | ast::Ddl::AlterObject(ast::AlterObject { kind, .. }) => {
+        ast::Ddl::AlterTable(ast::AlterTable { kind, .. })
+        | ast::Ddl::AlterObject(ast::AlterObject { kind, .. }) => {
             return format!("ALTER {}", kind.name().to_uppercase());
         }
         ast::Ddl::Drop(drop) => return format!("DROP {}", drop.kind.name().to_uppercase()),
         ast::Ddl::Grant(grant) if grant.change.is_grant => "GRANT",
-ast::Ddl::Grant(_) => "REVOKE",
-ast::Ddl::CreateTable(_) => "CREATE TABLE",
-ast::Ddl::CreateTableAs(_) => "CREATE TABLE AS",
-ast::Ddl::CreateIndex(_) => "CREATE INDEX",
-ast::Ddl::CreateView(_) => "CREATE VIEW",
-ast::Ddl::CreateSequence(_) => "CREATE SEQUENCE",
-ast::Ddl::CreateEnum(_) => "CREATE TYPE",
-ast::Ddl::CreateSchema(_) => "CREATE SCHEMA",
-ast::Ddl::CreateExtension(_) => "CREATE EXTENSION",
-ast::Ddl::AlterSequence(_) => "ALTER SEQUENCE",
-ast::Ddl::AlterEnum(_) => "ALTER TYPE",
-ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
-ast::Ddl::UpdateExtension { .. } => "ALTER EXTENSION",
-ast::Ddl::Truncate(_) => "TRUNCATE TABLE",
-ast::Ddl::Comment(_) => "COMMENT",
-ast::Ddl::Reindex(_) => "REINDEX",
-ast::Ddl::AlterDefaultPrivileges(_) => "ALTER DEFAULT PRIVILEGES",
-ast::Ddl::DropOwned { .. } => "DROP OWNED",
-ast::Ddl::ReassignOwned { .. } => "REASSIGN OWNED",
-};
-name.to_owned()
+        ast::Ddl::Grant(_) => "REVOKE",
+        ast::Ddl::CreateTable(_) => "CREATE TABLE",
+        ast::Ddl::CreateTableAs(_) => "CREATE TABLE AS",
+        ast::Ddl::CreateIndex(_) => "CREATE INDEX",
+        ast::Ddl::CreateView(_) => "CREATE VIEW",
+        ast::Ddl::CreateSequence(_) => "CREATE SEQUENCE",
+        ast::Ddl::CreateEnum(_) => "CREATE TYPE",
+        ast::Ddl::CreateSchema(_) => "CREATE SCHEMA",
+        ast::Ddl::CreateExtension(_) => "CREATE EXTENSION",
+        ast::Ddl::AlterSequence(_) => "ALTER SEQUENCE",
+        ast::Ddl::AlterEnum(_) => "ALTER TYPE",
+        ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
+        ast::Ddl::UpdateExtension { .. } => "ALTER EXTENSION",
+        ast::Ddl::Truncate(_) => "TRUNCATE TABLE",
+        ast::Ddl::Comment(_) => "COMMENT",
+        ast::Ddl::Reindex(_) => "REINDEX",
+        ast::Ddl::AlterDefaultPrivileges(_) => "ALTER DEFAULT PRIVILEGES",
+        ast::Ddl::DropOwned { .. } => "DROP OWNED",
+        ast::Ddl::ReassignOwned { .. } => "REASSIGN OWNED",
+    };
+    name.to_owned()
 }

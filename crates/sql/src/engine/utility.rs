@@ -89,7 +89,11 @@ impl EngineSession {
         let resolve = |ty| Ok(frame.binder(&outer.statement.text).data_type(ty)?.oid);
         let types: Vec<Oid> = types.iter().map(resolve).collect::<SqlResult<_>>()?;
         let statement = self.engine.retain(&outer.statement, statement)?;
-        let prepared = self.describe(&statement, &types).await?;
+        let prepared = Arc::new(self.infer_types(&statement, &types).await?);
+        if let Some(index) = prepared.parameters.iter().position(|ty| *ty == Oid::UNKNOWN) {
+            let what = format!("could not determine data type of parameter ${}", index + 1);
+            return Err(SqlError::new(state::INDETERMINATE_DATATYPE, what).hint("Cast it, or list its type."));
+        }
         self.context.objects.add_statement(
             name.value.clone(),
             prepared,

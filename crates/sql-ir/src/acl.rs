@@ -207,7 +207,7 @@ impl Granted {
             last = [*privilege].into_iter().collect();
             entry.privileges = entry.privileges.with(last);
         }
-        rest.is_empty().then_some(entry)
+        (rest.is_empty() && !by.is_empty()).then_some(entry)
     }
 }
 
@@ -227,7 +227,10 @@ impl fmt::Display for Granted {
     /// As PostgreSQL shows it: `alice=ar*/bob`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let letters = self.privileges.letters(self.grantable);
-        let quoted = |name: &str| match name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        let quoted = |name: &str| match name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        {
             true => name.to_owned(),
             false => format!("\"{}\"", name.replace('"', "\"\"")),
         };

@@ -2,11 +2,14 @@
 //!
 //! They come from all layers, so the `sql` crate assembles them and hands them to the binder.
 
+mod missing;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
+pub use self::missing::missing_relation;
 use crate::expr::{Env, Row};
 use crate::function::Registry;
 

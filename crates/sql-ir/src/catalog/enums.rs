@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Catalog, FIRST_OID, Object};
+use crate::acl::Granted;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::{array, binary, text};
 use meridian_sql_types::value::{Array, EnumValue};
@@ -27,7 +28,10 @@ impl Catalog {
     /// The value of an enum type with this label.
     pub fn enum_value(&self, oid: Oid, label: &str) -> SqlResult<Datum> {
         let found = self.enum_type(oid).ok_or_else(|| {
-            SqlError::new(state::UNDEFINED_OBJECT, format!("enum type with OID {oid} does not exist"))
+            SqlError::new(
+                state::UNDEFINED_OBJECT,
+                format!("enum type with OID {oid} does not exist"),
+            )
         })?;
         let Some((ordinal, _)) = found.labels.iter().find(|(_, known)| known == label) else {
             let what = format!("invalid input value for enum {}: \"{label}\"", found.name);
@@ -38,7 +42,11 @@ impl Catalog {
             return Err(SqlError::new(state::UNSAFE_NEW_ENUM_VALUE_USAGE, what)
                 .hint("Commit the transaction that adds the value before you use it."));
         }
-        Ok(Datum::Enum(EnumValue { oid, ordinal: *ordinal, label: label.into() }))
+        Ok(Datum::Enum(EnumValue {
+            oid,
+            ordinal: *ordinal,
+            label: label.into(),
+        }))
     }
 
     /// Makes the labels usable that the transaction with this catalog has added and committed.
@@ -56,6 +64,16 @@ impl Catalog {
     pub fn read_text(&self, text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
         if self.enum_type(ty.oid).is_some() {
             return self.enum_value(ty.oid, text);
+        }
+        if ty.oid == Oid::ACLITEM {
+            let entry = Granted::parse(text).or_else(|| Granted::parse(&format!("{text}/{}", context.user)));
+            return entry.map(|entry| Datum::text(entry.to_string())).ok_or_else(|| {
+                SqlError::new(
+                    state::INVALID_TEXT_REPRESENTATION,
+                    format!("invalid input syntax for type aclitem: \"{text}\""),
+                )
+                .hint("The form is grantee=privileges/grantor.")
+            });
         }
         match self.enum_array(ty.oid) {
             Some(element) => {

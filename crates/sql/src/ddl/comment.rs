@@ -16,9 +16,14 @@ impl Ddl<'_> {
             CommentTarget::Object { kind, name } => self.comment_on_object(*kind, name, text).await?,
             CommentTarget::Column { relation, name } => {
                 let oid = self.owned_number(relation)?;
-                let Some(object) = self.catalog.object(oid).filter(|found| found.as_sequence().is_none()) else {
+                let Some(object) = self
+                    .catalog
+                    .object(oid)
+                    .filter(|found| found.as_sequence().is_none())
+                else {
                     let what = format!("cannot set comment on relation \"{}\"", relation.name);
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).detail("Only the columns of tables and views have comments."));
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                        .detail("Only the columns of tables and views have comments."));
                 };
                 let id = names::column(object, &name.value)?.id;
                 self.change(oid, |object| {
@@ -29,9 +34,13 @@ impl Ddl<'_> {
             }
             CommentTarget::Constraint { table, name } => {
                 let found = self.catalog.table(self.owned_number(table)?);
-                let found = found.and_then(|found| Some((found.clone(), found.constraint_named(&name.value)?)));
+                let found =
+                    found.and_then(|found| Some((found.clone(), found.constraint_named(&name.value)?)));
                 let (table, oid) = found.ok_or_else(|| {
-                    let what = format!("constraint \"{}\" for table \"{}\" does not exist", name.value, table.name);
+                    let what = format!(
+                        "constraint \"{}\" for table \"{}\" does not exist",
+                        name.value, table.name
+                    );
                     SqlError::new(state::UNDEFINED_OBJECT, what)
                 })?;
                 self.comment_on_part(table, oid, true, text);
@@ -40,11 +49,21 @@ impl Ddl<'_> {
         Ok("COMMENT")
     }
 
-    async fn comment_on_object(&mut self, kind: ObjectKind, name: &QualifiedName, text: Option<String>) -> SqlResult<()> {
+    async fn comment_on_object(
+        &mut self,
+        kind: ObjectKind,
+        name: &QualifiedName,
+        text: Option<String>,
+    ) -> SqlResult<()> {
         let oid = match kind {
             ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence => {
                 self.require_kind(self.relation_named(name)?, &name.name, kind)?;
                 self.owned_number(name)?
+            }
+            ObjectKind::Type if self.catalog.enum_type(self.type_named(name)?).is_none() => {
+                return Err(SqlError::unsupported(
+                    "a comment on a built-in, array or row type",
+                ));
             }
             ObjectKind::Type => self.owned_enum(name)?,
             ObjectKind::Schema => self.owned_schema(name)?,
@@ -77,9 +96,21 @@ impl Ddl<'_> {
     }
 
     /// Sets or removes the comment on an index or a constraint.
-    pub(super) fn comment_on_part(&mut self, mut table: Table, oid: Oid, is_constraint: bool, text: Option<String>) {
-        table.part_comments.retain(|known| known.oid != oid || known.is_constraint != is_constraint);
-        table.part_comments.extend(text.map(|text| PartComment { oid, is_constraint, text }));
+    pub(super) fn comment_on_part(
+        &mut self,
+        mut table: Table,
+        oid: Oid,
+        is_constraint: bool,
+        text: Option<String>,
+    ) {
+        table
+            .part_comments
+            .retain(|known| known.oid != oid || known.is_constraint != is_constraint);
+        table.part_comments.extend(text.map(|text| PartComment {
+            oid,
+            is_constraint,
+            text,
+        }));
         self.put(Object::Table(table));
     }
 }

@@ -1,6 +1,6 @@
 //! RENAME TO, OWNER TO and SET SCHEMA, for objects that the user owns.
 
-use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG};
+use meridian_sql_ir::catalog::{Object, PG_CATALOG};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, require, require_member};
 use meridian_sql_parser::ast::{self, ObjectAction, ObjectKind, Role};
 use meridian_sql_types::error::state;
@@ -8,10 +8,14 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
 
-
 impl Ddl<'_> {
     pub(super) async fn alter_object(&mut self, alter: &ast::AlterObject) -> SqlResult<&'static str> {
-        let ast::AlterObject { kind, name, if_exists, action } = alter;
+        let ast::AlterObject {
+            kind,
+            name,
+            if_exists,
+            action,
+        } = alter;
         let tag = match kind {
             ObjectKind::Table => "ALTER TABLE",
             ObjectKind::Index => "ALTER INDEX",
@@ -23,25 +27,46 @@ impl Ddl<'_> {
             ObjectKind::Extension => "ALTER EXTENSION",
         };
         let oid = match (kind, action) {
-            (ObjectKind::Database, ObjectAction::Owner(role)) => return self.give_database(&name.name, role).await.map(|()| tag),
-            (ObjectKind::Extension, ObjectAction::SetSchema(schema)) => return self.move_extension(&name.name, &schema.value).map(|()| tag),
-            (ObjectKind::Database | ObjectKind::Extension, _) => return Err(SqlError::unsupported(format!("{tag} … RENAME"))),
+            (ObjectKind::Database, ObjectAction::Owner(role)) => {
+                return self.give_database(&name.name, role).await.map(|()| tag);
+            }
+            (ObjectKind::Extension, ObjectAction::SetSchema(schema)) => {
+                return self.move_extension(&name.name, &schema.value).map(|()| tag);
+            }
+            (ObjectKind::Database | ObjectKind::Extension, _) => {
+                return Err(SqlError::unsupported(format!("{tag} … RENAME")));
+            }
             (ObjectKind::Schema, _) => self.owned_schema(name)?,
             (ObjectKind::Type, _) => self.owned_enum(name)?,
             (ObjectKind::Table | ObjectKind::Index | ObjectKind::View | ObjectKind::Sequence, _) => {
-                let Some(oid) = self.owned_if_exists(name, *if_exists)? else { return Ok(tag) };
+                let Some(oid) = self.owned_if_exists(name, *if_exists)? else {
+                    return Ok(tag);
+                };
                 // These two forms accept every kind of relation.
-                if !matches!((kind, action), (ObjectKind::Table, _) | (ObjectKind::Index, ObjectAction::Rename(_))) {
+                if !matches!(
+                    (kind, action),
+                    (ObjectKind::Table, _) | (ObjectKind::Index, ObjectAction::Rename(_))
+                ) {
                     self.require_kind(oid, &name.name, *kind)?;
                 }
                 oid
             }
         };
         // Sessions know these schemas by their names and owners.
-        if self.catalog.is_temporary_schema(oid) || [PG_CATALOG, INFORMATION_SCHEMA].contains(&oid) {
-            return Err(SqlError::unsupported("ALTER SCHEMA for a temporary or system schema"));
+        if self.catalog.is_temporary_schema(oid)
+            || oid == PG_CATALOG && matches!(action, ObjectAction::Rename(_))
+        {
+            return Err(SqlError::unsupported(
+                "ALTER SCHEMA for a temporary or system schema",
+            ));
         }
-        let follows_table = |what| SqlError::new(state::WRONG_OBJECT_TYPE, format!("cannot change {what} of index \"{}\"", name.name)).hint("Change its table instead.");
+        let follows_table = |what| {
+            SqlError::new(
+                state::WRONG_OBJECT_TYPE,
+                format!("cannot change {what} of index \"{}\"", name.name),
+            )
+            .hint("Change its table instead.")
+        };
         match (self.catalog.object(oid).cloned(), action) {
             (Some(object), ObjectAction::Rename(new)) => self.rename(&object, new.value.clone())?,
             (Some(object), ObjectAction::Owner(role)) => self.give_to(&object, role)?,
@@ -50,7 +75,11 @@ impl Ddl<'_> {
             (None, ObjectAction::SetSchema(_)) => return Err(follows_table("schema")),
             (None, ObjectAction::Owner(role)) => {
                 let owner = self.role_named(role)?;
-                if self.catalog.index(oid).is_some_and(|(table, _)| table.owner != owner) {
+                if self
+                    .catalog
+                    .index(oid)
+                    .is_some_and(|(table, _)| table.owner != owner)
+                {
                     self.warn(follows_table("owner"));
                 }
             }
@@ -76,12 +105,18 @@ impl Ddl<'_> {
 
     /// Renames an index, and with it the constraint that it enforces.
     pub(super) fn rename_index(&mut self, oid: Oid, new: String) -> SqlResult<()> {
-        let (table, index) = self.catalog.index(oid).ok_or_else(|| SqlError::internal("an index is missing"))?;
+        let (table, index) = self
+            .catalog
+            .index(oid)
+            .ok_or_else(|| SqlError::internal("an index is missing"))?;
         let (mut table, is_constraint) = (table.clone(), index.is_constraint);
         self.require_create(table.schema)?;
         self.exists(table.schema, &new, false)?;
         if is_constraint && table.constraint_named(&new).is_some() {
-            let what = format!("constraint \"{new}\" for relation \"{}\" already exists", table.name);
+            let what = format!(
+                "constraint \"{new}\" for relation \"{}\" already exists",
+                table.name
+            );
             return Err(SqlError::new(state::DUPLICATE_OBJECT, what));
         }
         if let Some(index) = table.indexes.iter_mut().find(|found| found.oid == oid) {
@@ -139,7 +174,12 @@ impl Ddl<'_> {
         if let Some(error) = self.linked(object, "cannot change schema of sequence") {
             return Err(error);
         }
-        let temporary = || SqlError::new(state::FEATURE_NOT_SUPPORTED, "cannot move objects into or out of temporary schemas");
+        let temporary = || {
+            SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "cannot move objects into or out of temporary schemas",
+            )
+        };
         if schema == "pg_temp" {
             return Err(temporary());
         }
@@ -149,13 +189,13 @@ impl Ddl<'_> {
             return Ok(());
         }
         if self.catalog.is_temporary_schema(schema) || self.catalog.is_temporary_schema(object.schema()) {
-return Err(temporary());
+            return Err(temporary());
         }
         for oid in self.with_sequences(object) {
             let Some(moved) = self.catalog.object(oid).cloned() else {
                 continue;
             };
-self.check_free(&moved, schema, moved.name())?;
+            self.check_free(&moved, schema, moved.name())?;
             let table = moved.as_table();
             for index in table.into_iter().flat_map(crate::system::shown_indexes) {
                 self.exists(schema, &index.name, false)?;

@@ -1,17 +1,18 @@
 //! Schemas, and the relations in them.
 
 use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Index, Object, PG_CATALOG, Sequence, Table, View};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::privileges::inquiry::{role_oid, bootstrap_user};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::DATABASE_OWNER;
+use meridian_sql_ir::privileges::inquiry::{bootstrap_user, role_oid};
 use meridian_sql_ir::system::{Relation, SYS};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-use crate::system::{builtins, shown_indexes, acl, names, views, dependencies};
-use crate::system::declare::{NULL, NO_OID, relation};
-use crate::system::roles::{shown_owner};
-use crate::system::arguments::{int_at, oid_at, is_true_at, text_or_null};
 use crate::system::access_methods::{HEAP, method_oid};
+use crate::system::arguments::{int_at, is_true_at, oid_at, text_or_null};
+use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::roles::shown_owner;
+use crate::system::{acl, builtins, dependencies, names, shown_indexes, views};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -96,21 +97,77 @@ pub(super) static RELATIONS: &[Relation] = &[
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_get_viewdef", &[Oid::OID], Oid::TEXT, view_definition),
-    Descriptor::catalog("pg_get_viewdef", &[Oid::OID, Oid::BOOL], Oid::TEXT, view_definition),
-    Descriptor::catalog("pg_get_viewdef", &[Oid::OID, Oid::INT4], Oid::TEXT, view_definition),
+    Descriptor::catalog(
+        "pg_get_viewdef",
+        &[Oid::OID, Oid::BOOL],
+        Oid::TEXT,
+        view_definition,
+    ),
+    Descriptor::catalog(
+        "pg_get_viewdef",
+        &[Oid::OID, Oid::INT4],
+        Oid::TEXT,
+        view_definition,
+    ),
     Descriptor::catalog("pg_get_viewdef", &[Oid::TEXT], Oid::TEXT, view_definition),
-    Descriptor::catalog("pg_get_viewdef", &[Oid::TEXT, Oid::BOOL], Oid::TEXT, view_definition),
+    Descriptor::catalog(
+        "pg_get_viewdef",
+        &[Oid::TEXT, Oid::BOOL],
+        Oid::TEXT,
+        view_definition,
+    ),
     Descriptor::catalog("pg_get_ruledef", &[Oid::OID], Oid::TEXT, rule_definition),
-    Descriptor::catalog("pg_get_ruledef", &[Oid::OID, Oid::BOOL], Oid::TEXT, rule_definition),
-    Descriptor::catalog("pg_table_is_visible", &[Oid::OID], Oid::BOOL, |env, args| { let found = names::locate(&env.catalog, oid_at(args, 0));
-Ok(found.map_or(Datum::Null, |(schema, name)| Datum::Bool(names::is_visible(env, schema, name, names::relation_in)))) }),
-    Descriptor::catalog("pg_relation_filenode", &[Oid::REGCLASS], Oid::OID, |env, args| { let storage = find(env, oid_at(args, 0)).map(|class| class.storage()); Ok(storage.filter(|oid| *oid != NO_OID).map_or(Datum::Null, Datum::Oid)) }),
-    Descriptor::catalog("pg_relation_is_publishable", &[Oid::REGCLASS], Oid::BOOL, |env, args| { let found = find(env, oid_at(args, 0)); Ok(found.map_or(Datum::Null, |class| Datum::Bool(class.table().is_some() && class.persistence(env) == "p"))) }),
-    Descriptor::catalog("pg_relation_is_updatable", &[Oid::REGCLASS, Oid::BOOL], Oid::INT4, |env, args| { let columns = find(env, oid_at(args, 0)).and_then(|class| class.updatable_columns(env));
-// The bits are 4 for UPDATE, 8 for INSERT and 16 for DELETE.
-Ok(Datum::Int4(columns.map_or(0, |all| if all.contains(&true) { 28 } else { 16 }))) }),
-    Descriptor::catalog("pg_column_is_updatable", &[Oid::REGCLASS, Oid::INT2, Oid::BOOL], Oid::BOOL, |env, args| { let columns = find(env, oid_at(args, 0)).and_then(|class| class.updatable_columns(env));
-let found = columns.and_then(|all| all.get(int_at::<usize>(args, 1)?.checked_sub(1)?).copied()); Ok(Datum::Bool(found == Some(true))) }),
+    Descriptor::catalog(
+        "pg_get_ruledef",
+        &[Oid::OID, Oid::BOOL],
+        Oid::TEXT,
+        rule_definition,
+    ),
+    Descriptor::catalog("pg_table_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
+        let found = names::locate(&env.catalog, oid_at(args, 0));
+        Ok(found.map_or(Datum::Null, |(schema, name)| {
+            Datum::Bool(names::is_visible(env, schema, name, names::relation_in))
+        }))
+    }),
+    Descriptor::catalog("pg_relation_filenode", &[Oid::REGCLASS], Oid::OID, |env, args| {
+        let storage = find(env, oid_at(args, 0)).map(|class| class.storage());
+        Ok(storage
+            .filter(|oid| *oid != NO_OID)
+            .map_or(Datum::Null, Datum::Oid))
+    }),
+    Descriptor::catalog(
+        "pg_relation_is_publishable",
+        &[Oid::REGCLASS],
+        Oid::BOOL,
+        |env, args| {
+            let found = find(env, oid_at(args, 0));
+            Ok(found.map_or(Datum::Null, |class| {
+                Datum::Bool(class.table().is_some() && class.persistence(env) == "p")
+            }))
+        },
+    ),
+    Descriptor::catalog(
+        "pg_relation_is_updatable",
+        &[Oid::REGCLASS, Oid::BOOL],
+        Oid::INT4,
+        |env, args| {
+            let columns = find(env, oid_at(args, 0)).and_then(|class| class.updatable_columns(env));
+            // The bits are 4 for UPDATE, 8 for INSERT and 16 for DELETE.
+            Ok(Datum::Int4(
+                columns.map_or(0, |all| if all.contains(&true) { 28 } else { 16 }),
+            ))
+        },
+    ),
+    Descriptor::catalog(
+        "pg_column_is_updatable",
+        &[Oid::REGCLASS, Oid::INT2, Oid::BOOL],
+        Oid::BOOL,
+        |env, args| {
+            let columns = find(env, oid_at(args, 0)).and_then(|class| class.updatable_columns(env));
+            let found = columns.and_then(|all| all.get(int_at::<usize>(args, 1)?.checked_sub(1)?).copied());
+            Ok(Datum::Bool(found == Some(true)))
+        },
+    ),
 ];
 
 /// A row of `pg_class`.
@@ -123,17 +180,33 @@ pub(super) struct Entry<'a> {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Source<'a> { Table(&'a Table), Index(&'a Table, &'a Index), View(&'a View), Sequence(&'a Sequence), System(&'static Relation) }
+pub(super) enum Source<'a> {
+    Table(&'a Table),
+    Index(&'a Table, &'a Index),
+    View(&'a View),
+    Sequence(&'a Sequence),
+    System(&'static Relation),
+}
 
 pub(super) fn all(env: &Env) -> impl Iterator<Item = Entry<'_>> {
     let stored = env.catalog.objects().flat_map(|object| {
         let indexes = object.as_table().into_iter().flat_map(|table| {
-            shown_indexes(table).map(move |index| Entry { oid: index.oid, schema: table.schema, name: &index.name, source: Source::Index(table, index) })
+            shown_indexes(table).map(move |index| Entry {
+                oid: index.oid,
+                schema: table.schema,
+                name: &index.name,
+                source: Source::Index(table, index),
+            })
         });
         Entry::of(object).into_iter().chain(indexes)
     });
     let system = builtins().relations().filter(|relation| relation.schema != SYS);
-    stored.chain(system.map(|found| Entry { oid: Oid(found.oid), schema: found.schema, name: found.name, source: Source::System(found) }))
+    stored.chain(system.map(|found| Entry {
+        oid: Oid(found.oid),
+        schema: found.schema,
+        name: found.name,
+        source: Source::System(found),
+    }))
 }
 
 pub(super) fn find(env: &Env, oid: Oid) -> Option<Entry<'_>> {
@@ -151,15 +224,26 @@ impl<'a> Entry<'a> {
             Object::Sequence(sequence) => Source::Sequence(sequence),
             Object::Schema(_) | Object::Enum(_) => return None,
         };
-        Some(Self { oid: object.oid(), schema: object.schema(), name: object.name(), source })
+        Some(Self {
+            oid: object.oid(),
+            schema: object.schema(),
+            name: object.name(),
+            source,
+        })
     }
 
     pub(super) fn table(&self) -> Option<&'a Table> {
-        match self.source { Source::Table(table) => Some(table), _ => None }
+        match self.source {
+            Source::Table(table) => Some(table),
+            _ => None,
+        }
     }
 
     pub(super) fn view(&self) -> Option<&'a View> {
-        match self.source { Source::View(view) => Some(view), _ => None }
+        match self.source {
+            Source::View(view) => Some(view),
+            _ => None,
+        }
     }
 
     pub(super) fn kind(&self) -> &'static str {
@@ -228,13 +312,16 @@ impl<'a> Entry<'a> {
     }
 
     fn has_indexes(&self) -> bool {
-        self.table().is_some_and(|table| shown_indexes(table).next().is_some())
+        self.table()
+            .is_some_and(|table| shown_indexes(table).next().is_some())
     }
 
     /// Tools look for foreign keys only on tables with triggers, which enforce them in PostgreSQL.
     fn has_foreign_keys(&self, env: &Env) -> bool {
         self.table().is_some_and(|table| {
-            !table.foreign_keys.is_empty() || table.indexes.iter().any(|index| index.is_deferrable) || env.catalog.references_to(table.oid).next().is_some()
+            !table.foreign_keys.is_empty()
+                || table.indexes.iter().any(|index| index.is_deferrable)
+                || env.catalog.references_to(table.oid).next().is_some()
         })
     }
 
@@ -251,7 +338,11 @@ impl<'a> Entry<'a> {
 /// Options as `name=value`. Those of TOAST tables are left out, since there are none.
 pub(super) fn option_list(options: &[(String, String)]) -> Option<Vec<String>> {
     let own = options.iter().filter(|(name, _)| !name.starts_with("toast."));
-    Some(own.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>()).filter(|all| !all.is_empty())
+    Some(
+        own.map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>(),
+    )
+    .filter(|all| !all.is_empty())
 }
 
 /// Such a schema shows no privileges, or dumps would grant what every server has.
@@ -260,7 +351,11 @@ fn is_system(schema: &Object) -> bool {
 }
 
 pub(super) fn schema_owner<'a>(env: &'a Env, schema: &'a Object) -> &'a str {
-    if is_system(schema) { bootstrap_user(&env.context) } else { shown_owner(env, schema.owner()) }
+    if is_system(schema) && schema.owner() == DATABASE_OWNER {
+        bootstrap_user(&env.context)
+    } else {
+        shown_owner(env, schema.owner())
+    }
 }
 
 pub(super) fn query_text(env: &Env, view: &View, is_pretty: bool) -> String {
@@ -268,17 +363,28 @@ pub(super) fn query_text(env: &Env, view: &View, is_pretty: bool) -> String {
 }
 
 fn view_definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let view = env.catalog.object(names::relation_of(env, args.first())?).and_then(|found| found.as_view());
+    let view = env
+        .catalog
+        .object(names::relation_of(env, args.first())?)
+        .and_then(|found| found.as_view());
     // Instead of true, there may be the width of a line.
     let is_pretty = matches!(args.get(1), Some(Datum::Bool(true) | Datum::Int4(_)));
     Ok(text_or_null(view.map(|view| query_text(env, view, is_pretty))))
 }
 
 fn rule_definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let view = env.catalog.object(oid_at(args, 0)).and_then(|found| found.as_view());
+    let view = env
+        .catalog
+        .object(oid_at(args, 0))
+        .and_then(|found| found.as_view());
     let is_pretty = is_true_at(args, 1);
     Ok(text_or_null(view.map(|view| {
-        let name = names::relation_name(env, view.oid).filter(|_| is_pretty).unwrap_or_else(|| names::qualified(env, view.schema, &view.name));
-        format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {}", query_text(env, view, is_pretty))
+        let name = names::relation_name(env, view.oid)
+            .filter(|_| is_pretty)
+            .unwrap_or_else(|| names::qualified(env, view.schema, &view.name));
+        format!(
+            "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {}",
+            query_text(env, view, is_pretty)
+        )
     })))
 }

@@ -1,52 +1,89 @@
 //! The texts of COMMENT ON.
 
 use meridian_sql_ir::catalog::{Object, PG_CATALOG};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid};
 
-use crate::system::{builtins};
-use crate::system::declare::{relation};
-use crate::system::arguments::{oid_at, text_at, int_at, text_or_null};
+use crate::system::arguments::{int_at, oid_at, text_at, text_or_null};
+use crate::system::builtins;
+use crate::system::declare::relation;
 use crate::system::dependencies::{PG_CLASS, Target};
 
-pub(super) static RELATIONS: &[Relation] = &[
-    relation! {
-        PG_CATALOG.pg_description = 2609;
-        |env| for ((class, oid, column), text) in env.catalog.objects().flat_map(|object| within(env, object));
-        objoid: oid = oid,
-        classoid: oid = class,
-        objsubid: int4 = column,
-        description: text = text,
-    },
-];
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_description = 2609;
+    |env| for ((class, oid, column), text) in env.catalog.objects().flat_map(|object| within(env, object));
+    objoid: oid = oid,
+    classoid: oid = class,
+    objsubid: int4 = column,
+    description: text = text,
+}];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("obj_description", &[Oid::OID], Oid::TEXT, |env, args| Ok(find(env, None, oid_at(args, 0), 0))),
-    Descriptor::catalog("obj_description", &[Oid::OID, Oid::NAME], Oid::TEXT, |env, args| { let class = builtins().relation(PG_CATALOG, text_at(args, 1)); Ok(class.map_or(Datum::Null, |class| find(env, Some(Oid(class.oid)), oid_at(args, 0), 0))) }),
-    Descriptor::catalog("col_description", &[Oid::OID, Oid::INT4], Oid::TEXT, |env, args| Ok(int_at(args, 1).map_or(Datum::Null, |id| find(env, Some(PG_CLASS), oid_at(args, 0), id)))),
+    Descriptor::catalog("obj_description", &[Oid::OID], Oid::TEXT, |env, args| {
+        Ok(find(env, None, oid_at(args, 0), 0))
+    }),
+    Descriptor::catalog(
+        "obj_description",
+        &[Oid::OID, Oid::NAME],
+        Oid::TEXT,
+        |env, args| {
+            let class = builtins().relation(PG_CATALOG, text_at(args, 1));
+            Ok(class.map_or(Datum::Null, |class| {
+                find(env, Some(Oid(class.oid)), oid_at(args, 0), 0)
+            }))
+        },
+    ),
+    Descriptor::catalog(
+        "col_description",
+        &[Oid::OID, Oid::INT4],
+        Oid::TEXT,
+        |env, args| {
+            Ok(int_at(args, 1).map_or(Datum::Null, |id| find(env, Some(PG_CLASS), oid_at(args, 0), id)))
+        },
+    ),
 ];
 
 /// The comments on an object and its parts, with their addresses.
-fn within<'a>(env: &Env, object: &'a Object) -> Vec<((Oid, Oid, u32), &'a str)> {
+fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
     let (oid, mut all) = (object.oid(), Vec::new());
-    let mut add = |target: Target, text: Option<&'a str>| all.extend(text.map(|text| (target.address(&env.catalog), text)));
+    let mut add = |target: Target, text: Option<&str>| {
+        all.extend(text.map(|text| (target.address(&env.catalog), text.to_owned())))
+    };
     add(Target::Object(oid), object.comment());
     for column in object.columns() {
         add(Target::Column(oid, column.id), column.comment.as_deref());
     }
-    for part in object.as_table().into_iter().flat_map(|table| &table.part_comments) {
-        add(if part.is_constraint { Target::Constraint(oid, part.oid) } else { Target::Index(part.oid) }, Some(&part.text));
+    for part in object
+        .as_table()
+        .into_iter()
+        .flat_map(|table| &table.part_comments)
+    {
+        add(
+            if part.is_constraint {
+                Target::Constraint(oid, part.oid)
+            } else {
+                Target::Index(part.oid)
+            },
+            Some(&part.text),
+        );
     }
-    for extension in object.as_schema().into_iter().flat_map(|schema| &schema.extensions) {
+    let extensions = object
+        .as_schema()
+        .map(|_| super::extensions::installed(&env.catalog));
+    for (_, extension) in extensions.iter().flatten().filter(|(schema, _)| *schema == oid) {
         add(Target::Extension(extension.oid), extension.comment.as_deref());
     }
     all
 }
 
 fn find(env: &Env, class: Option<Oid>, oid: Oid, column: u32) -> Datum {
-    let search = |object| within(env, object).into_iter().find(|(at, _)| *at == (class.unwrap_or(at.0), oid, column));
+    let search = |object| {
+        within(env, object)
+            .into_iter()
+            .find(|(at, _)| *at == (class.unwrap_or(at.0), oid, column))
+    };
     let found = match env.catalog.object(oid) {
         Some(object) => search(object),
         None => env.catalog.objects().find_map(|object| search(object)),

@@ -1,53 +1,56 @@
 //! The constraints of tables.
 
 use meridian_sql_ir::catalog::{Action, Catalog, Check, ForeignKey, Index, PG_CATALOG, Table};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::{Env, Kind};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-use crate::system::{names, expressions};
-use crate::system::declare::{NULL, NO_OID, relation};
-use crate::system::arguments::{oid_at, is_true_at, text_or_null};
+use crate::system::arguments::{is_true_at, oid_at, text_or_null};
+use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::{expressions, names};
 
-pub(super) static RELATIONS: &[Relation] = &[
-    relation! {
-        PG_CATALOG.pg_constraint = 2606;
-        |env| for constraint in env.catalog.tables().flat_map(of_table);
-        oid: oid = constraint.oid,
-        conname: name = constraint.name,
-        connamespace: oid = constraint.table.schema,
-        contype: char = constraint.kind().0,
-        condeferrable: bool = constraint.initially_deferred().is_some(),
-        condeferred: bool = constraint.initially_deferred() == Some(true),
-        convalidated: bool = constraint.is_validated(),
-        conrelid: oid = constraint.table.oid,
-        contypid: oid = NO_OID,
-        conindid: oid = constraint.index(env).map_or(NO_OID, |index| index.oid),
-        conparentid: oid = NO_OID,
-        confrelid: oid = constraint.foreign_key().map_or(NO_OID, |key| key.to),
-        confupdtype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_update).0),
-        confdeltype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_delete).0),
-        confmatchtype: char =
-            constraint.foreign_key().map_or(" ", |key| if key.is_match_full { "f" } else { "s" }),
-        conislocal: bool = true,
-        coninhcount: int4 = 0,
-        connoinherit: bool = constraint.check().is_none_or(|check| check.is_no_inherit),
-        conkey: int2_array = non_empty(constraint.columns(env)),
-        confkey: int2_array = constraint.foreign_key().map(|key| key.to_columns.clone()),
-        conpfeqop: oid_array = NULL,
-        conppeqop: oid_array = NULL,
-        conffeqop: oid_array = NULL,
-        confdelsetcols: int2_array =
-            constraint.foreign_key().and_then(|key| non_empty(key.on_delete_columns.clone())),
-        conexclop: oid_array = NULL,
-        conbin: text = constraint.check().map(|check| &check.condition),
-    },
-];
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_constraint = 2606;
+    |env| for constraint in env.catalog.tables().flat_map(of_table);
+    oid: oid = constraint.oid,
+    conname: name = constraint.name,
+    connamespace: oid = constraint.table.schema,
+    contype: char = constraint.kind().0,
+    condeferrable: bool = constraint.initially_deferred().is_some(),
+    condeferred: bool = constraint.initially_deferred() == Some(true),
+    convalidated: bool = constraint.is_validated(),
+    conrelid: oid = constraint.table.oid,
+    contypid: oid = NO_OID,
+    conindid: oid = constraint.index(env).map_or(NO_OID, |index| index.oid),
+    conparentid: oid = NO_OID,
+    confrelid: oid = constraint.foreign_key().map_or(NO_OID, |key| key.to),
+    confupdtype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_update).0),
+    confdeltype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_delete).0),
+    confmatchtype: char =
+        constraint.foreign_key().map_or(" ", |key| if key.is_match_full { "f" } else { "s" }),
+    conislocal: bool = true,
+    coninhcount: int4 = 0,
+    connoinherit: bool = constraint.check().is_none_or(|check| check.is_no_inherit),
+    conkey: int2_array = non_empty(constraint.columns(env)),
+    confkey: int2_array = constraint.foreign_key().map(|key| key.to_columns.clone()),
+    conpfeqop: oid_array = NULL,
+    conppeqop: oid_array = NULL,
+    conffeqop: oid_array = NULL,
+    confdelsetcols: int2_array =
+        constraint.foreign_key().and_then(|key| non_empty(key.on_delete_columns.clone())),
+    conexclop: oid_array = NULL,
+    conbin: text = constraint.check().map(|check| &check.condition),
+}];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_get_constraintdef", &[Oid::OID], Oid::TEXT, definition),
-    Descriptor::catalog("pg_get_constraintdef", &[Oid::OID, Oid::BOOL], Oid::TEXT, definition),
+    Descriptor::catalog(
+        "pg_get_constraintdef",
+        &[Oid::OID, Oid::BOOL],
+        Oid::TEXT,
+        definition,
+    ),
 ];
 
 /// A row of `pg_constraint`.
@@ -60,13 +63,32 @@ pub(super) struct Constraint<'a> {
 }
 
 #[derive(Clone, Copy)]
-enum Source<'a> { Key { index: &'a Index, is_primary: bool }, Check(&'a Check), ForeignKey(&'a ForeignKey) }
+enum Source<'a> {
+    Key { index: &'a Index, is_primary: bool },
+    Check(&'a Check),
+    ForeignKey(&'a ForeignKey),
+}
 
 pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
-    let keys = table.index_constraints().map(|(index, is_primary)| (index.oid, &index.name, Source::Key { index, is_primary }));
-    let checks = table.checks.iter().map(|check| (check.oid, &check.name, Source::Check(check)));
-    let foreign = table.foreign_keys.iter().map(|key| (key.oid, &key.name, Source::ForeignKey(key)));
-    keys.chain(checks).chain(foreign).map(move |(oid, name, source)| Constraint { table, oid, name, source })
+    let keys = table
+        .index_constraints()
+        .map(|(index, is_primary)| (index.oid, &index.name, Source::Key { index, is_primary }));
+    let checks = table
+        .checks
+        .iter()
+        .map(|check| (check.oid, &check.name, Source::Check(check)));
+    let foreign = table
+        .foreign_keys
+        .iter()
+        .map(|key| (key.oid, &key.name, Source::ForeignKey(key)));
+    keys.chain(checks)
+        .chain(foreign)
+        .map(move |(oid, name, source)| Constraint {
+            table,
+            oid,
+            name,
+            source,
+        })
 }
 
 impl<'a> Constraint<'a> {
@@ -81,11 +103,17 @@ impl<'a> Constraint<'a> {
     }
 
     pub(super) fn check(&self) -> Option<&'a Check> {
-        match self.source { Source::Check(check) => Some(check), _ => None }
+        match self.source {
+            Source::Check(check) => Some(check),
+            _ => None,
+        }
     }
 
     pub(super) fn foreign_key(&self) -> Option<&'a ForeignKey> {
-        match self.source { Source::ForeignKey(key) => Some(key), _ => None }
+        match self.source {
+            Source::ForeignKey(key) => Some(key),
+            _ => None,
+        }
     }
 
     /// The index that enforces it, or that a foreign key refers to.
@@ -103,7 +131,8 @@ impl<'a> Constraint<'a> {
     }
 
     fn is_validated(&self) -> bool {
-        self.check().is_none_or(|check| !check.is_unchecked) && self.foreign_key().is_none_or(|key| !key.is_unchecked)
+        self.check().is_none_or(|check| !check.is_unchecked)
+            && self.foreign_key().is_none_or(|key| !key.is_unchecked)
     }
 
     pub(super) fn columns(&self, env: &Env) -> Vec<u32> {
@@ -115,45 +144,75 @@ impl<'a> Constraint<'a> {
     }
 
     fn condition(&self, env: &Env, is_pretty: bool) -> Option<String> {
-        self.check().map(|check| expressions::shown(env, Some(self.table), &check.condition, None, is_pretty))
+        self.check()
+            .map(|check| expressions::shown(env, Some(self.table), &check.condition, None, is_pretty))
     }
 
     /// Its definition after the keywords.
     pub(super) fn clauses(&self, env: &Env, is_pretty: bool) -> String {
         let mut text = match self.source {
             Source::Key { index, .. } => {
-                let nulls = if index.nulls_not_distinct { "NULLS NOT DISTINCT " } else { "" };
+                let nulls = if index.nulls_not_distinct {
+                    "NULLS NOT DISTINCT "
+                } else {
+                    ""
+                };
                 let columns = names::column_list(env, self.table, &index.column_ids());
-                format!("{nulls}({columns}){}", super::indexes::include_clause(env, self.table, index))
+                format!(
+                    "{nulls}({columns}){}",
+                    super::indexes::include_clause(env, self.table, index)
+                )
             }
             Source::Check(check) => {
                 let inherit = if check.is_no_inherit { " NO INHERIT" } else { "" };
-                format!("({}){inherit}", self.condition(env, is_pretty).unwrap_or_default())
+                format!(
+                    "({}){inherit}",
+                    self.condition(env, is_pretty).unwrap_or_default()
+                )
             }
             Source::ForeignKey(key) => references(env, self.table, key),
         };
-        text += match self.initially_deferred() { None => "", Some(false) => " DEFERRABLE", Some(true) => " DEFERRABLE INITIALLY DEFERRED" };
+        text += match self.initially_deferred() {
+            None => "",
+            Some(false) => " DEFERRABLE",
+            Some(true) => " DEFERRABLE INITIALLY DEFERRED",
+        };
         text + if self.is_validated() { "" } else { " NOT VALID" }
     }
 }
 
-/// The ids of the columns that a stored expression reads.
+/// The ids of the columns that a stored expression reads, in the order of their first use.
 pub(super) fn columns_read(env: &Env, table: &Table, text: &str) -> Vec<u32> {
-    let used = expressions::dependencies(&env.catalog, &env.context, Some(table), text, None);
-    used.into_iter().filter_map(|(oid, id)| (oid == table.oid && id != 0).then_some(id)).collect()
+    let mut ids = Vec::new();
+    if let Ok(bound) = names::inspector(env).stored_expression(text, table) {
+        bound.walk(&mut |part| {
+            if let Kind::Column(position) = part.kind
+                && let Some(column) = table.columns.get(position)
+                && !ids.contains(&column.id)
+            {
+                ids.push(column.id);
+            }
+        });
+    }
+    ids
 }
 
 /// The unique index on which a foreign key depends: the oldest that fits.
 pub(super) fn referenced_index<'a>(catalog: &'a Catalog, key: &ForeignKey) -> Option<&'a Index> {
     let indexes = catalog.table(key.to)?.indexes.iter();
-    indexes.filter(|index| index.is_unique && index.is_over(&key.to_columns)).min_by_key(|index| index.oid)
+    indexes
+        .filter(|index| index.is_unique && index.is_over(&key.to_columns))
+        .min_by_key(|index| index.oid)
 }
 
 /// The letter and the keywords of a referential action.
 pub(super) fn action(action: Action) -> (&'static str, &'static str) {
     match action {
-        Action::NoAction => ("a", "NO ACTION"), Action::Restrict => ("r", "RESTRICT"), Action::Cascade => ("c", "CASCADE"),
-        Action::SetNull => ("n", "SET NULL"), Action::SetDefault => ("d", "SET DEFAULT"),
+        Action::NoAction => ("a", "NO ACTION"),
+        Action::Restrict => ("r", "RESTRICT"),
+        Action::Cascade => ("c", "CASCADE"),
+        Action::SetNull => ("n", "SET NULL"),
+        Action::SetDefault => ("d", "SET DEFAULT"),
     }
 }
 
@@ -162,8 +221,16 @@ fn non_empty(ids: Vec<u32>) -> Option<Vec<u32>> {
 }
 
 fn references(env: &Env, table: &Table, key: &ForeignKey) -> String {
-    let referenced = env.catalog.table(key.to).map(|parent| names::column_list(env, parent, &key.to_columns));
-    let mut text = format!("({}) REFERENCES {}({})", names::column_list(env, table, &key.columns), names::relation_name(env, key.to).unwrap_or_default(), referenced.unwrap_or_default());
+    let referenced = env
+        .catalog
+        .table(key.to)
+        .map(|parent| names::column_list(env, parent, &key.to_columns));
+    let mut text = format!(
+        "({}) REFERENCES {}({})",
+        names::column_list(env, table, &key.columns),
+        names::relation_name(env, key.to).unwrap_or_default(),
+        referenced.unwrap_or_default()
+    );
     if key.is_match_full {
         text += " MATCH FULL";
     }
@@ -179,6 +246,12 @@ fn references(env: &Env, table: &Table, key: &ForeignKey) -> String {
 }
 
 fn definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let found = env.catalog.tables().flat_map(of_table).find(|found| found.oid == oid_at(args, 0));
-    Ok(text_or_null(found.map(|found| format!("{} {}", found.kind().1, found.clauses(env, is_true_at(args, 1))))))
+    let found = env
+        .catalog
+        .tables()
+        .flat_map(of_table)
+        .find(|found| found.oid == oid_at(args, 0));
+    Ok(text_or_null(found.map(|found| {
+        format!("{} {}", found.kind().1, found.clauses(env, is_true_at(args, 1)))
+    })))
 }

@@ -1,15 +1,15 @@
 //! Databases, and the one tablespace.
 
 use meridian_sql_ir::catalog::{Database, PG_CATALOG};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::privileges::{DATABASE_OWNER};
-use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, role_oid, bootstrap_user};
-use meridian_sql_ir::system::{Relation, Needs};
-use meridian_sql_types::{Oid};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::DATABASE_OWNER;
+use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, bootstrap_user, role_oid};
+use meridian_sql_ir::system::{Needs, Relation};
+use meridian_sql_types::Oid;
 
-use crate::system::{acl};
-use crate::system::declare::{NULL, NO_OID, relation};
-use crate::system::roles::{shown_owner};
+use crate::system::acl;
+use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::roles::shown_owner;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -37,7 +37,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         |env| for database in env.catalog.databases.iter().filter(|it| !it.properties.settings.is_empty());
         setdatabase: oid = database.oid(),
         setrole: oid = NO_OID,
-        setconfig: text_array = super::classes::option_list(&database.properties.settings),
+        setconfig: text_array = assignments(database),
     },
     relation! {
         PG_CATALOG.pg_shdescription = 2396, needs = Needs::Databases;
@@ -66,4 +66,15 @@ pub(super) fn owner<'a>(env: &'a Env, database: &'a Database) -> &'a str {
         DATABASE_OWNER => bootstrap_user(&env.context),
         owner => shown_owner(env, owner),
     }
+}
+
+fn assignments(database: &Database) -> Vec<String> {
+    let all = database.properties.settings.iter();
+    all.map(|(name, value)| {
+        format!(
+            "{}={value}",
+            meridian_sql_types::settings::find(name).map_or(name.as_str(), |found| found.name)
+        )
+    })
+    .collect()
 }

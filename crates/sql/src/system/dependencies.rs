@@ -6,35 +6,36 @@ mod graph;
 mod target;
 
 use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, View};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-use crate::system::{builtins, shown_indexes, expressions, views};
-use crate::system::declare::{relation};
-use crate::system::arguments::{oid_at, int_at, text_or_null};
 pub(crate) use self::graph::Graph;
 pub(crate) use self::target::Target;
 pub(super) use self::target::{PG_CLASS, part_oid};
+use crate::system::arguments::{int_at, oid_at, text_or_null};
+use crate::system::declare::relation;
+use crate::system::{builtins, expressions, shown_indexes, views};
 
-pub(super) static RELATIONS: &[Relation] = &[
-    relation! {
-        PG_CATALOG.pg_depend = 2608;
-        |env| for (dependent, referenced, kind) in listed(env);
-        classid: oid = dependent.0,
-        objid: oid = dependent.1,
-        objsubid: int4 = dependent.2,
-        refclassid: oid = referenced.0,
-        refobjid: oid = referenced.1,
-        refobjsubid: int4 = referenced.2,
-        deptype: char = kind,
-    },
-];
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_depend = 2608;
+    |env| for (dependent, referenced, kind) in listed(env);
+    classid: oid = dependent.0,
+    objid: oid = dependent.1,
+    objsubid: int4 = dependent.2,
+    refclassid: oid = referenced.0,
+    refobjid: oid = referenced.1,
+    refobjsubid: int4 = referenced.2,
+    deptype: char = kind,
+}];
 
-pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_describe_object", &[Oid::OID, Oid::OID, Oid::INT4], Oid::TEXT, describe_object),
-];
+pub(super) static FUNCTIONS: &[Descriptor] = &[Descriptor::catalog(
+    "pg_describe_object",
+    &[Oid::OID, Oid::OID, Oid::INT4],
+    Oid::TEXT,
+    describe_object,
+)];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -56,27 +57,51 @@ pub(crate) struct Dependency {
 type Address = (Oid, Oid, u32);
 
 fn listed(env: &Env) -> impl Iterator<Item = (Address, Address, &'static str)> {
-    env.catalog.objects().flat_map(|object| of_object(env, object)).map(|found| {
-        let kind = match found.kind { Kind::Normal => "n", Kind::Automatic => "a", Kind::Internal => "i" };
-        (found.dependent.address(&env.catalog), found.referenced.address(&env.catalog), kind)
-    })
+    env.catalog
+        .objects()
+        .flat_map(|object| of_object(env, object))
+        .map(|found| {
+            let kind = match found.kind {
+                Kind::Normal => "n",
+                Kind::Automatic => "a",
+                Kind::Internal => "i",
+            };
+            (
+                found.dependent.address(&env.catalog),
+                found.referenced.address(&env.catalog),
+                kind,
+            )
+        })
 }
 
 fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let named = |kind, ty| Some(format!("{kind} {}", super::identifiers::name_of(env, oid_at(args, 1), ty)?));
-    let class = builtins().relation_by_oid(oid_at(args, 0)).map(|class| class.name);
+    let named = |kind, ty| {
+        Some(format!(
+            "{kind} {}",
+            super::identifiers::name_of(env, oid_at(args, 1), ty)?
+        ))
+    };
+    let class = builtins()
+        .relation_by_oid(oid_at(args, 0))
+        .map(|class| class.name);
     Ok(text_or_null(match class {
         Some("pg_type") => named("type", Oid::REGTYPE),
         Some("pg_proc") => named("function", Oid::REGPROCEDURE),
         Some("pg_operator") => named("operator", Oid::REGOPERATOR),
         Some("pg_authid") => named("role", Oid::REGROLE),
-        _ => int_at(args, 2).and_then(|id| Target::at(&env.catalog, (oid_at(args, 0), oid_at(args, 1), id))).map(|found| found.describe(env)),
+        _ => int_at(args, 2)
+            .and_then(|id| Target::at(&env.catalog, (oid_at(args, 0), oid_at(args, 1), id)))
+            .map(|found| found.describe(env)),
     }))
 }
 
 /// The dependencies of an object and its parts.
 fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
-    let mut found = Collector { env, object, all: Vec::new() };
+    let mut found = Collector {
+        env,
+        object,
+        all: Vec::new(),
+    };
     let own = Target::Object(object.oid());
     if object.as_schema().is_none() {
         found.add(own, Target::Object(object.schema()), Kind::Normal);
@@ -97,8 +122,17 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             if let Some((table, id)) = sequence.owned_by {
                 let column = env.catalog.table(table).and_then(|table| table.column(id));
                 // A former serial column may own a second sequence.
-                let is_identity = column.is_some_and(|column| super::sequences::is_identity_of(sequence, column));
-                found.add(own, Target::Column(table, id), if is_identity { Kind::Internal } else { Kind::Automatic });
+                let is_identity =
+                    column.is_some_and(|column| super::sequences::is_identity_of(sequence, column));
+                found.add(
+                    own,
+                    Target::Column(table, id),
+                    if is_identity {
+                        Kind::Internal
+                    } else {
+                        Kind::Automatic
+                    },
+                );
             }
         }
         Object::Enum(_) => {}
@@ -107,7 +141,11 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
 }
 
 fn index_expressions(index: &Index) -> impl Iterator<Item = &String> {
-    index.columns.iter().filter_map(|key| key.expression.as_ref()).chain(&index.predicate)
+    index
+        .columns
+        .iter()
+        .filter_map(|key| key.expression.as_ref())
+        .chain(&index.predicate)
 }
 
 struct Collector<'a> {
@@ -118,10 +156,16 @@ struct Collector<'a> {
 
 impl Collector<'_> {
     fn add(&mut self, dependent: Target, referenced: Target, kind: Kind) {
-        let dependency = Dependency { dependent, referenced, kind };
+        let dependency = Dependency {
+            dependent,
+            referenced,
+            kind,
+        };
         // What is built in cannot be dropped.
         let exists = match referenced {
-            Target::Object(oid) | Target::Column(oid, _) => oid != PG_CATALOG && self.env.catalog.object(oid).is_some(),
+            Target::Object(oid) | Target::Column(oid, _) => {
+                oid != PG_CATALOG && self.env.catalog.object(oid).is_some()
+            }
             _ => true,
         };
         if exists && !self.all.contains(&dependency) {
@@ -138,28 +182,64 @@ impl Collector<'_> {
                 0 => match self.env.catalog.index(oid) {
                     Some((table, index)) if index.is_constraint => Target::Constraint(table.oid, oid),
                     Some(_) => Target::Index(oid),
+                    None if super::extensions::installed(&self.env.catalog)
+                        .iter()
+                        .any(|(_, found)| found.oid == oid) =>
+                    {
+                        Target::Extension(oid)
+                    }
                     None => continue,
                 },
                 _ => Target::Column(oid, id),
             };
-            self.add(dependent, referenced, if oid == self.object.oid() { own } else { Kind::Normal });
+            self.add(
+                dependent,
+                referenced,
+                if oid == self.object.oid() {
+                    own
+                } else {
+                    Kind::Normal
+                },
+            );
         }
     }
 
     fn used_by(&self, text: &str, ty: Option<Type>) -> Vec<(Oid, u32)> {
-        expressions::dependencies(&self.env.catalog, &self.env.context, self.object.as_table(), text, ty)
+        expressions::dependencies(
+            &self.env.catalog,
+            &self.env.context,
+            self.object.as_table(),
+            text,
+            ty,
+        )
     }
 
     fn column(&mut self, column: &Column) {
         let oid = self.object.oid();
         let (own, default) = (Target::Column(oid, column.id), Target::Default(oid, column.id));
-        let ty = self.env.catalog.enum_array(column.ty.oid).unwrap_or(column.ty.oid);
+        let ty = self
+            .env
+            .catalog
+            .enum_array(column.ty.oid)
+            .unwrap_or(column.ty.oid);
         if self.env.catalog.enum_type(ty).is_some() {
             // A view cannot lose a column.
-            self.add(self.object.as_view().map_or(own, |_| Target::Query(oid)), Target::Object(ty), Kind::Normal);
+            self.add(
+                self.object.as_view().map_or(own, |_| Target::Query(oid)),
+                Target::Object(ty),
+                Kind::Normal,
+            );
         }
         if let Some(text) = super::attributes::expression_of(column) {
-            self.add(default, own, if column.generated.is_some() { Kind::Internal } else { Kind::Automatic });
+            self.add(
+                default,
+                own,
+                if column.generated.is_some() {
+                    Kind::Internal
+                } else {
+                    Kind::Automatic
+                },
+            );
             self.uses(default, &self.used_by(text, Some(column.ty)), Kind::Normal);
         }
     }
@@ -170,7 +250,12 @@ impl Collector<'_> {
             own = Target::Constraint(table.oid, index.oid);
             self.add(Target::Index(index.oid), own, Kind::Internal);
         }
-        let columns: Vec<_> = index.column_ids().iter().chain(&index.included).map(|id| (table.oid, *id)).collect();
+        let columns: Vec<_> = index
+            .column_ids()
+            .iter()
+            .chain(&index.included)
+            .map(|id| (table.oid, *id))
+            .collect();
         self.uses(own, &columns, Kind::Automatic);
         for text in index_expressions(index) {
             self.uses(own, &self.used_by(text, None), Kind::Automatic);
@@ -198,6 +283,10 @@ impl Collector<'_> {
     fn view(&mut self, view: &View) {
         let query = Target::Query(view.oid);
         self.add(query, Target::Object(view.oid), Kind::Internal);
-        self.uses(query, &views::dependencies(&self.env.catalog, &self.env.context, view), Kind::Internal);
+        self.uses(
+            query,
+            &views::dependencies(&self.env.catalog, &self.env.context, view),
+            Kind::Internal,
+        );
     }
 }

@@ -2,18 +2,18 @@
 
 use meridian_sql_binder::definitions::parse_stored;
 use meridian_sql_binder::output_name;
+use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Column, Index, IndexColumn, PG_CATALOG, Table};
-use meridian_sql_ir::catalog::operator_classes::{OperatorClass};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-use crate::system::{shown_indexes, names, expressions};
-use crate::system::declare::{NULL, NO_OID, relation};
-use crate::system::arguments::{int_at, oid_at, text_at, is_true_at, text_or_null};
-use crate::system::names::{quoted};
+use crate::system::arguments::{int_at, is_true_at, oid_at, text_at, text_or_null};
 use crate::system::collations::collation_of;
+use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::names::quoted;
+use crate::system::{expressions, names, shown_indexes};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -55,12 +55,24 @@ pub(super) static RELATIONS: &[Relation] = &[
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_get_indexdef", &[Oid::OID], Oid::TEXT, definition),
-    Descriptor::catalog("pg_get_indexdef", &[Oid::OID, Oid::INT4, Oid::BOOL], Oid::TEXT, definition),
-    Descriptor::catalog("pg_index_column_has_property", &[Oid::REGCLASS, Oid::INT4, Oid::TEXT], Oid::BOOL, |env, args| Ok(column_property(env, args).map_or(Datum::Null, Datum::Bool))),
+    Descriptor::catalog(
+        "pg_get_indexdef",
+        &[Oid::OID, Oid::INT4, Oid::BOOL],
+        Oid::TEXT,
+        definition,
+    ),
+    Descriptor::catalog(
+        "pg_index_column_has_property",
+        &[Oid::REGCLASS, Oid::INT4, Oid::TEXT],
+        Oid::BOOL,
+        |env, args| Ok(column_property(env, args).map_or(Datum::Null, Datum::Bool)),
+    ),
 ];
 
 pub(super) fn all(env: &Env) -> impl Iterator<Item = (&Table, &Index)> {
-    env.catalog.tables().flat_map(|table| shown_indexes(table).map(move |index| (table, index)))
+    env.catalog
+        .tables()
+        .flat_map(|table| shown_indexes(table).map(move |index| (table, index)))
 }
 
 fn each_key<T>(index: &Index, value: impl Fn(&IndexColumn) -> T) -> Vec<T> {
@@ -73,7 +85,11 @@ fn nulls_first(key: &IndexColumn) -> bool {
 
 /// The keys, followed by the included columns.
 fn parts(index: &Index) -> impl Iterator<Item = IndexColumn> {
-    index.columns.iter().cloned().chain(index.included.iter().copied().map(IndexColumn::new))
+    index
+        .columns
+        .iter()
+        .cloned()
+        .chain(index.included.iter().copied().map(IndexColumn::new))
 }
 
 fn key_column(env: &Env, table: &Table, key: &IndexColumn) -> Column {
@@ -83,10 +99,19 @@ fn key_column(env: &Env, table: &Table, key: &IndexColumn) -> Column {
             let text = key.expression.as_deref().unwrap_or_default();
             let bound = names::inspector(env).stored_expression(text, table);
             let name = parse_stored(text).ok().and_then(|expr| output_name(&expr));
-(name.unwrap_or_else(|| "expr".to_owned()), bound.map_or(Oid::UNKNOWN.into(), |bound| bound.ty), None)
+            (
+                name.unwrap_or_else(|| "expr".to_owned()),
+                bound.map_or(Oid::UNKNOWN.into(), |bound| bound.ty),
+                None,
+            )
         }
     };
-    Column { collation: key.collation.clone().or(collation), statistics_target: key.statistics_target, ..Column::new(0, name, ty) }
+    Column {
+        collation: key.collation.clone().or(collation),
+        statistics_target: key.statistics_target,
+        storage: table.column(key.column).and_then(|column| column.storage),
+        ..Column::new(0, name, ty)
+    }
 }
 
 /// The columns of an index as a relation.
@@ -94,8 +119,11 @@ pub(super) fn columns_of(env: &Env, table: &Table, index: &Index) -> Vec<Column>
     let mut all: Vec<Column> = Vec::new();
     for (key, id) in parts(index).zip(1..) {
         let column = key_column(env, table, &key);
-        let mut candidates = std::iter::once(column.name.clone()).chain((1..id).map(|number| format!("{}{number}", column.name)));
-        let name = candidates.find(|name| all.iter().all(|known| known.name != *name)).unwrap_or_default();
+        let mut candidates = std::iter::once(column.name.clone())
+            .chain((1..id).map(|number| format!("{}{number}", column.name)));
+        let name = candidates
+            .find(|name| all.iter().all(|known| known.name != *name))
+            .unwrap_or_default();
         all.push(Column { id, name, ..column });
     }
     all
@@ -115,18 +143,25 @@ pub(super) fn key_expressions(index: &Index, text: impl Fn(&str) -> String) -> O
 }
 
 fn predicate(env: &Env, table: &Table, index: &Index, is_pretty: bool) -> Option<String> {
-    index.predicate.as_ref().map(|text| expressions::shown(env, Some(table), text, None, is_pretty))
+    index
+        .predicate
+        .as_ref()
+        .map(|text| expressions::shown(env, Some(table), text, None, is_pretty))
 }
 
 fn key_text(env: &Env, table: &Table, key: &IndexColumn, is_pretty: bool) -> String {
-    let Some(text) = &key.expression else { return names::column_list(env, table, &[key.column]) };
+    let Some(text) = &key.expression else {
+        return names::column_list(env, table, &[key.column]);
+    };
     let text = expressions::shown(env, Some(table), text, None, is_pretty);
     if is_call(&text) { text } else { format!("({text})") }
 }
 
 /// Whether an expression is the call of a function, which needs no parentheses in an index.
 fn is_call(text: &str) -> bool {
-    let Some((name, arguments)) = text.split_once('(') else { return false };
+    let Some((name, arguments)) = text.split_once('(') else {
+        return false;
+    };
     let (mut depth, mut quote) = (1_usize, None);
     let end = arguments.find(|next| {
         match (quote, next) {
@@ -138,7 +173,9 @@ fn is_call(text: &str) -> bool {
         }
         depth == 0
     });
-    !["", "ROW"].contains(&name) && !name.contains([' ', '\'', ':']) && end.is_some_and(|end| end + 1 == arguments.len())
+    !["", "ROW"].contains(&name)
+        && !name.contains([' ', '\'', ':'])
+        && end.is_some_and(|end| end + 1 == arguments.len())
 }
 
 pub(super) fn include_clause(env: &Env, table: &Table, index: &Index) -> String {
@@ -152,33 +189,64 @@ pub(super) fn include_clause(env: &Env, table: &Table, index: &Index) -> String 
 fn create_statement(env: &Env, table: &Table, index: &Index, is_pretty: bool) -> String {
     let keys = each_key(index, |key| {
         let mut text = key_text(env, table, key, is_pretty);
-        text.extend(key.collation.as_ref().map(|name| format!(" COLLATE {}", quoted(env, name))));
-        text.extend(key.operator_class.as_ref().map(|name| format!(" {}", quoted(env, name))));
-        text + match (key.is_descending, nulls_first(key)) { (false, false) => "", (false, true) => " NULLS FIRST", (true, true) => " DESC", (true, false) => " DESC NULLS LAST" }
+        text.extend(
+            key.collation
+                .as_ref()
+                .map(|name| format!(" COLLATE {}", quoted(env, name))),
+        );
+        text.extend(
+            key.operator_class
+                .as_ref()
+                .map(|name| format!(" {}", quoted(env, name))),
+        );
+        text + match (key.is_descending, nulls_first(key)) {
+            (false, false) => "",
+            (false, true) => " NULLS FIRST",
+            (true, true) => " DESC",
+            (true, false) => " DESC NULLS LAST",
+        }
     });
-    let on = names::relation_name(env, table.oid).filter(|_| is_pretty).unwrap_or_else(|| names::qualified(env, table.schema, &table.name));
+    let on = names::relation_name(env, table.oid)
+        .filter(|_| is_pretty)
+        .unwrap_or_else(|| names::qualified(env, table.schema, &table.name));
     let unique = if index.is_declared_unique() { "UNIQUE " } else { "" };
-    let mut text = format!("CREATE {unique}INDEX {} ON {on} USING {} ({})", quoted(env, &index.name), quoted(env, index.method()), keys.join(", "));
+    let mut text = format!(
+        "CREATE {unique}INDEX {} ON {on} USING {} ({})",
+        quoted(env, &index.name),
+        quoted(env, index.method()),
+        keys.join(", ")
+    );
     text += &include_clause(env, table, index);
     text.extend(index.nulls_not_distinct.then_some(" NULLS NOT DISTINCT"));
-    let options = index.options.iter().map(|(name, value)| match quoted(env, value) == *value {
-        true => format!("{name}={value}"),
-        false => format!("{name}={}", meridian_sql_functions::quote::literal(value)),
-    });
-    text.extend(options.reduce(|all, next| all + ", " + &next).map(|all| format!(" WITH ({all})")));
+    let options = index
+        .options
+        .iter()
+        .map(|(name, value)| match quoted(env, value) == *value {
+            true => format!("{name}={value}"),
+            false => format!("{name}={}", meridian_sql_functions::quote::literal(value)),
+        });
+    text.extend(
+        options
+            .reduce(|all, next| all + ", " + &next)
+            .map(|all| format!(" WITH ({all})")),
+    );
     text.extend(predicate(env, table, index, is_pretty).map(|condition| format!(" WHERE {condition}")));
     text
 }
 
 fn definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let is_pretty = is_true_at(args, 2);
-    Ok(text_or_null(env.catalog.index(oid_at(args, 0)).map(|(table, index)| match int_at::<i64>(args, 1) {
-        None | Some(0) => create_statement(env, table, index, is_pretty),
-        Some(wanted) => {
-            let found = parts(index).zip(1..).find(|(_, number)| *number == wanted);
-            found.map(|(key, _)| key_text(env, table, &key, is_pretty)).unwrap_or_default()
-        }
-    })))
+    Ok(text_or_null(env.catalog.index(oid_at(args, 0)).map(
+        |(table, index)| match int_at::<i64>(args, 1) {
+            None | Some(0) => create_statement(env, table, index, is_pretty),
+            Some(wanted) => {
+                let found = parts(index).zip(1..).find(|(_, number)| *number == wanted);
+                found
+                    .map(|(key, _)| key_text(env, table, &key, is_pretty))
+                    .unwrap_or_default()
+            }
+        },
+    )))
 }
 
 fn column_property(env: &Env, args: &[Datum]) -> Option<bool> {

@@ -23,7 +23,12 @@ pub(super) struct Cascade<'a> {
 impl<'a> Cascade<'a> {
     pub(super) fn of(env: &'a Env, targets: &'a [Target]) -> SqlResult<Self> {
         let mut graph = Graph::new(env);
-        let mut found = Self { env, targets, all: BTreeSet::new(), others: Vec::new() };
+        let mut found = Self {
+            env,
+            targets,
+            all: BTreeSet::new(),
+            others: Vec::new(),
+        };
         let mut implied: BTreeSet<Target> = targets.iter().copied().collect();
         let mut wholes = BTreeMap::new();
         let mut pending: Vec<_> = targets.iter().rev().map(|target| (*target, *target)).collect();
@@ -33,9 +38,16 @@ impl<'a> Cascade<'a> {
             }
             found.others.push((target, needed));
             wholes.extend(graph.whole_of(target).map(|whole| (target, whole)));
-            for dependency in graph.dependents(target).into_iter().rev() {
+            // Messages should name the target rather than one of its parts.
+            let (others, parts): (Vec<_>, Vec<_>) = graph
+                .dependents(target)
+                .into_iter()
+                .partition(|found| found.kind == Kind::Normal);
+            for dependency in others.into_iter().chain(parts).rev() {
                 // A part cannot go without its whole.
-                let whole = graph.whole_of(dependency.dependent).filter(|_| dependency.kind != Kind::Internal);
+                let whole = graph
+                    .whole_of(dependency.dependent)
+                    .filter(|_| dependency.kind != Kind::Internal);
                 let dependent = whole.unwrap_or(dependency.dependent);
                 if dependency.kind != Kind::Normal {
                     implied.insert(dependent);
@@ -43,12 +55,21 @@ impl<'a> Cascade<'a> {
                 pending.push((dependent, target));
             }
         }
-        if let Some((part, whole)) = wholes.iter().find(|(_, whole)| !found.all.contains(whole) && !found.goes_with_object(**whole)) {
+        if let Some((part, whole)) = wholes
+            .iter()
+            .find(|(_, whole)| !found.all.contains(whole) && !found.goes_with_object(**whole))
+        {
             let (part, whole) = (part.describe(env), whole.describe(env));
-            return Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {part} because {whole} requires it"))
-                .hint(format!("You can drop {whole} instead.")));
+            return Err(SqlError::new(
+                state::DEPENDENT_OBJECTS_STILL_EXIST,
+                format!("cannot drop {part} because {whole} requires it"),
+            )
+            .hint(format!("You can drop {whole} instead.")));
         }
-        let others = found.others.iter().filter(|(other, _)| !implied.contains(other) && !found.goes_with_object(*other));
+        let others = found
+            .others
+            .iter()
+            .filter(|(other, _)| !implied.contains(other) && !found.goes_with_object(*other));
         found.others = others.copied().collect();
         Ok(found)
     }
@@ -64,7 +85,11 @@ impl<'a> Cascade<'a> {
         let count = self.others.len();
         let line = |(other, needed): &(Target, Target)| match cascade {
             true => format!("drop cascades to {}", other.describe(self.env)),
-            false => format!("{} depends on {}", other.describe(self.env), needed.describe(self.env)),
+            false => format!(
+                "{} depends on {}",
+                other.describe(self.env),
+                needed.describe(self.env)
+            ),
         };
         let mut lines: Vec<String> = self.others.iter().take(LISTED).map(line).collect();
         if count > LISTED {
@@ -74,24 +99,46 @@ impl<'a> Cascade<'a> {
         let what = match (count, cascade, self.targets) {
             (0, ..) => return Ok(None),
             (1, true, _) => return Ok(Some(SqlError::new("00000", lines))),
-            (_, true, _) => return Ok(Some(SqlError::new("00000", format!("drop cascades to {count} other objects")).detail(lines))),
-            (_, false, [one]) => format!("cannot drop {} because other objects depend on it", one.describe(self.env)),
+            (_, true, _) => {
+                return Ok(Some(
+                    SqlError::new("00000", format!("drop cascades to {count} other objects")).detail(lines),
+                ));
+            }
+            (_, false, [one]) => format!(
+                "cannot drop {} because other objects depend on it",
+                one.describe(self.env)
+            ),
             (_, false, _) => "cannot drop desired object(s) because other objects depend on them".to_owned(),
         };
-        Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what).detail(lines).hint("Use DROP ... CASCADE to drop the dependent objects too."))
+        Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
+            .detail(lines)
+            .hint("Use DROP ... CASCADE to drop the dependent objects too."))
     }
 
     /// What is to be removed. A table that loses its primary key is rewritten, and must still be
     /// readable then: so expressions go first, and columns and their types last.
     pub(super) fn in_order(&self) -> impl Iterator<Item = Target> + use<> {
-        let holds_rows = |oid| self.env.catalog.index(oid).is_some_and(|(table, index)| table.primary() == Some(index));
+        let holds_rows = |oid| {
+            self.env
+                .catalog
+                .index(oid)
+                .is_some_and(|(table, index)| table.primary() == Some(index))
+        };
         let phase = |target| match target {
             Target::Index(oid) if holds_rows(oid) => 1,
             Target::Column(..) => 2,
             Target::Object(_) => 3,
-            Target::Default(..) | Target::Constraint(..) | Target::Index(_) | Target::Query(_) | Target::Extension(_) => 0,
+            Target::Default(..)
+            | Target::Constraint(..)
+            | Target::Index(_)
+            | Target::Query(_)
+            | Target::Extension(_) => 0,
         };
-        let own = self.all.iter().copied().filter(|target| !self.goes_with_object(*target));
+        let own = self
+            .all
+            .iter()
+            .copied()
+            .filter(|target| !self.goes_with_object(*target));
         let ordered: BTreeSet<_> = own.map(|target| (phase(target), target)).collect();
         ordered.into_iter().map(|(_, target)| target)
     }

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_sql_ir::catalog::{Object};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_types::{Oid};
+use meridian_sql_ir::catalog::Object;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::Oid;
 
 use super::{Dependency, Kind, Target, index_expressions, of_object};
 
@@ -22,15 +22,31 @@ pub(crate) struct Graph<'a> {
 
 impl<'a> Graph<'a> {
     pub(crate) fn new(env: &'a Env) -> Self {
-        Self { env, loaded: BTreeSet::new(), searched: BTreeSet::new(), dependents: BTreeMap::new(), wholes: BTreeMap::new() }
+        Self {
+            env,
+            loaded: BTreeSet::new(),
+            searched: BTreeSet::new(),
+            dependents: BTreeMap::new(),
+            wholes: BTreeMap::new(),
+        }
     }
 
     /// What depends on a target, or for a relation on one of its columns.
     pub(crate) fn dependents(&mut self, target: Target) -> Vec<Dependency> {
-        if let Some(object) = self.object_of(target) && self.searched.insert(object.oid()) {
-            for other in self.env.catalog.objects().filter(|other| may_depend(other, object)) {
+        if let Some(object) = self.object_of(target)
+            && self.searched.insert(object.oid())
+        {
+            for other in self
+                .env
+                .catalog
+                .objects()
+                .filter(|other| may_depend(other, object))
+            {
                 self.load(other);
             }
+        }
+        if matches!(target, Target::Extension(_)) {
+            self.env.catalog.objects().for_each(|object| self.load(object));
         }
         self.dependents.get(&target).cloned().unwrap_or_default()
     }
@@ -54,9 +70,15 @@ impl<'a> Graph<'a> {
                 self.wholes.insert(dependency.dependent, dependency.referenced);
             }
             if let Target::Column(relation, _) = dependency.referenced {
-                self.dependents.entry(Target::Object(relation)).or_default().push(dependency);
+                self.dependents
+                    .entry(Target::Object(relation))
+                    .or_default()
+                    .push(dependency);
             }
-            self.dependents.entry(dependency.referenced).or_default().push(dependency);
+            self.dependents
+                .entry(dependency.referenced)
+                .or_default()
+                .push(dependency);
         }
     }
 }
@@ -69,13 +91,20 @@ fn may_depend(object: &Object, on: &Object) -> bool {
         let name = on.name().split(['"', '\'', '\\']).next().unwrap_or_default();
         text.contains(&oid.to_string()) || text.to_ascii_lowercase().contains(&name.to_ascii_lowercase())
     };
-    let in_columns = || object.columns().flat_map(|column| column.default.iter().chain(&column.generated)).any(mentions);
+    let in_columns = || {
+        object
+            .columns()
+            .flat_map(|column| column.default.iter().chain(&column.generated))
+            .any(mentions)
+    };
     match (object, on) {
         (_, Object::Schema(_)) => object.schema() == oid,
         (_, Object::Enum(_)) => true,
         (Object::Schema(_) | Object::Enum(_), _) => false,
         (Object::Sequence(sequence), _) => sequence.owned_by.is_some_and(|(table, _)| table == oid),
-        (Object::View(view), _) => view.oid == oid || view.uses.contains(&oid) || mentions(&view.query) || in_columns(),
+        (Object::View(view), _) => {
+            view.oid == oid || view.uses.contains(&oid) || mentions(&view.query) || in_columns()
+        }
         (Object::Table(table), _) => {
             table.oid == oid
                 || table.foreign_keys.iter().any(|key| key.to == oid)

@@ -60,7 +60,8 @@ impl State {
 
 enum Tree {
     Query(Box<ast::Query>),
-    Expr(ast::Expr),
+    /// With the type of its value.
+    Expr(ast::Expr, Oid),
 }
 
 /// A query or an expression, with what its names and literals mean.
@@ -151,7 +152,7 @@ impl Definition<'_> {
     fn print(&self, deparser: &mut Deparser<'_>, columns: &[String]) -> String {
         match &self.tree {
             Tree::Query(query) => deparser.view(query, columns),
-            Tree::Expr(expr) => deparser.table_expression(expr),
+            Tree::Expr(expr, ty) => deparser.table_expression(expr, *ty),
         }
     }
 }
@@ -257,8 +258,7 @@ impl<'a> Binder<'a> {
 
     fn define<T>(
         &mut self,
-        tree: Tree,
-        bind: impl FnOnce(&mut Self) -> SqlResult<T>,
+        bind: impl FnOnce(&mut Self) -> SqlResult<(Tree, T)>,
     ) -> SqlResult<(Definition<'a>, T)> {
         self.definitions.mentions = Some(Box::default());
         let bound = bind(self);
@@ -270,6 +270,7 @@ impl<'a> Binder<'a> {
             ));
         }
         let mentions = mentions.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let (tree, bound) = bound?;
         let names = Names {
             builtins: self.builtins,
             catalog: self.catalog,
@@ -284,13 +285,13 @@ impl<'a> Binder<'a> {
                 names,
                 is_legacy: self.is_lenient(),
             },
-            bound?,
+            bound,
         ))
     }
 
     /// Binds the query for a view.
     pub fn define_query(&mut self, query: &ast::Query) -> SqlResult<(Definition<'a>, Query)> {
-        self.define(Tree::Query(Box::new(query.clone())), |binder| binder.query(query))
+        self.define(|binder| Ok((Tree::Query(Box::new(query.clone())), binder.query(query)?)))
     }
 
     /// Binds an expression over the row of a table, or over nothing. If it is a literal without a
@@ -303,7 +304,7 @@ impl<'a> Binder<'a> {
         clause: &'static str,
     ) -> SqlResult<(Definition<'a>, Expr)> {
         let clause = Clause::Standalone(clause);
-        self.define(Tree::Expr(expr.clone()), |binder| {
+        self.define(|binder| {
             binder.with_table_row(table, clause, |binder| {
                 binder.mention_table_row();
                 let value = binder.expr(expr)?;
@@ -316,10 +317,11 @@ impl<'a> Binder<'a> {
                         ty.oid.into()
                     }
                 });
-                match ty.filter(|_| value.ty.oid == Oid::UNKNOWN) {
+                let value = match ty.filter(|_| value.ty.oid == Oid::UNKNOWN) {
                     Some(ty) => binder.coerce(value, ty, CastContext::Assignment),
                     None => binder.settled(value),
-                }
+                }?;
+                Ok((Tree::Expr(expr.clone(), value.ty.oid), value))
             })
         })
     }

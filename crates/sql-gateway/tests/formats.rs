@@ -1,16 +1,15 @@
 //! Tables that earlier versions have stored are read completely. The fixture of a format holds all
-//! keys and values of SQL, in hexadecimal. `WRITE_FORMAT=1` writes it, once for each new format.
+//! keys and values of SQL, in hexadecimal. `WRITE_FORMAT=NAME` writes it, once for each format.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use meridian_client::fake::FakeCluster;
 use meridian_client::{Client, KeyRange, ScanOptions};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
-const FIXTURE: &str = "tests/formats/1.txt";
 /// All keys of SQL begin with these bytes.
 const PREFIX: &[u8] = &[0xff, b'S'];
 
@@ -57,6 +56,22 @@ const QUERIES: &[&str] = &[
 ];
 
 async fn rows(cluster: &FakeCluster, text: &str) -> Vec<String> {
+    run(cluster, text)
+        .await
+        .unwrap_or_else(|error| panic!("{text}: {error:?}"))
+}
+
+async fn error_code(cluster: &FakeCluster, text: &str) -> String {
+    run(cluster, text)
+        .await
+        .expect_err(text)
+        .code()
+        .unwrap()
+        .code()
+        .to_owned()
+}
+
+async fn run(cluster: &FakeCluster, text: &str) -> Result<Vec<String>, tokio_postgres::Error> {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
@@ -66,7 +81,6 @@ async fn rows(cluster: &FakeCluster, text: &str) -> Vec<String> {
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
     tokio::spawn(connection);
     let messages = client.simple_query(text).await;
-    let messages = messages.unwrap_or_else(|error| panic!("{text}: {error:?}"));
     let row = |message: SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {
             let fields = (0..row.len()).map(|place| row.get(place).unwrap_or("NULL").to_owned());
@@ -74,7 +88,7 @@ async fn rows(cluster: &FakeCluster, text: &str) -> Vec<String> {
         }
         _ => None,
     };
-    let rows = messages.into_iter().filter_map(row).collect();
+    let rows = messages.map(|messages| messages.into_iter().filter_map(row).collect());
     drop(client);
     shutdown.cancel();
     served.await.unwrap().unwrap();
@@ -93,31 +107,30 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(digits).collect()
 }
 
-async fn write_fixture(path: &Path) {
-    let cluster = FakeCluster::new();
-    rows(&cluster, SCHEMA).await;
+async fn write_fixture(name: &str, cluster: &FakeCluster, answers: Vec<String>) {
     let mut text = String::new();
-    for query in QUERIES {
-        for row in rows(&cluster, query).await {
-            writeln!(text, "= {}", row.replace('\n', " ")).unwrap();
-        }
+    for row in answers {
+        writeln!(text, "= {row}").unwrap();
     }
     let client: Client = cluster.client();
     let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
     for row in all.await.unwrap() {
         writeln!(text, "{} {}", hex(&row.key.0), hex(&row.value)).unwrap();
     }
-    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-    std::fs::write(path, text).unwrap();
+    std::fs::write(path_of(name), text).unwrap();
 }
 
-#[tokio::test]
-async fn tables_of_every_format_are_read_completely() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(FIXTURE);
-    if std::env::var_os("WRITE_FORMAT").is_some() {
-        write_fixture(&path).await;
-    }
-    let text = std::fs::read_to_string(&path).unwrap();
+fn path_of(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/{name}.txt"))
+}
+
+fn is_to_be_written(name: &str) -> bool {
+    std::env::var("WRITE_FORMAT").is_ok_and(|wanted| wanted == name)
+}
+
+/// A cluster with the data of a fixture, and the answers of the program that wrote it.
+async fn load(name: &str) -> (FakeCluster, Vec<String>) {
+    let text = std::fs::read_to_string(path_of(name)).unwrap();
     let cluster = FakeCluster::new();
     let client = cluster.client();
     let mut expected = Vec::new();
@@ -129,18 +142,120 @@ async fn tables_of_every_format_are_read_completely() {
         let (key, value) = line.split_once(' ').unwrap();
         client.put(bytes(key), bytes(value)).await.unwrap();
     }
+    (cluster, expected)
+}
+
+async fn answers(cluster: &FakeCluster) -> Vec<String> {
     let mut found = Vec::new();
     for query in QUERIES {
         found.extend(
-            rows(&cluster, query)
+            rows(cluster, query)
                 .await
                 .into_iter()
                 .map(|row| row.replace('\n', " ")),
         );
     }
-    assert_eq!(found, expected);
+    found
+}
+
+#[tokio::test]
+async fn tables_of_every_format_are_read_completely() {
+    if is_to_be_written("1") {
+        let cluster = FakeCluster::new();
+        rows(&cluster, SCHEMA).await;
+        write_fixture("1", &cluster, answers(&cluster).await).await;
+    }
+    let (cluster, expected) = load("1").await;
+    assert_eq!(answers(&cluster).await, expected);
     // Everything can also be written: unique keys and references are still known.
     let changed = "UPDATE t SET i4 = 8 WHERE parent = 1 RETURNING total; DELETE FROM parent WHERE id = 1;
         SELECT count(*) FROM t; INSERT INTO t (txt) VALUES ('new') RETURNING id > 3;";
     assert_eq!(rows(&cluster, changed).await, ["16", "2", "t"]);
+}
+
+/// The rows of all views, for a session that reads dates otherwise than their author did.
+async fn view_rows(cluster: &FakeCluster) -> Vec<String> {
+    let mut found = Vec::new();
+    for view in rows(
+        cluster,
+        "SELECT viewname FROM pg_views WHERE schemaname = 'public'",
+    )
+    .await
+    {
+        let query = format!("SET datestyle = 'ISO, DMY'; SET search_path = ''; SELECT * FROM public.{view}");
+        found.extend(
+            rows(cluster, &query)
+                .await
+                .iter()
+                .map(|row| format!("{view}: {row}")),
+        );
+    }
+    found.sort();
+    found
+}
+
+/// Checks a fixture that holds `formats/definitions.sql`.
+async fn check_definitions(name: &str) {
+    let (cluster, expected) = load(name).await;
+    assert_eq!(view_rows(&cluster).await, expected);
+    let changes = "ALTER TABLE stock ADD n int; ALTER TABLE item RENAME n TO amount; ALTER TABLE item RENAME id TO code;
+        ALTER TABLE item RENAME name TO title; ALTER TABLE item RENAME TO article; ALTER SCHEMA shop RENAME TO store";
+    rows(&cluster, changes).await;
+    assert_eq!(view_rows(&cluster).await, expected);
+    let defaults = "SET datestyle = 'ISO, DMY';
+        INSERT INTO article (code, amount) VALUES (9, 2) RETURNING title, size, day, at, wait, square, ticket > 72";
+    assert_eq!(
+        rows(&cluster, defaults).await,
+        [r"it's\|it's big|2025-03-04|2025-01-01 10:00:00+00|3 days|4|t"]
+    );
+    for (statement, code) in [
+        ("INSERT INTO article (code, title) VALUES (10, ' AXE')", "23505"),
+        ("UPDATE article SET amount = 101", "23514"),
+        ("UPDATE article SET title = '5%' WHERE code = 1", "23514"),
+        ("ALTER TABLE article DROP CONSTRAINT item_pkey", "2BP01"),
+        ("ALTER TABLE stock DROP count", "2BP01"),
+        ("DROP SEQUENCE store.tickets", "2BP01"),
+    ] {
+        assert_eq!(error_code(&cluster, statement).await, code, "{statement}");
+    }
+}
+
+/// The server of commit 892bf71 wrote this fixture, from `definitions.sql` and `refused.sql`.
+#[tokio::test]
+async fn definitions_of_version_1_keep_their_meaning() {
+    check_definitions("definitions-1").await;
+}
+
+#[tokio::test]
+async fn definitions_of_version_2_keep_their_meaning() {
+    if is_to_be_written("definitions-2") {
+        let cluster = FakeCluster::new();
+        rows(&cluster, include_str!("formats/definitions.sql")).await;
+        write_fixture("definitions-2", &cluster, view_rows(&cluster).await).await;
+    }
+    check_definitions("definitions-2").await;
+}
+
+#[tokio::test]
+async fn expressions_that_are_refused_now_are_still_computed() {
+    let (cluster, _) = load("definitions-1").await;
+    for rename in [
+        "ALTER TABLE event RENAME at TO moment",
+        "ALTER TABLE stock RENAME TO supply",
+    ] {
+        // An entry that DELETE does not find would refuse the new row.
+        let again = "SET datestyle = German; DELETE FROM event;
+            INSERT INTO event VALUES (1, '2025-01-02', '2025-01-02 12:00+00', 'Äb') RETURNING label, items, fourfold, seen = now()";
+        assert_eq!(rows(&cluster, again).await, ["2025-01-02|2|4|t"]);
+        rows(&cluster, rename).await;
+        for duplicate in [
+            "'2025-01-02'",
+            "NULL, '2025-01-02 15:00+00'",
+            "NULL, NULL, 'äB'",
+            "NULL, NULL, 'Äb2025-01-02'",
+        ] {
+            let insert = format!("INSERT INTO event VALUES (2, {duplicate})");
+            assert_eq!(error_code(&cluster, &insert).await, "23505", "{insert}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Function calls and windows.
 
+use meridian_sql_functions::extensions;
 use meridian_sql_ir::expr::Kind;
 use meridian_sql_parser::ast::{
     self, ExprKind, FrameBound, FrameExclusion, FrameUnits, Literal, Over, SortDirection,
@@ -10,7 +11,7 @@ use meridian_sql_types::keywords::{self, Category};
 use super::precedence::{Class, Fragment, OPERAND};
 use super::{Deparser, list, when};
 
-impl Deparser<'_> {
+impl<'a> Deparser<'a> {
     pub(super) fn call(&mut self, expr: &ast::Expr, call: &ast::Call) -> Fragment {
         let ast::Call {
             name,
@@ -43,6 +44,10 @@ impl Deparser<'_> {
                 self.names.style.delimited(self.coerced(value, ty))
             ));
         }
+        if !*variadic && let Some(first) = self.variadic_start(expr).filter(|first| *first < texts.len()) {
+            let rest = texts.split_off(first);
+            texts.push(format!("VARIADIC ARRAY[{}]", list(rest)));
+        }
         let mut text = format!(
             "{}({}{}{}",
             self.function_name(name),
@@ -66,6 +71,15 @@ impl Deparser<'_> {
         Fragment::atom(text)
     }
 
+    /// Where the arguments begin that are shown as one array.
+    fn variadic_start(&self, expr: &ast::Expr) -> Option<usize> {
+        let Kind::Call { function, .. } = &self.mentions.operation(expr)?.kind else {
+            return None;
+        };
+        let fixed = function.args.strip_suffix(&[Oid::TEXT])?;
+        (function.is_variadic && !self.is_stored()).then_some(fixed.len())
+    }
+
     fn argument_types(&self, expr: &ast::Expr, values: &[&ast::Expr]) -> Vec<Option<Oid>> {
         let mut types = self.operand_types(expr, values);
         if let Some(Kind::Call { function, .. }) = self.mentions.operation(expr).map(|bound| &bound.kind) {
@@ -87,7 +101,7 @@ impl Deparser<'_> {
         types
     }
 
-    fn function_name(&self, written: &ast::QualifiedName) -> String {
+    fn function_name(&mut self, written: &ast::QualifiedName) -> String {
         let names = self.names;
         let mut name = self.quoted(&written.name);
         if self.is_stored()
@@ -95,14 +109,8 @@ impl Deparser<'_> {
         {
             name.clone_from(&written.name);
         }
-        let own = names.builtins.functions.named(&written.name);
-        let schema = match own
-            .iter()
-            .find(|function| function.schema == "pg_catalog")
-            .or(own.first())
-        {
-            Some(function) if function.schema != "pg_catalog" => function.schema,
-            _ => return name,
+        let Some(schema) = self.function_schema(&written.name) else {
+            return name;
         };
         match names
             .search_path
@@ -111,6 +119,41 @@ impl Deparser<'_> {
         {
             true => name,
             false => format!("{}.{name}", self.quoted(schema)),
+        }
+    }
+
+    /// The schema of a function, unless it is found in `pg_catalog`.
+    fn function_schema(&mut self, name: &str) -> Option<&'a str> {
+        let (catalog, overloads) = (self.names.catalog, self.names.builtins.functions.named(name));
+        let is_global = overloads.iter().any(|function| function.schema == "pg_catalog");
+        let own = overloads
+            .first()
+            .map(|function| function.schema)
+            .filter(|_| !is_global);
+        if !extensions::FUNCTIONS.iter().any(|function| function.name == name) {
+            return own;
+        }
+        let wanted = if name.starts_with("uuid_") {
+            "uuid-ossp"
+        } else {
+            "pgcrypto"
+        };
+        let installed = catalog
+            .objects()
+            .filter_map(|object| object.as_schema())
+            .find_map(|schema| {
+                let extension = schema
+                    .extensions
+                    .iter()
+                    .find(|found| found.name == wanted && !found.version.is_empty())?;
+                self.depend_on(extension.oid, 0);
+                Some(schema.name.as_str())
+            });
+        // Meridian has these functions everywhere, and PostgreSQL where their extension is.
+        if self.is_stored() {
+            own
+        } else {
+            installed.or(Some("public"))
         }
     }
 
@@ -145,7 +188,9 @@ impl Deparser<'_> {
         Some(match (name, values) {
             ("extract", [field, value]) => format!("EXTRACT({} FROM {})", word(field)?, text(value)),
             ("position", [value, part]) => format!("POSITION(({}) IN ({}))", text(part), text(value)),
-            ("substring", [value, start]) => format!("SUBSTRING({} FROM {})", text(value), text(start)),
+            ("substring", [value, start]) if is_stored || !is_pattern => {
+                format!("SUBSTRING({} FROM {})", text(value), text(start))
+            }
             ("substring", [value, pattern, escape]) if is_pattern && !is_stored => {
                 format!(
                     "SUBSTRING({} SIMILAR {} ESCAPE {})",
@@ -265,10 +310,9 @@ impl Deparser<'_> {
 
     /// A key to sort, group or partition by.
     pub(super) fn key_text(&self, key: Fragment) -> String {
-        let is_case = key.text.starts_with('\n')
-            && key.class == Class::Atom
+        let is_delimited = matches!(key.class, Class::Keyword | Class::Enclosed)
             && self.names.style == super::Style::Parenthesized;
-        match self.is_stored() || is_case || matches!(key.class, Class::Column | Class::Constant) {
+        match self.is_stored() || is_delimited || matches!(key.class, Class::Column | Class::Constant) {
             true => key.text,
             false => format!("({})", key.text),
         }

@@ -63,10 +63,7 @@ impl Deparser<'_> {
         if let Some(JoinInput::Merged(left, kind, right)) = self.mentions.input(column)
             && !self.range_names.contains_key(&column.0)
         {
-            let value = self.merged(column, left, kind, right);
-            if value.class == Class::Column || self.is_stored() || !self.is_unambiguous(column) {
-                return value;
-            }
+            return self.merged(column, left, kind, right);
         }
         Fragment::new(self.qualified(column.0, &name), Class::Column)
     }
@@ -95,20 +92,6 @@ impl Deparser<'_> {
             JoinKind::Right => side(right, right_type),
             JoinKind::Full => style.call("COALESCE", vec![side(left, left_type), side(right, right_type)]),
         }
-    }
-
-    /// Whether all other columns in scope that have the name of this one are merged into it.
-    fn is_unambiguous(&self, column: RangeColumn) -> bool {
-        let (mentions, name) = (self.mentions, self.column_name(column));
-        let ranges = self
-            .ranges_in_scope
-            .iter()
-            .filter_map(|range| mentions.range(*range));
-        let mut others = ranges.flat_map(star_of).map(|other| mentions.origin(other));
-        !mentions.join_columns.contains(&column)
-            && others.all(|other| {
-                other == column || mentions.join_columns.contains(&other) || self.column_name(other) != name
-            })
     }
 
     pub(super) fn depend_on_column(&mut self, mut column: RangeColumn) {

@@ -1,6 +1,7 @@
 //! Expressions.
 
 use meridian_sql_parser::ast::{self, ExprKind, Indirection, Quantifier};
+use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
 
 use super::precedence::{Class, Fragment, OPERAND};
@@ -11,8 +12,8 @@ const CASE_INDENT: usize = 4;
 
 impl Deparser<'_> {
     /// An expression that belongs to a table.
-    pub(crate) fn table_expression(&mut self, expr: &ast::Expr) -> String {
-        self.text(expr)
+    pub(crate) fn table_expression(&mut self, expr: &ast::Expr, ty: Oid) -> String {
+        self.names.style.delimited(self.coerced(expr, Some(ty)))
     }
 
     /// An expression that stands between delimiters.
@@ -44,9 +45,9 @@ impl Deparser<'_> {
                 operator,
                 right,
             } => self.binary(expr, left, &operator.name, right),
-            ExprKind::And(operands) => style.connected(self.exprs(operands), true),
-            ExprKind::Or(operands) => style.connected(self.exprs(operands), false),
-            ExprKind::Not(operand) => style.negated(self.expr(operand)),
+            ExprKind::And(operands) => style.connected(self.conditions(operands), true),
+            ExprKind::Or(operands) => style.connected(self.conditions(operands), false),
+            ExprKind::Not(operand) => style.negated(self.coerced(operand, Some(Oid::BOOL))),
             ExprKind::Is {
                 operand,
                 negated,
@@ -96,7 +97,7 @@ impl Deparser<'_> {
                 self.compared_with_query(left, &words, query)
             }
             ExprKind::Exists(query) => Fragment::atom(format!("(EXISTS {})", self.sublink(query))),
-            ExprKind::Subquery(query) => Fragment::atom(self.sublink(query)),
+            ExprKind::Subquery(query) => Fragment::new(self.sublink(query), Class::Enclosed),
             ExprKind::ArraySubquery(query) => Fragment::atom(format!("ARRAY{}", self.sublink(query))),
             ExprKind::Array(elements) => {
                 Fragment::atom(format!("ARRAY[{}]", style.list(self.unified(expr, elements))))
@@ -128,11 +129,11 @@ impl Deparser<'_> {
                 otherwise,
             } => self.case(expr, operand.as_deref(), branches, otherwise.as_deref()),
             ExprKind::Call(call) => self.call(expr, call),
-            ExprKind::Coalesce(values) => style.call("COALESCE", self.unified(expr, values)),
-            ExprKind::Greatest(values) => style.call("GREATEST", self.unified(expr, values)),
-            ExprKind::Least(values) => style.call("LEAST", self.unified(expr, values)),
-            ExprKind::NullIf(left, right) => style.call("NULLIF", self.sides(expr, &[left, right])),
-            ExprKind::Grouping(keys) => style.call("GROUPING", self.exprs(keys)),
+            ExprKind::Coalesce(values) => style.construct("COALESCE", self.unified(expr, values)),
+            ExprKind::Greatest(values) => style.construct("GREATEST", self.unified(expr, values)),
+            ExprKind::Least(values) => style.construct("LEAST", self.unified(expr, values)),
+            ExprKind::NullIf(left, right) => style.construct("NULLIF", self.sides(expr, &[left, right])),
+            ExprKind::Grouping(keys) => style.construct("GROUPING", self.exprs(keys)),
             ExprKind::ValueFunction { function, precision } => {
                 let precision = precision.map_or_else(String::new, |digits| format!("({digits})"));
                 Fragment::atom(function.name().to_uppercase() + &precision)
@@ -142,6 +143,13 @@ impl Deparser<'_> {
                 Fragment::atom(expr.to_string())
             }
         }
+    }
+
+    fn conditions(&mut self, operands: &[ast::Expr]) -> Vec<Fragment> {
+        operands
+            .iter()
+            .map(|operand| self.coerced(operand, Some(Oid::BOOL)))
+            .collect()
     }
 
     /// Values that are converted to a common type.
@@ -211,6 +219,6 @@ impl Deparser<'_> {
             text += &concat(&[&inner, "ELSE ", &style.delimited(result)]);
         }
         self.indent -= CASE_INDENT;
-        Fragment::atom(format!("{text}{outer}END"))
+        Fragment::new(format!("{text}{outer}END"), Class::Keyword)
     }
 }

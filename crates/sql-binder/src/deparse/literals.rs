@@ -144,7 +144,12 @@ impl Deparser<'_> {
             _ => {}
         }
         let operand = self.expr(operand);
-        self.names.style.cast(operand, &name)
+        let is_through_text = from.is_some_and(|from| from.oid.is_text()) && !ty.oid.is_text();
+        let is_enclosed = is_through_text && matches!(operand.class, Class::Operator | Class::Concatenation);
+        Fragment::new(
+            self.names.style.cast(operand, &name).text,
+            if is_enclosed { Class::Enclosed } else { Class::Atom },
+        )
     }
 
     /// The cast of an ARRAY constructor is one of its elements.
@@ -248,11 +253,15 @@ impl Deparser<'_> {
     pub(super) fn sides(&mut self, parent: &ast::Expr, operands: &[&ast::Expr]) -> Vec<Fragment> {
         let types = self.operand_types(parent, operands);
         let are_strings = types.iter().all(|ty| ty.is_some_and(Oid::is_text));
+        let has_mixed_operator = types.windows(2).all(|pair| pair.first() == pair.last())
+            && !matches!(&parent.kind, ExprKind::Binary { operator, .. } if ["%", "&", "|", "#"].contains(&operator.name.as_str()))
+            && self.type_of(parent).is_none_or(|ty| ty.oid != Oid::INTERVAL)
+            || matches!(parent.kind, ExprKind::QuantifiedArray { .. });
         let mut sides = Vec::new();
         for (operand, ty) in operands.iter().zip(types) {
             let ty = match (self.type_of(operand), ty) {
                 (_, Some(Oid::VARCHAR)) if are_strings => Some(Oid::TEXT),
-                (Some(from), Some(to)) if have_common_operators(from.oid, to) => None,
+                (Some(from), Some(to)) if has_mixed_operator && have_common_operators(from.oid, to) => None,
                 _ => ty,
             };
             sides.push(self.coerced(operand, ty));

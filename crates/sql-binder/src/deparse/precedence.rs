@@ -7,8 +7,13 @@ use super::{Style, concat, separated};
 pub(super) enum Class {
     Column,
     Constant,
-    /// Anything else that never needs parentheses: a call, a cast, CASE.
+    /// A call or a cast.
     Atom,
+    /// CASE, COALESCE and the like, which PostgreSQL does not count as calls.
+    Keyword,
+    /// A subquery, or a conversion of an operator's result through text. Neither needs
+    /// parentheses, but as an operand it has them in the pretty form.
+    Enclosed,
     /// `+` and `-`
     Sum,
     /// `*`, `/` and `%`
@@ -58,10 +63,13 @@ impl Fragment {
 
 impl Style {
     fn needs_parentheses(self, class: Class, position: Position) -> bool {
-        use Class::{And, Atom, Column, Concatenation, Constant, Not, Operator, Or, Product, Sum};
+        use Class::{
+            And, Atom, Column, Concatenation, Constant, Enclosed, Keyword, Not, Operator, Or, Product, Sum,
+        };
         use Position::{Delimited, Left, Right};
         match (class, position) {
-            (Column | Constant | Atom, _) => false,
+            (Column | Constant | Atom | Keyword, _) | (Enclosed, Delimited | Right(Not | And | Or)) => false,
+            (Enclosed, _) => self == Self::Pretty,
             _ if self == Self::Parenthesized => true,
             (_, Delimited) | (Sum | Product, Left(Sum)) | (Product, Left(Product) | Right(Sum)) => false,
             (Concatenation, Left(Concatenation)) => self == Self::Pretty,
@@ -91,6 +99,10 @@ impl Style {
 
     pub(super) fn call(self, name: &str, arguments: Vec<Fragment>) -> Fragment {
         Fragment::atom(format!("{name}({})", self.list(arguments)))
+    }
+
+    pub(super) fn construct(self, keyword: &str, arguments: Vec<Fragment>) -> Fragment {
+        Fragment::new(self.call(keyword, arguments).text, Class::Keyword)
     }
 
     pub(super) fn infix(self, left: Fragment, symbol: &str, right: Fragment) -> Fragment {

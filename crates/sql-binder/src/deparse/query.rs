@@ -7,7 +7,7 @@ use meridian_sql_types::stack::with_stack;
 
 use super::calls::sort_options;
 use super::columns::Output;
-use super::precedence::{Class, Fragment};
+use super::precedence::{Class, Fragment, OPERAND};
 use super::{Deparser, QUERY_INDENT, concat, list, separated, when};
 
 /// How the output columns of a query are named.
@@ -153,7 +153,7 @@ impl Deparser<'_> {
         }
         let line = self.clause_line(1);
         if let Some(offset) = offset {
-            text += &format!("{line}OFFSET {}", self.text(offset));
+            text += &format!("{line}OFFSET {}", self.row_count(offset));
         }
         match limit {
             None => {}
@@ -163,12 +163,16 @@ impl Deparser<'_> {
             Some(count) if count.kind == ExprKind::Literal(Literal::Null) => {
                 text += &format!("{line}LIMIT ALL")
             }
-            Some(count) => text += &format!("{line}LIMIT {}", self.text(count)),
+            Some(count) => text += &format!("{line}LIMIT {}", self.row_count(count)),
         }
         for lock in locking {
             text += &format!("{line}{}", self.locking(lock));
         }
         (text, outputs)
+    }
+
+    fn row_count(&mut self, count: &ast::Expr) -> String {
+        self.names.style.at(self.expr(count), OPERAND)
     }
 
     fn with(&mut self, with: &ast::With) -> String {

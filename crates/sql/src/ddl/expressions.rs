@@ -51,12 +51,15 @@ impl Ddl<'_> {
         table: &Table,
         column: &Column,
     ) -> SqlResult<String> {
-        let (definition, value) = self.definer().define_expression(
-            expr,
-            Some(table),
-            Some(column.ty),
-            "column generation expressions",
-        )?;
+        let (definition, value) = self
+            .definer()
+            .define_expression(
+                expr,
+                Some(table),
+                Some(column.ty),
+                "column generation expressions",
+            )
+            .map_err(invalid_system_column)?;
         if let Some(name) = varying_system_column(&definition) {
             let what = format!("cannot use system column \"{name}\" in column generation expression");
             return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
@@ -85,8 +88,9 @@ impl Ddl<'_> {
 
     pub(super) fn stored_check(&self, expr: &ast::Expr, table: &Table) -> SqlResult<String> {
         let mut binder = self.definer();
-        let (definition, value) =
-            binder.define_expression(expr, Some(table), Some(Oid::BOOL.into()), "check constraints")?;
+        let (definition, value) = binder
+            .define_expression(expr, Some(table), Some(Oid::BOOL.into()), "check constraints")
+            .map_err(invalid_system_column)?;
         if let Some(name) = varying_system_column(&definition) {
             let what = format!("system column \"{name}\" reference in check constraint is invalid");
             return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
@@ -264,6 +268,18 @@ fn stored(definition: &Definition<'_>) -> SqlResult<String> {
     let text = definition.stored();
     parse_stored(&text)?;
     Ok(text)
+}
+
+/// The binder lacks most system columns. Here they are not a missing feature, but never allowed.
+fn invalid_system_column(error: SqlError) -> SqlError {
+    match error.code == state::FEATURE_NOT_SUPPORTED && error.message.starts_with("the system column") {
+        true => SqlError::new(
+            state::INVALID_COLUMN_REFERENCE,
+            "checks and generated columns can use no system column but tableoid",
+        )
+        .at(error.position),
+        false => error,
+    }
 }
 
 /// A system column whose value is not known before the row is stored.

@@ -29,32 +29,68 @@ enum Naming {
 
 /// Longer phrases come before their beginnings.
 const KINDS: &[(&str, Naming)] = &[
-    ("access method", Naming::Plain), ("aggregate", Naming::Routine), ("cast", Naming::Cast),
-    ("collation", Naming::Qualified), ("constraint trigger", Naming::OnTable), ("conversion", Naming::Qualified),
-    ("domain", Naming::Qualified), ("event trigger", Naming::Plain), ("foreign data wrapper", Naming::Plain),
-    ("foreign table", Naming::Qualified), ("function", Naming::Routine), ("language", Naming::Plain),
-    ("large object", Naming::Unread), ("materialized view", Naming::Qualified), ("operator class", Naming::WithMethod),
-    ("operator family", Naming::WithMethod), ("operator", Naming::Operator), ("policy", Naming::OnTable),
-    ("procedure", Naming::Routine), ("publication", Naming::Plain), ("role", Naming::Unread), ("routine", Naming::Routine),
-    ("rule", Naming::OnTable), ("server", Naming::Plain), ("statistics", Naming::Qualified), ("subscription", Naming::Plain),
-    ("tablespace", Naming::Unread), ("text search configuration", Naming::Qualified),
-    ("text search dictionary", Naming::Qualified), ("text search parser", Naming::Qualified),
-    ("text search template", Naming::Qualified), ("transform", Naming::Unread), ("trigger", Naming::OnTable),
+    ("access method", Naming::Plain),
+    ("aggregate", Naming::Routine),
+    ("cast", Naming::Cast),
+    ("collation", Naming::Qualified),
+    ("constraint trigger", Naming::OnTable),
+    ("conversion", Naming::Qualified),
+    ("domain", Naming::Qualified),
+    ("event trigger", Naming::Plain),
+    ("foreign data wrapper", Naming::Plain),
+    ("foreign table", Naming::Qualified),
+    ("function", Naming::Routine),
+    ("language", Naming::Plain),
+    ("large object", Naming::Unread),
+    ("materialized view", Naming::Qualified),
+    ("operator class", Naming::WithMethod),
+    ("operator family", Naming::WithMethod),
+    ("operator", Naming::Operator),
+    ("policy", Naming::OnTable),
+    ("procedure", Naming::Routine),
+    ("publication", Naming::Plain),
+    ("role", Naming::Unread),
+    ("routine", Naming::Routine),
+    ("rule", Naming::OnTable),
+    ("server", Naming::Plain),
+    ("statistics", Naming::Qualified),
+    ("subscription", Naming::Plain),
+    ("tablespace", Naming::Unread),
+    ("text search configuration", Naming::Qualified),
+    ("text search dictionary", Naming::Qualified),
+    ("text search parser", Naming::Qualified),
+    ("text search template", Naming::Qualified),
+    ("transform", Naming::Unread),
+    ("trigger", Naming::OnTable),
     ("user mapping", Naming::Unread),
 ];
 
 /// A statement that is refused with the name of its feature.
 pub(super) fn feature(name: &str) -> Statement {
-    Statement::Unsupported(Box::new(Unsupported { tag: name.to_owned(), object: None }))
+    Statement::Unsupported(Box::new(Unsupported {
+        tag: name.to_owned(),
+        object: None,
+    }))
 }
 
 /// A statement that is refused with the name of its object.
 pub(super) fn about(tag: &str, kind: &'static str, name: String) -> Statement {
-    with_object(tag.to_owned(), UnsupportedObject { kind, name, table: None, if_exists: false })
+    with_object(
+        tag.to_owned(),
+        UnsupportedObject {
+            kind,
+            name,
+            table: None,
+            if_exists: false,
+        },
+    )
 }
 
 fn with_object(tag: String, object: UnsupportedObject) -> Statement {
-    Statement::Unsupported(Box::new(Unsupported { tag, object: Some(object) }))
+    Statement::Unsupported(Box::new(Unsupported {
+        tag,
+        object: Some(object),
+    }))
 }
 
 fn tag(verb: &str, kind: &str) -> String {
@@ -69,8 +105,18 @@ impl Parser<'_> {
             self.choice(&[("with data", true), ("with no data", false)]);
             return Ok(about("REFRESH MATERIALIZED VIEW", "materialized view", name));
         }
-        let verbs = ["listen", "notify", "load", "do", "security label", "import foreign schema"];
-        let verb = verbs.into_iter().find(|verb| self.eat_phrase(verb)).ok_or_else(|| self.unexpected())?;
+        let verbs = [
+            "listen",
+            "notify",
+            "load",
+            "do",
+            "security label",
+            "import foreign schema",
+        ];
+        let verb = verbs
+            .into_iter()
+            .find(|verb| self.eat_phrase(verb))
+            .ok_or_else(|| self.unexpected())?;
         match verb {
             "listen" => drop(self.name()?),
             "notify" => drop((self.name()?, self.after(",", Self::string)?)),
@@ -91,7 +137,9 @@ impl Parser<'_> {
         }
         match KINDS.iter().find(|(phrase, _)| self.eat_phrase(phrase)) {
             Some(kind) => Ok(*kind),
-            None => self.expect_any(&["user", "group"]).map(|()| ("role", Naming::Unread)),
+            None => self
+                .expect_any(&["user", "group"])
+                .map(|()| ("role", Naming::Unread)),
         }
     }
 
@@ -100,7 +148,10 @@ impl Parser<'_> {
     }
 
     pub(super) fn create_unsupported(&mut self) -> SqlResult<Statement> {
-        if matches!((self.peek(0), self.peek(1)), ("default", "conversion") | ("trusted", "language" | "procedural")) {
+        if matches!(
+            (self.peek(0), self.peek(1)),
+            ("default", "conversion") | ("trusted", "language" | "procedural")
+        ) {
             self.advance();
         }
         let (kind, naming) = self.unsupported_kind()?;
@@ -156,7 +207,12 @@ impl Parser<'_> {
     }
 
     /// A reference to an existing object.
-    fn unsupported_object(&mut self, kind: &'static str, naming: Naming, if_exists: bool) -> SqlResult<UnsupportedObject> {
+    fn unsupported_object(
+        &mut self,
+        kind: &'static str,
+        naming: Naming,
+        if_exists: bool,
+    ) -> SqlResult<UnsupportedObject> {
         let start = self.index;
         let name = match naming {
             Naming::Plain | Naming::OnTable | Naming::Unread => self.name()?.value,
@@ -177,7 +233,12 @@ impl Parser<'_> {
             self.expect("using")?;
             self.name()?;
         }
-        Ok(UnsupportedObject { kind, name, table, if_exists })
+        Ok(UnsupportedObject {
+            kind,
+            name,
+            table,
+            if_exists,
+        })
     }
 
     fn type_pair(&mut self, separator: &str) -> SqlResult<()> {
@@ -235,6 +296,7 @@ impl Parser<'_> {
         self.require(!self.at(";"))?;
         let mut is_in_body = false;
         while is_in_body || !self.at(";") {
+            self.require(self.token(0).kind != Kind::End)?;
             if self.at("(") {
                 self.skip_parentheses()?;
             } else if !is_in_body && self.eat_phrase("begin atomic") || self.eat(";") {

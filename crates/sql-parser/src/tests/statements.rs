@@ -69,6 +69,7 @@ fn clauses_must_agree() {
         ("alter sequence s cycle no cycle", Some("42601")),
         ("select f() over (rows 1 following)", Some("42P20")),
         ("drop trigger x", Some("42601")),
+        ("create function f() begin atomic select 1;", Some("42601")),
     ] {
         assert_eq!(code(text), expected, "{text}");
     }

@@ -190,11 +190,12 @@ fn next_whole(value: &Numeric, is_up: bool) -> SqlResult<Numeric> {
 
 /// The number of digits after the point without zeros at the end.
 fn least_scale(number: &Digits) -> i64 {
-    let mut scale = number.scale;
-    while scale > 0 && number.truncate(scale - 1).compare(number).is_eq() {
-        scale -= 1;
-    }
-    scale
+    let digits = number.value.to_string();
+    let zeros = match digits.trim_end_matches('0').len() {
+        0 => return 0,
+        significant => digits.len() - significant,
+    };
+    (number.scale - i64::try_from(zeros).unwrap_or(number.scale)).max(0)
 }
 
 fn scale_of(args: &[Datum], scale: fn(&Digits) -> i64) -> SqlResult<Datum> {

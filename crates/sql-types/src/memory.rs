@@ -125,8 +125,6 @@ fn too_large(limit: usize) -> SqlError {
 #[derive(Debug)]
 pub struct Memory {
     account: Arc<Account>,
-    /// For the rows of each WITH query.
-    ctes: Mutex<HashMap<usize, Held>>,
 }
 
 #[derive(Debug)]
@@ -147,7 +145,6 @@ impl Memory {
         let used = AtomicUsize::new(0);
         Self {
             account: Arc::new(Account { used, limit, budget }),
-            ctes: Mutex::default(),
         }
     }
 
@@ -159,14 +156,6 @@ impl Memory {
             taken: 0,
             shared: HashSet::new(),
         }
-    }
-
-    /// Keeps the memory of a WITH query until the query runs again, or the statement ends.
-    pub fn keep_cte(&self, id: usize, held: Held) {
-        self.ctes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(id, held);
     }
 }
 

@@ -4,9 +4,12 @@
 //! functions that SQL cannot call. They are consulted only after a lookup has failed, so adding a
 //! function or type does not change them.
 
-/// Whether PostgreSQL has a function with this name.
+use crate::types::BUILT_IN;
+
+/// Whether PostgreSQL has a function with this name. A type's name can be called as a cast.
 pub fn is_function(name: &str) -> bool {
     lists(include_str!("missing/functions.txt"), name)
+        || is_type(name) && BUILT_IN.iter().all(|ty| ty.name != name)
 }
 
 /// Whether PostgreSQL has a type, or an array type, with this name.

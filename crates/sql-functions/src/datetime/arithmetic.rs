@@ -169,8 +169,8 @@ fn add_calendar(local: i64, interval: Interval) -> SqlResult<i64> {
         local = moved.timestamp().ok_or_else(timestamp_out_of_range)?;
     }
     if interval.days != 0 {
-        let days = i64::from(interval.days).checked_mul(DAY);
-        local = checked(days.and_then(|days| local.checked_add(days)))?;
+        let moved = i128::from(local) + i128::from(interval.days) * i128::from(DAY);
+        local = checked(moved.try_into().ok())?;
     }
     Ok(local)
 }

@@ -3,7 +3,7 @@
 mod number;
 mod table;
 
-pub use table::{context, is_immutable};
+pub use table::{context, is_immutable, listed};
 
 use super::{datetime, inet, json, numeric, text};
 use crate::error::state;

@@ -29,7 +29,7 @@ pub mod zone;
 pub use convert::{cast, round_to};
 pub use write::write;
 
-use calendar::{DAY, JULIAN_EPOCH, SECOND, UNIX_EPOCH_DAYS};
+use calendar::{DAY, SECOND, UNIX_EPOCH_DAYS};
 use interval::Range;
 use read::Moment;
 
@@ -85,9 +85,7 @@ fn time(moment: Moment, oid: Oid) -> Option<Datum> {
 fn timestamp(moment: Moment, is_instant: bool) -> Option<i64> {
     match moment {
         Moment::At { days, time, offset } => {
-            // The local date must exist, too.
             let offset = if is_instant { i64::from(offset) * SECOND } else { 0 };
-            (days >= -JULIAN_EPOCH).then_some(())?;
             calendar::timestamp(days, time - offset)
         }
         Moment::Epoch => Some(-UNIX_EPOCH_DAYS * DAY),

@@ -55,7 +55,7 @@ pub fn is_immutable(from: Oid, to: Oid) -> bool {
 }
 
 /// The rows of pg_cast for the types that the engine knows.
-fn listed(from: Oid, to: Oid) -> Option<CastContext> {
+pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
     let is_number = |oid| matches!(oid, Oid::INT2 | Oid::INT4 | Oid::INT8);
     let is_exact_or_float = |oid| matches!(oid, Oid::FLOAT4 | Oid::FLOAT8 | Oid::NUMERIC);
     let is_name_of_object = |oid: Oid| oid.is_oid() && oid != Oid::OID;

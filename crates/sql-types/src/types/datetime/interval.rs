@@ -370,21 +370,26 @@ struct Iso<'a> {
 impl Iso<'_> {
     /// Reads a number: its whole part, its fraction, and how many digits it had before the point.
     fn number(&mut self) -> Result<(i64, f64, usize), Fault> {
-        let digits = self.rest.strip_prefix('-').unwrap_or(self.rest);
-        let sign = if digits.len() < self.rest.len() { -1 } else { 1 };
-        let (whole, rest) = integer(digits).map_err(|_| Fault::Syntax)?;
-        let width = digits.len() - rest.len();
-        let end = match rest.strip_prefix('.') {
-            Some(digits) => digits.len() - digits.trim_start_matches(|c: char| c.is_ascii_digit()).len() + 1,
-            None => 0,
-        };
-        let (part, rest) = rest.split_at_checked(end).ok_or(Fault::Syntax)?;
-        if digits.starts_with('+') || width + end.saturating_sub(1) == 0 {
-            return Err(Fault::Syntax);
+        // PostgreSQL reads it as a double, and keeps to the range in which that is exact.
+        const LIMIT: f64 = 1e15;
+        let unsigned = self.rest.strip_prefix('-').unwrap_or(self.rest);
+        let is_digit = |c: char| c.is_ascii_digit();
+        let width = unsigned.len() - unsigned.trim_start_matches(is_digit).len();
+        let mut rest = unsigned.trim_start_matches(|c| is_digit(c) || c == '.');
+        if let Some(exponent) = rest.strip_prefix(['e', 'E']) {
+            rest = exponent
+                .strip_prefix(['+', '-'])
+                .unwrap_or(exponent)
+                .trim_start_matches(is_digit);
         }
-        let part = if part.is_empty() { 0.0 } else { fraction(part)? };
+        let number: f64 = self.rest[..self.rest.len() - rest.len()]
+            .parse()
+            .map_err(|_| Fault::Syntax)?;
+        if number.abs() > LIMIT {
+            return Err(Fault::IntervalField);
+        }
         self.rest = rest;
-        Ok((whole * sign, part * sign as f64, width))
+        Ok((number.trunc() as i64, number.fract(), width))
     }
 
     /// Reads a number and adds so many units.

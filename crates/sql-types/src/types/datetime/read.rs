@@ -129,6 +129,10 @@ fn read(text: &str, context: &Context, is_time: bool) -> Result<Moment, Fault> {
         }
         reader.seen |= fields;
     }
+    // A time needs no date, but a part of one means nothing.
+    if is_time && ![0, DATE].contains(&(reader.seen & DATE)) && reader.day_of_year == 0 {
+        return Err(Fault::Syntax);
+    }
     reader.finish()
 }
 

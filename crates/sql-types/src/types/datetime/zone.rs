@@ -174,7 +174,10 @@ pub fn offset_at(zone: &TimeZone, utc: i64) -> i32 {
 
 /// The abbreviation that a time zone uses at an instant.
 pub fn abbreviation_at(zone: &TimeZone, utc: i64) -> String {
-    zone.to_offset_info(instant(utc)).abbreviation().to_owned()
+    zone.to_offset_info(instant(utc))
+        .abbreviation()
+        .trim_start_matches('x')
+        .replace('c', ":")
 }
 
 /// Whether a time zone has summer time at an instant.
@@ -242,11 +245,12 @@ fn posix(rule: &str) -> Option<TimeZone> {
     TimeZone::posix(&format!("{}{offset}{summer}{rest}{dates}", long_name(name))).ok()
 }
 
-/// jiff wants names of at least three characters, without the colon of `<+05:30>`.
+/// jiff wants names of at least three characters, without the colon of `<+05:30>`. Rules are in
+/// upper case, so `x` can pad and `c` can stand for the colon until `abbreviation_at`.
 fn long_name(name: &str) -> String {
     if name.len() < 3 {
-        format!("<{name:->3}>")
+        format!("<{name:x>3}>")
     } else {
-        name.replace(':', "")
+        name.replace(':', "c")
     }
 }

@@ -62,7 +62,8 @@ async fn a_subquery_in_a_default_reads_as_the_owner_of_its_table() {
     let pay = "create table pay as select 9000 n; grant create on schema public to owner";
     let create = "create table t (n int default 4711); grant insert on t to writer";
     expect(&node, &[("admin", pay, "ok"), ("owner", create, "ok")]).await;
-    edit(&cluster, &node, "t", "4711", "(select max(n) from pay)").await;
+    // Only definitions without a version mark can hold a subquery.
+    edit(&cluster, &node, "t", "/*2*/4711", "(select max(n) from pay)").await;
     let steps = [
         ("admin", "insert into t default values", "42501"),
         ("admin", "create table u (like t including defaults)", "0A000"),

@@ -92,3 +92,71 @@ async fn a_dropped_database_leaves_nothing() {
     let shop = server.try_connect("shop").await.unwrap();
     assert_eq!(code(&shop, "SELECT * FROM t").await, SqlState::UNDEFINED_TABLE);
 }
+
+#[tokio::test]
+async fn the_locale_and_the_settings_of_a_database_apply_to_its_sessions() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    for statement in [
+        "CREATE DATABASE plain TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'",
+        "CREATE DATABASE german TEMPLATE template0 LOCALE 'de_DE.UTF-8' IS_TEMPLATE true",
+        "ALTER DATABASE german SET timezone = 'Europe/Berlin'",
+        "COMMENT ON DATABASE german IS 'noted'",
+    ] {
+        first.batch_execute(statement).await.unwrap();
+    }
+    let effects = "SELECT concat_ws(' ', datctype, upper('ä'), 'a' < 'B', current_setting('timezone'),
+                   shobj_description(oid, 'pg_database')) FROM pg_database WHERE datname = current_database()";
+    for (name, expected) in [
+        ("plain", "C ä f UTC"),
+        ("german", "de_DE.UTF-8 Ä t Europe/Berlin noted"),
+    ] {
+        let client = server.try_connect(name).await.unwrap();
+        assert_eq!(rows(&client, effects).await, [expected]);
+    }
+    for (statement, expected) in [
+        ("CREATE DATABASE d LOCALE 'xx_YY'", SqlState::WRONG_OBJECT_TYPE),
+        ("CREATE DATABASE d ENCODING 'morse'", SqlState::UNDEFINED_OBJECT),
+        (
+            "CREATE DATABASE d ENCODING 'LATIN1'",
+            SqlState::FEATURE_NOT_SUPPORTED,
+        ),
+        (
+            "CREATE DATABASE d TEMPLATE german",
+            SqlState::FEATURE_NOT_SUPPORTED,
+        ),
+        ("CREATE DATABASE d TABLESPACE fast", SqlState::UNDEFINED_OBJECT),
+        ("CREATE DATABASE d OWNER a OWNER b", SqlState::SYNTAX_ERROR),
+        ("DROP DATABASE german", SqlState::WRONG_OBJECT_TYPE),
+    ] {
+        assert_eq!(code(&first, statement).await, expected, "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn what_a_new_database_has_stays_dropped() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    let extensions = "SELECT extname FROM pg_extension ORDER BY 1";
+    first.batch_execute("CREATE EXTENSION pgcrypto").await.unwrap();
+    assert_eq!(rows(&first, extensions).await, ["pgcrypto", "plpgsql"]);
+    assert_eq!(
+        code(&first, "DROP SCHEMA public").await,
+        SqlState::DEPENDENT_OBJECTS_STILL_EXIST
+    );
+    first
+        .batch_execute("DROP SCHEMA public CASCADE; DROP EXTENSION plpgsql")
+        .await
+        .unwrap();
+
+    let second = server.connect().await;
+    assert!(rows(&second, extensions).await.is_empty());
+    assert_eq!(
+        code(&second, "CREATE TABLE t (n int)").await,
+        SqlState::INVALID_SCHEMA_NAME
+    );
+    let again = "CREATE SCHEMA public; CREATE EXTENSION plpgsql; CREATE TABLE t AS SELECT 1";
+    second.batch_execute(again).await.unwrap();
+    assert_eq!(rows(&first, "TABLE public.t").await, ["1"]);
+    assert_eq!(rows(&first, extensions).await, ["plpgsql"]);
+}

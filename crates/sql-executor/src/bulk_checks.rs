@@ -1,12 +1,15 @@
 //! Checks of foreign keys for statements that write many rows.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
-use meridian_types::limits::MAX_TXN_READS;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Oid, SqlResult};
+use meridian_types::limits::MAX_TXN_READS;
 
+use super::foreign_keys::{positions, resolve, values};
+use super::key_types::KeyTypes;
+use super::referring::referring_index;
 use super::sort::HashKey;
 use super::{PendingCheck, Run};
 
@@ -21,6 +24,13 @@ pub struct PostponedChecks {
     checks: Vec<PendingCheck>,
     /// COPY changes no row that it has written, so one check for each value is enough.
     seen: HashSet<(Oid, HashKey)>,
+}
+
+fn removed_values(check: &PendingCheck) -> Option<&Row> {
+    match check {
+        PendingCheck::Children { values, .. } | PendingCheck::Restrict { values, .. } => Some(values),
+        PendingCheck::Parent { .. } | PendingCheck::Unique { .. } => None,
+    }
 }
 
 impl Run {
@@ -50,6 +60,41 @@ impl Run {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         postponed.map(|postponed| postponed.checks).unwrap_or_default()
+    }
+
+    /// Drops the checks of values that no row refers to, where each would otherwise scan the whole
+    /// referring table.
+    pub(super) async fn without_unreferenced(
+        &self,
+        mut checks: Vec<PendingCheck>,
+        env: &Arc<Env>,
+    ) -> SqlResult<Vec<PendingCheck>> {
+        let mut gone: BTreeMap<(Oid, Oid), Vec<Row>> = BTreeMap::new();
+        for check in &checks {
+            if let Some(values) = removed_values(check) {
+                gone.entry(check.key()).or_default().push(values.clone());
+            }
+        }
+        for (id, gone) in gone {
+            let Some((child, key, parent)) = resolve(&env.catalog, id) else {
+                continue;
+            };
+            let types = KeyTypes::new(child, parent, key);
+            if gone.len() == 1 || types.are_alike() && referring_index(child, key).is_some() {
+                continue;
+            }
+            let positions = positions(child, &key.columns);
+            let rows = self.referring(child, key, &types, &gone, env).await?;
+            let referenced: HashSet<_> = rows
+                .iter()
+                .map(|row| HashKey(types.referenced(&values(row, &positions), &env.context)))
+                .collect();
+            checks.retain(|check| {
+                check.key() != id
+                    || removed_values(check).is_none_or(|gone| referenced.contains(&HashKey(gone.clone())))
+            });
+        }
+        Ok(checks)
     }
 
     /// If the checks refer to more rows than can be locked, reads them in batches and locks their

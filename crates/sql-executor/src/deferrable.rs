@@ -3,7 +3,7 @@
 //! Their indexes can hold duplicates. A writer counts the entries with its values when the
 //! constraint is due, and its commit fails if another transaction has added one meanwhile.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
@@ -11,12 +11,16 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Scan;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_types::limits::MAX_TXN_KEYS;
 
 use super::Run;
 use super::duplicates::constraint_names;
 use super::foreign_keys::{PendingCheck, described_key, is_same, positions, values};
 use super::rows::append;
 use super::write::Writer;
+
+/// More values than this come from a bulk load, so they make up most of their index.
+const MANY_VALUES: usize = MAX_TXN_KEYS / 2;
 
 /// What the entries of a deferrable index begin with that would be duplicates of this row's. `None`:
 /// it can have none.
@@ -26,7 +30,9 @@ pub fn deferrable_prefix(table: &Table, position: usize, row: &Row) -> Option<By
 }
 
 fn key_values(table: &Table, index: &Index, row: &Row) -> Option<Row> {
-    let key = index.is_deferrable.then(|| values(row, &positions(table, &index.column_ids())));
+    let key = index
+        .is_deferrable
+        .then(|| values(row, &positions(table, &index.column_ids())));
     key.filter(|key| index.nulls_not_distinct || !key.iter().any(Datum::is_null))
 }
 
@@ -45,20 +51,94 @@ impl Writer<'_> {
             };
             let old = old.and_then(|old| key_values(&self.table, index, old));
             if old.is_none_or(|old| !is_same(&old, &values)) {
-                self.checks.push(PendingCheck::Unique { table: self.table.oid, key: index.oid, values });
+                self.checks.push(PendingCheck::Unique {
+                    table: self.table.oid,
+                    key: index.oid,
+                    values,
+                });
             }
         }
     }
 }
 
+/// The table, and the index with its position, unless they were dropped.
+fn resolve(env: &Env, (table, index): (Oid, Oid)) -> Option<(&Table, usize, &Index)> {
+    let table = env.catalog.table(table)?;
+    let (position, index) = table
+        .indexes
+        .iter()
+        .enumerate()
+        .find(|(_, known)| known.oid == index)?;
+    Some((table, position, index))
+}
+
 impl Run {
+    /// Reads the indexes with very many checks once, and keeps only the checks that will fail.
+    pub(super) async fn without_unique(
+        &self,
+        mut checks: Vec<PendingCheck>,
+        env: &Env,
+    ) -> SqlResult<Vec<PendingCheck>> {
+        let mut counts: BTreeMap<(Oid, Oid), usize> = BTreeMap::new();
+        for check in checks
+            .iter()
+            .filter(|check| matches!(check, PendingCheck::Unique { .. }))
+        {
+            *counts.entry(check.key()).or_default() += 1;
+        }
+        for (id, count) in counts {
+            let Some((table, position, index)) = resolve(env, id).filter(|_| count > MANY_VALUES) else {
+                continue;
+            };
+            let repeated = self.repeated_prefixes(table, index).await?;
+            checks.retain(|check| match check {
+                PendingCheck::Unique { values, .. } if check.key() == id => {
+                    repeated.contains(&prefix(table, position, index, values))
+                }
+                _ => true,
+            });
+        }
+        Ok(checks)
+    }
+
+    async fn repeated_prefixes(&self, table: &Table, index: &Index) -> SqlResult<BTreeSet<Bytes>> {
+        let (start, end) = keys::entries(table.storage, index.id);
+        let mut pages = self
+            .txn
+            .scan(Scan {
+                start,
+                end,
+                for_update: true,
+                ..Scan::default()
+            })
+            .await?;
+        let (mut repeated, mut previous) = (BTreeSet::new(), Bytes::new());
+        loop {
+            let page = pages.next().await?;
+            if page.is_empty() {
+                return Ok(repeated);
+            }
+            for (mut key, row) in page {
+                // The key of an entry ends with that of its row, which is also its value.
+                key.truncate(key.len().saturating_sub(row.len()));
+                if key == previous {
+                    repeated.insert(previous);
+                }
+                previous = key;
+            }
+        }
+    }
+
     /// Refuses a second row with these values. `escalated`: the indexes that the commit checks as a
     /// whole.
-    pub(super) async fn check_unique(&self, (table, index): (Oid, Oid), values: &Row, escalated: &mut BTreeSet<Oid>, env: &Env) -> SqlResult<()> {
-        let Some(table) = env.catalog.table(table) else {
-            return Ok(());
-        };
-        let Some((position, index)) = table.indexes.iter().enumerate().find(|(_, known)| known.oid == index) else {
+    pub(super) async fn check_unique(
+        &self,
+        id: (Oid, Oid),
+        values: &Row,
+        escalated: &mut BTreeSet<Oid>,
+        env: &Env,
+    ) -> SqlResult<()> {
+        let Some((table, position, index)) = resolve(env, id) else {
             return Ok(());
         };
         let for_update = self.transaction.locks.admit_parents(1);
@@ -67,7 +147,13 @@ impl Run {
             self.txn.check_range(start, end).await?;
         }
         let start = prefix(table, position, index, values);
-        let scan = Scan { end: keys::prefix_end(&start), start, limit: 2, reverse: false, for_update };
+        let scan = Scan {
+            end: keys::prefix_end(&start),
+            start,
+            limit: 2,
+            reverse: false,
+            for_update,
+        };
         let (mut pages, mut count) = (self.txn.scan(scan).await?, 0);
         while count < 2 {
             match pages.next().await?.len() {
@@ -75,7 +161,10 @@ impl Run {
                 more => count += more,
             }
         }
-        let what = format!("duplicate key value violates unique constraint \"{}\"", index.name);
+        let what = format!(
+            "duplicate key value violates unique constraint \"{}\"",
+            index.name
+        );
         let key = described_key(table, &index.column_ids(), values, env);
         Err(SqlError::new(state::UNIQUE_VIOLATION, what)
             .detail(format!("{key} already exists."))

@@ -9,8 +9,8 @@ use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table, keys};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::Run;
@@ -76,7 +76,10 @@ impl PendingCheck {
     /// The table that has the constraint, and the constraint.
     pub fn key(&self) -> (Oid, Oid) {
         match self {
-            Self::Parent { table, key, .. } | Self::Children { table, key, .. } | Self::Restrict { table, key, .. } | Self::Unique { table, key, .. } => (*table, *key),
+            Self::Parent { table, key, .. }
+            | Self::Children { table, key, .. }
+            | Self::Restrict { table, key, .. }
+            | Self::Unique { table, key, .. } => (*table, *key),
         }
     }
 }
@@ -143,10 +146,19 @@ impl Writer<'_> {
         }
         let transaction = &self.run.transaction;
         let (later, now): (Vec<_>, Vec<_>) = {
-            let modes = transaction.constraints.lock().unwrap_or_else(PoisonError::into_inner);
-            self.checks.into_iter().partition(|check| modes.defers(check, &self.env.catalog))
+            let modes = transaction
+                .constraints
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            self.checks
+                .into_iter()
+                .partition(|check| modes.defers(check, &self.env.catalog))
         };
-        transaction.deferred.lock().unwrap_or_else(PoisonError::into_inner).extend(later);
+        transaction
+            .deferred
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .extend(later);
         self.run.check(self.run.postpone(now), &self.env).await
     }
 }
@@ -155,6 +167,8 @@ impl Run {
     /// Runs checks that are due.
     pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
         let (mut seen, mut escalated) = (HashSet::new(), BTreeSet::new());
+        let checks = self.without_unreferenced(checks, env).await?;
+        let checks = self.without_unique(checks, env).await?;
         for check in self.check_in_bulk(checks, env).await? {
             let key = check.key();
             match check {
@@ -163,9 +177,15 @@ impl Run {
                         self.check_parent(key, &values, &row, env).await?;
                     }
                 }
-                PendingCheck::Children { values, .. } => self.check_children(key, &values, Action::NoAction, env).await?,
-                PendingCheck::Restrict { values, .. } => self.check_children(key, &values, Action::Restrict, env).await?,
-                PendingCheck::Unique { values, .. } => self.check_unique(key, &values, &mut escalated, env).await?,
+                PendingCheck::Children { values, .. } => {
+                    self.check_children(key, &values, Action::NoAction, env).await?
+                }
+                PendingCheck::Restrict { values, .. } => {
+                    self.check_children(key, &values, Action::Restrict, env).await?
+                }
+                PendingCheck::Unique { values, .. } => {
+                    self.check_unique(key, &values, &mut escalated, env).await?
+                }
             }
         }
         Ok(())
@@ -176,7 +196,9 @@ impl Run {
             return Ok(());
         };
         let referenced = KeyTypes::new(child, parent, key).referenced(wanted, &env.context);
-        if self.has_parent(parent, key, &referenced).await? || !self.still_refers(child, key, row, wanted, env).await? {
+        if self.has_parent(parent, key, &referenced).await?
+            || !self.still_refers(child, key, row, wanted, env).await?
+        {
             return Ok(());
         }
         let what = format!(
@@ -185,17 +207,29 @@ impl Run {
         );
         let detail = match wanted.iter().any(Datum::is_null) {
             true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
-            false => format!("{} is not present in table \"{}\".", described_key(child, &key.columns, wanted, env), parent.name),
+            false => format!(
+                "{} is not present in table \"{}\".",
+                described_key(child, &key.columns, wanted, env),
+                parent.name
+            ),
         };
         Err(violation(what, detail, child, key, env))
     }
 
-    async fn check_children(&self, key: (Oid, Oid), gone: &Row, action: Action, env: &Arc<Env>) -> SqlResult<()> {
+    async fn check_children(
+        &self,
+        key: (Oid, Oid),
+        gone: &Row,
+        action: Action,
+        env: &Arc<Env>,
+    ) -> SqlResult<()> {
         let Some((child, key, parent)) = resolve(&env.catalog, key) else {
             return Ok(());
         };
         let types = KeyTypes::new(child, parent, key);
-        let children = self.referring(child, key, &types, std::slice::from_ref(gone), env).await?;
+        let children = self
+            .referring(child, key, &types, std::slice::from_ref(gone), env)
+            .await?;
         if children.is_empty() || action == Action::NoAction && self.has_parent(parent, key, gone).await? {
             return Ok(());
         }
@@ -203,7 +237,11 @@ impl Run {
             "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
             parent.name, key.name, child.name
         );
-        let detail = format!("{} is still referenced from table \"{}\".", described_key(parent, &key.to_columns, gone, env), child.name);
+        let detail = format!(
+            "{} is still referenced from table \"{}\".",
+            described_key(parent, &key.to_columns, gone, env),
+            child.name
+        );
         Err(violation(what, detail, child, key, env))
     }
 

@@ -53,7 +53,9 @@ fn are_alike(a: Type, b: Type) -> bool {
 
 fn equal_value(value: &Datum, from: Type, to: Type, context: &Context) -> Option<Datum> {
     let converted = cast(value.clone(), from, to.oid.into(), true, context).ok()?;
-    if !to.oid.is_text() {
+    // Exact numbers are compared with floating-point ones after rounding.
+    let is_float = |ty: Type| matches!(ty.oid, Oid::FLOAT4 | Oid::FLOAT8);
+    if !to.oid.is_text() && (is_float(from) || !is_float(to)) {
         // A conversion that rounds would find a row with another value.
         let back = cast(converted.clone(), to, from.oid.into(), true, context).ok()?;
         order::compare(value, &back).is_eq().then_some(())?;

@@ -192,3 +192,20 @@ async fn lock_table_checks_its_names() {
     }
     assert_eq!(code(&a, "LOCK t").await, SqlState::NO_ACTIVE_SQL_TRANSACTION);
 }
+
+#[tokio::test]
+async fn two_transactions_do_not_both_commit_one_deferrable_key() {
+    // The second statement has too many rows to check each value at the commit.
+    for values in ["VALUES (1)", "SELECT generate_series(2600, 1, -1)"] {
+        let server = Server::open().await;
+        let (a, b) = (server.connect().await, server.connect().await);
+        let table = "CREATE TABLE t (k int UNIQUE DEFERRABLE, other serial UNIQUE DEFERRABLE);
+            INSERT INTO t VALUES (0)";
+        rows(&a, table).await;
+        rows(&b, &format!("BEGIN; INSERT INTO t {values}")).await;
+        rows(&a, "INSERT INTO t VALUES (1)").await;
+        let expected = [SqlState::T_R_SERIALIZATION_FAILURE, SqlState::UNIQUE_VIOLATION];
+        assert!(expected.contains(&code(&b, "COMMIT").await), "{values}");
+        assert_eq!(rows(&a, "SELECT k FROM t ORDER BY k").await, ["0", "1"]);
+    }
+}

@@ -91,7 +91,26 @@ pub struct IndexColumn {
 impl Index {
     /// A non-unique index over all rows.
     pub fn new(oid: Oid, name: String, id: u32, columns: Vec<IndexColumn>) -> Self {
-        Self { oid, name, id, columns, is_unique: false, is_constraint: false, nulls_not_distinct: false, predicate: None, is_primary: false, is_building: false, replaces: None, included: Vec::new(), is_deferrable: false, is_deferred: false, is_hash: false, options: Vec::new(), is_clustered: false, is_replica_identity: false }
+        Self {
+            oid,
+            name,
+            id,
+            columns,
+            is_unique: false,
+            is_constraint: false,
+            nulls_not_distinct: false,
+            predicate: None,
+            is_primary: false,
+            is_building: false,
+            replaces: None,
+            included: Vec::new(),
+            is_deferrable: false,
+            is_deferred: false,
+            is_hash: false,
+            options: Vec::new(),
+            is_clustered: false,
+            is_replica_identity: false,
+        }
     }
 
     /// Whether every row of the table can be found through it.
@@ -114,18 +133,31 @@ impl Index {
         self.columns.iter().map(|key| key.column).collect()
     }
 
+    /// The expressions among its keys, and its predicate.
+    pub fn expressions(&self) -> impl Iterator<Item = &String> {
+        self.columns
+            .iter()
+            .filter_map(|key| key.expression.as_ref())
+            .chain(&self.predicate)
+    }
+
     /// Whether its keys are exactly these columns, in any order, and it has all rows.
     pub fn is_over(&self, columns: &[u32]) -> bool {
         self.has_all_rows()
             && self.columns.len() == columns.len()
             && self.columns.iter().all(|key| columns.contains(&key.column))
-            && columns.iter().all(|id| self.columns.iter().any(|key| key.column == *id))
+            && columns
+                .iter()
+                .all(|id| self.columns.iter().any(|key| key.column == *id))
     }
 }
 
 impl IndexColumn {
     /// The table's column with this id, in ascending order.
     pub fn new(column: u32) -> Self {
-        Self { column, ..Self::default() }
+        Self {
+            column,
+            ..Self::default()
+        }
     }
 }

@@ -1,12 +1,23 @@
 //! Jobs: changes of the catalog that take longer than one transaction. They build indexes.
 
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, keys};
-use meridian_sql_types::error::state;
 use crate::acl::Protected;
 use crate::store::{Transaction, read_range};
-use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+
+/// What computing the entry of a row commonly fails with. Other codes are reported as 22000.
+const ROW_ERRORS: [&str; 7] = [
+    state::UNIQUE_VIOLATION,
+    state::PROGRAM_LIMIT_EXCEEDED,
+    state::DIVISION_BY_ZERO,
+    state::NUMERIC_VALUE_OUT_OF_RANGE,
+    state::INVALID_TEXT_REPRESENTATION,
+    state::INVALID_PARAMETER_VALUE,
+    state::DATETIME_FIELD_OVERFLOW,
+];
 
 /// The building of an index. Stored as JSON: new fields need a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,11 +126,10 @@ impl Job {
                 message,
                 detail,
             } => {
-                let code = match code.as_str() {
-                    state::UNIQUE_VIOLATION => state::UNIQUE_VIOLATION,
-                    state::PROGRAM_LIMIT_EXCEEDED => state::PROGRAM_LIMIT_EXCEEDED,
-                    _ => state::DATA_EXCEPTION,
-                };
+                let code = ROW_ERRORS
+                    .into_iter()
+                    .find(|known| known == code)
+                    .unwrap_or(state::DATA_EXCEPTION);
                 let mut error = SqlError::new(code, message.clone());
                 error.detail.clone_from(detail);
                 Some(Err(error))

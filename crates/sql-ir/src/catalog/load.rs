@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, keys};
-use meridian_sql_types::error::state;
 use crate::store::{Scan, Transaction, read_range};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 /// The format of everything that the engine stores: descriptors, keys and rows. It stands behind
 /// the version of the catalog. Code for older formats must stay.

@@ -17,7 +17,14 @@ use crate::ddl::Ddl;
 
 /// When an action runs.
 #[derive(Clone, Copy, PartialEq)]
-enum Pass { Drop, Retype, AddColumn, Constrain, AddDefault, Other }
+enum Pass {
+    Drop,
+    Retype,
+    AddColumn,
+    Constrain,
+    AddDefault,
+    Other,
+}
 
 /// The state of one ALTER TABLE.
 pub(super) struct Alteration<'t> {
@@ -36,7 +43,10 @@ impl Pass {
             TableAction::AddColumn { .. } => Self::AddColumn,
             TableAction::AddConstraint(_) => Self::Constrain,
             TableAction::AlterColumn { action, .. } => match action {
-                ColumnAction::DropDefault | ColumnAction::DropNotNull | ColumnAction::DropExpression { .. } | ColumnAction::DropIdentity { .. } => Self::Drop,
+                ColumnAction::DropDefault
+                | ColumnAction::DropNotNull
+                | ColumnAction::DropExpression { .. }
+                | ColumnAction::DropIdentity { .. } => Self::Drop,
                 ColumnAction::SetType { .. } => Self::Retype,
                 ColumnAction::SetNotNull => Self::Constrain,
                 ColumnAction::SetDefault(_) | ColumnAction::AddIdentity(_) => Self::AddDefault,
@@ -54,7 +64,9 @@ impl Ddl<'_> {
             kind,
             // No table has descendants.
             relation: ast::Relation { name, only: _ },
-            if_exists, is_async, actions,
+            if_exists,
+            is_async,
+            actions,
         } = alter;
         let tag = match kind {
             ObjectKind::Index => "ALTER INDEX",
@@ -72,8 +84,12 @@ impl Ddl<'_> {
         match self.catalog.object(oid).map(|object| (**object).clone()) {
             Some(Object::Table(table)) => self.run_passes(table, actions).await?,
             Some(Object::View(view)) => self.alter_view(view, actions)?,
-            Some(_) => actions.iter().try_for_each(|action| self.alter_sequence_relation(oid, action))?,
-            None => actions.iter().try_for_each(|action| self.alter_index(oid, action))?,
+            Some(_) => actions
+                .iter()
+                .try_for_each(|action| self.alter_sequence_relation(oid, action))?,
+            None => actions
+                .iter()
+                .try_for_each(|action| self.alter_index(oid, action))?,
         }
         if let (true, [TableAction::ValidateConstraint(name)]) = (is_async, actions.as_slice()) {
             self.record_validation(oid, &name.value).await?;
@@ -83,15 +99,44 @@ impl Ddl<'_> {
 
     async fn run_passes(&mut self, old: Table, actions: &[TableAction]) -> SqlResult<()> {
         if self.before.is_of_other_session(old.schema, self.context) {
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "cannot alter temporary tables of other sessions"));
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "cannot alter temporary tables of other sessions",
+            ));
         }
-        let is_rename = matches!(actions, [TableAction::RenameColumn { .. } | TableAction::RenameConstraint { .. }]);
+        let is_rename = matches!(
+            actions,
+            [TableAction::RenameColumn { .. } | TableAction::RenameConstraint { .. }]
+        );
         if !is_rename {
             self.refuse_pending_checks(&old, "ALTER TABLE")?;
         }
+        if actions
+            .iter()
+            .filter(|action| matches!(action, TableAction::SetTablespace(_)))
+            .count()
+            > 1
+        {
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "cannot have multiple SET TABLESPACE subcommands",
+            ));
+        }
         self.altered = Some(old.oid);
-        let mut alteration = Alteration { old, values: NewValues::new(), retyped: BTreeSet::new(), constraints: Vec::new() };
-        for pass in [Pass::Drop, Pass::Retype, Pass::AddColumn, Pass::Constrain, Pass::AddDefault, Pass::Other] {
+        let mut alteration = Alteration {
+            old,
+            values: NewValues::new(),
+            retyped: BTreeSet::new(),
+            constraints: Vec::new(),
+        };
+        for pass in [
+            Pass::Drop,
+            Pass::Retype,
+            Pass::AddColumn,
+            Pass::Constrain,
+            Pass::AddDefault,
+            Pass::Other,
+        ] {
             for action in actions {
                 if Pass::of(action) == pass {
                     Box::pin(self.run_action(&mut alteration, action)).await?;
@@ -107,22 +152,50 @@ impl Ddl<'_> {
         Box::pin(self.backfill(&alteration.old, &alteration.values, alteration.retyped)).await
     }
 
-    async fn run_action<'t>(&mut self, alteration: &mut Alteration<'t>, action: &'t TableAction) -> SqlResult<()> {
+    async fn run_action<'t>(
+        &mut self,
+        alteration: &mut Alteration<'t>,
+        action: &'t TableAction,
+    ) -> SqlResult<()> {
         use TableAction as A;
         let mut table = self.current_table(alteration.old.oid)?;
         match action {
-            A::AddColumn { column, if_not_exists } => self.add_column(&mut table, alteration, column, *if_not_exists).await?,
-            A::DropColumn { name, if_exists, cascade } => return self.drop_column(&table, &name.value, *if_exists, *cascade).await,
-            A::AlterColumn { name, action } => return self.alter_column(table, alteration, &name.value, action).await,
+            A::AddColumn {
+                column,
+                if_not_exists,
+            } => {
+                self.add_column(&mut table, alteration, column, *if_not_exists)
+                    .await?
+            }
+            A::DropColumn {
+                name,
+                if_exists,
+                cascade,
+            } => return self.drop_column(&table, &name.value, *if_exists, *cascade).await,
+            A::AlterColumn { name, action } => {
+                return self.alter_column(table, alteration, &name.value, action).await;
+            }
             A::RenameColumn { from, to } => rename_column(&mut table, &from.value, &to.value)?,
             A::AddConstraint(constraint) => {
                 let mut constraints = Constraints::default();
                 constraints.push(constraint)?;
                 alteration.constraints.push(constraints);
             }
-            A::AlterConstraint { name, deferrable, initially_deferred } => set_deferrable(&mut table, &name.value, *deferrable, *initially_deferred)?,
+            A::AlterConstraint {
+                name,
+                deferrable,
+                initially_deferred,
+            } => set_deferrable(&mut table, &name.value, *deferrable, *initially_deferred)?,
             A::ValidateConstraint(name) => mark_valid(&mut table, &name.value)?,
-            A::DropConstraint { name, if_exists, cascade } => return self.drop_constraint(&table, &name.value, *if_exists, *cascade).await,
+            A::DropConstraint {
+                name,
+                if_exists,
+                cascade,
+            } => {
+                return self
+                    .drop_constraint(&table, &name.value, *if_exists, *cascade)
+                    .await;
+            }
             A::RenameConstraint { from, to } => self.rename_constraint(&mut table, &from.value, &to.value)?,
             A::Owner(owner) => return self.give_to(&Object::Table(table), owner),
             A::ClusterOn(index) => self.cluster_on(&mut table, index.as_ref())?,
@@ -136,14 +209,23 @@ impl Ddl<'_> {
             // Every table is in this state.
             A::SetWithoutOids | A::RowSecurity(false) | A::ForceRowSecurity(false) => {}
             A::RowSecurity(true) | A::ForceRowSecurity(true) => {
-                return Err(SqlError::unsupported(format!("row-level security for table \"{}\"", table.name)));
+                return Err(SqlError::unsupported(format!(
+                    "row-level security for table \"{}\"",
+                    table.name
+                )));
             }
             A::Rule { name, .. } => {
-                let what = format!("rule \"{}\" for relation \"{}\" does not exist", name.value, table.name);
+                let what = format!(
+                    "rule \"{}\" for relation \"{}\" does not exist",
+                    name.value, table.name
+                );
                 return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
             }
             A::SetStatisticsByNumber { .. } => {
-                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "cannot refer to non-index column by number"));
+                return Err(SqlError::new(
+                    state::FEATURE_NOT_SUPPORTED,
+                    "cannot refer to non-index column by number",
+                ));
             }
             A::Unsupported(feature) => return Err(SqlError::unsupported(format!("ALTER TABLE … {feature}"))),
         }
@@ -156,7 +238,8 @@ impl Ddl<'_> {
         let mut table = self.current_table(alteration.old.oid)?;
         for constraints in &alteration.constraints {
             for (attributes, index, is_primary) in &constraints.adopted {
-                self.adopt_index(&mut table, *attributes, index, *is_primary).await?;
+                self.adopt_index(&mut table, *attributes, index, *is_primary)
+                    .await?;
             }
         }
         for constraints in &alteration.constraints {
@@ -166,7 +249,8 @@ impl Ddl<'_> {
         }
         for constraints in &alteration.constraints {
             for (attributes, condition, no_inherit) in &constraints.checks {
-                self.add_check(&mut table, *attributes, condition, *no_inherit).await?;
+                self.add_check(&mut table, *attributes, condition, *no_inherit)
+                    .await?;
             }
             for (attributes, key) in &constraints.foreign_keys {
                 self.add_foreign_key(&mut table, *attributes, key).await?;

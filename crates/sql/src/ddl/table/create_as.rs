@@ -19,41 +19,77 @@ use crate::engine::Nested;
 const CHUNK: usize = 1_000;
 
 impl Ddl<'_> {
-    pub(in crate::ddl) async fn create_table_as(&mut self, create: &ast::CreateTableAs) -> SqlResult<&'static str> {
-        let ast::CreateTableAs { name, persistence, if_not_exists, columns: names, options, source, with_data } = create;
-        let (columns, query) = match source {
-            TableSource::Query(query) if !with_data => (self.frame.binder(self.text).checking(Checks::Names).query(query)?.columns, None),
+    pub(in crate::ddl) async fn create_table_as(
+        &mut self,
+        create: &ast::CreateTableAs,
+    ) -> SqlResult<&'static str> {
+        let ast::CreateTableAs {
+            name,
+            persistence,
+            if_not_exists,
+            columns: names,
+            options,
+            source,
+            with_data,
+        } = create;
+        let Some(mut table) = self
+            .new_table(name, *persistence, *if_not_exists, options)
+            .await?
+        else {
+            if let TableSource::Query(query) = source {
+                self.result_columns(query)?;
+            }
+            return Ok("CREATE TABLE AS");
+        };
+        let (columns, query, tag) = match source {
+            TableSource::Query(query) if !with_data => (self.result_columns(query)?, None, "CREATE TABLE AS"),
             TableSource::Query(query) => {
                 let query = self.frame.nest_query(self.text, query)?;
-                (query.columns.clone(), Some(query))
+                (query.columns.clone(), Some(query), "SELECT")
             }
             TableSource::Execute(execute) => {
                 let execute = ast::Statement::Execute(Box::new(execute.clone()));
                 let query = self.frame.nest(self.text, &execute).await?;
-                (query.columns.clone(), with_data.then_some(query))
+                (query.columns.clone(), with_data.then_some(query), "SELECT")
             }
-        };
-        let Some(mut table) = self.new_table(name, *persistence, *if_not_exists, options).await? else {
-            return Ok("CREATE TABLE AS");
         };
         self.add_result_columns(&mut table, &columns, names)?;
         self.add_hidden_key(&mut table).await?;
-        let Some(query) = query else {
-            self.put_table(table);
-            return Ok("CREATE TABLE AS");
-        };
-        self.load_result(table, &query).await?;
-        Ok("SELECT")
+        match query {
+            Some(query) => self.load_result(table, &query).await?,
+            None => self.put_table(table),
+        }
+        Ok(tag)
     }
 
-    fn add_result_columns(&self, table: &mut Table, results: &[QueryColumn], names: &[Ident]) -> SqlResult<()> {
+    /// Binds a query that does not run, and so needs no privileges on its tables.
+    fn result_columns(&self, query: &ast::Query) -> SqlResult<Vec<QueryColumn>> {
+        Ok(self
+            .frame
+            .binder(self.text)
+            .checking(Checks::Names)
+            .query(query)?
+            .columns)
+    }
+
+    fn add_result_columns(
+        &self,
+        table: &mut Table,
+        results: &[QueryColumn],
+        names: &[Ident],
+    ) -> SqlResult<()> {
         if names.len() > results.len() {
-            return Err(SqlError::new(state::SYNTAX_ERROR, "too many column names were specified"));
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "too many column names were specified",
+            ));
         }
         for (position, result) in results.iter().enumerate() {
             let name = names.get(position).map_or(&result.name, |name| &name.value);
             let mut column = self.new_column(table, name, result.ty)?;
-            column.collation = result.collation.and_then(|collation| stored_collation(collation, result.ty.oid));
+            column.collation = result
+                .collation
+                .and_then(|collation| stored_collation(collation, result.ty.oid));
             table.columns.push(column);
         }
         Ok(())
@@ -65,7 +101,11 @@ impl Ddl<'_> {
         }
         self.put_table(table.clone());
         let mut held = self.run.memory.hold();
-        let rows = query.frame.run.all_rows(&query.plan, query.frame.env.clone(), &mut held).await?;
+        let rows = query
+            .frame
+            .run
+            .all_rows(&query.plan, query.frame.env.clone(), &mut held)
+            .await?;
         let count = u64::try_from(rows.len()).unwrap_or(u64::MAX);
         let rules = Arc::new(self.binder().rules(&table)?);
         let mut writer = Writer::new(self.run, self.env(), Arc::new(table), rules).await?;

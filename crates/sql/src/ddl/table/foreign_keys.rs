@@ -14,8 +14,21 @@ use super::{SYSTEM_COLUMNS, find_column};
 use crate::ddl::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn add_foreign_key(&mut self, table: &mut Table, attributes: Attributes<'_>, written: &ast::ForeignKey) -> SqlResult<()> {
-        let ast::ForeignKey { columns, table: parent, referenced_columns, match_full, on_update, on_delete, on_delete_columns } = written;
+    pub(super) async fn add_foreign_key(
+        &mut self,
+        table: &mut Table,
+        attributes: Attributes<'_>,
+        written: &ast::ForeignKey,
+    ) -> SqlResult<()> {
+        let ast::ForeignKey {
+            columns,
+            table: parent,
+            referenced_columns,
+            match_full,
+            on_update,
+            on_delete,
+            on_delete_columns,
+        } = written;
         let parent = self.referenced_table(table, parent)?;
         self.check_persistence(table, &parent)?;
         let columns = column_ids(table, columns)?;
@@ -66,8 +79,17 @@ impl Ddl<'_> {
         let (kind, allowed, fits) = match (is_temporary(child), child.is_unlogged) {
             (true, _) => ("temporary", "temporary", parent.schema == child.schema),
             (_, true) => ("unlogged", "permanent or unlogged", !is_temporary(parent)),
-            _ => ("permanent", "permanent", !is_temporary(parent) && !parent.is_unlogged),
+            _ => (
+                "permanent",
+                "permanent",
+                !is_temporary(parent) && !parent.is_unlogged,
+            ),
         };
+        if fits && parent.deletes_rows_on_commit && !child.deletes_rows_on_commit {
+            let what = "unsupported ON COMMIT and foreign key combination";
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+                .hint("Create both tables with ON COMMIT DELETE ROWS."));
+        }
         if fits {
             return Ok(());
         }
@@ -86,7 +108,10 @@ impl Ddl<'_> {
         let what = format!("foreign key constraint \"{}\" cannot be implemented", key.name);
         Err(SqlError::new(state::DATATYPE_MISMATCH, what).detail(format!(
             "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
-            from.name, to.name, binder.type_name(from.ty.oid), binder.type_name(to.ty.oid)
+            from.name,
+            to.name,
+            binder.type_name(from.ty.oid),
+            binder.type_name(to.ty.oid)
         )))
     }
 
@@ -109,7 +134,10 @@ fn column_ids(table: &Table, names: &[Ident]) -> SqlResult<Vec<u32>> {
     }
     let id = |name: &str| match find_column(table, name) {
         Some(column) => Ok(column.id),
-        None if SYSTEM_COLUMNS.contains(&name) => Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "system columns cannot be used in foreign keys")),
+        None if SYSTEM_COLUMNS.contains(&name) => Err(SqlError::new(
+            state::FEATURE_NOT_SUPPORTED,
+            "system columns cannot be used in foreign keys",
+        )),
         None => {
             let what = format!("column \"{name}\" referenced in foreign key constraint does not exist");
             Err(SqlError::new(state::UNDEFINED_COLUMN, what))
@@ -123,7 +151,10 @@ fn assigned_columns(table: &Table, names: &[Ident], key: &[u32]) -> SqlResult<Ve
     let mut ids = Vec::new();
     for (id, name) in column_ids(table, names)?.into_iter().zip(names) {
         if !key.contains(&id) {
-            let what = format!("column \"{}\" referenced in ON DELETE SET action must be part of foreign key", name.value);
+            let what = format!(
+                "column \"{}\" referenced in ON DELETE SET action must be part of foreign key",
+                name.value
+            );
             return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
         }
         if !ids.contains(&id) {
@@ -135,24 +166,45 @@ fn assigned_columns(table: &Table, names: &[Ident], key: &[u32]) -> SqlResult<Ve
 
 /// The referenced columns, which must be unique at all times.
 fn referenced_key(parent: &Table, names: &[Ident]) -> SqlResult<Vec<u32>> {
-    let refuse = |code, what: &str| Err(SqlError::new(code, format!("{what} for referenced table \"{}\"", parent.name)));
+    let refuse = |code, what: &str| {
+        Err(SqlError::new(
+            code,
+            format!("{what} for referenced table \"{}\"", parent.name),
+        ))
+    };
     if names.is_empty() {
         return match parent.primary_key() {
             None => refuse(state::UNDEFINED_OBJECT, "there is no primary key"),
-            Some(key) if key.is_deferrable => refuse(state::OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot use a deferrable primary key"),
+            Some(key) if key.is_deferrable => refuse(
+                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "cannot use a deferrable primary key",
+            ),
             Some(key) => Ok(key.column_ids()),
         };
     }
     let ids = column_ids(parent, names)?;
-    if ids.iter().any(|id| ids.iter().filter(|other| *other == id).count() > 1) {
+    if ids
+        .iter()
+        .any(|id| ids.iter().filter(|other| *other == id).count() > 1)
+    {
         let what = "foreign key referenced-columns list must not contain duplicates";
         Err(SqlError::new(state::INVALID_FOREIGN_KEY, what))
     } else if parent.unique_over(&ids).is_some() {
         Ok(ids)
-    } else if parent.indexes.iter().any(|index| index.is_deferrable && index.is_over(&ids)) {
-        refuse(state::OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot use a deferrable unique constraint")
+    } else if parent
+        .indexes
+        .iter()
+        .any(|index| index.is_deferrable && index.is_over(&ids))
+    {
+        refuse(
+            state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "cannot use a deferrable unique constraint",
+        )
     } else {
-        refuse(state::INVALID_FOREIGN_KEY, "there is no unique constraint matching given keys")
+        refuse(
+            state::INVALID_FOREIGN_KEY,
+            "there is no unique constraint matching given keys",
+        )
     }
 }
 

@@ -1,8 +1,8 @@
 //! `CREATE TABLE … (LIKE other INCLUDING …)`.
 
 use meridian_sql_binder::{Checks, Found};
-use meridian_sql_ir::expr::Kind;
 use meridian_sql_ir::catalog::{Check, Column, Index, Object, PartComment, Table};
+use meridian_sql_ir::expr::Kind;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{LikeOptions, QualifiedName, SequenceOption};
 use meridian_sql_types::error::state;
@@ -29,28 +29,61 @@ impl Template {
                 is_replica_identity: false,
                 ..index.clone()
             };
-            copy.columns.iter_mut().for_each(|key| key.statistics_target = None);
-            for id in copy.columns.iter_mut().map(|key| &mut key.column).chain(&mut copy.included) {
-                let column = source.column(*id).and_then(|column| find_column(table, &column.name));
+            copy.columns
+                .iter_mut()
+                .for_each(|key| key.statistics_target = None);
+            for id in copy
+                .columns
+                .iter_mut()
+                .map(|key| &mut key.column)
+                .chain(&mut copy.included)
+            {
+                let column = source
+                    .column(*id)
+                    .and_then(|column| find_column(table, &column.name));
                 *id = column.map_or(0, |column| column.id);
             }
             copy
         };
-        source.indexes.iter().skip(has_hidden_key.into()).filter(|index| !index.is_building).map(copy).collect()
+        source
+            .indexes
+            .iter()
+            .skip(has_hidden_key.into())
+            .filter(|index| !index.is_building)
+            .map(copy)
+            .collect()
     }
 
     /// Copies the comments on an index or a constraint.
     pub(super) fn copy_comments(&self, table: &mut Table, original: Oid, copy: Oid) {
-        let comments = self.0.part_comments.iter().filter(|comment| comment.oid == original);
-        table.part_comments.extend(comments.map(|comment| PartComment { oid: copy, ..comment.clone() }));
+        let comments = self
+            .0
+            .part_comments
+            .iter()
+            .filter(|comment| comment.oid == original);
+        table.part_comments.extend(comments.map(|comment| PartComment {
+            oid: copy,
+            ..comment.clone()
+        }));
     }
 }
 
 impl Ddl<'_> {
     /// Adds the columns of a relation to a new table. Returns what else there is to copy.
-    pub(super) async fn copy_columns(&mut self, table: &mut Table, name: &QualifiedName, including: LikeOptions) -> SqlResult<Template> {
+    pub(super) async fn copy_columns(
+        &mut self,
+        table: &mut Table,
+        name: &QualifiedName,
+        including: LikeOptions,
+    ) -> SqlResult<Template> {
         let LikeOptions {
-            comments, compression, constraints, defaults, generated, identity, indexes,
+            comments,
+            compression,
+            constraints,
+            defaults,
+            generated,
+            identity,
+            indexes,
             // There is no CREATE STATISTICS, so no table has any.
             statistics: _,
             storage,
@@ -77,17 +110,46 @@ impl Ddl<'_> {
         source.checks.retain(|_| constraints);
         source.indexes.retain(|_| indexes);
         source.part_comments.retain(|_| comments);
+        self.refuse_whole_rows(&source)?;
         Ok(Template(source))
+    }
+
+    /// The rows of the new table may have other columns.
+    fn refuse_whole_rows(&self, source: &Table) -> SqlResult<()> {
+        let of_indexes = source.indexes.iter().flat_map(Index::expressions);
+        for text in source
+            .checks
+            .iter()
+            .map(|check| &check.condition)
+            .chain(of_indexes)
+        {
+            if self
+                .binder()
+                .expression_definition(text, Some(source), None)?
+                .0
+                .uses_whole_row()
+            {
+                return Err(SqlError::new(
+                    state::FEATURE_NOT_SUPPORTED,
+                    "cannot convert whole-row table reference",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The relation after LIKE, in the form of a table.
     fn template(&self, name: &QualifiedName, new: &Table) -> SqlResult<Table> {
-        let with_columns = |columns, owner: &str| Table { columns, ..Table::new(new.oid, new.schema, name.name.clone(), owner.to_owned()) };
+        let with_columns = |columns, owner: &str| Table {
+            columns,
+            ..Table::new(new.oid, new.schema, name.name.clone(), owner.to_owned())
+        };
         let object = match self.binder().existing_relation(name)? {
             Found::Object(object) => object,
             Found::System(relation) => {
                 let columns = relation.columns.iter().zip(1..);
-                let columns = columns.map(|((name, ty), id)| Column::new(id, (*name).to_owned(), (*ty).into()));
+                let columns =
+                    columns.map(|((name, ty), id)| Column::new(id, (*name).to_owned(), (*ty).into()));
                 return Ok(with_columns(columns.collect(), &new.owner));
             }
         };
@@ -96,7 +158,9 @@ impl Ddl<'_> {
             Object::View(view) => with_columns(view.columns.clone(), &view.owner),
             _ => {
                 let what = format!("relation \"{}\" is invalid in LIKE clause", name.name);
-                return Err(self.error_at(state::WRONG_OBJECT_TYPE, what, name.location));
+                return Err(self
+                    .error_at(state::WRONG_OBJECT_TYPE, what, name.location)
+                    .detail("This operation is not supported for sequences."));
             }
         };
         self.require(object.oid(), Privilege::Select)?;
@@ -109,13 +173,22 @@ impl Ddl<'_> {
         let default = self.binder().checking(Checks::Names).default(source, column)?;
         default.walk(&mut |part| has_subquery |= matches!(part.kind, Kind::Subquery(_)));
         match has_subquery {
-            true => Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "cannot use subquery in DEFAULT expression")),
+            true => Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "cannot use subquery in DEFAULT expression",
+            )),
             false => Ok(()),
         }
     }
 
     /// Gives a column a new sequence with the options of the original's.
-    async fn copy_identity(&mut self, table: &Table, copy: &mut Column, source: &Table, original: &Column) -> SqlResult<()> {
+    async fn copy_identity(
+        &mut self,
+        table: &Table,
+        copy: &mut Column,
+        source: &Table,
+        original: &Column,
+    ) -> SqlResult<()> {
         let sequence = self.identity_sequence(source, original)?;
         let options = [
             SequenceOption::Increment(sequence.increment),
@@ -133,7 +206,11 @@ impl Ddl<'_> {
         for check in &source.0.checks {
             require_unused_constraint(table, &check.name)?;
             let oid = self.oid().await?;
-            table.checks.push(Check { oid, is_unchecked: false, ..check.clone() });
+            table.checks.push(Check {
+                oid,
+                is_unchecked: false,
+                ..check.clone()
+            });
             source.copy_comments(table, check.oid, oid);
         }
         Ok(())

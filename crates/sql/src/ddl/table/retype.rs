@@ -1,6 +1,6 @@
 //! ALTER COLUMN … TYPE.
 
-use meridian_sql_ir::catalog::{Column, Table};
+use meridian_sql_ir::catalog::{Column, Index, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_optimizer::optimize_expr;
 use meridian_sql_parser::ast::{self, QualifiedName, SequenceOption, TypeName};
@@ -14,14 +14,25 @@ use super::identity::require_integer;
 use crate::ddl::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn retype(&mut self, alteration: &mut Alteration<'_>, column: &mut Column, type_name: &TypeName, collation: Option<&QualifiedName>, using: Option<&ast::Expr>) -> SqlResult<()> {
+    pub(super) async fn retype(
+        &mut self,
+        alteration: &mut Alteration<'_>,
+        column: &mut Column,
+        type_name: &TypeName,
+        collation: Option<&QualifiedName>,
+        using: Option<&ast::Expr>,
+    ) -> SqlResult<()> {
         let (old, name) = (&alteration.old, &column.name);
         if old.column(column.id).is_some_and(|before| before.ty != column.ty) {
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, format!("cannot alter type of column \"{name}\" twice")));
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                format!("cannot alter type of column \"{name}\" twice"),
+            ));
         }
         if column.generated.is_some() && using.is_some() {
             let what = "cannot specify USING when altering type of generated column";
-            return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
+            return Err(SqlError::new(state::INVALID_COLUMN_DEFINITION, what)
+                .detail(format!("Column \"{name}\" is a generated column.")));
         }
         let ty = self.column_type(name, type_name)?;
         column.collation = self.column_collation(collation, ty.oid)?;
@@ -30,10 +41,14 @@ impl Ddl<'_> {
         if column.identity.is_some() {
             require_integer(ty.oid)?;
             let sequence = self.identity_sequence(old, column)?;
-            self.change_sequence(sequence, &[SequenceOption::As(Box::new(type_name.clone()))]).await?;
+            self.change_sequence(sequence, &[SequenceOption::As(Box::new(type_name.clone()))])
+                .await?;
         }
         if using.is_some() || !keeps_values(column.ty, ty) || self.is_in_index_expression(old, column.id) {
-            alteration.values.insert(column.id, optimize_expr(value, self.context, &self.env().catalog)?);
+            alteration.values.insert(
+                column.id,
+                optimize_expr(value, self.context, &self.env().catalog)?,
+            );
         }
         alteration.retyped.insert(column.id);
         (column.ty, column.storage, column.compression) = (ty, None, None);
@@ -41,32 +56,44 @@ impl Ddl<'_> {
     }
 
     /// The new value of a column, over the row as it was before the statement.
-    fn converted(&self, old: &Table, column: &Column, ty: Type, using: Option<&ast::Expr>) -> SqlResult<Expr> {
+    fn converted(
+        &self,
+        old: &Table,
+        column: &Column,
+        ty: Type,
+        using: Option<&ast::Expr>,
+    ) -> SqlResult<Expr> {
         let mut binder = self.binder();
         let name = &column.name;
         let value = match using {
             Some(using) => binder.table_expression(using, old, "transform expressions")?,
             None => Expr::column(binder.column_position(old, name)?, column.ty),
         };
-        binder.coerce(value, ty, CastContext::Assignment).map_err(|error| {
-            if error.code != state::CANNOT_COERCE {
-                return error;
-            }
-            let shown = binder.type_name(ty.oid);
-            let (subject, hint) = match using {
-                Some(_) => ("result of USING clause for column", "add an explicit cast".to_owned()),
-                None => ("column", format!("specify \"USING {}::{shown}\"", quote_identifier(name))),
-            };
-            let what = format!("{subject} \"{name}\" cannot be cast automatically to type {shown}");
-            SqlError::new(state::DATATYPE_MISMATCH, what).hint(format!("You might need to {hint}."))
-        })
+        binder
+            .coerce(value, ty, CastContext::Assignment)
+            .map_err(|error| {
+                if error.code != state::CANNOT_COERCE {
+                    return error;
+                }
+                let shown = binder.type_name(ty.oid);
+                let (subject, hint) = match using {
+                    Some(_) => (
+                        "result of USING clause for column",
+                        "add an explicit cast".to_owned(),
+                    ),
+                    None => (
+                        "column",
+                        format!("specify \"USING {}::{shown}\"", quote_identifier(name)),
+                    ),
+                };
+                let what = format!("{subject} \"{name}\" cannot be cast automatically to type {shown}");
+                SqlError::new(state::DATATYPE_MISMATCH, what).hint(format!("You might need to {hint}."))
+            })
     }
 
     fn is_in_index_expression(&self, table: &Table, column: u32) -> bool {
-        table.indexes.iter().any(|index| {
-            let keys = index.columns.iter().filter_map(|key| key.expression.as_ref());
-            keys.chain(&index.predicate).any(|text| self.columns_read(table, text).contains(&column))
-        })
+        let mut all = table.indexes.iter().flat_map(Index::expressions);
+        all.any(|text| self.columns_read(table, text).contains(&column))
     }
 
     /// Checks what uses the columns, once all have their new types.
@@ -87,10 +114,11 @@ impl Ddl<'_> {
                     continue;
                 }
                 let ty = self.key_type(&table, key)?;
-                key.operator_class = self.operator_class(method, key.operator_class.as_deref(), ty)?;
+
                 if let Some(name) = &key.collation {
                     self.column_collation(Some(&QualifiedName::new(None, name)), ty)?;
                 }
+                key.operator_class = self.operator_class(method, key.operator_class.as_deref(), ty)?;
             }
         }
         table.indexes = indexes;

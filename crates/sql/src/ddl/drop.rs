@@ -2,22 +2,36 @@
 
 mod cascade;
 
+use meridian_sql_binder::deparse::format_type;
 use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, Object, PG_CATALOG, Table, keys};
 use meridian_sql_parser::ast::{self, ObjectKind, QualifiedName};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::Ddl;
 use self::cascade::Cascade;
+use super::Ddl;
 pub(super) use crate::system::dependencies::Target;
 
 impl Ddl<'_> {
     pub(super) async fn drop(&mut self, statement: &ast::DropObjects) -> SqlResult<&'static str> {
-        let ast::DropObjects { kind, names, if_exists, concurrently, cascade } = statement;
+        let ast::DropObjects {
+            kind,
+            names,
+            if_exists,
+            concurrently,
+            cascade,
+        } = statement;
         // No drop blocks other sessions, so only the restrictions of CONCURRENTLY remain.
         if *concurrently && (*cascade || names.len() > 1) {
-            let what = if names.len() > 1 { "dropping multiple objects" } else { "CASCADE" };
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, format!("DROP INDEX CONCURRENTLY does not support {what}")));
+            let what = if names.len() > 1 {
+                "dropping multiple objects"
+            } else {
+                "CASCADE"
+            };
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                format!("DROP INDEX CONCURRENTLY does not support {what}"),
+            ));
         }
         let mut targets = Vec::new();
         for name in names {
@@ -41,29 +55,45 @@ impl Ddl<'_> {
 
     /// What DROP names, if the user may drop it.
     fn drop_target(&self, kind: ObjectKind, name: &QualifiedName) -> SqlResult<Target> {
-        let required = |by: &str| {
-            let what = format!("cannot drop {} {} because it is required by {by}", kind.name(), name.name);
-            Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what))
+        let refuse = |what: String, why: String| {
+            Err(SqlError::new(
+                state::DEPENDENT_OBJECTS_STILL_EXIST,
+                format!("cannot drop {} {what} because {why}", kind.name()),
+            ))
         };
+        let built_in = |what| refuse(what, "it is required by the database system".to_owned());
+        let part = |what, whole| {
+            refuse(
+                what,
+                format!("{} requires it", Target::Object(whole).describe(&self.env())),
+            )
+        };
+        let type_name = |oid: Oid| format_type(&self.catalog, self.search_path, oid.into());
         let oid = match kind {
-            ObjectKind::Database => return Err(SqlError::internal("DROP DATABASE is a statement of its own")),
+            ObjectKind::Database => {
+                return Err(SqlError::internal("DROP DATABASE is a statement of its own"));
+            }
             ObjectKind::Extension => return Ok(Target::Extension(self.owned_extension(&name.name)?.1.oid)),
             ObjectKind::Schema => match self.owned_schema(name)? {
-                PG_CATALOG | INFORMATION_SCHEMA => return required("the database system"),
+                PG_CATALOG | INFORMATION_SCHEMA => return built_in(name.name.clone()),
                 oid => oid,
             },
             ObjectKind::Type => match self.type_named(name)? {
-                oid if oid.0 < FIRST_OID => return required("the database system"),
+                oid if oid.0 < FIRST_OID => return built_in(type_name(oid)),
                 oid if self.catalog.enum_type(oid).is_some() => oid,
-                oid if self.catalog.object(oid).is_some() => return required("the relation of that name"),
-                _ => return required("the type of its elements"),
+                oid if self.catalog.object(oid).is_some() => return part(name.name.clone(), oid),
+                oid => return part(type_name(oid), self.catalog.enum_array(oid).unwrap_or(oid)),
             },
             ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence | ObjectKind::Index => {
                 let oid = self.relation_named(name).map_err(|error| {
                     if error.code != state::UNDEFINED_TABLE {
                         return error;
                     }
-                    let code = if kind == ObjectKind::Index { state::UNDEFINED_OBJECT } else { error.code };
+                    let code = if kind == ObjectKind::Index {
+                        state::UNDEFINED_OBJECT
+                    } else {
+                        error.code
+                    };
                     SqlError::new(code, format!("{} \"{}\" does not exist", kind.name(), name.name))
                 })?;
                 self.require_kind(oid, &name.name, kind)?;
@@ -71,7 +101,11 @@ impl Ddl<'_> {
             }
         };
         self.require_drop(oid)?;
-        Ok(if kind == ObjectKind::Index { Target::Index(oid) } else { Target::Object(oid) })
+        Ok(if kind == ObjectKind::Index {
+            Target::Index(oid)
+        } else {
+            Target::Object(oid)
+        })
     }
 
     /// Drops the targets with what belongs to them. Without CASCADE, nothing else may need them.
@@ -97,7 +131,9 @@ impl Ddl<'_> {
                 self.remove(oid);
             }
             Target::Column(table, id) => Box::pin(self.remove_column(table, id)).await?,
-            Target::Index(oid) if self.catalog.index(oid).is_some() => Box::pin(self.remove_index(oid)).await?,
+            Target::Index(oid) if self.catalog.index(oid).is_some() => {
+                Box::pin(self.remove_index(oid)).await?
+            }
             Target::Default(relation, id) => self.change(relation, |object| {
                 if let Some(column) = object.column_mut(id) {
                     (column.default, column.generated) = (None, None);
@@ -121,6 +157,9 @@ impl Ddl<'_> {
     /// Marks the entries of an index for deletion. There may be more of them than a transaction can
     /// write.
     pub(super) async fn delete_index(&self, table: &Table, id: u32) -> SqlResult<()> {
-        self.run.txn.put(keys::dropped_index(table.storage, id), bytes::Bytes::new()).await
+        self.run
+            .txn
+            .put(keys::dropped_index(table.storage, id), bytes::Bytes::new())
+            .await
     }
 }

@@ -1,14 +1,15 @@
 //! GRANT and REVOKE.
 
+use meridian_sql_ir::catalog::FIRST_OID;
 use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
-use meridian_sql_ir::catalog::{FIRST_OID};
-use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected};
+use meridian_sql_ir::privileges::{
+    Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
+};
 use meridian_sql_parser::ast::{self, GrantTarget, ObjectClass, ObjectKind, QualifiedName, Role};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::Ddl;
-
 
 /// What a statement gives or takes.
 pub(super) struct Change {
@@ -80,12 +81,24 @@ pub(super) fn invalid(what: impl Into<String>) -> SqlError {
 
 impl Ddl<'_> {
     pub(super) async fn grant(&mut self, grant: &ast::Grant) -> SqlResult<&'static str> {
-        let ast::Grant { change, target, granted_by } = grant;
-        if let Some(role) = granted_by && self.role_named(role)? != self.context.user {
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
+        let ast::Grant {
+            change,
+            target,
+            granted_by,
+        } = grant;
+        if let Some(role) = granted_by
+            && self.role_named(role)? != self.context.user
+        {
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "grantor must be current user",
+            ));
         }
         match target {
-            GrantTarget::Objects { kind: ObjectKind::Database, names } => {
+            GrantTarget::Objects {
+                kind: ObjectKind::Database,
+                names,
+            } => {
                 for name in names {
                     let mut database = self.database(&name.name).await?;
                     let change = self.privilege_change(change, false)?;
@@ -95,7 +108,10 @@ impl Ddl<'_> {
                 }
             }
             GrantTarget::Objects { kind, names } => {
-                let objects: Vec<Oid> = names.iter().map(|name| self.grant_target(*kind, name)).collect::<SqlResult<_>>()?;
+                let objects: Vec<Oid> = names
+                    .iter()
+                    .map(|name| self.grant_target(*kind, name))
+                    .collect::<SqlResult<_>>()?;
                 let change = self.privilege_change(change, *kind == ObjectKind::Table)?;
                 for oid in objects {
                     self.change_object(oid, &change, *kind == ObjectKind::Table)?;
@@ -106,11 +122,16 @@ impl Ddl<'_> {
                 for schema in schemas {
                     let schema = self.catalog.schema_for(&schema.value, self.context)?;
                     self.binder().require_schema(schema)?;
-                    let within = self.catalog.objects().filter(|object| Class::of(object) == class && object.schema() == schema);
+                    let within = self
+                        .catalog
+                        .objects()
+                        .filter(|object| Class::of(object) == class && object.schema() == schema);
                     objects.extend(within.map(|object| object.oid()));
                 }
                 let change = self.privilege_change(change, class == Class::Table)?;
-                change.asked(class)?;
+                if class != Class::Table {
+                    change.asked(class)?;
+                }
                 for oid in objects {
                     self.change_object(oid, &change, false)?;
                 }
@@ -124,8 +145,13 @@ impl Ddl<'_> {
             ObjectKind::Schema => self.catalog.schema(&name.name),
             ObjectKind::Type => match self.type_named(name)? {
                 oid if self.catalog.enum_type(oid).is_some() => Ok(oid),
-                oid if oid.element().or(self.catalog.enum_array(oid)).is_some() => Err(invalid("cannot set privileges of array types").hint("Name the type of the elements.")),
-                _ => Err(SqlError::unsupported("privileges for built-in types and row types")),
+                oid if oid.element().or(self.catalog.enum_array(oid)).is_some() => {
+                    Err(invalid("cannot set privileges of array types")
+                        .hint("Name the type of the elements."))
+                }
+                _ => Err(SqlError::unsupported(
+                    "privileges for built-in types and row types",
+                )),
             },
             ObjectKind::Table | ObjectKind::Sequence => {
                 let oid = self.relation_named(name)?;
@@ -137,7 +163,9 @@ impl Ddl<'_> {
                     false => Ok(oid),
                 }
             }
-            ObjectKind::Index | ObjectKind::View | ObjectKind::Database | ObjectKind::Extension => Err(SqlError::unsupported(format!("GRANT ON {}", kind.name()))),
+            ObjectKind::Index | ObjectKind::View | ObjectKind::Database | ObjectKind::Extension => {
+                Err(SqlError::unsupported(format!("GRANT ON {}", kind.name())))
+            }
         }
     }
 
@@ -148,7 +176,7 @@ impl Ddl<'_> {
         };
         let protected = Protected::object(&object);
         let asked = match change.asked(protected.class) {
-            Err(_) if as_table && protected.class == Class::Sequence && change.privileges.is_some_and(|named| named.without(Class::Table.all()).without(Class::Sequence.all()).is_empty()) => {
+            Err(_) if as_table && protected.class == Class::Sequence => {
                 let name = protected.name;
                 let what = format!("sequence \"{name}\" only supports USAGE, SELECT, and UPDATE privileges");
                 self.warn(invalid(what));
@@ -193,16 +221,26 @@ impl Ddl<'_> {
         Ok(object.class.stored(object.owner, listed))
     }
 
-    /// `has_columns`: whether the objects are of a kind whose privileges can name columns.
-    pub(super) fn privilege_change(&self, change: &ast::PrivilegeChange, has_columns: bool) -> SqlResult<Change> {
-        let ast::PrivilegeChange { is_grant, privileges, grantees, grant_option, cascade } = change;
+    /// `on_relations`: the statement says ON TABLE, which includes views and sequences.
+    pub(super) fn privilege_change(
+        &self,
+        change: &ast::PrivilegeChange,
+        on_relations: bool,
+    ) -> SqlResult<Change> {
+        let ast::PrivilegeChange {
+            is_grant,
+            privileges,
+            grantees,
+            grant_option,
+            cascade,
+        } = change;
         let grantee = |role: &Role| match role {
             Role::Public => Ok(PUBLIC.to_owned()),
             role => self.role_named(role),
         };
         Ok(Change {
             grantees: grantees.iter().map(grantee).collect::<SqlResult<_>>()?,
-            privileges: named_privileges(privileges, has_columns)?,
+            privileges: named_privileges(privileges, on_relations)?,
             is_grant: *is_grant,
             is_option: *grant_option,
             is_cascade: *cascade,
@@ -214,7 +252,10 @@ impl Ddl<'_> {
         match role {
             // Without SET ROLE, they are the same.
             Role::CurrentUser | Role::SessionUser => Ok(self.context.user.clone()),
-            Role::Public => Err(SqlError::new(state::UNDEFINED_OBJECT, "role \"public\" does not exist")),
+            Role::Public => Err(SqlError::new(
+                state::UNDEFINED_OBJECT,
+                "role \"public\" does not exist",
+            )),
             Role::Named(name) => existing_role(self.context, &name.value),
         }
     }
@@ -247,12 +288,13 @@ pub(super) fn class_of(class: ObjectClass) -> Class {
 }
 
 /// `None`: all.
-fn named_privileges(written: &[ast::Privilege], has_columns: bool) -> SqlResult<Option<Privileges>> {
+fn named_privileges(written: &[ast::Privilege], on_relations: bool) -> SqlResult<Option<Privileges>> {
     let mut all = Vec::new();
     for ast::Privilege { name, columns } in written {
         if !columns.is_empty() {
-            return Err(match has_columns {
-                true => SqlError::unsupported("privileges for columns").hint("Grant the privilege on a view that has these columns."),
+            return Err(match on_relations {
+                true => SqlError::unsupported("privileges for columns")
+                    .hint("Grant the privilege on a view that has these columns."),
                 false => invalid("column privileges are only valid for relations"),
             });
         }
@@ -260,11 +302,30 @@ fn named_privileges(written: &[ast::Privilege], has_columns: bool) -> SqlResult<
             None => return Ok(None),
             // An obsolete privilege, which PostgreSQL skips as well.
             Some("rule") => {}
-            Some(name @ ("set" | "alter system")) => return Err(invalid(format!("the privilege {name} is only for parameters"))),
-            Some(name) => all.push(Privilege::named(name).filter(|_| name == name.to_lowercase()).ok_or_else(|| {
-                SqlError::new(state::SYNTAX_ERROR, format!("unrecognized privilege type \"{name}\""))
-            })?),
+            Some(name @ ("set" | "alter system")) => {
+                return Err(invalid(format!("the privilege {name} is only for parameters")));
+            }
+            Some(name) => all.push(
+                Privilege::named(name)
+                    .filter(|_| name == name.to_lowercase())
+                    .ok_or_else(|| {
+                        SqlError::new(
+                            state::SYNTAX_ERROR,
+                            format!("unrecognized privilege type \"{name}\""),
+                        )
+                    })?,
+            ),
         }
+    }
+    let of_relations = Class::Table.all().with(Class::Sequence.all());
+    if let Some(wrong) = all
+        .iter()
+        .find(|named| on_relations && !of_relations.has(**named))
+    {
+        return Err(invalid(format!(
+            "invalid privilege type {} for relation",
+            wrong.name()
+        )));
     }
     Ok(Some(all.into_iter().collect()))
 }

@@ -1,8 +1,8 @@
 //! The schema in which a new object is created, and whether its name is free there.
 
 use meridian_sql_ir::catalog::{Object, Schema};
-use meridian_sql_ir::privileges::{Privilege};
-use meridian_sql_parser::ast::{QualifiedName};
+use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -12,13 +12,23 @@ use crate::system::names::require_current_database;
 impl Ddl<'_> {
     /// The schema and the name of a new relation or type, and whether it ends with the session.
     /// The user must be allowed to create it there.
-    pub(super) async fn placed(&mut self, written: &QualifiedName, is_temporary: bool) -> SqlResult<(Oid, String, bool)> {
+    pub(super) async fn placed(
+        &mut self,
+        written: &QualifiedName,
+        is_temporary: bool,
+    ) -> SqlResult<(Oid, String, bool)> {
         require_current_database(written, self.context)?;
         let schema = match written.schema.as_deref() {
             Some("pg_temp") => None,
-            Some(schema) => Some(self.catalog.schema(schema).map_err(|error| self.binder().at(error, written.location))?),
+            Some(schema) => Some(
+                self.catalog
+                    .schema(schema)
+                    .map_err(|error| self.binder().at(error, written.location))?,
+            ),
             None if is_temporary => None,
-            None => self.default_schema()?,
+            None => self
+                .default_schema()
+                .map_err(|error| self.binder().at(error, written.location))?,
         };
         let schema = match schema {
             Some(schema) => self.require_create(schema).map(|()| schema)?,
@@ -26,12 +36,19 @@ impl Ddl<'_> {
         };
         if is_temporary && !self.catalog.is_temporary_schema(schema) {
             let what = "cannot create temporary relation in non-temporary schema";
-            return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
+            return Err(self.binder().at(
+                SqlError::new(state::INVALID_TABLE_DEFINITION, what),
+                written.location,
+            ));
         }
         if self.catalog.relation_in(schema, &written.name).is_none() {
             self.check_type_name(schema, &written.name)?;
         }
-        Ok((schema, written.name.clone(), self.catalog.is_temporary_schema(schema)))
+        Ok((
+            schema,
+            written.name.clone(),
+            self.catalog.is_temporary_schema(schema),
+        ))
     }
 
     /// The first schema of the search path that the user may use. `None`: `pg_temp`.
@@ -46,8 +63,11 @@ impl Ddl<'_> {
                 return Ok(Some(schema));
             }
         }
-        Err(SqlError::new(state::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
-            .hint("Name a schema, or set search_path to one on which you have USAGE."))
+        Err(SqlError::new(
+            state::INVALID_SCHEMA_NAME,
+            "no schema has been selected to create in",
+        )
+        .hint("Name a schema, or set search_path to one on which you have USAGE."))
     }
 
     /// Whether a relation ends with the session.
@@ -59,13 +79,26 @@ impl Ddl<'_> {
     /// The schema of the session's temporary objects, which the first one creates.
     async fn temporary_schema(&mut self) -> SqlResult<Oid> {
         self.require_on_database(Privilege::Temporary)?;
-        let created = self.changed.iter().copied().filter(|oid| self.before.object(*oid).is_none());
-        let known = self.context.temporary_schema.into_iter().chain(created).find(|oid| self.catalog.is_temporary_schema(*oid));
+        let created = self
+            .changed
+            .iter()
+            .copied()
+            .filter(|oid| self.before.object(*oid).is_none());
+        let known = self
+            .context
+            .temporary_schema
+            .into_iter()
+            .chain(created)
+            .find(|oid| self.catalog.is_temporary_schema(*oid));
         if let Some(known) = known {
             return Ok(known);
         }
         let oid = self.oid().await?;
-        self.put(Object::Schema(Schema::new(oid, format!("pg_temp_{oid}"), self.context.user.clone())));
+        self.put(Object::Schema(Schema::new(
+            oid,
+            format!("pg_temp_{oid}"),
+            self.context.user.clone(),
+        )));
         Ok(oid)
     }
 
@@ -75,15 +108,26 @@ impl Ddl<'_> {
         if self.catalog.relation_in(schema, name).is_none() {
             return Ok(false);
         }
-        let error = SqlError::new(state::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"));
+        let error = SqlError::new(
+            state::DUPLICATE_TABLE,
+            format!("relation \"{name}\" already exists"),
+        );
         self.skip_duplicate(error, if_not_exists).map(|()| true)
     }
 
     /// Refuses a name that a type of the schema has already, or the rows of a table or view.
     pub(super) fn check_type_name(&self, schema: Oid, name: &str) -> SqlResult<()> {
-        let relation = self.catalog.relation_in(schema, name).and_then(|oid| self.catalog.object(oid));
-        if self.catalog.type_in(schema, name).is_some() || relation.is_some_and(|found| found.as_sequence().is_none()) {
-            return Err(SqlError::new(state::DUPLICATE_OBJECT, format!("type \"{name}\" already exists")));
+        let relation = self
+            .catalog
+            .relation_in(schema, name)
+            .and_then(|oid| self.catalog.object(oid));
+        if self.catalog.type_in(schema, name).is_some()
+            || relation.is_some_and(|found| found.as_sequence().is_none())
+        {
+            return Err(SqlError::new(
+                state::DUPLICATE_OBJECT,
+                format!("type \"{name}\" already exists"),
+            ));
         }
         Ok(())
     }

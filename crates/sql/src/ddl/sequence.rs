@@ -1,17 +1,21 @@
 //! CREATE SEQUENCE and ALTER SEQUENCE, and the sequences of columns.
 
 use meridian_sql_ir::catalog::{Object, Sequence};
-use meridian_sql_ir::privileges::{Acl};
+use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{self, ObjectKind, Persistence, QualifiedName, SequenceOption};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use super::Ddl;
 
-
 impl Ddl<'_> {
     pub(super) async fn create_sequence(&mut self, create: &ast::CreateSequence) -> SqlResult<&'static str> {
-        let ast::CreateSequence { name, persistence, if_not_exists, options } = create;
+        let ast::CreateSequence {
+            name,
+            persistence,
+            if_not_exists,
+            options,
+        } = create;
         let (schema, name, is_temporary) = self.placed(name, *persistence == Persistence::Temporary).await?;
         let is_unlogged = *persistence == Persistence::Unlogged;
         if is_unlogged && is_temporary {
@@ -24,28 +28,63 @@ impl Ddl<'_> {
             if is_temporary {
                 self.temporary.push((sequence.oid, false));
             }
-            self.put(Object::Sequence(Sequence { is_unlogged, ..sequence }));
+            self.put(Object::Sequence(Sequence {
+                is_unlogged,
+                ..sequence
+            }));
         }
         Ok("CREATE SEQUENCE")
     }
 
     /// The descriptor of a new sequence with these options.
-    pub(super) async fn sequence(&mut self, schema: Oid, name: String, ty: Type, options: &[SequenceOption]) -> SqlResult<Sequence> {
+    pub(super) async fn sequence(
+        &mut self,
+        schema: Oid,
+        name: String,
+        ty: Type,
+        options: &[SequenceOption],
+    ) -> SqlResult<Sequence> {
         let mut sequence = Sequence {
-            oid: self.oid().await?, schema, name, owner: self.context.user.clone(), ty, start: 1, increment: 1, min: 1, max: i64::MAX,
-            cycles: false, cache: 1, generation: 0, owned_by: None, needs_usage: true, is_unlogged: false, acl: Acl::default(), comment: None,
+            oid: self.oid().await?,
+            schema,
+            name,
+            owner: self.context.user.clone(),
+            ty,
+            start: 1,
+            increment: 1,
+            min: 1,
+            max: i64::MAX,
+            cycles: false,
+            cache: 1,
+            generation: 0,
+            owned_by: None,
+            needs_usage: true,
+            is_unlogged: false,
+            acl: Acl::default(),
+            comment: None,
         };
-        let first = self.set_sequence_options(&mut sequence, options, true)?.unwrap_or(sequence.start);
+        let first = self
+            .set_sequence_options(&mut sequence, options, true)?
+            .unwrap_or(sequence.start);
         check_within(&sequence, "RESTART", first)?;
         self.run.transaction.pending_sequences.restart(&sequence, first);
         Ok(sequence)
     }
 
     pub(super) async fn alter_sequence(&mut self, alter: &ast::AlterSequence) -> SqlResult<&'static str> {
-        let ast::AlterSequence { name, if_exists, options } = alter;
+        let ast::AlterSequence {
+            name,
+            if_exists,
+            options,
+        } = alter;
         if let Some(oid) = self.owned_if_exists(name, *if_exists)? {
             self.require_kind(oid, &name.name, ObjectKind::Sequence)?;
-            if let Some(old) = self.catalog.object(oid).and_then(|found| found.as_sequence()).cloned() {
+            if let Some(old) = self
+                .catalog
+                .object(oid)
+                .and_then(|found| found.as_sequence())
+                .cloned()
+            {
                 self.change_sequence(old, options).await?;
             }
         }
@@ -53,14 +92,21 @@ impl Ddl<'_> {
     }
 
     /// Gives a sequence other options.
-    pub(super) async fn change_sequence(&mut self, old: Sequence, options: &[SequenceOption]) -> SqlResult<()> {
+    pub(super) async fn change_sequence(
+        &mut self,
+        old: Sequence,
+        options: &[SequenceOption],
+    ) -> SqlResult<()> {
         refuse_identity_options(options)?;
         let mut new = old.clone();
         if let Some(value) = self.set_sequence_options(&mut new, options, false)? {
             return self.restart(new, Some(value)).await;
         }
         // Dumps set the owner of each sequence, which changes no value.
-        if options.iter().any(|option| !matches!(option, SequenceOption::OwnedBy(_))) {
+        if options
+            .iter()
+            .any(|option| !matches!(option, SequenceOption::OwnedBy(_)))
+        {
             new.generation = self.oid().await?.0;
             check_within(&new, "RESTART", self.run.continue_sequence(&old, &new).await?)?;
         }
@@ -79,7 +125,12 @@ impl Ddl<'_> {
     }
 
     /// Applies options, whose order does not matter. Returns the value of RESTART.
-    fn set_sequence_options(&self, sequence: &mut Sequence, options: &[SequenceOption], is_new: bool) -> SqlResult<Option<i64>> {
+    fn set_sequence_options(
+        &self,
+        sequence: &mut Sequence,
+        options: &[SequenceOption],
+        is_new: bool,
+    ) -> SqlResult<Option<i64>> {
         // `Some(None)` asks for the default, which depends on other options.
         let [mut min, mut max, mut start] = [is_new.then_some(None); 3];
         let (mut restart, mut old_range) = (None, None);
@@ -96,7 +147,9 @@ impl Ddl<'_> {
                 SequenceOption::Restart(value) => restart = Some(*value),
                 SequenceOption::Cache(value) => sequence.cache = *value,
                 SequenceOption::Cycle(cycles) => sequence.cycles = *cycles,
-                SequenceOption::OwnedBy(column) => sequence.owned_by = self.owning_column(sequence, column.as_ref())?,
+                SequenceOption::OwnedBy(column) => {
+                    sequence.owned_by = self.owning_column(sequence, column.as_ref())?
+                }
                 SequenceOption::Logged(is_logged) => sequence.is_unlogged = !is_logged,
                 // The identity column has named its sequence by it.
                 SequenceOption::SequenceName(_) => {}
@@ -122,18 +175,32 @@ impl Ddl<'_> {
         if let Some(start) = start {
             sequence.start = start.unwrap_or(if is_ascending { sequence.min } else { sequence.max });
         }
+        // Stored bounds may exceed their type, which must not keep other options from changing.
+        if min.is_some() || max.is_some() || old_range.is_some() {
+            check_bounds(sequence)?;
+        }
         check_options(sequence)?;
         Ok(restart.map(|value| value.unwrap_or(sequence.start)))
     }
 
     /// The relation and the column that OWNED BY names.
-    fn owning_column(&self, sequence: &Sequence, named: Option<&(QualifiedName, ast::Ident)>) -> SqlResult<Option<(Oid, u32)>> {
-        let old = sequence.owned_by.and_then(|(table, id)| self.catalog.table(table)?.column(id));
+    fn owning_column(
+        &self,
+        sequence: &Sequence,
+        named: Option<&(QualifiedName, ast::Ident)>,
+    ) -> SqlResult<Option<(Oid, u32)>> {
+        let old = sequence
+            .owned_by
+            .and_then(|(table, id)| self.catalog.table(table)?.column(id));
         if old.is_some_and(|column| column.identity.is_some()) {
             let what = "cannot change ownership of identity sequence";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint("Use ALTER TABLE … DROP IDENTITY."));
+            return Err(
+                SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint("Use ALTER TABLE … DROP IDENTITY.")
+            );
         }
-        let Some((relation, column)) = named else { return Ok(None) };
+        let Some((relation, column)) = named else {
+            return Ok(None);
+        };
         let oid = self.relation_named(relation)?;
         let object = self.catalog.object(oid);
         if self.catalog.index(oid).is_some() || object.is_some_and(|found| found.as_sequence().is_some()) {
@@ -145,14 +212,22 @@ impl Ddl<'_> {
             return wrong("sequence must have same owner as table it is linked to");
         }
         match object.filter(|found| found.schema() == sequence.schema) {
-            Some(object) => Ok(Some((oid, crate::system::names::column(object, &column.value)?.id))),
+            Some(object) => Ok(Some((
+                oid,
+                crate::system::names::column(object, &column.value)?.id,
+            ))),
             None => wrong("sequence must be in same schema as table it is linked to"),
         }
     }
 }
 
 fn refuse_identity_options(options: &[SequenceOption]) -> SqlResult<()> {
-    if options.iter().any(|option| matches!(option, SequenceOption::SequenceName(_) | SequenceOption::Logged(_))) {
+    if options.iter().any(|option| {
+        matches!(
+            option,
+            SequenceOption::SequenceName(_) | SequenceOption::Logged(_)
+        )
+    }) {
         let what = "SEQUENCE NAME, LOGGED and UNLOGGED are only options of a new identity column";
         return Err(SqlError::new(state::SYNTAX_ERROR, what));
     }
@@ -174,19 +249,21 @@ fn range_of(ty: Type) -> SqlResult<(i64, i64)> {
 
 /// Refuses options that contradict each other.
 fn check_options(sequence: &Sequence) -> SqlResult<()> {
-    let Sequence { ty, start, min, max, cache, increment, .. } = *sequence;
+    let Sequence {
+        start,
+        min,
+        max,
+        cache,
+        increment,
+        ..
+    } = *sequence;
     if increment == 0 {
         return Err(invalid("INCREMENT must not be zero"));
     }
-    let (lowest, highest) = range_of(ty)?;
-    for (name, bound) in [("MAXVALUE", max), ("MINVALUE", min)] {
-        if !(lowest..=highest).contains(&bound) {
-            let ty = ty.oid.built_in().map_or("", |found| found.sql_name);
-            return Err(invalid(format!("{name} ({bound}) is out of range for sequence data type {ty}")));
-        }
-    }
     if min >= max {
-        return Err(invalid(format!("MINVALUE ({min}) must be less than MAXVALUE ({max})")));
+        return Err(invalid(format!(
+            "MINVALUE ({min}) must be less than MAXVALUE ({max})"
+        )));
     }
     if cache < 1 {
         return Err(invalid(format!("CACHE ({cache}) must be greater than zero")));
@@ -200,5 +277,21 @@ fn check_within(sequence: &Sequence, option: &str, value: i64) -> SqlResult<()> 
         _ if value > sequence.max => ("greater", "MAXVALUE", sequence.max),
         _ => return Ok(()),
     };
-    Err(invalid(format!("{option} value ({value}) cannot be {word} than {name} ({bound})")))
+    Err(invalid(format!(
+        "{option} value ({value}) cannot be {word} than {name} ({bound})"
+    )))
+}
+
+fn check_bounds(sequence: &Sequence) -> SqlResult<()> {
+    let Sequence { ty, min, max, .. } = *sequence;
+    let (lowest, highest) = range_of(ty)?;
+    for (name, bound) in [("MAXVALUE", max), ("MINVALUE", min)] {
+        if !(lowest..=highest).contains(&bound) {
+            let ty = ty.oid.built_in().map_or("", |found| found.sql_name);
+            return Err(invalid(format!(
+                "{name} ({bound}) is out of range for sequence data type {ty}"
+            )));
+        }
+    }
+    Ok(())
 }

@@ -1,11 +1,11 @@
 //! Statistics and sizes. None are collected, so the objects are listed with NULL for each figure.
 
-use meridian_sql_ir::catalog::{PG_CATALOG};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation, Needs};
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_ir::catalog::PG_CATALOG;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::types::cast::cast;
+use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use crate::system::declare::{NULL, relation};
 use crate::system::{classes, indexes};
@@ -207,8 +207,8 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_indexes_size", &[Oid::REGCLASS], Oid::INT8, unknown),
     Descriptor::catalog("pg_database_size", &[Oid::NAME], Oid::INT8, unknown),
     Descriptor::catalog("pg_database_size", &[Oid::OID], Oid::INT8, unknown),
-    Descriptor::catalog("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),
-    Descriptor::catalog("pg_size_pretty", &[Oid::NUMERIC], Oid::TEXT, size_text),
+    Descriptor::pure("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),
+    Descriptor::pure("pg_size_pretty", &[Oid::NUMERIC], Oid::TEXT, size_text),
 ];
 
 fn unknown(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
@@ -216,12 +216,19 @@ fn unknown(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// A size with the unit in which it has up to five digits, rounded half away from zero.
-fn size_text(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+fn size_text(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = args.first().cloned().unwrap_or_default();
-    let ty = if matches!(value, Datum::Int8(_)) { Oid::INT8 } else { Oid::NUMERIC };
-    let text = cast(value, ty.into(), Oid::TEXT.into(), true, &env.context)?;
+    let ty = if matches!(value, Datum::Int8(_)) {
+        Oid::INT8
+    } else {
+        Oid::NUMERIC
+    };
+    let text = cast(value, ty.into(), Oid::TEXT.into(), true, context)?;
     let text = text.as_text().unwrap_or_default();
-    let bytes = text.split('.').next().and_then(|whole| whole.parse::<i128>().ok());
+    let bytes = text
+        .split('.')
+        .next()
+        .and_then(|whole| whole.parse::<i128>().ok());
     let Some(bytes) = bytes.filter(|bytes| bytes.unsigned_abs() >= 10 * 1_024) else {
         return Ok(Datum::text(format!("{text} bytes")));
     };

@@ -31,19 +31,24 @@ impl<'a> Cascade<'a> {
         };
         let mut implied: BTreeSet<Target> = targets.iter().copied().collect();
         let mut wholes = BTreeMap::new();
-        let mut pending: Vec<_> = targets.iter().rev().map(|target| (*target, *target)).collect();
-        while let Some((target, needed)) = pending.pop() {
+        // Depth first from the newest dependent, so that the reverse order lists the oldest first.
+        let mut pending: Vec<_> = targets
+            .iter()
+            .rev()
+            .map(|target| (*target, *target, false))
+            .collect();
+        while let Some((target, needed, is_finished)) = pending.pop() {
+            if is_finished {
+                found.others.push((target, needed));
+            }
             if !found.all.insert(target) {
                 continue;
             }
-            found.others.push((target, needed));
+            pending.push((target, needed, true));
             wholes.extend(graph.whole_of(target).map(|whole| (target, whole)));
-            // Messages should name the target rather than one of its parts.
-            let (others, parts): (Vec<_>, Vec<_>) = graph
-                .dependents(target)
-                .into_iter()
-                .partition(|found| found.kind == Kind::Normal);
-            for dependency in others.into_iter().chain(parts).rev() {
+            let mut dependents = graph.dependents(target);
+            dependents.sort_by_key(|found| found.dependent.age());
+            for dependency in dependents {
                 // A part cannot go without its whole.
                 let whole = graph
                     .whole_of(dependency.dependent)
@@ -52,7 +57,7 @@ impl<'a> Cascade<'a> {
                 if dependency.kind != Kind::Normal {
                     implied.insert(dependent);
                 }
-                pending.push((dependent, target));
+                pending.push((dependent, target, false));
             }
         }
         if let Some((part, whole)) = wholes
@@ -70,7 +75,7 @@ impl<'a> Cascade<'a> {
             .others
             .iter()
             .filter(|(other, _)| !implied.contains(other) && !found.goes_with_object(*other));
-        found.others = others.copied().collect();
+        found.others = others.rev().copied().collect();
         Ok(found)
     }
 

@@ -1,11 +1,11 @@
 //! The objects, and the parts of objects, between which there are dependencies.
 
 use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_types::{Oid};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::Oid;
 
-use crate::system::{builtins, names};
 use crate::system::extensions::installed;
+use crate::system::{builtins, names};
 
 pub(in crate::system) const PG_TYPE: Oid = Oid(1247);
 pub(in crate::system) const PG_CLASS: Oid = Oid(1259);
@@ -41,9 +41,26 @@ impl Target {
     /// The object whose descriptor holds it.
     pub(crate) fn object(self, catalog: &Catalog) -> Option<Oid> {
         match self {
-            Self::Object(oid) | Self::Column(oid, _) | Self::Default(oid, _) | Self::Constraint(oid, _) | Self::Query(oid) => Some(oid),
+            Self::Object(oid)
+            | Self::Column(oid, _)
+            | Self::Default(oid, _)
+            | Self::Constraint(oid, _)
+            | Self::Query(oid) => Some(oid),
             Self::Index(oid) => catalog.index(oid).map(|(table, _)| table.oid),
             Self::Extension(_) => None,
+        }
+    }
+
+    /// Orders targets by their creation, and the columns of a relation from the last.
+    pub(crate) fn age(self) -> (Oid, i64) {
+        match self {
+            Self::Column(oid, id) => (oid, -i64::from(id)),
+            Self::Default(oid, id) => (oid, id.into()),
+            Self::Object(oid)
+            | Self::Index(oid)
+            | Self::Constraint(_, oid)
+            | Self::Query(oid)
+            | Self::Extension(oid) => (oid, 0),
         }
     }
 
@@ -68,12 +85,23 @@ impl Target {
     pub(in crate::system) fn at(catalog: &Catalog, address: (Oid, Oid, u32)) -> Option<Self> {
         let (class, oid, id) = address;
         let found = match (class, catalog.object(oid)) {
-            (PG_CONSTRAINT, _) => Self::Constraint(catalog.tables().find(|table| table.constraints().any(|(_, known)| known == oid))?.oid, oid),
+            (PG_CONSTRAINT, _) => Self::Constraint(
+                catalog
+                    .tables()
+                    .find(|table| table.constraints().any(|(_, known)| known == oid))?
+                    .oid,
+                oid,
+            ),
             (PG_ATTRDEF, _) => catalog.objects().find_map(|object| {
-                let column = object.columns().find(|column| part_oid(object.oid(), column.id) == oid)?;
+                let column = object
+                    .columns()
+                    .find(|column| part_oid(object.oid(), column.id) == oid)?;
                 Some(Self::Default(object.oid(), column.id))
             })?,
-            (PG_EXTENSION, _) => installed(catalog).iter().any(|(_, found)| found.oid == oid).then_some(Self::Extension(oid))?,
+            (PG_EXTENSION, _) => installed(catalog)
+                .iter()
+                .any(|(_, found)| found.oid == oid)
+                .then_some(Self::Extension(oid))?,
             (PG_REWRITE, object) => Self::Query(object?.as_view()?.oid),
             (_, Some(_)) if id == 0 => Self::Object(oid),
             (_, Some(object)) => Self::Column(oid, object.columns().find(|column| column.id == id)?.id),
@@ -94,19 +122,38 @@ impl Target {
                 other => format!("{} {}", other.map_or("table", Object::kind), relation(oid)),
             },
             Self::Column(oid, id) => {
-                let column = env.catalog.object(oid).and_then(|object| object.columns().find(|column| column.id == id));
-                format!("column {} of {}", column.map_or("", |column| &column.name), whole(oid))
+                let column = env
+                    .catalog
+                    .object(oid)
+                    .and_then(|object| object.columns().find(|column| column.id == id));
+                format!(
+                    "column {} of {}",
+                    column.map_or("", |column| &column.name),
+                    whole(oid)
+                )
             }
             Self::Default(oid, id) => format!("default value for {}", Self::Column(oid, id).describe(env)),
             Self::Index(oid) => format!("index {}", relation(oid)),
             Self::Constraint(table, oid) => {
-                let found = env.catalog.table(table).and_then(|table| table.constraints().find(|(_, known)| *known == oid));
-                format!("constraint {} on {}", found.map_or("", |(name, _)| name), whole(table))
+                let found = env
+                    .catalog
+                    .table(table)
+                    .and_then(|table| table.constraints().find(|(_, known)| *known == oid));
+                format!(
+                    "constraint {} on {}",
+                    found.map_or("", |(name, _)| name),
+                    whole(table)
+                )
             }
             Self::Query(oid) => format!("rule _RETURN on {}", whole(oid)),
             Self::Extension(oid) => {
-                let found = installed(&env.catalog).into_iter().find(|(_, found)| found.oid == oid);
-                format!("extension {}", found.map(|(_, found)| found.name).unwrap_or_default())
+                let found = installed(&env.catalog)
+                    .into_iter()
+                    .find(|(_, found)| found.oid == oid);
+                format!(
+                    "extension {}",
+                    found.map(|(_, found)| found.name).unwrap_or_default()
+                )
             }
         }
     }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_parser::ast::Location;
+use meridian_sql_parser::ast::{self, ExprKind, Location};
 use meridian_sql_types::encoding::key;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -54,8 +54,38 @@ impl Binder<'_> {
             .collect()
     }
 
+    /// Binds what stands before a field or a subscript. `(t).a` is just the column `t.a`.
+    pub(crate) fn indirection_base(&mut self, base: &ast::Expr) -> SqlResult<Expr> {
+        let value = self.expr(base)?;
+        let resolved = match &base.kind {
+            ExprKind::Star(parts) => self.resolve_range(parts).map(Resolved::Row),
+            ExprKind::Column(parts) => self.resolve_column(parts),
+            _ => return Ok(value),
+        };
+        Ok(match resolved {
+            Ok(Resolved::Row(range)) if !range.is_scalar => {
+                let (names, values): (Vec<_>, _) =
+                    self.star_columns(&range, base.location).into_iter().unzip();
+                Expr::new(Kind::NamedRow(values, names.into()), Oid::RECORD)
+            }
+            _ => value,
+        })
+    }
+
     fn whole_row(&mut self, range: &Range, location: Location) -> Expr {
-        let (names, mut values): (Vec<_>, Vec<_>) = self.star_columns(range, location).into_iter().unzip();
+        let (mut names, mut values): (Vec<_>, Vec<_>) =
+            self.star_columns(range, location).into_iter().unzip();
+        // The row type of a table does not change with the aliases of its columns.
+        if let Some(table) = range
+            .relation
+            .and_then(|oid| self.catalog.table(oid))
+            .filter(|_| !self.is_lenient())
+        {
+            let visible = table.columns.iter().filter(|column| !column.is_hidden);
+            for (name, column) in names.iter_mut().zip(visible) {
+                name.clone_from(&column.name);
+            }
+        }
         match values.pop_if(|_| range.is_scalar) {
             Some(result) => result,
             None => self.unless_missing(

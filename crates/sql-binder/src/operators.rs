@@ -1,6 +1,7 @@
 //! Operators on single values.
 
 mod lists;
+mod records;
 mod rows;
 
 use std::borrow::Cow;
@@ -14,7 +15,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 pub(crate) use rows::Operand;
 
 use crate::collation::{record_key, sort_key, unpadded};
-use crate::expr::{is_null, or};
+use crate::expr::{and, is_null, or};
 use crate::overloads::{Candidate, NoMatch};
 use crate::{BOOL, Binder};
 
@@ -48,11 +49,17 @@ impl Binder<'_> {
         }
     }
 
-    pub(crate) fn binary(&mut self, left: &ast::Expr, operator: &ast::Operator, right: &ast::Expr) -> SqlResult<Expr> {
+    pub(crate) fn binary(
+        &mut self,
+        left: &ast::Expr,
+        operator: &ast::Operator,
+        right: &ast::Expr,
+    ) -> SqlResult<Expr> {
         let symbol = self.symbol(operator)?;
         if let Some(other) = beside_null(left, right)
             && *operator == ast::Operator::new("=")
-            && !self.is_stored() && self.context.settings.is_on("transform_null_equals")
+            && !self.is_stored()
+            && self.context.settings.is_on("transform_null_equals")
         {
             return self.expr(other).map(is_null);
         }
@@ -73,15 +80,27 @@ impl Binder<'_> {
             return Ok(Expr::call(operator.function, vec![operand], operator.result));
         };
         let (operator, operands) = self.binary_operands(symbol, left, right)?;
-        Ok(Expr::call(operator.function, operands.into(), operator.result))
+        let call = |operands| Expr::call(operator.function, operands, operator.result);
+        match self.dissimilarity(&operands) {
+            None => Ok(call(operands.into())),
+            Some(found) => self.sharing(operands.into(), &mut |_, records| {
+                Ok(and(vec![found.guard(records), call(records.to_vec())]))
+            }),
+        }
     }
 
     /// Resolves an operator, and converts its operands with regard to their types and collations.
     fn binary_operands(&mut self, symbol: &str, left: Expr, right: Expr) -> SqlResult<(Resolved, [Expr; 2])> {
         let operator = self.find_operator(symbol, &[left.ty.oid, right.ty.oid])?;
-        let operands = [self.implicitly(left, operator.left)?, self.implicitly(right, operator.right)?];
+        let operands = [
+            self.implicitly(left, operator.left)?,
+            self.implicitly(right, operator.right)?,
+        ];
         if let Some(comparison) = operator.function.comparison {
-            if let Some(collation) = self.sort_collation(&operands)?.filter(|_| comparison.is_ordering()) {
+            if let Some(collation) = self
+                .sort_collation(&operands)?
+                .filter(|_| comparison.is_ordering())
+            {
                 let keys = operands.map(|operand| sort_key(operand, collation));
                 return Ok((self.find_operator(symbol, &[Oid::BYTEA; 2])?, keys));
             }
@@ -92,12 +111,18 @@ impl Binder<'_> {
             if operator.function.args.contains(&Oid::ANYARRAY) {
                 self.require_element_operator(operator.left, comparison)?;
             }
-        } else if matches!(symbol, "~~*" | "!~~*") && let Some(lower) = self.ascii_variant("lower", &operands)? {
+        } else if matches!(symbol, "~~*" | "!~~*")
+            && let Some(lower) = self.ascii_variant("lower", &operands)?
+        {
             let like = self.find_operator(symbol.trim_end_matches('*'), &[Oid::TEXT; 2])?;
-            return Ok((like, operands.map(|operand| Expr::call(lower, vec![operand], Oid::TEXT))));
+            return Ok((
+                like,
+                operands.map(|operand| Expr::call(lower, vec![operand], Oid::TEXT)),
+            ));
         } else if operator.function.args.contains(&Oid::ANYNONARRAY) {
             // `||` with something that is no string is as volatile as the cast to text.
-            let [left, right] = operands.map(|operand| self.coerce(operand, Oid::TEXT.into(), CastContext::Explicit));
+            let [left, right] =
+                operands.map(|operand| self.coerce(operand, Oid::TEXT.into(), CastContext::Explicit));
             return Ok((self.find_operator(symbol, &[Oid::TEXT; 2])?, [left?, right?]));
         }
         Ok((operator, operands))
@@ -113,7 +138,10 @@ impl Binder<'_> {
             &[Oid::NAME, Oid::TEXT],
         ];
         let ty = self.find_operator(symbol, &[left.ty.oid, right])?.left;
-        match FAMILIES.iter().any(|family| family.contains(&ty) && family.contains(&left.ty.oid)) {
+        match FAMILIES
+            .iter()
+            .any(|family| family.contains(&ty) && family.contains(&left.ty.oid))
+        {
             true => Ok(left),
             false => self.implicitly(left, ty),
         }
@@ -125,20 +153,32 @@ impl Binder<'_> {
         let assumed = match *given {
             [Oid::UNKNOWN, known] | [known, Oid::UNKNOWN] => &[known; 2],
             // These stand in for PostgreSQL's operators between different types.
-            [Oid::FLOAT4, other] | [other, Oid::FLOAT4] if other != Oid::FLOAT4 && self.is_implicit(other, Oid::FLOAT8) => &[Oid::FLOAT8; 2],
+            [Oid::FLOAT4, other] | [other, Oid::FLOAT4]
+                if other != Oid::FLOAT4 && self.is_implicit(other, Oid::FLOAT8) =>
+            {
+                &[Oid::FLOAT8; 2]
+            }
             [Oid::NAME, Oid::VARCHAR] | [Oid::VARCHAR, Oid::NAME] => &[Oid::TEXT; 2],
             _ => given,
         };
         let function = match overloads.iter().find(|function| function.args == assumed) {
             Some(exact) => exact,
             None => {
-                let fitting = overloads.iter().filter(|function| function.args.len() == given.len());
-                let candidates = fitting.map(|function| Candidate { function, args: function.args.into() });
-                self.choose(candidates.collect(), given).map_err(|why| self.no_operator(symbol, given, why))?.function
+                let fitting = overloads
+                    .iter()
+                    .filter(|function| function.args.len() == given.len());
+                let candidates = fitting.map(|function| Candidate {
+                    function,
+                    args: function.args.into(),
+                });
+                self.choose(candidates.collect(), given)
+                    .map_err(|why| self.no_operator(symbol, given, why))?
+                    .function
             }
         };
         let instance = self.instance(function.args, given).unwrap_or_default();
-        let actual = |declared: Option<&Oid>| self.instantiate(declared.copied().unwrap_or_default(), instance);
+        let actual =
+            |declared: Option<&Oid>| self.instantiate(declared.copied().unwrap_or_default(), instance);
         Ok(Resolved {
             function,
             left: actual(function.args.first())?,
@@ -150,14 +190,26 @@ impl Binder<'_> {
     fn no_operator(&self, symbol: &str, given: &[Oid], why: NoMatch) -> SqlError {
         let types: Vec<String> = given.iter().map(|ty| self.type_name(*ty)).collect();
         let (call, hint) = match types.as_slice() {
-            [left, right] => (format!("{left} {symbol} {right}"), "types. You might need to add explicit type casts."),
-            _ => (format!("{symbol} {}", types.concat()), "type. You might need to add an explicit type cast."),
+            [left, right] => (
+                format!("{left} {symbol} {right}"),
+                "types. You might need to add explicit type casts.",
+            ),
+            _ => (
+                format!("{symbol} {}", types.concat()),
+                "type. You might need to add an explicit type cast.",
+            ),
         };
         match why {
-            NoMatch::Undefined => SqlError::new(state::UNDEFINED_FUNCTION, format!("operator does not exist: {call}"))
-                .hint(format!("No operator matches the given name and argument {hint}")),
-            NoMatch::Ambiguous => SqlError::new(state::AMBIGUOUS_FUNCTION, format!("operator is not unique: {call}"))
-                .hint("Could not choose a best candidate operator. You might need to add explicit type casts."),
+            NoMatch::Undefined => SqlError::new(
+                state::UNDEFINED_FUNCTION,
+                format!("operator does not exist: {call}"),
+            )
+            .hint(format!("No operator matches the given name and argument {hint}")),
+            NoMatch::Ambiguous => SqlError::new(
+                state::AMBIGUOUS_FUNCTION,
+                format!("operator is not unique: {call}"),
+            )
+            .hint("Could not choose a best candidate operator. You might need to add explicit type casts."),
         }
     }
 

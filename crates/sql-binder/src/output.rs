@@ -41,7 +41,11 @@ fn strong_name<'e>(expr: &'e ast::Expr, bound: &'e Subqueries) -> Option<&'e str
         ExprKind::Case { otherwise, .. } => strong_name(otherwise.as_ref()?, bound),
         ExprKind::Call(call) => Some(call.name.name.as_str()),
         ExprKind::ValueFunction { function, .. } => Some(function.name()),
-        ExprKind::Subquery(query) => bound.get(&expr.location.0).map(String::as_str).or_else(|| first_column(query, bound)).or(Some("?column?")),
+        ExprKind::Subquery(query) => bound
+            .get(&expr.location.0)
+            .map(String::as_str)
+            .or_else(|| first_column(query, bound))
+            .or(Some("?column?")),
         ExprKind::Exists(_) => Some("exists"),
         ExprKind::Array(_) | ExprKind::ArraySubquery(_) => Some("array"),
         ExprKind::Row { .. } => Some("row"),
@@ -59,7 +63,9 @@ fn weak_name(mut expr: &ast::Expr) -> Option<&str> {
         match &expr.kind {
             ExprKind::Cast { type_name, .. } => return Some(&type_name.name.name),
             ExprKind::Case { .. } => return Some("case"),
-            ExprKind::Indirection { base: inner, .. } | ExprKind::Collate { operand: inner, .. } => expr = inner,
+            ExprKind::Indirection { base: inner, .. } | ExprKind::Collate { operand: inner, .. } => {
+                expr = inner
+            }
             _ => return None,
         }
     }

@@ -29,18 +29,38 @@ impl Binder<'_> {
     }
 
     /// Compares a value or a row with the rows of a query; without a quantifier, with its only row.
-    pub(crate) fn compare_subquery(&mut self, left: &ast::Expr, symbol: &str, quantifier: Option<Quantifier>, query: &ast::Query) -> SqlResult<Expr> {
+    pub(crate) fn compare_subquery(
+        &mut self,
+        left: &ast::Expr,
+        symbol: &str,
+        quantifier: Option<Quantifier>,
+        query: &ast::Query,
+    ) -> SqlResult<Expr> {
         let query = self.inner_query(query)?;
         let left = match self.operand(left)? {
             // In legacy definitions, a whole-row reference counts as a row constructor.
-            Operand::Value(Expr { kind: Kind::NamedRow(fields, _), .. }) if self.is_lenient() => fields,
+            Operand::Value(Expr {
+                kind: Kind::NamedRow(fields, _),
+                ..
+            }) if self.is_lenient() => fields,
             operand => operand.into_fields(),
         };
         if left.len() != query.columns.len() {
-            let amount = if query.columns.len() > left.len() { "many" } else { "few" };
-            return Err(SqlError::new(state::SYNTAX_ERROR, format!("subquery has too {amount} columns")));
+            let amount = if query.columns.len() > left.len() {
+                "many"
+            } else {
+                "few"
+            };
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                format!("subquery has too {amount} columns"),
+            ));
         }
-        let right = query.columns.iter().map(|column| Expr::var(column.id, column.ty)).collect();
+        let right = query
+            .columns
+            .iter()
+            .map(|column| Expr::var(column.id, column.ty))
+            .collect();
         let test = self.compare(symbol, Operand::Row(left), Operand::Row(right))?;
         let kind = match quantifier {
             Some(Quantifier::Any) => SubqueryKind::Any(test),
@@ -63,7 +83,10 @@ impl Binder<'_> {
 fn only_column(query: &Query) -> SqlResult<&QueryColumn> {
     match query.columns.as_slice() {
         [column] => Ok(column),
-        _ => Err(SqlError::new(state::SYNTAX_ERROR, "subquery must return only one column")),
+        _ => Err(SqlError::new(
+            state::SYNTAX_ERROR,
+            "subquery must return only one column",
+        )),
     }
 }
 

@@ -13,21 +13,29 @@ use crate::expr::oid_constant;
 
 static JSONB_SUBSCRIPT: Descriptor = Descriptor::of_function(&json::SUBSCRIPT);
 static JSONB_ASSIGN: Descriptor = Descriptor::of_function(&json::ASSIGN);
-static SET_ELEMENT: Descriptor = Descriptor::pure("array_set_element", &[Oid::ANY], Oid::ANYARRAY, set_element).variadic().with_nulls();
-static SET_SLICE: Descriptor = Descriptor::pure("array_set_slice", &[Oid::ANY], Oid::ANYARRAY, set_slice).variadic().with_nulls();
+static SET_ELEMENT: Descriptor =
+    Descriptor::pure("array_set_element", &[Oid::ANY], Oid::ANYARRAY, set_element)
+        .variadic()
+        .with_nulls();
+static SET_SLICE: Descriptor = Descriptor::pure("array_set_slice", &[Oid::ANY], Oid::ANYARRAY, set_slice)
+    .variadic()
+    .with_nulls();
 
 impl Binder<'_> {
     /// Applies subscripts and field selections. Adjacent subscripts address one array.
     pub(crate) fn indirection(&mut self, base: &ast::Expr, path: &[Indirection]) -> SqlResult<Expr> {
-        let value = self.expr(base)?;
-        self.follow(value, path, base.start()).map_err(|error| self.at(error, base.start()))
+        let value = self.indirection_base(base)?;
+        self.follow(value, path, base.start())
+            .map_err(|error| self.at(error, base.start()))
     }
 
     fn follow(&mut self, value: Expr, path: &[Indirection], location: ast::Location) -> SqlResult<Expr> {
         let (value, rest) = match path.split_first() {
             None => return Ok(value),
             Some((Indirection::Star, _)) => return Err(misplaced_star()),
-            Some((Indirection::Field(name), rest)) => (self.select_field(value, &name.value, location)?, rest),
+            Some((Indirection::Field(name), rest)) => {
+                (self.select_field(value, &name.value, location)?, rest)
+            }
             Some(_) => {
                 let (subscripts, rest) = leading_subscripts(path);
                 (self.subscripted(value, subscripts)?, rest)
@@ -39,9 +47,10 @@ impl Binder<'_> {
     fn subscripted(&mut self, value: Expr, path: &[Indirection]) -> SqlResult<Expr> {
         match (value.ty.oid, path) {
             // The index entries of legacy definitions were computed with this operator.
-            (Oid::JSONB, _) if self.is_lenient() => {
-                self.jsonb_subscripts(path)?.into_iter().try_fold(value, |value, key| self.operator("->", Some(value), key))
-            }
+            (Oid::JSONB, _) if self.is_lenient() => self
+                .jsonb_subscripts(path)?
+                .into_iter()
+                .try_fold(value, |value, key| self.operator("->", Some(value), key)),
             (Oid::JSONB, _) => {
                 let mut args = vec![value];
                 for key in self.jsonb_subscripts(path)? {
@@ -58,7 +67,13 @@ impl Binder<'_> {
             }
             _ => {
                 let (indexes, ty) = self.array_subscripts(value.ty, path)?;
-                Ok(Expr::new(Kind::Subscript { array: Box::new(value), indexes }, ty))
+                Ok(Expr::new(
+                    Kind::Subscript {
+                        array: Box::new(value),
+                        indexes,
+                    },
+                    ty,
+                ))
             }
         }
     }
@@ -66,20 +81,30 @@ impl Binder<'_> {
     /// The subscripts, and the type of the element or the slice.
     fn array_subscripts(&mut self, array: Type, path: &[Indirection]) -> SqlResult<(Vec<Subscript>, Type)> {
         let element = self.element_of(array.oid).ok_or_else(|| {
-            let message = format!("cannot subscript type {} because it does not support subscripting", self.type_name(array.oid));
+            let message = format!(
+                "cannot subscript type {} because it does not support subscripting",
+                self.type_name(array.oid)
+            );
             SqlError::new(state::DATATYPE_MISMATCH, message)
         })?;
-        let mut ty = Type { oid: element, modifier: array.modifier };
+        let mut ty = Type {
+            oid: element,
+            modifier: array.modifier,
+        };
         let mut subscripts = Vec::new();
         for step in path {
             subscripts.push(match step {
                 Indirection::Index(index) => Subscript::Index(self.array_subscript(index)?),
                 Indirection::Slice { lower, upper } => {
                     ty.oid = self.array_type(element)?;
-                    let mut bound = |bound: Option<&ast::Expr>| bound.map(|bound| self.array_subscript(bound)).transpose();
+                    let mut bound = |bound: Option<&ast::Expr>| {
+                        bound.map(|bound| self.array_subscript(bound)).transpose()
+                    };
                     Subscript::Slice(bound(lower.as_ref())?, bound(upper.as_ref())?)
                 }
-                Indirection::Field(_) | Indirection::Star => return Err(SqlError::internal("a field among subscripts")),
+                Indirection::Field(_) | Indirection::Star => {
+                    return Err(SqlError::internal("a field among subscripts"));
+                }
             });
         }
         check_dimensions(subscripts.len())?;
@@ -89,7 +114,11 @@ impl Binder<'_> {
     fn array_subscript(&mut self, written: &ast::Expr) -> SqlResult<Expr> {
         let index = self.expr(written)?;
         if !self.is_assignable(index.ty.oid, Oid::INT4) {
-            return Err(self.error_at(state::DATATYPE_MISMATCH, "array subscript must have type integer", written.start()));
+            return Err(self.error_at(
+                state::DATATYPE_MISMATCH,
+                "array subscript must have type integer",
+                written.start(),
+            ));
         }
         self.coerce(index, Oid::INT4.into(), CastContext::Assignment)
     }
@@ -98,12 +127,20 @@ impl Binder<'_> {
     fn jsonb_subscripts(&mut self, path: &[Indirection]) -> SqlResult<Vec<Expr>> {
         let keys = path.iter().map(|step| {
             let Indirection::Index(written) = step else {
-                return Err(SqlError::new(state::DATATYPE_MISMATCH, "jsonb subscript does not support slices"));
+                return Err(SqlError::new(
+                    state::DATATYPE_MISMATCH,
+                    "jsonb subscript does not support slices",
+                ));
             };
             let key = self.expr(written)?;
-            let Some(ty) = [Oid::TEXT, Oid::INT4].into_iter().find(|ty| self.is_implicit(key.ty.oid, *ty)) else {
+            let Some(ty) = [Oid::TEXT, Oid::INT4]
+                .into_iter()
+                .find(|ty| self.is_implicit(key.ty.oid, *ty))
+            else {
                 let message = format!("subscript type {} is not supported", self.type_name(key.ty.oid));
-                return Err(self.error_at(state::DATATYPE_MISMATCH, message, written.start()).hint("Cast it to integer or text."));
+                return Err(self
+                    .error_at(state::DATATYPE_MISMATCH, message, written.start())
+                    .hint("Cast it to integer or text."));
             };
             self.implicitly(key, ty)
         });
@@ -111,7 +148,13 @@ impl Binder<'_> {
     }
 
     /// The new value of a column after `SET column[…] = value`.
-    pub(crate) fn assign_subscripts(&mut self, column: &str, old: Expr, path: &[Indirection], value: Expr) -> SqlResult<Expr> {
+    pub(crate) fn assign_subscripts(
+        &mut self,
+        column: &str,
+        old: Expr,
+        path: &[Indirection],
+        value: Expr,
+    ) -> SqlResult<Expr> {
         let ty = old.ty;
         let (path, rest) = leading_subscripts(path);
         let (function, subscripts, part) = match ty.oid {
@@ -121,7 +164,11 @@ impl Binder<'_> {
                 let (subscripts, part) = self.array_subscripts(ty, path)?;
                 let element = self.element_of(ty.oid).unwrap_or_default();
                 let is_slice = part.oid != element;
-                (if is_slice { &SET_SLICE } else { &SET_ELEMENT }, assignment_bounds(element, subscripts, is_slice), part)
+                (
+                    if is_slice { &SET_SLICE } else { &SET_ELEMENT },
+                    assignment_bounds(element, subscripts, is_slice),
+                    part,
+                )
             }
         };
         if !rest.is_empty() {
@@ -129,8 +176,11 @@ impl Binder<'_> {
         }
         if !self.is_assignable(value.ty.oid, part.oid) {
             let (to, from) = (self.type_name(part.oid), self.type_name(value.ty.oid));
-            let message = format!("subscripted assignment to \"{column}\" requires type {to} but expression is of type {from}");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, message).hint("You will need to rewrite or cast the expression."));
+            let message = format!(
+                "subscripted assignment to \"{column}\" requires type {to} but expression is of type {from}"
+            );
+            return Err(SqlError::new(state::DATATYPE_MISMATCH, message)
+                .hint("You will need to rewrite or cast the expression."));
         }
         let mut args = vec![old, self.coerce(value, part, CastContext::Assignment)?];
         args.extend(subscripts);
@@ -139,9 +189,13 @@ impl Binder<'_> {
 
     /// The error for an assignment to a field: no column can have a composite type.
     fn not_composite(&self, column: &str, ty: Type, path: &[Indirection]) -> SqlError {
-        let Some(Indirection::Field(field)) = path.first() else { return misplaced_star() };
+        let Some(Indirection::Field(field)) = path.first() else {
+            return misplaced_star();
+        };
         let (field, ty) = (&field.value, self.type_name(ty.oid));
-        let message = format!("cannot assign to field \"{field}\" of column \"{column}\" because its type {ty} is not a composite type");
+        let message = format!(
+            "cannot assign to field \"{field}\" of column \"{column}\" because its type {ty} is not a composite type"
+        );
         SqlError::new(state::DATATYPE_MISMATCH, message)
     }
 }
@@ -153,14 +207,18 @@ fn assignment_bounds(element: Oid, subscripts: Vec<Subscript>, is_slice: bool) -
         match subscript {
             Subscript::Index(index) if is_slice => args.extend([one(), index]),
             Subscript::Index(index) => args.push(index),
-            Subscript::Slice(from, to) => args.extend([from, to].map(|bound| bound.unwrap_or(Expr::boolean(false)))),
+            Subscript::Slice(from, to) => {
+                args.extend([from, to].map(|bound| bound.unwrap_or(Expr::boolean(false))))
+            }
         }
     }
     args
 }
 
 fn leading_subscripts(path: &[Indirection]) -> (&[Indirection], &[Indirection]) {
-    let end = path.iter().position(|step| matches!(step, Indirection::Field(_) | Indirection::Star));
+    let end = path
+        .iter()
+        .position(|step| matches!(step, Indirection::Field(_) | Indirection::Star));
     path.split_at(end.unwrap_or(path.len()))
 }
 
@@ -169,5 +227,8 @@ fn one() -> Expr {
 }
 
 fn misplaced_star() -> SqlError {
-    SqlError::new(state::FEATURE_NOT_SUPPORTED, "row expansion via \"*\" is not supported here")
+    SqlError::new(
+        state::FEATURE_NOT_SUPPORTED,
+        "row expansion via \"*\" is not supported here",
+    )
 }

@@ -18,24 +18,45 @@ struct Window {
 }
 
 impl Binder<'_> {
-    pub(crate) fn window_call(&mut self, call: Resolved, clauses: Clauses<'_>, over: &ast::Over, location: Location) -> SqlResult<Expr> {
+    pub(crate) fn window_call(
+        &mut self,
+        call: Resolved,
+        clauses: Clauses<'_>,
+        over: &ast::Over,
+        location: Location,
+    ) -> SqlResult<Expr> {
         if !self.is_lenient() {
             check_clauses(&call, &clauses)?;
         }
         // Checked early, because the definition of a window could name that window.
         if !self.level.clause.allows_windows() {
-            return Err(invalid(format!("window functions are not allowed in {}", self.level.clause.name())));
+            return Err(invalid(format!(
+                "window functions are not allowed in {}",
+                self.level.clause.name()
+            )));
         }
-        let Window { partition, order, frame } = self.with_named_windows(|binder, named| match over {
+        let Window {
+            partition,
+            order,
+            frame,
+        } = self.with_named_windows(|binder, named| match over {
             ast::Over::Window(window) => binder.window(window, named),
             ast::Over::Named(name) => {
-                let (window, earlier) = find(&name.value, named).map_err(|error| binder.at(error, name.location))?;
+                let (window, earlier) =
+                    find(&name.value, named).map_err(|error| binder.at(error, name.location))?;
                 binder.window(window, earlier)
             }
         })?;
         let properties = self.common_properties(&call.args);
         self.require_agreement(properties.collation)?;
-        let window = WindowCall { function: call.function, args: call.args, filter: clauses.filter, partition, order, frame };
+        let window = WindowCall {
+            function: call.function,
+            args: call.args,
+            filter: clauses.filter,
+            partition,
+            order,
+            frame,
+        };
         let result = self.add_window(window, call.ty, location)?;
         Ok(self.describe_result(result, properties))
     }
@@ -49,7 +70,10 @@ impl Binder<'_> {
             for (index, NamedWindow { name, window }) in named.iter().enumerate() {
                 let (earlier, _) = named.split_at(index);
                 if earlier.iter().any(|other| other.name == *name) {
-                    return Err(binder.at(invalid(format!("window \"{}\" is already defined", name.value)), window.location));
+                    return Err(binder.at(
+                        invalid(format!("window \"{}\" is already defined", name.value)),
+                        window.location,
+                    ));
                 }
                 binder.window(window, earlier)?;
             }
@@ -66,14 +90,25 @@ impl Binder<'_> {
 
     /// `named`: the windows that it can extend.
     fn window(&mut self, written: &ast::Window, named: &[NamedWindow]) -> SqlResult<Window> {
-        let ast::Window { base, partition_by, order_by, frame, location } = written;
+        let ast::Window {
+            base,
+            partition_by,
+            order_by,
+            frame,
+            location,
+        } = written;
         let bound = self.nested(|binder| {
             let (mut partition, mut order) = (Vec::new(), Vec::new());
             if let Some(name) = base {
                 let (definition, earlier) = find(&name.value, named)?;
                 let base = binder.window(definition, earlier)?;
                 if !binder.is_lenient() {
-                    check_extension(written, &name.value, !base.order.is_empty(), definition.frame.is_some())?;
+                    check_extension(
+                        written,
+                        &name.value,
+                        !base.order.is_empty(),
+                        definition.frame.is_some(),
+                    )?;
                 }
                 (partition, order) = (base.partition, base.order);
             }
@@ -83,25 +118,48 @@ impl Binder<'_> {
             for key in partition_by {
                 let value = binder.expr(key)?;
                 let value = binder.settled(value)?;
-                binder.require_equality(value.ty).map_err(|error| binder.at(error, key.start()))?;
+                binder
+                    .require_equality(value.ty)
+                    .map_err(|error| binder.at(error, key.start()))?;
                 partition.push(value);
             }
             let frame = binder.frame(frame.as_ref(), &order)?;
-            Ok(Window { partition, order, frame })
+            Ok(Window {
+                partition,
+                order,
+                frame,
+            })
         });
         bound.map_err(|error| self.at(error, *location))
     }
 
     fn frame(&mut self, frame: Option<&ast::Frame>, order: &[SortKey]) -> SqlResult<Frame> {
-        let Some(ast::Frame { units, start, end, exclusion }) = frame else {
+        let Some(ast::Frame {
+            units,
+            start,
+            end,
+            exclusion,
+        }) = frame
+        else {
             // Without ORDER BY all rows are peers, so both mean the whole partition.
-            let end = if order.is_empty() { Bound::End } else { Bound::Current };
-            return Ok(Frame { unit: FrameUnit::Range, start: Bound::Start, end, exclude: None });
+            let end = if order.is_empty() {
+                Bound::End
+            } else {
+                Bound::Current
+            };
+            return Ok(Frame {
+                unit: FrameUnit::Range,
+                start: Bound::Start,
+                end,
+                exclude: None,
+            });
         };
         let unit = match units {
             FrameUnits::Rows => FrameUnit::Rows,
             FrameUnits::Range => FrameUnit::Range,
-            FrameUnits::Groups if order.is_empty() && !self.is_lenient() => return Err(invalid("GROUPS mode requires an ORDER BY clause")),
+            FrameUnits::Groups if order.is_empty() && !self.is_lenient() => {
+                return Err(invalid("GROUPS mode requires an ORDER BY clause"));
+            }
             FrameUnits::Groups => FrameUnit::Groups,
         };
         Ok(Frame {
@@ -132,7 +190,11 @@ impl Binder<'_> {
             (FrameUnit::Rows, _) => ("window ROWS", None),
             (FrameUnit::Groups, _) => ("window GROUPS", None),
             (FrameUnit::Range, [key]) => ("window RANGE", Some(key.expr.ty.oid)),
-            (FrameUnit::Range, _) => return Err(invalid("RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column")),
+            (FrameUnit::Range, _) => {
+                return Err(invalid(
+                    "RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column",
+                ));
+            }
         };
         let construct = clause.trim_start_matches("window ");
         let offset = self.in_clause(Clause::Plain(clause), |binder| binder.expr(written))?;
@@ -151,18 +213,25 @@ impl Binder<'_> {
     /// Converts an offset to the type of the distances between values of the sort key.
     fn range_offset(&mut self, offset: Expr, key: Oid) -> SqlResult<Expr> {
         let unsupported = |types: String| {
-            let message = format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {types}");
+            let message =
+                format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {types}");
             SqlError::new(state::FEATURE_NOT_SUPPORTED, message)
         };
         let distance = match key {
             Oid::INT2 | Oid::INT4 | Oid::INT8 => Oid::INT8,
             Oid::FLOAT4 | Oid::FLOAT8 => Oid::FLOAT8,
             Oid::NUMERIC => Oid::NUMERIC,
-            Oid::DATE | Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => Oid::INTERVAL,
+            Oid::DATE | Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => {
+                Oid::INTERVAL
+            }
             _ => return Err(unsupported(self.type_name(key))),
         };
         if !self.is_implicit(offset.ty.oid, distance) {
-            let types = format!("{} and offset type {}", self.type_name(key), self.type_name(offset.ty.oid));
+            let types = format!(
+                "{} and offset type {}",
+                self.type_name(key),
+                self.type_name(offset.ty.oid)
+            );
             return Err(unsupported(types).hint(format!("Cast the offset to {}.", self.type_name(distance))));
         }
         self.implicitly(offset, distance)
@@ -171,19 +240,38 @@ impl Binder<'_> {
 
 /// The window with this name, and those defined before it.
 fn find<'w>(name: &str, named: &'w [NamedWindow]) -> SqlResult<(&'w ast::Window, &'w [NamedWindow])> {
-    let found = named.iter().enumerate().find(|(_, known)| known.name.value == name);
-    let (index, found) = found.ok_or_else(|| SqlError::new(state::UNDEFINED_OBJECT, format!("window \"{name}\" does not exist")))?;
+    let found = named
+        .iter()
+        .enumerate()
+        .find(|(_, known)| known.name.value == name);
+    let (index, found) = found.ok_or_else(|| {
+        SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("window \"{name}\" does not exist"),
+        )
+    })?;
     Ok((&found.window, named.split_at(index).0))
 }
 
 /// A window can only add to the one that it extends.
-fn check_extension(window: &ast::Window, base: &str, base_has_order: bool, base_has_frame: bool) -> SqlResult<()> {
+fn check_extension(
+    window: &ast::Window,
+    base: &str,
+    base_has_order: bool,
+    base_has_frame: bool,
+) -> SqlResult<()> {
     if !window.partition_by.is_empty() {
-        Err(invalid(format!("cannot override PARTITION BY clause of window \"{base}\"")))
+        Err(invalid(format!(
+            "cannot override PARTITION BY clause of window \"{base}\""
+        )))
     } else if base_has_order && !window.order_by.is_empty() {
-        Err(invalid(format!("cannot override ORDER BY clause of window \"{base}\"")))
+        Err(invalid(format!(
+            "cannot override ORDER BY clause of window \"{base}\""
+        )))
     } else if base_has_frame {
-        Err(invalid(format!("cannot copy window \"{base}\" because it has a frame clause")))
+        Err(invalid(format!(
+            "cannot copy window \"{base}\" because it has a frame clause"
+        )))
     } else {
         Ok(())
     }
@@ -191,7 +279,10 @@ fn check_extension(window: &ast::Window, base: &str, base_has_order: bool, base_
 
 fn check_clauses(call: &Resolved, clauses: &Clauses<'_>) -> SqlResult<()> {
     let message = if clauses.within_group {
-        return Err(wrong_kind(format!("window function {} cannot have WITHIN GROUP", call.function.name)));
+        return Err(wrong_kind(format!(
+            "window function {} cannot have WITHIN GROUP",
+            call.function.name
+        )));
     } else if clauses.distinct {
         "DISTINCT is not implemented for window functions"
     } else if !clauses.order_by.is_empty() {

@@ -135,7 +135,8 @@ pub struct Descriptor {
 
 impl PartialEq for Descriptor {
     fn eq(&self, other: &Self) -> bool {
-        self.id == other.id && (self.id != FunctionId::UNREGISTERED || (self.name, self.args) == (other.name, other.args))
+        self.id == other.id
+            && (self.id != FunctionId::UNREGISTERED || (self.name, self.args) == (other.name, other.args))
     }
 }
 
@@ -147,7 +148,12 @@ impl fmt::Debug for Descriptor {
 
 impl Descriptor {
     /// A strict, immutable function in `pg_catalog`.
-    pub const fn new(name: &'static str, args: &'static [Oid], result: Oid, implementation: Implementation) -> Self {
+    pub const fn new(
+        name: &'static str,
+        args: &'static [Oid],
+        result: Oid,
+        implementation: Implementation,
+    ) -> Self {
         Self {
             id: FunctionId::UNREGISTERED,
             schema: "pg_catalog",
@@ -179,8 +185,15 @@ impl Descriptor {
     }
 
     /// A strict, stable set-returning function that reads the catalog.
-    pub const fn catalog_set(name: &'static str, args: &'static [Oid], columns: &'static [(&'static str, Oid)], call: CatalogSetCall) -> Self {
-        Self::new(name, args, Oid::RECORD, Implementation::CatalogSet(call)).returning(columns).stable()
+    pub const fn catalog_set(
+        name: &'static str,
+        args: &'static [Oid],
+        columns: &'static [(&'static str, Oid)],
+        call: CatalogSetCall,
+    ) -> Self {
+        Self::new(name, args, Oid::RECORD, Implementation::CatalogSet(call))
+            .returning(columns)
+            .stable()
     }
 
     /// Describes a built-in function.
@@ -197,7 +210,12 @@ impl Descriptor {
 
     /// Describes a built-in set-returning function.
     pub const fn of_set(function: &'static SetFunction) -> Self {
-        let plain = Self::new(function.name, function.args, Oid::RECORD, Implementation::Set(function));
+        let plain = Self::new(
+            function.name,
+            function.args,
+            Oid::RECORD,
+            Implementation::Set(function),
+        );
         Self {
             arg_names: function.arg_names,
             defaults: function.defaults,
@@ -211,7 +229,10 @@ impl Descriptor {
         let implementation = Implementation::Aggregate(aggregate);
         Self {
             is_strict: aggregate.is_strict,
-            is_ordered_set: matches!(aggregate.name.as_bytes(), b"mode" | b"percentile_cont" | b"percentile_disc"),
+            is_ordered_set: matches!(
+                aggregate.name.as_bytes(),
+                b"mode" | b"percentile_cont" | b"percentile_disc"
+            ),
             ..Self::new(aggregate.name, aggregate.args, aggregate.result, implementation)
         }
     }
@@ -219,8 +240,11 @@ impl Descriptor {
     fn of_operator(operator: &Operator, args: &'static [Oid]) -> Self {
         Self {
             is_operator: true,
+            // `||` takes a NULL array for an empty one.
+            is_strict: !args.contains(&Oid::ANYCOMPATIBLEARRAY),
             volatility: operator.volatility,
-            comparison: Comparison::of_symbol(operator.symbol).filter(|_| operator.left == Some(operator.right)),
+            comparison: Comparison::of_symbol(operator.symbol)
+                .filter(|_| operator.left == Some(operator.right)),
             ..Self::pure(operator.symbol, args, operator.result, operator.call)
         }
     }
@@ -285,13 +309,19 @@ impl Descriptor {
     #[must_use]
     pub const fn returning(mut self, columns: &'static [(&'static str, Oid)]) -> Self {
         self.columns = columns;
- self.result = match columns { [(_, ty)] => *ty, _ => Oid::RECORD };
+        self.result = match columns {
+            [(_, ty)] => *ty,
+            _ => Oid::RECORD,
+        };
         self
     }
 
     /// Whether it is a set-returning function.
     pub fn returns_set(&self) -> bool {
-        matches!(self.implementation, Implementation::Set(_) | Implementation::CatalogSet(_))
+        matches!(
+            self.implementation,
+            Implementation::Set(_) | Implementation::CatalogSet(_)
+        )
     }
 
     /// Calls a scalar function that does not wait.
@@ -301,7 +331,10 @@ impl Descriptor {
             _ if self.is_strict && args.iter().any(Datum::is_null) => Ok(Datum::Null),
             Implementation::Pure(call) => call(&env.context, args),
             Implementation::Catalog(call) => call(env, args),
-            _ => Err(SqlError::unsupported(format!("calling {} in this context", self.name))),
+            _ => Err(SqlError::unsupported(format!(
+                "calling {} in this context",
+                self.name
+            ))),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Calls of aggregates, and GROUPING.
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::logical::{AggregateCall, SortKey};
+use meridian_sql_ir::logical::{AggregateCall, SortKey, free_columns};
 use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -82,6 +82,12 @@ impl Binder<'_> {
             [direct, _] if clauses.within_group && !self.is_lenient() => Some(direct.clone()),
             _ => None,
         };
+        if let Some(direct) = &direct {
+            self.check_direct_argument(
+                direct,
+                call.args.last().into_iter().chain(&clauses.filter).collect(),
+            )?;
+        }
         let properties = self.common_properties(&call.args);
         self.require_agreement(properties.collation)?;
         let aggregate = AggregateCall {
@@ -102,6 +108,23 @@ impl Binder<'_> {
         )
     }
 
+    /// Only the aggregated inputs decide which query an aggregate belongs to.
+    pub(super) fn check_direct_argument(&self, direct: &Expr, aggregated: Vec<&Expr>) -> SqlResult<()> {
+        let level = |expr: &Expr| {
+            free_columns(expr)
+                .into_iter()
+                .map(|id| self.column_info(id).level)
+                .max()
+        };
+        let own = aggregated.into_iter().filter_map(level).max();
+        if own.is_some() && level(direct) > own {
+            let message =
+                "outer-level aggregate cannot contain a lower-level variable in its direct arguments";
+            return Err(SqlError::new(state::GROUPING_ERROR, message));
+        }
+        Ok(())
+    }
+
     /// The ordered-set aggregates sort by their last argument.
     fn within_group_order(&mut self, call: &Resolved, order_by: &[ast::OrderBy]) -> SqlResult<Vec<SortKey>> {
         let (Some(value), [key]) = (call.args.last(), order_by) else {
@@ -120,10 +143,7 @@ impl Binder<'_> {
         for key in clauses.order_by {
             let value = self.expr(&key.expr)?;
             let value = self.settled(value)?;
-            let argument = call
-                .args
-                .iter()
-                .find(|arg| **arg == value || *before_implicit_cast(arg) == value);
+            let argument = call.args.iter().find(|arg| *before_implicit_cast(arg) == value);
             if clauses.distinct && argument.is_none() {
                 let message =
                     "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";

@@ -68,6 +68,9 @@ impl Binder<'_> {
             return Err(error.hint("Give one direct argument for each expression in WITHIN GROUP."));
         }
         let aggregated = values.split_off(clauses.order_by.len());
+        for direct in &values {
+            self.check_direct_argument(direct, aggregated.iter().chain(&clauses.filter).collect())?;
+        }
         let (mut keys, mut args) = (Vec::new(), Vec::new());
         for ((direct, value), written) in values.into_iter().zip(aggregated).zip(clauses.order_by) {
             if let Some(inner) = self.call_in(&direct, Origin::Aggregate) {

@@ -19,9 +19,6 @@ static OPERANDS: LazyLock<Vec<Vec<Oid>>> = LazyLock::new(|| {
     built_in::operators().map(operands).collect()
 });
 
-/// The functions behind `||` on arrays, the only operators that accept NULL.
-const CONCATENATIONS: [&str; 3] = ["array_cat", "array_append", "array_prepend"];
-
 /// All functions and operators. Expressions borrow from it, so it is kept in a static.
 #[derive(Debug)]
 pub struct Registry {
@@ -34,16 +31,7 @@ impl Registry {
     /// The built-in functions, and `extra`: those that higher layers implement.
     pub fn new(extra: Vec<Descriptor>) -> Self {
         let mut descriptors = extra;
-        for function in built_in::all().map(Descriptor::of_function) {
-            descriptors.push(function);
-            if CONCATENATIONS.contains(&function.name) {
-                descriptors.push(Descriptor {
-                    name: "||",
-                    is_operator: true,
-                    ..function
-                });
-            }
-        }
+        descriptors.extend(built_in::all().map(Descriptor::of_function));
         descriptors.extend(built_in::sets().map(Descriptor::of_set));
         descriptors.extend(built_in::aggregates().map(Descriptor::of_aggregate));
         descriptors.extend_from_slice(window::FUNCTIONS);

@@ -8,7 +8,8 @@ use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{cast_node, oid_constant};
+use crate::expr::{cast_node, let_in, not, null_when, oid_constant};
+use crate::records::field;
 
 impl Binder<'_> {
     /// Converts an expression to a type. Fails with 42846 if the context allows no such cast.
@@ -78,6 +79,8 @@ impl Binder<'_> {
             } else {
                 cast_node(name, to, is_explicit)
             })
+        } else if from == Oid::RECORD {
+            Ok(cast_node(self.printable(expr)?, to, is_explicit))
         } else {
             Ok(cast_node(expr, to, is_explicit))
         }
@@ -191,16 +194,36 @@ impl Binder<'_> {
         let ty = expr.ty;
         match names_objects(ty.oid) {
             true => self.internal_call("reg_out", vec![expr, oid_constant(ty.oid)], ty),
+            false if ty.oid == Oid::RECORD => self.printable(expr),
             false => Ok(expr),
         }
     }
 
     /// The argument of a function that uses its text form and cannot read the catalog.
-    pub(crate) fn printable(&self, mut expr: Expr) -> SqlResult<Expr> {
-        if let Kind::Row(fields) | Kind::NamedRow(fields, _) = &mut expr.kind {
-            for field in fields {
-                *field = self.printable(field.take())?;
-            }
+    pub(crate) fn printable(&self, expr: Expr) -> SqlResult<Expr> {
+        if let Some(fields) = self.fields_of(&expr)
+            && fields.iter().any(|field| names_objects(field.ty.oid))
+            && !self.is_lenient()
+        {
+            let record = || Expr::new(Kind::Operand, Oid::RECORD);
+            let values =
+                fields
+                    .iter()
+                    .enumerate()
+                    .map(|(index, found)| match field(record(), index, found.ty) {
+                        value if names_objects(found.ty.oid) => self.printable(value),
+                        value => Ok(value),
+                    });
+            let names = fields.iter().map(|field| field.name.clone()).collect();
+            let printed = Expr::new(
+                Kind::NamedRow(values.collect::<SqlResult<_>>()?, names),
+                Oid::RECORD,
+            );
+            let is_present = Kind::IsDistinct(Box::new(record()), Box::new(Expr::null(Oid::RECORD)));
+            return Ok(let_in(
+                expr,
+                null_when(not(Expr::new(is_present, Oid::BOOL)), printed),
+            ));
         }
         match self.category(expr.ty.oid) {
             _ if !names_objects(expr.ty.oid) => Ok(expr),

@@ -277,9 +277,13 @@ pub(crate) fn record_key(record: Expr, fields: &[(usize, Collation)]) -> Expr {
 
 /// Trailing spaces of `character(n)` do not count in comparisons.
 pub(crate) fn unpadded(value: Expr) -> Expr {
-    match value.ty.oid {
-        Oid::BPCHAR => cast_node(value, Oid::TEXT.into(), false),
-        _ => value,
+    let text = match value.ty.oid {
+        Oid::BPCHAR => Some(Oid::TEXT),
+        ty => Oid::TEXT.array().filter(|_| ty.element() == Some(Oid::BPCHAR)),
+    };
+    match text {
+        Some(text) => cast_node(value, text.into(), false),
+        None => value,
     }
 }
 

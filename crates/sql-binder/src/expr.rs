@@ -199,6 +199,11 @@ impl Binder<'_> {
             })?,
             _ => self.expr(operand)?,
         };
+        if matches!(ty.oid, Oid::ANY | Oid::ANYELEMENT | Oid::ANYCOMPATIBLE)
+            || ty.oid == Oid::ANYARRAY && self.is_true_array(value.ty.oid)
+        {
+            return Ok(value);
+        }
         let value = self.coerce(value, ty, CastContext::Explicit)?;
         // A cast to the same type without a modifier drops that of the value.
         Ok(match value.kind {

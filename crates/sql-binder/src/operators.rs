@@ -92,10 +92,14 @@ impl Binder<'_> {
     /// Resolves an operator, and converts its operands with regard to their types and collations.
     fn binary_operands(&mut self, symbol: &str, left: Expr, right: Expr) -> SqlResult<(Resolved, [Expr; 2])> {
         let operator = self.find_operator(symbol, &[left.ty.oid, right.ty.oid])?;
-        let operands = [
+        let mut operands = [
             self.implicitly(left, operator.left)?,
             self.implicitly(right, operator.right)?,
         ];
+        // The operators of arrays do not know the type of the elements that they compare.
+        if operator.function.args == [Oid::ANYARRAY; 2] && !self.is_lenient() {
+            operands = operands.map(unpadded);
+        }
         if let Some(comparison) = operator.function.comparison {
             if let Some(collation) = self
                 .sort_collation(&operands)?

@@ -109,10 +109,15 @@ impl Binder<'_> {
             "smallserial" | "serial2" if self.is_lenient() => Ok(Some(Oid::INT2)),
             "serial" | "serial4" if self.is_lenient() => Ok(Some(Oid::INT4)),
             "bigserial" | "serial8" if self.is_lenient() => Ok(Some(Oid::INT8)),
+            "cardinal_number" | "character_data" | "sql_identifier" | "time_stamp" | "yes_or_no"
+                if schema == Some(INFORMATION_SCHEMA) =>
+            {
+                Err(SqlError::unsupported(format!("the domain {}", written.dotted())))
+            }
             _ if self.relation_oid(written.schema.as_deref(), name).is_some() => Err(SqlError::unsupported(
                 format!("the composite type of the relation \"{name}\""),
             )),
-            _ if schema.is_none_or(|schema| schema == PG_CATALOG || schema == INFORMATION_SCHEMA)
+            _ if schema.is_none_or(|schema| schema == PG_CATALOG)
                 && missing::is_type(name.strip_prefix('_').unwrap_or(name)) =>
             {
                 Err(SqlError::unsupported(format!("the type {name}")))

@@ -8,6 +8,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::calls::{Clauses, Resolved, wrong_kind};
+use crate::collation::unpadded;
 use crate::{Binder, Clause};
 
 /// A window with all that it inherits.
@@ -121,7 +122,7 @@ impl Binder<'_> {
                 binder
                     .require_equality(value.ty)
                     .map_err(|error| binder.at(error, key.start()))?;
-                partition.push(value);
+                partition.push(unpadded(value));
             }
             let frame = binder.frame(frame.as_ref(), &order)?;
             Ok(Window {
@@ -234,6 +235,10 @@ impl Binder<'_> {
             );
             return Err(unsupported(types).hint(format!("Cast the offset to {}.", self.type_name(distance))));
         }
+        let offset = match (offset.ty.oid, distance) {
+            (Oid::UNKNOWN, Oid::INT8) => self.implicitly(offset, key)?,
+            _ => offset,
+        };
         self.implicitly(offset, distance)
     }
 }

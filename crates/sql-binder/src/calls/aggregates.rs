@@ -8,7 +8,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::{Arguments, Clauses, Resolved, wrong_kind};
 use crate::Binder;
-use crate::collation::{with_sort_key, without_sort_key};
+use crate::collation::{unpadded, with_sort_key, without_sort_key};
 use crate::expr::let_in;
 use crate::overloads::NoMatch;
 
@@ -47,6 +47,9 @@ impl Binder<'_> {
             true => self.within_group_order(&call, clauses.order_by)?,
             false => self.aggregate_order(&call, &clauses)?,
         };
+        if clauses.distinct && name == "count" {
+            call.args = call.args.into_iter().map(unpadded).collect();
+        }
         let collation = match name {
             "min" | "max" => self.sort_collation(&call.args)?,
             _ => None,

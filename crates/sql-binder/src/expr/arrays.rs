@@ -36,11 +36,6 @@ impl Binder<'_> {
             let (values, ty) = self.unify(values, "ARRAY")?;
             return Ok(Expr::new(Kind::Array(values), self.with_dimension(ty)?));
         };
-        // The subscripts of `int2vector` and `oidvector` begin at 0.
-        if !self.is_true_array(target.oid) && !self.is_lenient() {
-            let message = format!("array is not a valid {}", self.type_name(target.oid));
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
-        }
         let is_nested = values.iter().any(|(value, _)| self.is_true_array(value.ty.oid));
         let oid = self
             .element_of(target.oid)

@@ -13,6 +13,9 @@ const MAX_DIMENSIONS: usize = 6;
 /// ARRAY[…] of type `ty`. If the values have that type, too, they become the next dimension.
 pub(super) fn construct(values: Vec<Datum>, value_type: Option<Oid>, ty: Oid, env: &Env) -> SqlResult<Datum> {
     let element = ty.element().or_else(|| env.catalog.enum_array(ty)).unwrap_or(ty);
+    if matches!(ty, Oid::INT2VECTOR | Oid::OIDVECTOR) {
+        return vector(values, element, ty);
+    }
     if value_type != Some(ty) {
         return Ok(Datum::Array(Array::new(element, values).into()));
     }
@@ -40,12 +43,33 @@ pub(super) fn construct(values: Vec<Datum>, value_type: Option<Oid>, ty: Oid, en
     Ok(Datum::Array(result.into()))
 }
 
+/// The vectors of the catalog have one dimension, which begins at 0, and no NULLs.
+fn vector(values: Vec<Datum>, element: Oid, ty: Oid) -> SqlResult<Datum> {
+    if values.is_empty() || values.iter().any(|value| value.as_int().is_none()) {
+        let name = ty.built_in().map_or("vector", |found| found.name);
+        return Err(SqlError::new(
+            state::DATATYPE_MISMATCH,
+            format!("array is not a valid {name}"),
+        ));
+    }
+    let dimensions = vec![(0, values.len())];
+    Ok(Datum::Array(
+        Array {
+            element,
+            dimensions,
+            values,
+        }
+        .into(),
+    ))
+}
+
 /// Refuses an array with too many dimensions.
 pub fn check_dimensions(count: usize) -> SqlResult<()> {
     if count <= MAX_DIMENSIONS {
         return Ok(());
     }
-    let message = format!("number of array dimensions ({count}) exceeds the maximum allowed ({MAX_DIMENSIONS})");
+    let message =
+        format!("number of array dimensions ({count}) exceeds the maximum allowed ({MAX_DIMENSIONS})");
     Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message))
 }
 
@@ -87,7 +111,10 @@ fn slice(array: &Array, indexes: &[Subscript], bounds: &[i64]) -> Option<Array> 
             ),
         };
         let (from, to) = (from.max(first), to.min(last));
-        ranges.push((usize::try_from(from - first).ok()?, usize::try_from(to - from).ok()? + 1));
+        ranges.push((
+            usize::try_from(from - first).ok()?,
+            usize::try_from(to - from).ok()? + 1,
+        ));
     }
     let mut values = Vec::new();
     cut(&array.values, &array.dimensions, &ranges, &mut values);

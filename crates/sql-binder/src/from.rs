@@ -38,7 +38,11 @@ pub(crate) struct Leaf {
 
 impl Leaf {
     pub(crate) fn new(plan: Plan, range: Range) -> Self {
-        Self { plan, range, locks: Vec::new() }
+        Self {
+            plan,
+            range,
+            locks: Vec::new(),
+        }
     }
 }
 
@@ -66,16 +70,34 @@ impl Binder<'_> {
             return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what));
         }
         let (leaf, alias) = match item {
-            ast::FromItem::Join(join) => { let joined = with_stack(|| self.join(join))?; self.mention_from_item(item, &joined.scope); return Ok(joined); },
+            ast::FromItem::Join(join) => {
+                let joined = with_stack(|| self.join(join))?;
+                self.mention_from_item(item, &joined.scope);
+                return Ok(joined);
+            }
             // No table inherits from another, so ONLY leaves none out.
-            ast::FromItem::Table { relation: ast::Relation { name, only: _ }, alias, sample } => {
+            ast::FromItem::Table {
+                relation: ast::Relation { name, only: _ },
+                alias,
+                sample,
+            } => {
                 if let Some(sample) = sample {
                     return Err(self.at(SqlError::unsupported("TABLESAMPLE"), sample.method.location));
                 }
-                (self.relation(name, alias.as_ref().map_or(&name.name, |alias| &alias.name.value))?, alias)
+                (
+                    self.relation(name, alias.as_ref().map_or(&name.name, |alias| &alias.name.value))?,
+                    alias,
+                )
             }
-            ast::FromItem::Subquery { lateral, query, alias } => {
-                let lock = self.level.locking.of(alias.as_ref().map_or("", |alias| &alias.name.value));
+            ast::FromItem::Subquery {
+                lateral,
+                query,
+                alias,
+            } => {
+                let lock = self
+                    .level
+                    .locking
+                    .of(alias.as_ref().map_or("", |alias| &alias.name.value));
                 let (query, locks) = self.laterally(*lateral, |binder| binder.locked_query(query, lock))?;
                 (self.derived_table(query, locks)?, alias)
             }
@@ -83,8 +105,12 @@ impl Binder<'_> {
         };
         let range = leaf.range.aliased(alias.as_ref(), "table")?;
         let scope = self.introduce(range);
-self.mention_from_item(item, &scope);
-Ok(Source { plan: leaf.plan, scope, locks: Locks::new(leaf.locks) })
+        self.mention_from_item(item, &scope);
+        Ok(Source {
+            plan: leaf.plan,
+            scope,
+            locks: Locks::new(leaf.locks),
+        })
     }
 
     /// Runs `work`, which sees the preceding items of FROM if `is_lateral`.
@@ -107,9 +133,16 @@ Ok(Source { plan: leaf.plan, scope, locks: Locks::new(leaf.locks) })
                 copies.push((column.id, value));
             }
             let value = value_of(&column);
-            columns.push(ScopeColumn { source: column.source, ..ScopeColumn::new(column.name, value) });
+            columns.push(ScopeColumn {
+                source: column.source,
+                ..ScopeColumn::new(column.name, value)
+            });
         }
-        Ok(Leaf { plan: query.plan.project(copies), range: Range::new("", columns), locks })
+        Ok(Leaf {
+            plan: query.plan.project(copies),
+            range: Range::new("", columns),
+            locks,
+        })
     }
 
     /// A WITH query, or a relation of the catalog. `shown`: its name in this query.
@@ -118,12 +151,15 @@ Ok(Source { plan: leaf.plan, scope, locks: Locks::new(leaf.locks) })
             self.refuse_lock_of(shown, "a WITH query")?;
             return Ok(leaf);
         }
-        let object = match self.existing_relation(name).map_err(|error| self.with_cte_hint(error, name))? {
+        let object = match self
+            .existing_relation(name)
+            .map_err(|error| self.with_cte_hint(error, name))?
+        {
             Found::Object(object) => object,
             Found::System(relation) => {
                 self.require_readable(relation)?;
                 let (ids, range) = self.system_row(relation);
-return Ok(Leaf::new(Plan::System(relation, ids), range));
+                return Ok(Leaf::new(Plan::System(relation, ids), range));
             }
         };
         let (oid, lock) = (object.oid(), self.level.locking.of(shown));
@@ -136,8 +172,18 @@ return Ok(Leaf::new(Plan::System(relation, ids), range));
             Object::Table(table) => {
                 let table = Arc::new(table.clone());
                 let (ids, range) = self.table_row(&table);
-                let locks = lock.iter().map(|_| RowLock { table: table.clone(), key: range.key.clone() }).collect();
-                Ok(Leaf { plan: Plan::Scan(table, ids), range, locks })
+                let locks = lock
+                    .iter()
+                    .map(|_| RowLock {
+                        table: table.clone(),
+                        key: range.key.clone(),
+                    })
+                    .collect();
+                Ok(Leaf {
+                    plan: Plan::Scan(table, ids),
+                    range,
+                    locks,
+                })
             }
             Object::View(view) => self.view(view, lock),
             Object::Sequence(_) if lock.is_some() => {
@@ -152,29 +198,36 @@ return Ok(Leaf::new(Plan::System(relation, ids), range));
     /// New columns for a row of a table, and the range that names them.
     pub(crate) fn table_row(&mut self, table: &Table) -> (Vec<ColumnId>, Range) {
         let (ids, values) = self.stored_columns(&table.columns);
-(ids, Range::of_table(table, values))
-}
+        (ids, Range::of_table(table, values))
+    }
 
-/// New columns for those of a table or view, and references to them.
-pub(crate) fn stored_columns(&mut self, columns: &[Column]) -> (Vec<ColumnId>, Vec<Expr>) {
-let new = |column: &Column| {
-let id = self.new_column();
-self.set_column_collation(id, column.collation.as_deref().and_then(Collation::named));
-(id, Expr::var(id, column.ty))
-};
-columns.iter().map(new).unzip()
-}
+    /// New columns for those of a table or view, and references to them.
+    pub(crate) fn stored_columns(&mut self, columns: &[Column]) -> (Vec<ColumnId>, Vec<Expr>) {
+        let new = |column: &Column| {
+            let id = self.new_column();
+            self.set_column_collation(id, column.collation.as_deref().and_then(Collation::named));
+            (id, Expr::var(id, column.ty))
+        };
+        columns.iter().map(new).unzip()
+    }
 
-/// New columns for a row of a system relation, and the range that names them.
-pub(crate) fn system_row(&mut self, relation: &system::Relation) -> (Vec<ColumnId>, Range) {
-let oid = Oid(relation.oid);
+    /// New columns for a row of a system relation, and the range that names them.
+    pub(crate) fn system_row(&mut self, relation: &system::Relation) -> (Vec<ColumnId>, Range) {
+        let oid = Oid(relation.oid);
         let (mut ids, mut columns) = (Vec::new(), Vec::new());
         for ((name, ty), number) in relation.columns.iter().zip(1..) {
             let id = self.new_column();
             ids.push(id);
-            columns.push(ScopeColumn { source: (oid, number), ..ScopeColumn::new((*name).to_owned(), Expr::var(id, *ty)) });
+            columns.push(ScopeColumn {
+                source: (oid, number),
+                ..ScopeColumn::new((*name).to_owned(), Expr::var(id, *ty))
+            });
         }
-        let range = Range { relation: Some(oid), has_system_columns: !relation.is_view(), ..Range::new(relation.name, columns) };
+        let range = Range {
+            relation: Some(oid),
+            has_system_columns: !relation.is_view(),
+            ..Range::new(relation.name, columns)
+        };
         (ids, range)
     }
 
@@ -193,7 +246,10 @@ let oid = Oid(relation.oid);
             columns.push(ScopeColumn::new(name.to_owned(), Expr::var(id, value.ty)));
             values.push((id, value));
         }
-        let range = Range { relation: Some(sequence.oid), ..Range::new(&sequence.name, columns) };
+        let range = Range {
+            relation: Some(sequence.oid),
+            ..Range::new(&sequence.name, columns)
+        };
         Ok(Leaf::new(Plan::one_row().project(values), range))
     }
 
@@ -202,7 +258,14 @@ let oid = Oid(relation.oid);
         let (mut query, locks) = self.in_view(view, |binder, query| binder.locked_query(query, lock))?;
         query.columns.truncate(view.columns.len());
         let mut leaf = self.derived_table(query, locks)?;
-        leaf.range = Range::of_view(view, leaf.range.columns.into_iter().map(|column| column.value).collect());
+        leaf.range = Range::of_view(
+            view,
+            leaf.range
+                .columns
+                .into_iter()
+                .map(|column| column.value)
+                .collect(),
+        );
         if view.is_security_barrier() {
             leaf.plan = Plan::Barrier(Box::new(leaf.plan));
         }
@@ -210,18 +273,27 @@ let oid = Oid(relation.oid);
     }
 
     /// Runs `work` on the query of a view, which sees nothing of the statement that uses it.
-    pub(crate) fn in_view<T>(&mut self, view: &View, work: impl FnOnce(&mut Self, &ast::Query) -> SqlResult<T>) -> SqlResult<T> {
+    pub(crate) fn in_view<T>(
+        &mut self,
+        view: &View,
+        work: impl FnOnce(&mut Self, &ast::Query) -> SqlResult<T>,
+    ) -> SqlResult<T> {
         if self.open_views.contains(&view.oid) {
             return Err(circular_view(view));
         }
         self.open_views.push(view.oid);
-        let result = self.isolated(None, Some(self.user_within(view)), |binder| binder.with_view_query(view, work));
+        let result = self.isolated(None, Some(self.user_within(view)), |binder| {
+            binder.with_view_query(view, work)
+        });
         self.open_views.pop();
         result
     }
 }
 
 pub(crate) fn circular_view(view: &View) -> SqlError {
-    let what = format!("infinite recursion detected in rules for relation \"{}\"", view.name);
+    let what = format!(
+        "infinite recursion detected in rules for relation \"{}\"",
+        view.name
+    );
     SqlError::new(state::INVALID_OBJECT_DEFINITION, what)
 }

@@ -37,14 +37,26 @@ impl Groups {
     }
 
     fn is_in_all_sets(&self, expr: &Expr) -> bool {
-        self.position(expr).is_some_and(|key| self.sets.iter().all(|set| set.contains(&key)))
+        self.position(expr)
+            .is_some_and(|key| self.sets.iter().all(|set| set.contains(&key)))
     }
 }
 
 impl Binder<'_> {
     /// Adds the grouping and HAVING, and rewrites all that is computed after them.
-    pub(crate) fn grouped(&mut self, plan: Plan, group_by: GroupBy, items: &mut [Item], mut having: Option<Expr>) -> SqlResult<Plan> {
-        let mut groups = Groups { keys: Vec::new(), sets: group_by.sets, input: plan.columns(), used: ColumnSet::new() };
+    pub(crate) fn grouped(
+        &mut self,
+        plan: Plan,
+        group_by: GroupBy,
+        items: &mut [Item],
+        mut having: Option<Expr>,
+    ) -> SqlResult<Plan> {
+        let mut groups = Groups {
+            keys: Vec::new(),
+            sets: group_by.sets,
+            input: plan.columns(),
+            used: ColumnSet::new(),
+        };
         for position in group_by.keys {
             let key = &mut items[position].expr;
             let (id, ty) = (self.column_for(key)?, key.ty);
@@ -57,9 +69,18 @@ impl Binder<'_> {
         let mut windows = std::mem::take(&mut self.level.windows);
         let in_windows = windows.iter_mut().flat_map(|(_, call)| {
             let order = call.order.iter_mut().map(|key| &mut key.expr);
-            call.args.iter_mut().chain(&mut call.filter).chain(&mut call.partition).chain(order)
+            call.args
+                .iter_mut()
+                .chain(&mut call.filter)
+                .chain(&mut call.partition)
+                .chain(order)
         });
-        for expr in items.iter_mut().map(|item| &mut item.expr).chain(in_windows).chain(&mut having) {
+        for expr in items
+            .iter_mut()
+            .map(|item| &mut item.expr)
+            .chain(in_windows)
+            .chain(&mut having)
+        {
             self.regroup(expr, &mut groups)?;
         }
         for (id, call) in set_functions.iter_mut().rev() {
@@ -70,12 +91,27 @@ impl Binder<'_> {
         self.level.windows = windows;
         self.level.set_functions = set_functions;
         let aggregates = std::mem::take(&mut self.level.aggregates);
-        if let Some((id, _)) = aggregates.first().filter(|_| self.level.reads_working_table && !self.is_lenient()) {
+        if let Some((id, _)) = aggregates
+            .first()
+            .filter(|_| self.level.reads_working_table && !self.is_lenient())
+        {
             let what = "aggregate functions are not allowed in a recursive query's recursive term";
             return Err(self.error_at(state::INVALID_RECURSION, what, self.column_info(*id).location));
         }
+        // Without keys and aggregates, the result does not depend on the input.
+        let input = if groups.keys.is_empty() && aggregates.is_empty() {
+            Plan::one_row()
+        } else {
+            input
+        };
         let sets = groups.sets.into_iter().map(Vec::from_iter).collect();
-        let aggregate = Aggregate { input, keys: groups.keys, sets, aggregates, groupings };
+        let aggregate = Aggregate {
+            input,
+            keys: groups.keys,
+            sets,
+            aggregates,
+            groupings,
+        };
         Ok(Plan::Aggregate(Box::new(aggregate)).filter(having))
     }
 
@@ -94,7 +130,10 @@ impl Binder<'_> {
 
     fn regroup(&mut self, expr: &mut Expr, groups: &mut Groups) -> SqlResult<()> {
         // A constant keeps its value in the sets that lack an equal key.
-        if let Some(id) = groups.column(expr).filter(|_| !matches!(expr.kind, Kind::Const(_))) {
+        if let Some(id) = groups
+            .column(expr)
+            .filter(|_| !matches!(expr.kind, Kind::Const(_)))
+        {
             expr.kind = Kind::Var(id);
             return Ok(());
         }
@@ -103,7 +142,10 @@ impl Binder<'_> {
         }
         match expr.kind {
             Kind::Var(id) if groups.input.contains(&id) => {
-                expr.kind = Kind::Var(self.dependent_key(id, expr, groups)?.ok_or_else(|| self.ungrouped(id, false))?);
+                expr.kind = Kind::Var(
+                    self.dependent_key(id, expr, groups)?
+                        .ok_or_else(|| self.ungrouped(id, false))?,
+                );
             }
             Kind::Var(id) => groups.used.extend([id]),
             Kind::Subquery(_) => self.regroup_subquery(expr, groups)?,
@@ -124,7 +166,11 @@ impl Binder<'_> {
         });
         let mut keys = BTreeMap::new();
         for (id, column) in references {
-            keys.insert(id, self.dependent_key(id, &column, groups)?.ok_or_else(|| self.ungrouped(id, true))?);
+            keys.insert(
+                id,
+                self.dependent_key(id, &column, groups)?
+                    .ok_or_else(|| self.ungrouped(id, true))?,
+            );
         }
         visit_deep_mut(subquery, &mut |part| {
             if let Kind::Var(id) = &mut part.kind
@@ -138,7 +184,12 @@ impl Binder<'_> {
 
     /// The key that holds a column of the input. A column that is functionally dependent on the
     /// keys becomes one, which splits no group.
-    fn dependent_key(&mut self, id: ColumnId, column: &Expr, groups: &mut Groups) -> SqlResult<Option<ColumnId>> {
+    fn dependent_key(
+        &mut self,
+        id: ColumnId,
+        column: &Expr,
+        groups: &mut Groups,
+    ) -> SqlResult<Option<ColumnId>> {
         if let Some((key, _)) = groups.keys.iter().find(|(_, key)| is_column(key, id)) {
             return Ok(Some(*key));
         }
@@ -155,20 +206,34 @@ impl Binder<'_> {
 
     /// Whether every grouping set has the primary key of the column's table.
     fn is_determined(&self, id: ColumnId, groups: &Groups) -> bool {
-        let Some(range) = self.range_with(id) else { return false };
+        let Some(range) = self.range_with(id) else {
+            return false;
+        };
         let table = match self.is_lenient() {
             // Stored queries may rely on a key that a subquery passes on.
-            true => range.columns.iter().find(|column| is_column(&column.value, id)).map(|column| column.source.0),
+            true => range
+                .columns
+                .iter()
+                .find(|column| is_column(&column.value, id))
+                .map(|column| column.source.0),
             false => None,
         };
         let Some(table) = table.or(range.relation).and_then(|oid| self.catalog.table(oid)) else {
             return range.has_system_columns
-                && range.columns.iter().any(|column| column.name == "oid" && groups.is_in_all_sets(&column.value));
+                && range
+                    .columns
+                    .iter()
+                    .any(|column| column.name == "oid" && groups.is_in_all_sets(&column.value));
         };
-        let Some(primary) = table.primary_key().filter(|primary| !primary.is_deferrable) else { return false };
+        let Some(primary) = table.primary_key().filter(|primary| !primary.is_deferrable) else {
+            return false;
+        };
         let is_determined = primary.columns.iter().all(|part| {
             let source = (table.oid, i16::try_from(part.column).unwrap_or_default());
-            range.columns.iter().any(|column| column.source == source && groups.is_in_all_sets(&column.value))
+            range
+                .columns
+                .iter()
+                .any(|column| column.source == source && groups.is_in_all_sets(&column.value))
         });
         if is_determined {
             self.mention_key(primary.oid);
@@ -178,10 +243,20 @@ impl Binder<'_> {
 
     fn range_with(&self, id: ColumnId) -> Option<&Range> {
         let has_it = |range: &&Range| {
-            let mut values = range.columns.iter().map(|column| &column.value).chain(&range.key).chain(&range.marker);
+            let mut values = range
+                .columns
+                .iter()
+                .map(|column| &column.value)
+                .chain(&range.key)
+                .chain(&range.marker);
             values.any(|value| is_column(value, id))
         };
-        self.level.ranges.iter().chain(self.level.scope.ranges()).map(|range| &**range).find(has_it)
+        self.level
+            .ranges
+            .iter()
+            .chain(self.level.scope.ranges())
+            .map(|range| &**range)
+            .find(has_it)
     }
 
     fn ungrouped(&self, id: ColumnId, is_in_subquery: bool) -> SqlError {
@@ -191,9 +266,15 @@ impl Binder<'_> {
         });
         let what = match is_in_subquery {
             true => format!("subquery uses ungrouped column \"{name}\" from outer query"),
-            false => format!("column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate function"),
+            false => format!(
+                "column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate function"
+            ),
         };
         let reference = self.level.references.iter().find(|(named, _)| *named == id);
-        self.error_at(state::GROUPING_ERROR, what, reference.map(|(_, location)| *location).unwrap_or_default())
+        self.error_at(
+            state::GROUPING_ERROR,
+            what,
+            reference.map(|(_, location)| *location).unwrap_or_default(),
+        )
     }
 }

@@ -22,7 +22,13 @@ struct Using {
 
 impl Binder<'_> {
     pub(crate) fn join(&mut self, join: &ast::Join) -> SqlResult<Source> {
-        let ast::Join { left, kind, right, condition, alias } = join;
+        let ast::Join {
+            left,
+            kind,
+            right,
+            condition,
+            alias,
+        } = join;
         let (kind, nulls_left, nulls_right) = match kind {
             ast::JoinKind::Inner => (JoinKind::Inner, false, false),
             ast::JoinKind::Left => (JoinKind::Left, false, true),
@@ -38,12 +44,22 @@ impl Binder<'_> {
             ast::JoinCondition::On(condition) => (Some(self.join_condition(condition, both)?), None, None),
             ast::JoinCondition::Natural => {
                 let names = left.scope.star().map(|column| column.name.as_str());
-                let common: Vec<&str> = names.filter(|name| right.scope.star().any(|other| other.name == *name)).collect();
-                (None, Some(self.using(&common, kind, &left.scope, &right.scope)?), None)
+                let common: Vec<&str> = names
+                    .filter(|name| right.scope.star().any(|other| other.name == *name))
+                    .collect();
+                (
+                    None,
+                    Some(self.using(&common, kind, &left.scope, &right.scope)?),
+                    None,
+                )
             }
             ast::JoinCondition::Using { columns, alias } => {
                 let names: Vec<&str> = columns.iter().map(|column| column.value.as_str()).collect();
-                (None, Some(self.using(&names, kind, &left.scope, &right.scope)?), alias.as_ref())
+                (
+                    None,
+                    Some(self.using(&names, kind, &left.scope, &right.scope)?),
+                    alias.as_ref(),
+                )
             }
         };
         let condition = on.or_else(|| using.as_mut()?.condition.take());
@@ -53,28 +69,57 @@ impl Binder<'_> {
                 self.make_nullable(side);
             }
         }
-        let Source { plan, mut scope, mut locks } = left;
+        let Source {
+            plan,
+            mut scope,
+            mut locks,
+        } = left;
         scope.entries.append(&mut right.scope.entries);
+        scope
+            .entries
+            .iter_mut()
+            .for_each(|entry| entry.is_joined = !self.is_lenient());
         locks.append(right.locks);
-        if let Some(Using { condition: _, mut merged, mut others }) = using {
+        if let Some(Using {
+            condition: _,
+            mut merged,
+            mut others,
+        }) = using
+        {
             if using_alias.is_some() {
                 scope.append(self.join_alias(Range::new("", merged.clone()).named(using_alias))?)?;
             }
             scope.entries.retain(|entry| !entry.range.name.is_empty());
             scope.hide_columns();
             merged.append(&mut others);
-            scope.append(Scope::of(Range { id: self.definitions.new_range(), ..Range::new("", merged) }))?;
+            scope.append(Scope::of(Range {
+                id: self.definitions.new_range(),
+                ..Range::new("", merged)
+            }))?;
         }
         if alias.is_some() {
             let range = Range::new("", scope.star().cloned().collect());
             scope = self.join_alias(range.aliased(alias.as_ref(), "join expression")?)?;
         }
-        Ok(Source { plan: plan.join(kind, right.plan, condition), scope, locks })
+        Ok(Source {
+            plan: plan.join(kind, right.plan, condition),
+            scope,
+            locks,
+        })
     }
 
     /// Binds the right side, whose LATERAL items see the left one.
-    fn right_side(&mut self, item: &ast::FromItem, left: &mut Scope, is_left_nullable: bool) -> SqlResult<Source> {
-        left.set_visibility(if is_left_nullable { Visibility::NullableSide } else { Visibility::Lateral });
+    fn right_side(
+        &mut self,
+        item: &ast::FromItem,
+        left: &mut Scope,
+        is_left_nullable: bool,
+    ) -> SqlResult<Source> {
+        left.set_visibility(if is_left_nullable {
+            Visibility::NullableSide
+        } else {
+            Visibility::Lateral
+        });
         let known = self.level.scope.entries.len();
         self.level.scope.entries.append(&mut left.entries);
         let right = self.nested(|binder| binder.source(item));
@@ -93,21 +138,33 @@ impl Binder<'_> {
 
     fn join_alias(&mut self, range: Range) -> SqlResult<Scope> {
         self.refuse_lock_of(&range.name, "a join")?;
-        Ok(self.introduce(range))
+        Ok(self.introduce(Range {
+            is_join: true,
+            ..range
+        }))
     }
 
     /// Gives each range a marker, which tells a missing row from one whose fields are all NULL.
     fn make_nullable(&mut self, side: &mut Source) {
         side.locks.set_nullable(&side.plan);
         let mut constant = None;
-        for entry in side.scope.entries.iter_mut().filter(|entry| entry.range.marker.is_none()) {
+        let lacks_marker = |range: &Range| range.marker.is_none() && !range.is_join && !range.name.is_empty();
+        for entry in side
+            .scope
+            .entries
+            .iter_mut()
+            .filter(|entry| lacks_marker(&entry.range))
+        {
             let range = Arc::make_mut(&mut entry.range);
             range.marker = Some(match range.key.first() {
                 Some(key) => key.clone(),
                 None => Expr::var(*constant.get_or_insert_with(|| self.new_column()), BOOL),
             });
         }
-        side.plan = side.plan.take().project(constant.map(|id| (id, Expr::boolean(true))).into_iter().collect());
+        side.plan = side
+            .plan
+            .take()
+            .project(constant.map(|id| (id, Expr::boolean(true))).into_iter().collect());
     }
 
     fn using(&mut self, names: &[&str], kind: JoinKind, left: &Scope, right: &Scope) -> SqlResult<Using> {
@@ -120,12 +177,22 @@ impl Binder<'_> {
                 let what = format!("column name \"{name}\" appears more than once in USING clause");
                 return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
             }
-            let (left, right) = (using_column(left, name, "left")?, using_column(right, name, "right")?);
+            let (left, right) = (
+                using_column(left, name, "left")?,
+                using_column(right, name, "right")?,
+            );
             merged.push(self.merged(kind, left, right)?);
             conditions.push(self.operator("=", Some(left.value.clone()), right.value.clone())?);
         }
-        let others = left.star().chain(right.star()).filter(|column| !names.contains(&column.name.as_str()));
-        Ok(Using { condition: Expr::all(conditions), merged, others: others.cloned().collect() })
+        let others = left
+            .star()
+            .chain(right.star())
+            .filter(|column| !names.contains(&column.name.as_str()));
+        Ok(Using {
+            condition: Expr::all(conditions),
+            merged,
+            others: others.cloned().collect(),
+        })
     }
 
     /// The one column that stands for a column of each side, in their common type.
@@ -134,7 +201,7 @@ impl Binder<'_> {
             // The columns of stored views have the type of the preserved side.
             JoinKind::Inner | JoinKind::Left if self.is_lenient() => left.value.ty,
             JoinKind::Right if self.is_lenient() => right.value.ty,
-_ => self.column_type(&[left.value.ty, right.value.ty], "JOIN/USING")?,
+            _ => self.column_type(&[left.value.ty, right.value.ty], "JOIN/USING")?,
         };
         let mut converted = |side: &ScopeColumn| match side.value.ty == ty {
             true => Ok(side.clone()),

@@ -45,6 +45,8 @@ pub(crate) struct Level {
     pub(crate) set_functions: Vec<(ColumnId, Expr)>,
     /// The WINDOW clause.
     pub(crate) named_windows: Vec<ast::NamedWindow>,
+    /// The keys of those windows, which count even if no call uses them.
+    pub(crate) window_keys: Vec<Expr>,
     /// Where its columns are named outside of aggregates, for the errors of GROUP BY.
     pub(crate) references: Vec<(ColumnId, Location)>,
 }
@@ -312,6 +314,13 @@ impl Binder<'_> {
                 )
                 .hint(LATERAL_HINT),
             });
+        }
+        if index < self.outer.len() && inputs.iter().any(|input| self.reads_cte_within(index, input)) {
+            return Err(self.error_at(
+                state::FEATURE_NOT_SUPPORTED,
+                "outer-level aggregate cannot use a nested CTE",
+                location,
+            ));
         }
         let level = self.level_at(index);
         while level

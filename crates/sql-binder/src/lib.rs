@@ -45,8 +45,8 @@ mod operators;
 mod order;
 mod output;
 mod overloads;
-mod records;
 mod query;
+mod records;
 mod resolve;
 mod rules;
 mod scope;
@@ -85,7 +85,10 @@ pub use query::has_modifying_cte;
 const MAX_DEPTH: usize = 150;
 
 /// The type boolean.
-pub(crate) const BOOL: Type = Type { oid: Oid::BOOL, modifier: -1 };
+pub(crate) const BOOL: Type = Type {
+    oid: Oid::BOOL,
+    modifier: -1,
+};
 
 /// Binds the parts of one statement.
 pub struct Binder<'a> {
@@ -164,7 +167,8 @@ impl<'a> Binder<'a> {
     /// Gives an error a position in the statement, unless it has one.
     pub fn at(&self, error: SqlError, location: Location) -> SqlError {
         // PostgreSQL finds these when the statement runs.
-        let is_late = [state::STRING_DATA_RIGHT_TRUNCATION, state::INSUFFICIENT_PRIVILEGE].contains(&error.code);
+        let is_late =
+            [state::STRING_DATA_RIGHT_TRUNCATION, state::INSUFFICIENT_PRIVILEGE].contains(&error.code);
         if is_late || error.position.is_some() || self.text.is_empty() {
             return error;
         }

@@ -24,7 +24,10 @@ pub(crate) struct Inherited {
 
 impl Inherited {
     pub(crate) fn into_view(self) -> Self {
-        Self { is_in_view: true, ..self }
+        Self {
+            is_in_view: true,
+            ..self
+        }
     }
 }
 
@@ -48,17 +51,28 @@ impl Locking {
 
     /// Refuses any clause, because the query merges rows.
     pub(crate) fn refuse_with(&self, obstacle: &str, locks: &[RowLock]) -> SqlResult<()> {
-        let clause = self.own.or(self.all).filter(|clause| !clause.is_in_view || !locks.is_empty());
+        let clause = self
+            .own
+            .or(self.all)
+            .filter(|clause| !clause.is_in_view || !locks.is_empty());
         refuse(clause, &format!("is not allowed with {obstacle}"))
     }
 
     pub(crate) fn refuse_values(&self) -> SqlResult<()> {
-        refuse(self.own.filter(|clause| !clause.is_in_view), "cannot be applied to VALUES")
+        refuse(
+            self.own.filter(|clause| !clause.is_in_view),
+            "cannot be applied to VALUES",
+        )
     }
 }
 
 fn refuse(clause: Option<Inherited>, why: &str) -> SqlResult<()> {
-    clause.map_or(Ok(()), |clause| Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, format!("{} {why}", clause.keywords))))
+    clause.map_or(Ok(()), |clause| {
+        Err(SqlError::new(
+            state::FEATURE_NOT_SUPPORTED,
+            format!("{} {why}", clause.keywords),
+        ))
+    })
 }
 
 /// The rows that a part of FROM locks.
@@ -71,7 +85,10 @@ pub(crate) struct Locks {
 
 impl Locks {
     pub(crate) fn new(rows: Vec<RowLock>) -> Self {
-        Self { rows, nullable: Vec::new() }
+        Self {
+            rows,
+            nullable: Vec::new(),
+        }
     }
 
     pub(crate) fn append(&mut self, mut other: Self) {
@@ -88,7 +105,9 @@ impl Locks {
 
     /// A condition on a nullable side may turn the join into an inner one, which can be locked.
     pub(crate) fn apply_condition(&mut self, condition: Option<&Expr>) {
-        let Some(condition) = condition.filter(|_| !self.nullable.is_empty()) else { return };
+        let Some(condition) = condition.filter(|_| !self.nullable.is_empty()) else {
+            return;
+        };
         for conjunct in condition.clone().conjuncts() {
             if !matches!(conjunct.kind, Kind::IsNull(_)) {
                 let used = free_columns(&conjunct);
@@ -99,22 +118,43 @@ impl Locks {
 }
 
 impl Binder<'_> {
-    pub(crate) fn locking(&self, clauses: &[ast::Locking], inherited: Option<Inherited>) -> SqlResult<Locking> {
-        let mut locking = Locking { all: inherited, ..Locking::default() };
+    pub(crate) fn locking(
+        &self,
+        clauses: &[ast::Locking],
+        inherited: Option<Inherited>,
+    ) -> SqlResult<Locking> {
+        let mut locking = Locking {
+            all: inherited,
+            ..Locking::default()
+        };
         // Locks are optimistic: none is waited for, so none is skipped, and all are exclusive.
-        for ast::Locking { strength, of, wait: _ } in clauses {
+        for ast::Locking {
+            strength,
+            of,
+            wait: _,
+        } in clauses
+        {
             let keywords = match strength {
                 LockStrength::KeyShare => "FOR KEY SHARE",
                 LockStrength::Share => "FOR SHARE",
                 LockStrength::NoKeyUpdate => "FOR NO KEY UPDATE",
                 LockStrength::Update => "FOR UPDATE",
             };
-            let clause = Inherited { keywords, is_in_view: self.is_lenient() };
+            let clause = Inherited {
+                keywords,
+                is_in_view: self.is_lenient(),
+            };
             locking.own.get_or_insert(clause);
             if of.is_empty() {
                 locking.all = Some(clause);
             }
-            for ast::QualifiedName { database, schema, name, location } in of {
+            for ast::QualifiedName {
+                database,
+                schema,
+                name,
+                location,
+            } in of
+            {
                 if (database.is_some() || schema.is_some()) && !self.is_lenient() {
                     let what = format!("{keywords} must specify unqualified relation names");
                     return Err(self.error_at(state::SYNTAX_ERROR, what, *location));
@@ -127,10 +167,15 @@ impl Binder<'_> {
 
     /// Refuses OF for an item of FROM that has no rows to lock.
     pub(crate) fn refuse_lock_of(&self, item: &str, kind: &str) -> SqlResult<()> {
-        match self.level.locking.named.iter().find(|(name, _, _)| name == item && !self.is_lenient()) {
-            Some((_, location, clause)) => {
-                refuse(Some(*clause), &format!("cannot be applied to {kind}")).map_err(|error| self.at(error, *location))
-            }
+        match self
+            .level
+            .locking
+            .named
+            .iter()
+            .find(|(name, _, _)| name == item && !self.is_lenient())
+        {
+            Some((_, location, clause)) => refuse(Some(*clause), &format!("cannot be applied to {kind}"))
+                .map_err(|error| self.at(error, *location)),
             None => Ok(()),
         }
     }
@@ -142,7 +187,10 @@ impl Binder<'_> {
         }
         for (name, location, clause) in &self.level.locking.named {
             if !self.level.ranges.iter().any(|range| range.name == *name) {
-                let what = format!("relation \"{name}\" in {} clause not found in FROM clause", clause.keywords);
+                let what = format!(
+                    "relation \"{name}\" in {} clause not found in FROM clause",
+                    clause.keywords
+                );
                 return Err(self.error_at(state::UNDEFINED_TABLE, what, *location));
             }
         }

@@ -22,7 +22,15 @@ use target::{Command, Target};
 impl Binder<'_> {
     pub(crate) fn update(&mut self, update: &ast::Update) -> SqlResult<Query> {
         // No table inherits from another, so ONLY leaves none out.
-        let ast::Update { with, table: ast::Relation { name, only: _ }, alias, assignments, from, filter, returning } = update;
+        let ast::Update {
+            with,
+            table: ast::Relation { name, only: _ },
+            alias,
+            assignments,
+            from,
+            filter,
+            returning,
+        } = update;
         self.in_level(|binder| {
             let ctes = binder.with_clause(with.as_ref())?;
             let target = binder.target(name, alias.as_ref(), Command::Update)?;
@@ -30,25 +38,44 @@ impl Binder<'_> {
             let values = binder.assignments(assignments, &target, &old)?;
             let assigned = values.whole_columns();
             let operation = Operation::Update { old, set: values.set };
-            let query = binder.modification(&target, input.project(values.shared), operation, assigned, returning)?;
+            let query = binder.modification(
+                &target,
+                input.project(values.shared),
+                operation,
+                assigned,
+                returning,
+            )?;
             Ok(with_ctes(ctes, query))
         })
     }
 
     pub(crate) fn delete(&mut self, delete: &ast::Delete) -> SqlResult<Query> {
         // No table inherits from another, so ONLY leaves none out.
-        let ast::Delete { with, table: ast::Relation { name, only: _ }, alias, using, filter, returning } = delete;
+        let ast::Delete {
+            with,
+            table: ast::Relation { name, only: _ },
+            alias,
+            using,
+            filter,
+            returning,
+        } = delete;
         self.in_level(|binder| {
             let ctes = binder.with_clause(with.as_ref())?;
             let target = binder.target(name, alias.as_ref(), Command::Delete)?;
             let (input, old) = binder.affected_rows(&target, using, filter.as_ref())?;
-            let query = binder.modification(&target, input, Operation::Delete { old }, Vec::new(), returning)?;
+            let query =
+                binder.modification(&target, input, Operation::Delete { old }, Vec::new(), returning)?;
             Ok(with_ctes(ctes, query))
         })
     }
 
     /// The rows to change, joined with the other tables, and the columns of the target's table.
-    fn affected_rows(&mut self, target: &Target, from: &[ast::FromItem], filter: Option<&ast::Expr>) -> SqlResult<(Plan, Vec<ColumnId>)> {
+    fn affected_rows(
+        &mut self,
+        target: &Target,
+        from: &[ast::FromItem],
+        filter: Option<&ast::Expr>,
+    ) -> SqlResult<(Plan, Vec<ColumnId>)> {
         let (ids, stored) = self.table_row(&target.table);
         let (range, conditions) = self.target_row(target, stored)?;
         let mut plan = Plan::Scan(target.table.clone(), ids.clone());
@@ -67,12 +94,22 @@ impl Binder<'_> {
     }
 
     /// The operator that writes, and RETURNING.
-    fn modification(&mut self, target: &Target, input: Plan, operation: Operation, assigned: Vec<usize>, returning: &[ast::SelectItem]) -> SqlResult<Query> {
+    fn modification(
+        &mut self,
+        target: &Target,
+        input: Plan,
+        operation: Operation,
+        assigned: Vec<usize>,
+        returning: &[ast::SelectItem],
+    ) -> SqlResult<Query> {
         let (columns, stored) = self.table_row(&target.table);
         let (range, conditions) = self.target_row(target, stored)?;
         let plan = Plan::Modify(Box::new(Modify {
             table: target.table.clone(),
-            rules: Arc::new(TableRules { assigned, ..self.rules(&target.table)? }),
+            rules: Arc::new(TableRules {
+                assigned,
+                ..self.rules(&target.table)?
+            }),
             input,
             operation,
             columns,
@@ -86,7 +123,10 @@ impl Binder<'_> {
         }
         let items = self.in_clause(Clause::Plain("RETURNING"), |binder| binder.select_list(returning))?;
         if items.is_empty() && !returning.is_empty() {
-            return Err(SqlError::new(state::SYNTAX_ERROR, "RETURNING must have at least one column"));
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "RETURNING must have at least one column",
+            ));
         }
         let mut query = self.projected(plan, items)?;
         self.settle_columns(&mut query)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Object, PG_CATALOG, Table};
-use meridian_sql_ir::system::{Relation, SYS};
+use meridian_sql_ir::system::{Relation, SYS, missing_relation};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -21,11 +21,16 @@ pub enum Found {
 impl Binder<'_> {
     /// The relation with this name; `None` if there is none, or if it is an index.
     pub fn find_relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Found>> {
-        let Some(schema) = self.schema_with(schema, name)? else { return Ok(None) };
+        let Some(schema) = self.schema_with(schema, name)? else {
+            return Ok(None);
+        };
         if let Some(relation) = self.builtins.relation(schema, name) {
             return Ok(Some(Found::System(relation)));
         }
-        let object = self.catalog.relation_in(schema, name).and_then(|oid| self.catalog.object(oid));
+        let object = self
+            .catalog
+            .relation_in(schema, name)
+            .and_then(|oid| self.catalog.object(oid));
         Ok(object.cloned().map(Found::Object))
     }
 
@@ -45,7 +50,10 @@ impl Binder<'_> {
         let first = self.search_path.first().copied();
         let temporary = first.filter(|_| first == self.context.temporary_schema);
         let implicit = Some(PG_CATALOG).filter(|schema| !self.search_path.contains(schema));
-        let mut path = temporary.into_iter().chain(implicit).chain(self.search_path.iter().copied());
+        let mut path = temporary
+            .into_iter()
+            .chain(implicit)
+            .chain(self.search_path.iter().copied());
         Ok(path.find(|schema| has_it(schema) && self.is_usable(*schema)))
     }
 
@@ -63,9 +71,20 @@ impl Binder<'_> {
 
     /// The relation that a statement reads or writes.
     pub fn existing_relation(&self, written: &ast::QualifiedName) -> SqlResult<Found> {
-        let ast::QualifiedName { database, schema, name, location } = written;
-        if database.as_ref().is_some_and(|database| !self.is_own_database(database)) {
-            let what = format!("cross-database references are not implemented: \"{}\"", written.dotted());
+        let ast::QualifiedName {
+            database,
+            schema,
+            name,
+            location,
+        } = written;
+        if database
+            .as_ref()
+            .is_some_and(|database| !self.is_own_database(database))
+        {
+            let what = format!(
+                "cross-database references are not implemented: \"{}\"",
+                written.dotted()
+            );
             return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, *location));
         }
         let error = match self.find_relation(schema.as_deref(), name) {
@@ -79,7 +98,8 @@ impl Binder<'_> {
             Ok(None) if self.schema_with(schema.as_deref(), name)?.is_some() => {
                 SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))
             }
-            Ok(None) | Err(_) => undefined_table(&written.dotted()),
+            Ok(None) | Err(_) => missing_relation(schema.as_deref(), name)
+                .unwrap_or_else(|| undefined_table(&written.dotted())),
         };
         Err(self.at(error, *location))
     }
@@ -89,22 +109,30 @@ impl Binder<'_> {
         let Found::Object(object) = self.existing_relation(name)? else {
             return Err(system_catalog(&name.name));
         };
-        let table = object
-            .as_table()
-            .ok_or_else(|| SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)))?;
+        let table = object.as_table().ok_or_else(|| {
+            SqlError::new(
+                state::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not a table", name.name),
+            )
+        })?;
         self.uses.push(table.oid);
         Ok(Arc::new(table.clone()))
     }
 
     /// The position of a column of a table.
     pub fn column_position(&self, table: &Table, name: &str) -> SqlResult<usize> {
-        table.named(name).ok_or_else(|| undefined_column(&table.name, name))
+        table
+            .named(name)
+            .ok_or_else(|| undefined_column(&table.name, name))
     }
 }
 
 /// The error for a relation that does not exist.
 pub fn undefined_table(name: &str) -> SqlError {
-    SqlError::new(state::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"))
+    SqlError::new(
+        state::UNDEFINED_TABLE,
+        format!("relation \"{name}\" does not exist"),
+    )
 }
 
 pub(crate) fn undefined_column(relation: &str, name: &str) -> SqlError {

@@ -32,11 +32,17 @@ pub(crate) fn value_of(column: &QueryColumn) -> Expr {
 /// Where a column of a query's result is written.
 pub(crate) fn column_location(query: &ast::Query, position: usize) -> ast::Location {
     let location = match &query.body {
-        ast::QueryBody::Select(select) => select.items.get(position).or(select.items.last()).map(|item| item.expr.start()),
+        ast::QueryBody::Select(select) => select
+            .items
+            .get(position)
+            .or(select.items.last())
+            .map(|item| item.expr.start()),
         ast::QueryBody::Values(_) => None,
-        ast::QueryBody::SetOperation { operator: _, all: _, operands } => {
-            operands.first().map(|first| column_location(first, position))
-        }
+        ast::QueryBody::SetOperation {
+            operator: _,
+            all: _,
+            operands,
+        } => operands.first().map(|first| column_location(first, position)),
     };
     location.unwrap_or_default()
 }
@@ -48,7 +54,11 @@ impl Binder<'_> {
     }
 
     /// Binds a query in FROM. If it inherits a locking clause, it leaves the locks to the caller.
-    pub(crate) fn locked_query(&mut self, query: &ast::Query, inherited: Option<Inherited>) -> SqlResult<(Query, Vec<RowLock>)> {
+    pub(crate) fn locked_query(
+        &mut self,
+        query: &ast::Query,
+        inherited: Option<Inherited>,
+    ) -> SqlResult<(Query, Vec<RowLock>)> {
         self.in_level(|binder| {
             let (mut query, locks) = binder.query_level(query, inherited)?;
             binder.settle_columns(&mut query)?;
@@ -75,14 +85,35 @@ impl Binder<'_> {
         Ok(query)
     }
 
-    fn query_level(&mut self, query: &ast::Query, inherited: Option<Inherited>) -> SqlResult<(Query, Vec<RowLock>)> {
-        let ast::Query { with, body, order_by, limit, with_ties, offset, locking, location: _ } = query;
+    fn query_level(
+        &mut self,
+        query: &ast::Query,
+        inherited: Option<Inherited>,
+    ) -> SqlResult<(Query, Vec<RowLock>)> {
+        let ast::Query {
+            with,
+            body,
+            order_by,
+            limit,
+            with_ties,
+            offset,
+            locking,
+            location: _,
+        } = query;
         let ctes = self.with_clause(with.as_ref())?;
         self.level.locking = self.locking(locking, inherited)?;
-        let Ordered { mut query, order, mut locks } = match body {
+        let Ordered {
+            mut query,
+            order,
+            mut locks,
+        } = match body {
             ast::QueryBody::Select(select) => self.select(select, order_by, limit.is_some())?,
             ast::QueryBody::Values(rows) => self.values(rows, order_by)?,
-            ast::QueryBody::SetOperation { operator, all, operands } => {
+            ast::QueryBody::SetOperation {
+                operator,
+                all,
+                operands,
+            } => {
                 self.level.locking.refuse_with("UNION/INTERSECT/EXCEPT", &[])?;
                 let query = self.set_operation(*operator, *all, operands)?;
                 self.sorted_set(query, order_by)?
@@ -90,13 +121,24 @@ impl Binder<'_> {
         };
         let offset = self.row_count(offset.as_deref(), "OFFSET")?;
         let count = self.row_count(limit.as_deref(), "LIMIT")?;
-        if *with_ties && count.as_ref().is_some_and(|count| matches!(count.kind, Kind::Const(Datum::Null))) {
+        if *with_ties
+            && count
+                .as_ref()
+                .is_some_and(|count| matches!(count.kind, Kind::Const(Datum::Null)))
+        {
             let what = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
             return Err(SqlError::new(state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, what));
         }
         if offset.is_some() || count.is_some() {
             let with_ties = with_ties.then_some(order);
-            query.plan = Plan::Limit(Box::new(query.plan), Box::new(Limit { offset, count, with_ties }));
+            query.plan = Plan::Limit(
+                Box::new(query.plan),
+                Box::new(Limit {
+                    offset,
+                    count,
+                    with_ties,
+                }),
+            );
         }
         if !locking.is_empty() && !locks.is_empty() {
             query.plan = Plan::Lock(Box::new(query.plan), std::mem::take(&mut locks));
@@ -109,8 +151,11 @@ impl Binder<'_> {
         let Some(written) = written else { return Ok(None) };
         let count = self.in_clause(Clause::Plain(clause), |binder| binder.expr(written))?;
         let error = match self.argument_of(count, Oid::INT8, clause) {
-Ok(count) if !free_columns(&count).iter().any(|id| self.is_local(*id)) => return Ok(Some(count)),
-            Ok(_) => SqlError::new(state::INVALID_COLUMN_REFERENCE, format!("argument of {clause} must not contain variables")),
+            Ok(count) if !free_columns(&count).iter().any(|id| self.is_local(*id)) => return Ok(Some(count)),
+            Ok(_) => SqlError::new(
+                state::INVALID_COLUMN_REFERENCE,
+                format!("argument of {clause} must not contain variables"),
+            ),
             Err(error) => error,
         };
         Err(self.at(error, written.start()))
@@ -119,25 +164,39 @@ Ok(count) if !free_columns(&count).iter().any(|id| self.is_local(*id)) => return
     /// The condition of a clause. `name`: what a type error calls the clause.
     pub(crate) fn predicate(&mut self, written: &ast::Expr, clause: Clause, name: &str) -> SqlResult<Expr> {
         self.in_clause(clause, |binder| binder.condition_of(written, name))
-}
+    }
 
-/// WHERE
+    /// WHERE
     pub(crate) fn where_clause(&mut self, written: Option<&ast::Expr>) -> SqlResult<Option<Expr>> {
-        written.map(|written| self.predicate(written, Clause::Plain("WHERE"), "WHERE")).transpose()
+        written
+            .map(|written| self.predicate(written, Clause::Plain("WHERE"), "WHERE"))
+            .transpose()
     }
 
     /// Gives the type `text` to the columns that have none yet, and notes their collations.
     pub(crate) fn settle_columns(&mut self, query: &mut Query) -> SqlResult<()> {
         for position in 0..query.columns.len() {
-            if query.columns.get(position).is_some_and(|column| column.ty.oid == Oid::UNKNOWN) {
-                self.convert(query, position, Oid::TEXT.into())?; } }
-for column in &mut query.columns { column.collation = self.collation_of(&value_of(column))?; }
+            if query
+                .columns
+                .get(position)
+                .is_some_and(|column| column.ty.oid == Oid::UNKNOWN)
+            {
+                self.convert(query, position, Oid::TEXT.into())?;
+            }
+        }
+        for column in &mut query.columns {
+            column.collation = self.collation_of(&value_of(column))?;
+        }
         Ok(())
     }
 
     /// Casts a column of a query implicitly.
     pub(crate) fn convert(&mut self, query: &mut Query, position: usize, to: Type) -> SqlResult<()> {
-        let Some(column) = query.columns.get_mut(position).filter(|column| column.ty.oid != to.oid) else {
+        let Some(column) = query
+            .columns
+            .get_mut(position)
+            .filter(|column| column.ty.oid != to.oid)
+        else {
             return Ok(());
         };
         match untyped_value(&mut query.plan, column) {

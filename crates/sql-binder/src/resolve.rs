@@ -60,7 +60,9 @@ impl Binder<'_> {
     pub(crate) fn column_in(&self, level: &Level, name: &str) -> SqlResult<Option<Resolved>> {
         let mut found = None;
         for entry in level.entries().filter(|entry| entry.shows_columns) {
-            if let Some(column) = column_of(&entry.range, name)? {
+            if let Some(column) = column_of(&entry.range, name)?
+                && !(entry.is_joined && matches!(column, Resolved::System(_)))
+            {
                 if found.replace(column).is_some() {
                     return Err(ambiguous_column(name));
                 }

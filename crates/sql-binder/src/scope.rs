@@ -14,7 +14,9 @@ use crate::access::Access;
 pub(crate) const COMPUTED: (Oid, i16) = (Oid(0), 0);
 
 /// Whether an expression is just this column.
-pub(crate) fn is_column(expr: &Expr, id: ColumnId) -> bool { matches!(expr.kind, Kind::Var(found) if found == id) }
+pub(crate) fn is_column(expr: &Expr, id: ColumnId) -> bool {
+    matches!(expr.kind, Kind::Var(found) if found == id)
+}
 
 /// A column that a name can refer to.
 #[derive(Clone, Debug)]
@@ -30,21 +32,29 @@ pub(crate) struct ScopeColumn {
 
 impl ScopeColumn {
     pub(crate) fn new(name: String, value: Expr) -> Self {
-        Self { name, value, source: COMPUTED, is_hidden: false }
+        Self {
+            name,
+            value,
+            source: COMPUTED,
+            is_hidden: false,
+        }
     }
 
     /// A column of a table or a view.
     pub(crate) fn of(relation: Oid, column: &Column, value: Expr) -> Self {
         let source = (relation, i16::try_from(column.id).unwrap_or_default());
-        Self { source, ..Self::new(column.name.clone(), value) }
+        Self {
+            source,
+            ..Self::new(column.name.clone(), value)
+        }
     }
 }
 
 /// A range variable: a table, subquery, function or join in FROM.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Range {
-/// Tells it from the other ranges of the statement.
-pub(crate) id: usize,
+    /// Tells it from the other ranges of the statement.
+    pub(crate) id: usize,
     /// Its alias or its name; empty if it has neither.
     pub(crate) name: String,
     pub(crate) has_alias: bool,
@@ -56,6 +66,8 @@ pub(crate) id: usize,
     pub(crate) key: Vec<Expr>,
     /// Whether it is a function with one result, which its name then stands for.
     pub(crate) is_scalar: bool,
+    /// Whether it is a join, whose row is made of its columns even if an outer join lacks it.
+    pub(crate) is_join: bool,
     /// On the nullable side of an outer join: a value that is NULL just if the row is missing.
     pub(crate) marker: Option<Expr>,
     /// The target of a write needs SELECT only once a column is read. These are the checks.
@@ -64,22 +76,44 @@ pub(crate) id: usize,
 
 impl Range {
     pub(crate) fn new(name: &str, columns: Vec<ScopeColumn>) -> Self {
-        Self { name: name.to_owned(), columns, ..Self::default() }
+        Self {
+            name: name.to_owned(),
+            columns,
+            ..Self::default()
+        }
     }
 
     /// A row of a table, with a value for each column including the hidden ones.
     pub(crate) fn of_table(table: &Table, values: Vec<Expr>) -> Self {
         let parts = table.primary().into_iter().flat_map(|index| &index.columns);
-        let key = parts.filter_map(|part| values.get(table.position(part.column)?).cloned()).collect();
-        let visible = table.columns.iter().zip(values).filter(|(column, _)| !column.is_hidden);
+        let key = parts
+            .filter_map(|part| values.get(table.position(part.column)?).cloned())
+            .collect();
+        let visible = table
+            .columns
+            .iter()
+            .zip(values)
+            .filter(|(column, _)| !column.is_hidden);
         let columns = visible.map(|(column, value)| ScopeColumn::of(table.oid, column, value));
-        Self { relation: Some(table.oid), has_system_columns: true, key, ..Self::new(&table.name, columns.collect()) }
+        Self {
+            relation: Some(table.oid),
+            has_system_columns: true,
+            key,
+            ..Self::new(&table.name, columns.collect())
+        }
     }
 
     /// A row of a view, with a value for each column.
     pub(crate) fn of_view(view: &View, values: Vec<Expr>) -> Self {
-        let columns = view.columns.iter().zip(values).map(|(column, value)| ScopeColumn::of(view.oid, column, value));
-        Self { relation: Some(view.oid), ..Self::new(&view.name, columns.collect()) }
+        let columns = view
+            .columns
+            .iter()
+            .zip(values)
+            .map(|(column, value)| ScopeColumn::of(view.oid, column, value));
+        Self {
+            relation: Some(view.oid),
+            ..Self::new(&view.name, columns.collect())
+        }
     }
 
     /// The columns for which `*` stands.
@@ -98,10 +132,14 @@ impl Range {
 
     /// Applies `AS name (columns)`. `kind`: what errors call the range.
     pub(crate) fn aliased(mut self, alias: Option<&ast::Alias>, kind: &str) -> SqlResult<Self> {
-        let Some(ast::Alias { name, columns }) = alias else { return Ok(self) };
+        let Some(ast::Alias { name, columns }) = alias else {
+            return Ok(self);
+        };
         if columns.len() > self.columns.len() {
             let (name, available, specified) = (&name.value, self.columns.len(), columns.len());
-            let what = format!("{kind} \"{name}\" has {available} columns available but {specified} columns specified");
+            let what = format!(
+                "{kind} \"{name}\" has {available} columns available but {specified} columns specified"
+            );
             return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
         }
         for (column, name) in self.columns.iter_mut().zip(columns) {
@@ -129,6 +167,8 @@ pub(crate) struct Entry {
     pub(crate) range: Arc<Range>,
     /// Whether `*` and unqualified names find its columns. A join with USING takes that over.
     pub(crate) shows_columns: bool,
+    /// Within a join, its system columns need its name.
+    pub(crate) is_joined: bool,
     pub(crate) visibility: Visibility,
 }
 
@@ -140,7 +180,12 @@ pub(crate) struct Scope {
 
 impl Scope {
     pub(crate) fn of(range: Range) -> Self {
-        let entry = Entry { range: Arc::new(range), shows_columns: true, visibility: Visibility::Everywhere };
+        let entry = Entry {
+            range: Arc::new(range),
+            shows_columns: true,
+            is_joined: false,
+            visibility: Visibility::Everywhere,
+        };
         Self { entries: vec![entry] }
     }
 
@@ -172,7 +217,11 @@ impl Scope {
         let own_relation = |range: &Range| range.relation.filter(|_| !range.has_alias);
         for new in other.ranges().filter(|range| !range.name.is_empty()) {
             let mut namesakes = self.ranges().filter(|known| known.name == new.name);
-            if namesakes.any(|known| own_relation(known).zip(own_relation(new)).is_none_or(|(a, b)| a == b)) {
+            if namesakes.any(|known| {
+                own_relation(known)
+                    .zip(own_relation(new))
+                    .is_none_or(|(a, b)| a == b)
+            }) {
                 let what = format!("table name \"{}\" specified more than once", new.name);
                 return Err(SqlError::new(state::DUPLICATE_ALIAS, what));
             }

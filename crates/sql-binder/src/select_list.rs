@@ -26,6 +26,16 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    pub(crate) fn unnamed(expr: Expr, location: Location) -> Self {
+        Self {
+            expr,
+            name: None,
+            source: COMPUTED,
+            location,
+            is_key: true,
+        }
+    }
+
     pub(crate) fn new(column: ScopeColumn, location: Location) -> Self {
         Self {
             expr: column.value,
@@ -128,13 +138,7 @@ impl Binder<'_> {
                     .iter()
                     .position(|item| item.expr == expr)
                     .unwrap_or_else(|| {
-                        items.push(Item {
-                            expr,
-                            name: None,
-                            source: COMPUTED,
-                            location: written.start(),
-                            is_key: true,
-                        });
+                        items.push(Item::unnamed(expr, written.start()));
                         items.len() - 1
                     })
             }

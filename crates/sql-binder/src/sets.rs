@@ -1,9 +1,9 @@
 //! UNION, INTERSECT and EXCEPT.
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_types::collation::Collation;
 use meridian_sql_ir::logical::{ColumnId, Plan, Query, QueryColumn, Relation, Set, SetOperation};
 use meridian_sql_parser::ast::{self, Location, SetOperator};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
@@ -24,16 +24,29 @@ fn keyword(operator: SetOperator) -> &'static str {
 impl Binder<'_> {
     /// Types are resolved for two operands at a time, from the left. As long as they stay the
     /// same, the operands become inputs of one operator.
-    pub(crate) fn set_operation(&mut self, operator: SetOperator, all: bool, operands: &[ast::Query]) -> SqlResult<Query> {
+    pub(crate) fn set_operation(
+        &mut self,
+        operator: SetOperator,
+        all: bool,
+        operands: &[ast::Query],
+    ) -> SqlResult<Query> {
         let mut inputs: Vec<Query> = Vec::with_capacity(operands.len());
-        let mut bound = operands.iter().map(|written| self.set_operand(written)).collect::<SqlResult<Vec<_>>>()?;
+        let mut bound = operands
+            .iter()
+            .map(|written| self.set_operand(written))
+            .collect::<SqlResult<Vec<_>>>()?;
         if self.is_lenient() {
             self.type_leading_literals(&mut bound)?;
         }
         for (written, mut right) in operands.iter().zip(bound) {
             if let Some(left) = inputs.first() {
                 let types = self.set_types(operator, all, left, &right, written)?;
-                if left.columns.iter().zip(&types).any(|(column, ty)| column.ty.oid != ty.oid) {
+                if left
+                    .columns
+                    .iter()
+                    .zip(&types)
+                    .any(|(column, ty)| column.ty.oid != ty.oid)
+                {
                     let mut left = self.combined(operator, all, inputs)?;
                     self.convert_all(&mut left, &types, &operands[0])?;
                     inputs = vec![left];
@@ -48,7 +61,9 @@ impl Binder<'_> {
     /// Stored queries may rely on literals getting their type from any later operand.
     fn type_leading_literals(&mut self, operands: &mut [Query]) -> SqlResult<()> {
         for position in 0..operands.first().map_or(0, |first| first.columns.len()) {
-            let mut types = operands.iter().filter_map(|operand| Some(operand.columns.get(position)?.ty.oid));
+            let mut types = operands
+                .iter()
+                .filter_map(|operand| Some(operand.columns.get(position)?.ty.oid));
             if let Some(ty) = types.find(|ty| *ty != Oid::UNKNOWN) {
                 self.convert(&mut operands[0], position, ty.into())?;
             }
@@ -58,13 +73,21 @@ impl Binder<'_> {
 
     pub(crate) fn set_operand(&mut self, written: &ast::Query) -> SqlResult<Query> {
         if !self.is_lenient() {
-            self.locking(&written.locking, None)?.refuse_with("UNION/INTERSECT/EXCEPT", &[])?;
+            self.locking(&written.locking, None)?
+                .refuse_with("UNION/INTERSECT/EXCEPT", &[])?;
         }
         self.untyped_query(written)
     }
 
     /// The types of the result for two operands. `written`: the right one.
-    pub(crate) fn set_types(&self, operator: SetOperator, all: bool, left: &Query, right: &Query, written: &ast::Query) -> SqlResult<Vec<Type>> {
+    pub(crate) fn set_types(
+        &self,
+        operator: SetOperator,
+        all: bool,
+        left: &Query,
+        right: &Query,
+        written: &ast::Query,
+    ) -> SqlResult<Vec<Type>> {
         let name = keyword(operator);
         if left.columns.len() != right.columns.len() {
             let what = format!("each {name} query must have the same number of columns");
@@ -90,9 +113,15 @@ impl Binder<'_> {
         }
     }
 
-    pub(crate) fn convert_all(&mut self, query: &mut Query, types: &[Type], written: &ast::Query) -> SqlResult<()> {
+    pub(crate) fn convert_all(
+        &mut self,
+        query: &mut Query,
+        types: &[Type],
+        written: &ast::Query,
+    ) -> SqlResult<()> {
         for (position, ty) in types.iter().enumerate() {
-            self.convert(query, position, *ty).map_err(|error| self.at(error, column_location(written, position)))?;
+            self.convert(query, position, *ty)
+                .map_err(|error| self.at(error, column_location(written, position)))?;
         }
         Ok(())
     }
@@ -100,7 +129,9 @@ impl Binder<'_> {
     /// The operation over inputs of the same types.
     fn combined(&mut self, operator: SetOperator, all: bool, mut inputs: Vec<Query>) -> SqlResult<Query> {
         if inputs.len() < 2 {
-            return inputs.pop().ok_or_else(|| SqlError::internal("a set operation without operands"));
+            return inputs
+                .pop()
+                .ok_or_else(|| SqlError::internal("a set operation without operands"));
         }
         // Only UNION takes many inputs. These rules keep the other plans shallow as well.
         let operation = match operator {
@@ -112,47 +143,73 @@ impl Binder<'_> {
             }
             SetOperator::Intersect => {
                 let right = inputs.split_off(inputs.len() / 2);
-                inputs = vec![self.combined(operator, all, inputs)?, self.combined(operator, all, right)?];
+                inputs = vec![
+                    self.combined(operator, all, inputs)?,
+                    self.combined(operator, all, right)?,
+                ];
                 SetOperation::Intersect
             }
         };
         let mut columns = Vec::new();
         for (position, first) in inputs[0].columns.iter().enumerate() {
-            let values: Vec<Expr> = inputs.iter().map(|input| value_of(&input.columns[position])).collect();
+            let values: Vec<Expr> = inputs
+                .iter()
+                .map(|input| value_of(&input.columns[position]))
+                .collect();
             let types: Vec<Type> = values.iter().map(|value| value.ty).collect();
             columns.push(QueryColumn {
                 id: self.merged_column(&values, operator != SetOperator::Union || !all)?,
                 name: first.name.clone(),
                 ty: self.column_type(&types, keyword(operator))?,
-                source: COMPUTED, collation: None,
+                source: COMPUTED,
+                collation: None,
             });
         }
         let inputs = inputs.into_iter().map(Relation::from).collect();
-        let set = Set { operation, all, inputs, columns: columns.iter().map(|column| column.id).collect() };
-        Ok(Query { plan: Plan::Set(Box::new(set)), columns })
+        let set = Set {
+            operation,
+            all,
+            inputs,
+            columns: columns.iter().map(|column| column.id).collect(),
+        };
+        Ok(Query {
+            plan: Plan::Set(Box::new(set)),
+            columns,
+        })
     }
 
     /// A new column for the values of several expressions. If they are compared, their collations
     /// must agree.
     pub(crate) fn merged_column(&mut self, values: &[Expr], is_compared: bool) -> SqlResult<ColumnId> {
         let mut properties = self.common_properties(values);
-for value in values {
-if let Kind::Var(id) = value.kind && self.column_info(id).has_explicit_collation {
-let explicit = Derivation::Explicit(self.column_collation(id).unwrap_or(Collation::DEFAULT));
-properties.collation = properties.collation.merge(explicit);
-}}
-self.require_agreement(properties.collation)?;
-if let (Derivation::Indeterminate(one, other), true) = (properties.collation, is_compared) { return Err(implicit_mismatch(one, other)); }
-properties.collation = properties.collation.implicit();
-let id = self.new_column();
-self.exprs.columns.insert(id, properties);
-Ok(id)
+        for value in values {
+            if let Kind::Var(id) = value.kind
+                && self.column_info(id).has_explicit_collation
+            {
+                let explicit = Derivation::Explicit(self.column_collation(id).unwrap_or(Collation::DEFAULT));
+                properties.collation = properties.collation.merge(explicit);
+            }
+        }
+        self.require_agreement(properties.collation)?;
+        if let (Derivation::Indeterminate(one, other), true) = (properties.collation, is_compared) {
+            return Err(implicit_mismatch(one, other));
+        }
+        properties.collation = properties.collation.implicit();
+        let id = self.new_column();
+        self.exprs.columns.insert(id, properties);
+        Ok(id)
     }
 
     /// ORDER BY of a set operation, which can only name columns of the result.
     pub(crate) fn sorted_set(&mut self, query: Query, order_by: &[ast::OrderBy]) -> SqlResult<Ordered> {
-        let columns = query.columns.iter().map(|column| ScopeColumn::new(column.name.clone(), value_of(column)));
-        let mut items: Vec<Item> = columns.clone().map(|column| Item::new(column, Location::NONE)).collect();
+        let columns = query
+            .columns
+            .iter()
+            .map(|column| ScopeColumn::new(column.name.clone(), value_of(column)));
+        let mut items: Vec<Item> = columns
+            .clone()
+            .map(|column| Item::new(column, Location::NONE))
+            .collect();
         self.level.scope = Scope::of(Range::new("", columns.collect()));
         let ordering = self.order_by(order_by, &mut items)?;
         self.level.scope = Scope::default();

@@ -26,14 +26,33 @@ struct Functions {
 
 /// The name and the arguments of a call that has no further clauses, and may be to a built-in.
 fn plain_call(expr: &ast::Expr) -> Option<(&str, Vec<&ast::Expr>)> {
-    let ast::ExprKind::Call(call) = &expr.kind else { return None };
-    let ast::Call { name, arguments, star: false, distinct: false, variadic: false, order_by, within_group: false, filter: None, over: None, sql_syntax: false } = &**call else {
+    let ast::ExprKind::Call(call) = &expr.kind else {
+        return None;
+    };
+    let ast::Call {
+        name,
+        arguments,
+        star: false,
+        distinct: false,
+        variadic: false,
+        order_by,
+        within_group: false,
+        filter: None,
+        over: None,
+        sql_syntax: false,
+    } = &**call
+    else {
         return None;
     };
     let is_plain = order_by.is_empty()
         && name.schema.as_ref().is_none_or(|schema| schema == "pg_catalog")
         && arguments.iter().all(|argument| argument.name.is_none());
-    is_plain.then(|| (name.name.as_str(), arguments.iter().map(|argument| &argument.value).collect()))
+    is_plain.then(|| {
+        (
+            name.name.as_str(),
+            arguments.iter().map(|argument| &argument.value).collect(),
+        )
+    })
 }
 
 /// The arrays of `unnest(a, b)`, which stands for `ROWS FROM (unnest(a), unnest(b))`.
@@ -42,10 +61,21 @@ fn unnested_arrays(function: &ast::TableFunction) -> Option<Vec<&ast::Expr>> {
     (name == "unnest" && arrays.len() > 1 && function.definitions.is_empty()).then_some(arrays)
 }
 
+fn has_out_parameters(call: &Expr) -> bool {
+    matches!(&call.kind, Kind::Call { function, args: _ } if function.columns.len() > 1)
+}
+
 impl Binder<'_> {
     pub(crate) fn table_functions(&mut self, item: &ast::FromFunction) -> SqlResult<Leaf> {
         // Functions see the preceding items even without LATERAL, and ROWS FROM only groups them.
-        let ast::FromFunction { lateral: _, rows_from: _, functions, with_ordinality, alias, definitions } = item;
+        let ast::FromFunction {
+            lateral: _,
+            rows_from: _,
+            functions,
+            with_ordinality,
+            alias,
+            definitions,
+        } = item;
         self.check_outer_definitions(item)?;
         let alias = alias.as_ref().map(|alias| alias.name.value.as_str());
         let mut all = Functions::default();
@@ -53,26 +83,46 @@ impl Binder<'_> {
             // The alias of a single function also names its result.
             let alias = alias.filter(|_| functions.len() == 1);
             self.laterally(true, |binder| {
-                binder.in_clause(Clause::FromFunction, |binder| binder.table_function(function, definitions, alias, &mut all))
+                binder.in_clause(Clause::FromFunction, |binder| {
+                    binder.table_function(function, definitions, alias, &mut all)
+                })
             })
             .map_err(|error| self.at(error, function.call.start()))?;
         }
         let ordinality = with_ordinality.then(|| self.new_column());
-        all.columns.extend(ordinality.map(|id| ScopeColumn::new("ordinality".to_owned(), Expr::var(id, Oid::INT8))));
-        let name = functions.first().and_then(|first| output_name(&first.call)).unwrap_or_default();
+        all.columns
+            .extend(ordinality.map(|id| ScopeColumn::new("ordinality".to_owned(), Expr::var(id, Oid::INT8))));
+        let name = functions
+            .first()
+            .and_then(|first| output_name(&first.call))
+            .unwrap_or_default();
         self.refuse_lock_of(alias.unwrap_or(&name), "a function")?;
         let is_scalar = all.columns.len() == 1 && !all.returns_rows && !self.is_lenient();
-        let range = Range { is_scalar, ..Range::new(&name, all.columns) };
-        Ok(Leaf::new(Plan::Functions(all.calls, ordinality).project(all.fields), range))
+        let range = Range {
+            is_scalar,
+            ..Range::new(&name, all.columns)
+        };
+        Ok(Leaf::new(
+            Plan::Functions(all.calls, ordinality).project(all.fields),
+            range,
+        ))
     }
 
     /// A column definition list after the alias must describe all columns of one function.
     fn check_outer_definitions(&self, item: &ast::FromFunction) -> SqlResult<()> {
-        let Some(first) = item.definitions.first() else { return Ok(()) };
+        let Some(first) = item.definitions.first() else {
+            return Ok(());
+        };
         let what = match item.functions.as_slice() {
-            [only] if !only.definitions.is_empty() => "multiple column definition lists are not allowed for the same function",
-            [only] if unnested_arrays(only).is_some() => "UNNEST() with multiple arguments cannot have a column definition list",
-            [_] if item.with_ordinality && !self.is_lenient() => "WITH ORDINALITY cannot be used with a column definition list",
+            [only] if !only.definitions.is_empty() => {
+                "multiple column definition lists are not allowed for the same function"
+            }
+            [only] if unnested_arrays(only).is_some() => {
+                "UNNEST() with multiple arguments cannot have a column definition list"
+            }
+            [_] if item.with_ordinality && !self.is_lenient() => {
+                "WITH ORDINALITY cannot be used with a column definition list"
+            }
             [_] => return Ok(()),
             _ => "ROWS FROM() with multiple functions cannot have a column definition list",
         };
@@ -81,64 +131,87 @@ impl Binder<'_> {
             .hint("Give each function a column definition list of its own inside ROWS FROM()."))
     }
 
-    fn table_function(&mut self, function: &ast::TableFunction, outer_definitions: &[ast::TypedColumn], alias: Option<&str>, all: &mut Functions) -> SqlResult<()> {
+    fn table_function(
+        &mut self,
+        function: &ast::TableFunction,
+        outer_definitions: &[ast::TypedColumn],
+        alias: Option<&str>,
+        all: &mut Functions,
+    ) -> SqlResult<()> {
         if let Some(arrays) = unnested_arrays(function) {
             for array in arrays {
                 let array = self.expr(array)?;
                 let call = self.function("unnest", vec![array])?;
-                self.add_scalar(call, "unnest".to_owned(), all)?;
+                self.add_function(call, "unnest".to_owned(), all)?;
             }
             return Ok(());
         }
-        let ast::TableFunction { call: written, definitions } = function;
-        let definitions = if definitions.is_empty() { outer_definitions } else { definitions };
+        let ast::TableFunction {
+            call: written,
+            definitions,
+        } = function;
+        let definitions = if definitions.is_empty() {
+            outer_definitions
+        } else {
+            definitions
+        };
         if self.add_json_records(written, definitions, all)? {
             return Ok(());
         }
         let (call, mut results) = self.table_call(written)?;
-        let has_out_parameters = matches!(&call.kind, Kind::Call { function, args: _ } if function.columns.len() > 1);
-let is_anonymous = call.ty.oid == Oid::RECORD && !has_out_parameters;
-match definitions.first() {
-None if is_anonymous && (self.is_lenient() || self.fields_of(&call).is_none()) => self.add_scalar(call, alias.map(str::to_owned).or_else(|| output_name(written)).unwrap_or_default(), all),
-Some(_) if is_anonymous => self.add_records(call, definitions, all),
-            Some(first) => {
-                let what = match results.len() {
-                    1 => "a column definition list is only allowed for functions returning \"record\"",
-                    _ => "a column definition list is redundant for a function with OUT parameters",
-                };
-                Err(self.error_at(state::SYNTAX_ERROR, what, first.name.location))
+        let Some(first) = definitions.first() else {
+            let own = results
+                .pop()
+                .and_then(|(name, _)| name)
+                .filter(|_| call.ty.oid != Oid::RECORD);
+            let name = own.or(alias.map(str::to_owned)).or_else(|| output_name(written));
+            return self.add_function(call, name.unwrap_or_default(), all);
+        };
+        let what = match call.ty.oid {
+            _ if has_out_parameters(&call) => {
+                "a column definition list is redundant for a function with OUT parameters"
             }
-            None if call.ty.oid != Oid::RECORD => {
-                let name = results.pop().and_then(|(name, _)| name).or(alias.map(str::to_owned));
-                self.add_scalar(call, name.or_else(|| output_name(written)).unwrap_or_default(), all)
-            }
-            None => {
-                let mut columns = Vec::new();
-                for (name, ty) in results {
-                    let id = self.new_column();
-                    columns.push(id);
-                    all.columns.push(ScopeColumn::new(name.unwrap_or_default(), Expr::var(id, ty)));
-                }
-                all.calls.push(FunctionCall { call, columns, is_expanded: true });
-all.returns_rows = true;
-                Ok(())
-            }
-        }
+            Oid::RECORD => return self.add_records(call, definitions, all),
+            _ => "a column definition list is only allowed for functions returning \"record\"",
+        };
+        Err(self.error_at(state::SYNTAX_ERROR, what, first.name.location))
     }
 
-    fn add_scalar(&mut self, call: Expr, name: String, all: &mut Functions) -> SqlResult<()> {
-        if call.ty.oid == Oid::RECORD && !self.is_lenient() {
-            return Err(records::definitions_required());
+    /// Adds a call with a column for each field of its rows, or with one of this name.
+    fn add_function(&mut self, call: Expr, name: String, all: &mut Functions) -> SqlResult<()> {
+        if call.ty.oid != Oid::RECORD || (self.is_lenient() && !has_out_parameters(&call)) {
+            let result = self.add_call(call, all)?;
+            all.columns.push(ScopeColumn::new(name, result));
+            return Ok(());
         }
-        let result = self.add_call(call, all)?;
-        all.columns.push(ScopeColumn::new(name, result));
+        let mut columns = Vec::new();
+        for field in self
+            .fields_of(&call)
+            .ok_or_else(records::definitions_required)?
+            .iter()
+        {
+            let id = self.new_column();
+            let value = self.describe_result(Expr::var(id, field.ty), field.properties.clone());
+            columns.push(id);
+            all.columns.push(ScopeColumn::new(field.name.clone(), value));
+        }
+        all.calls.push(FunctionCall {
+            call,
+            columns,
+            is_expanded: true,
+        });
+        all.returns_rows = true;
         Ok(())
     }
 
     /// Adds a call, and returns its one result.
     fn add_call(&mut self, call: Expr, all: &mut Functions) -> SqlResult<Expr> {
         let (id, ty) = (self.column_for(&call)?, call.ty);
-        all.calls.push(FunctionCall { call, columns: vec![id], is_expanded: false });
+        all.calls.push(FunctionCall {
+            call,
+            columns: vec![id],
+            is_expanded: false,
+        });
         Ok(Expr::var(id, ty))
     }
 }

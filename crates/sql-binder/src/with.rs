@@ -4,8 +4,8 @@ mod recursive;
 mod references;
 mod traversal;
 
+use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{Cte, CteId, Plan, Query, QueryColumn};
-use meridian_sql_ir::expr::Expr;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -46,31 +46,59 @@ pub(crate) fn with_ctes(ctes: Vec<Cte>, mut query: Query) -> Query {
 impl Binder<'_> {
     /// Binds the WITH queries of this level, each after those that it uses.
     pub(crate) fn with_clause(&mut self, with: Option<&ast::With>) -> SqlResult<Vec<Cte>> {
-        let Some(ast::With { recursive, ctes, location }) = with else { return Ok(Vec::new()) };
+        let Some(ast::With {
+            recursive,
+            ctes,
+            location,
+        }) = with
+        else {
+            return Ok(Vec::new());
+        };
         if ctes.len() > MAX_CTES {
             let what = format!("WITH can have at most {MAX_CTES} queries");
             return Err(self.error_at(state::STATEMENT_TOO_COMPLEX, what, *location));
         }
-        for ast::Ident { value: name, location } in ctes.iter().map(|cte| &cte.name) {
+        for ast::Ident {
+            value: name,
+            location,
+        } in ctes.iter().map(|cte| &cte.name)
+        {
             if self.level.ctes.iter().any(|known| known.name == *name) {
                 let what = format!("WITH query name \"{name}\" specified more than once");
                 return Err(self.error_at(state::DUPLICATE_ALIAS, what, *location));
             }
-            self.level.ctes.push(CommonTable { name: name.clone(), rows: None });
+            self.level.ctes.push(CommonTable {
+                name: name.clone(),
+                rows: None,
+            });
         }
         let order = match recursive {
             true => self.dependency_order(ctes)?,
             false => (0..ctes.len()).map(|position| (position, false)).collect(),
         };
-        order.into_iter().map(|(position, is_recursive)| self.cte(&ctes[position], position, is_recursive)).collect()
+        order
+            .into_iter()
+            .map(|(position, is_recursive)| self.cte(&ctes[position], position, is_recursive))
+            .collect()
     }
 
     fn cte(&mut self, cte: &ast::Cte, position: usize, is_recursive: bool) -> SqlResult<Cte> {
-        let ast::Cte { name, columns, materialized, body, search, cycle } = cte;
+        let ast::Cte {
+            name,
+            columns,
+            materialized,
+            body,
+            search,
+            cycle,
+        } = cte;
         let added = usize::from(search.is_some()) + 2 * usize::from(cycle.is_some());
         let query = match body {
-            ast::Dml::Query(query) if is_recursive => self.in_level(|binder| binder.recursive_cte(cte, query, position))?,
-            _ if added > 0 => return Err(self.error_at(state::SYNTAX_ERROR, "WITH query is not recursive", name.location)),
+            ast::Dml::Query(query) if is_recursive => {
+                self.in_level(|binder| binder.recursive_cte(cte, query, position))?
+            }
+            _ if added > 0 => {
+                return Err(self.error_at(state::SYNTAX_ERROR, "WITH query is not recursive", name.location));
+            }
             _ => {
                 let mut query = self.statement(body)?;
                 self.name_cte_columns(name, columns, &mut query)?;
@@ -84,8 +112,17 @@ impl Binder<'_> {
         }
         let id = self.new_cte_id();
         let columns = Some(query.columns.clone()).filter(|columns| !writes || !columns.is_empty());
-        self.level.ctes[position].rows = Some(Rows { id, columns, added, is_working_table: false });
-        Ok(Cte { id, query: query.into(), materialized: *materialized })
+        self.level.ctes[position].rows = Some(Rows {
+            id,
+            columns,
+            added,
+            is_working_table: false,
+        });
+        Ok(Cte {
+            id,
+            query: query.into(),
+            materialized: *materialized,
+        })
     }
 
     fn new_cte_id(&mut self) -> CteId {
@@ -96,7 +133,10 @@ impl Binder<'_> {
     fn name_cte_columns(&self, cte: &ast::Ident, names: &[ast::Ident], query: &mut Query) -> SqlResult<()> {
         let (available, specified) = (query.columns.len(), names.len());
         if specified > available {
-            let what = format!("WITH query \"{}\" has {available} columns available but {specified} columns specified", cte.value);
+            let what = format!(
+                "WITH query \"{}\" has {available} columns available but {specified} columns specified",
+                cte.value
+            );
             return Err(self.error_at(state::INVALID_COLUMN_REFERENCE, what, cte.location));
         }
         for (column, name) in query.columns.iter_mut().zip(names) {
@@ -108,10 +148,24 @@ impl Binder<'_> {
     /// The WITH query that a name in FROM means, if it means one.
     pub(crate) fn cte_reference(&mut self, name: &ast::QualifiedName) -> SqlResult<Option<Leaf>> {
         let found = self.visible_levels().enumerate().find_map(|(distance, level)| {
-            let cte = level.ctes.iter().find(|cte| name.schema.is_none() && cte.name == name.name)?;
+            let cte = level
+                .ctes
+                .iter()
+                .find(|cte| name.schema.is_none() && cte.name == name.name)?;
             Some((distance, cte.rows.clone()?))
         });
-        let Some((distance, Rows { id, columns, added, is_working_table })) = found else { return Ok(None) };
+        let Some((
+            distance,
+            Rows {
+                id,
+                columns,
+                added,
+                is_working_table,
+            },
+        )) = found
+        else {
+            return Ok(None);
+        };
         let Some(defined) = columns else {
             let what = format!("WITH query \"{}\" does not have a RETURNING clause", name.name);
             return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, name.location));
@@ -125,19 +179,54 @@ impl Binder<'_> {
             self.adopt_column(id);
             ids.push(id);
             let value = Expr::var(id, column.ty);
-            columns.push(ScopeColumn { name: column.name, value, source: column.source, is_hidden: position >= shown });
+            columns.push(ScopeColumn {
+                name: column.name,
+                value,
+                source: column.source,
+                is_hidden: position >= shown,
+            });
         }
-        Ok(Some(Leaf::new(Plan::Cte(id, ids), Range::new(&name.name, columns))))
+        Ok(Some(Leaf::new(
+            Plan::Cte(id, ids),
+            Range::new(&name.name, columns),
+        )))
+    }
+
+    /// Whether an expression reads a WITH query of a level that is nested in this one.
+    pub(crate) fn reads_cte_within(&self, level: usize, expr: &Expr) -> bool {
+        let nested = self
+            .outer
+            .iter()
+            .chain([&self.level])
+            .skip(level + 1)
+            .flat_map(|level| &level.ctes);
+        let ids: Vec<CteId> = nested.filter_map(|cte| Some(cte.rows.as_ref()?.id)).collect();
+        let mut found = false;
+        expr.walk(&mut |part| {
+            if let Kind::Subquery(subquery) = &part.kind {
+                subquery
+                    .query
+                    .plan
+                    .visit(&mut |plan| found |= matches!(plan, Plan::Cte(id, _) if ids.contains(id)));
+            }
+        });
+        found
     }
 
     /// Explains an unknown relation whose name is that of a later WITH query.
     pub(crate) fn with_cte_hint(&self, error: SqlError, name: &ast::QualifiedName) -> SqlError {
         let mut ctes = self.visible_levels().flat_map(|level| &level.ctes);
-        if error.code != state::UNDEFINED_TABLE || name.schema.is_some() || !ctes.any(|cte| cte.name == name.name) {
+        if error.code != state::UNDEFINED_TABLE
+            || name.schema.is_some()
+            || !ctes.any(|cte| cte.name == name.name)
+        {
             return error;
         }
         error
-            .detail(format!("There is a WITH item named \"{}\", but it cannot be referenced from this part of the query.", name.name))
+            .detail(format!(
+                "There is a WITH item named \"{}\", but it cannot be referenced from this part of the query.",
+                name.name
+            ))
             .hint("Use WITH RECURSIVE, or re-order the WITH items to remove forward references.")
     }
 }

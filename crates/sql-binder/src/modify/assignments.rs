@@ -19,10 +19,25 @@ const MAX_PARTS: usize = MAX_DEPTH;
 pub(super) struct Destination<'q> {
     /// The column as the statement knows it, which may be that of a view.
     pub(super) named: &'q Column,
+    pub(super) stored: &'q Column,
     /// Its position in the table.
     pub(super) position: usize,
     pub(super) path: &'q [ast::Indirection],
     pub(super) location: Location,
+}
+
+impl<'q> Destination<'q> {
+    /// The column at a position of the relation that the statement names.
+    pub(super) fn whole(target: &'q Target, named: usize) -> SqlResult<Self> {
+        let position = target.stored_position(0, named)?;
+        Ok(Self {
+            named: &target.columns()[named],
+            stored: &target.table.columns[position],
+            position,
+            path: &[],
+            location: Location::NONE,
+        })
+    }
 }
 
 /// A value in the statement; `None` for DEFAULT.
@@ -81,7 +96,7 @@ impl Binder<'_> {
             };
             for (column, (value, location)) in columns.iter().zip(values) {
                 let destination = self.destination(column, target)?;
-                let stored = &target.table.columns[destination.position];
+                let stored = destination.stored;
                 // DEFAULT for a view's column is the view's default or NULL, and never the table's.
                 if let Some(detail) =
                     generated_detail(stored).filter(|_| value.is_some() || !target.views.is_empty())
@@ -116,10 +131,9 @@ impl Binder<'_> {
         } = written;
         let position = target.position(name).map_err(|error| self.at(error, *location))?;
         Ok(Destination {
-            named: &target.columns()[position],
-            position: target.stored_position(0, position)?,
             path,
             location: *location,
+            ..Destination::whole(target, position)?
         })
     }
 
@@ -216,7 +230,10 @@ impl Binder<'_> {
         if earlier.is_some() && (destination.path.is_empty() || !new.in_parts.contains(&position)) {
             return Err(SqlError::new(
                 state::SYNTAX_ERROR,
-                format!("multiple assignments to same column \"{name}\""),
+                format!(
+                    "multiple assignments to same column \"{}\"",
+                    destination.stored.name
+                ),
             ));
         }
         let value = if destination.path.is_empty() {

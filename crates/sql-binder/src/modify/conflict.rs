@@ -229,8 +229,13 @@ impl Binder<'_> {
                     .zip(&index.columns)
                     .any(|(key, part)| fits(element, key, part))
             })
-            && condition
-                .is_none_or(|condition| implies(predicate.unwrap_or(&Expr::boolean(true)), &condition)))
+            && condition.is_none_or(|condition| {
+                implies(
+                    predicate.unwrap_or(&Expr::boolean(true)),
+                    &condition,
+                    self.context,
+                )
+            }))
     }
 }
 

@@ -2,16 +2,73 @@
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
-use meridian_sql_types::Datum;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::cast::cast;
 use meridian_sql_types::types::order;
+use meridian_sql_types::{Context, Datum, Oid};
 
 /// Nested AND and OR can take exponential time, so a proof is given up after this many steps.
 const MAX_STEPS: usize = 100_000;
+/// Longer IN lists are only compared as a whole.
+const MAX_LIST: usize = 100;
 
 /// Whether `wanted` is true for every row for which `given` is. False if no proof is found.
-pub(super) fn implies(given: &Expr, wanted: &Expr) -> bool {
-    prove(given, wanted, &mut 0)
+pub(super) fn implies(given: &Expr, wanted: &Expr, context: &Context) -> bool {
+    prove(&normalized(given, context), &normalized(wanted, context), &mut 0)
+}
+
+/// Folds the casts of constants, and spells out IN lists.
+fn normalized(condition: &Expr, context: &Context) -> Expr {
+    let mut condition = condition.clone();
+    condition.transform(&mut |part| {
+        if let Kind::Cast { input, is_explicit } = &part.kind
+            && let Kind::Const(value) = &input.kind
+            && let Ok(value) = cast(value.clone(), input.ty, part.ty, *is_explicit, context)
+        {
+            part.kind = Kind::Const(value);
+        }
+    });
+    condition.replace(&mut comparisons_of_list);
+    condition
+}
+
+fn comparisons_of_list(condition: &Expr) -> Option<Expr> {
+    let Kind::Quantified {
+        left,
+        array,
+        function,
+        is_all,
+    } = &condition.kind
+    else {
+        return None;
+    };
+    let list = match &array.kind {
+        Kind::Cast {
+            input,
+            is_explicit: _,
+        } if input.ty.oid.element() == Some(Oid::VARCHAR) && left.ty.oid == Oid::TEXT => input,
+        _ => array,
+    };
+    let Kind::Array(elements) = &list.kind else {
+        return None;
+    };
+    let is_scalar =
+        |element: &Expr| matches!(&element.kind, Kind::Const(value) if !matches!(value, Datum::Array(_)));
+    if elements.len() > MAX_LIST || !elements.iter().all(is_scalar) {
+        return None;
+    }
+    let tests = elements
+        .iter()
+        .map(|element| Expr::call(function, vec![(**left).clone(), element.clone()], Oid::BOOL))
+        .collect();
+    Some(Expr::new(
+        if *is_all {
+            Kind::And(tests)
+        } else {
+            Kind::Or(tests)
+        },
+        Oid::BOOL,
+    ))
 }
 
 fn prove(given: &Expr, wanted: &Expr, steps: &mut usize) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, Operation, Plan, Query, free_columns};
-use meridian_sql_parser::ast::{self, Location, Overriding};
+use meridian_sql_parser::ast::{self, Overriding};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -241,14 +241,8 @@ impl Binder<'_> {
                 .iter()
                 .enumerate()
                 .filter(|(_, column)| !column.is_hidden);
-            for (position, named) in visible.take(row.len()) {
-                let position = target.stored_position(0, position)?;
-                insertion.destinations.push(Destination {
-                    named,
-                    position,
-                    path: &[],
-                    location: Location::NONE,
-                });
+            for (position, _) in visible.take(row.len()) {
+                insertion.destinations.push(Destination::whole(target, position)?);
             }
         }
         if let Some((_, location)) = row.get(insertion.destinations.len()) {
@@ -268,7 +262,7 @@ impl Binder<'_> {
         self.level.clause = Clause::Plain("INSERT");
         let mut new = NewValues::default();
         for (destination, (value, location)) in insertion.destinations.iter().zip(row) {
-            let stored = &target.table.columns[destination.position];
+            let stored = destination.stored;
             let value = match value {
                 Some(value) => insertion.check_writable(stored).map(|()| value)?,
                 None => self.default_for(

@@ -8,6 +8,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::references::{Reference, References};
 use super::{Rows, with_ctes};
 use crate::Binder;
+use crate::deparse::format_type;
 use crate::query::{column_location, value_of};
 use crate::scope::COMPUTED;
 
@@ -231,8 +232,8 @@ impl Binder<'_> {
                 return Err(mismatch(
                     state::DATATYPE_MISMATCH,
                     "type",
-                    &self.type_name(column.ty.oid),
-                    &self.type_name(ty.oid),
+                    &format_type(self.catalog, &self.search_path, column.ty),
+                    &format_type(self.catalog, &self.search_path, *ty),
                 )
                 .hint("Cast the output of the non-recursive term to the correct type."));
             }

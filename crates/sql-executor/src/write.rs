@@ -3,24 +3,24 @@
 mod insert;
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use meridian_types::mutation::{Rule, is_broken};
 
+use super::Run;
 use super::access::{failing_row, may_read};
 use super::claims::Claims;
 use super::duplicates::key_text;
 use super::foreign_keys::PendingCheck;
 use super::referential_actions::PendingAction;
 use super::rows::{Entry, entries};
-use super::Run;
 use super::run::lock;
 use meridian_sql_ir::catalog::{Table, keys};
-use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
+use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// Writes the rows of a table.
@@ -34,19 +34,35 @@ pub struct Writer<'r> {
     /// Their referential actions, which run before them.
     pub(crate) actions: Vec<PendingAction>,
     /// The keys of the rows that ON CONFLICT DO UPDATE has inserted or updated.
-upserted: HashSet<Bytes>,
+    upserted: HashSet<Bytes>,
 }
 
 /// A writer that has only its foreign keys left to do.
 pub(crate) struct Unfinished {
-table: Arc<Table>, rules: Arc<TableRules>, checks: Vec<PendingCheck>, actions: Vec<PendingAction>,
+    table: Arc<Table>,
+    rules: Arc<TableRules>,
+    checks: Vec<PendingCheck>,
+    actions: Vec<PendingAction>,
 }
 
 impl Unfinished {
-pub(crate) fn resume(self, run: &Run, env: Arc<Env>) -> Writer<'_> {
-let Self { table, rules, checks, actions } = self;
-Writer { run, env, table, rules, checks, actions, upserted: HashSet::new() }
-}
+    pub(crate) fn resume(self, run: &Run, env: Arc<Env>) -> Writer<'_> {
+        let Self {
+            table,
+            rules,
+            checks,
+            actions,
+        } = self;
+        Writer {
+            run,
+            env,
+            table,
+            rules,
+            checks,
+            actions,
+            upserted: HashSet::new(),
+        }
+    }
 }
 
 impl<'r> Writer<'r> {
@@ -57,8 +73,7 @@ impl<'r> Writer<'r> {
         table: Arc<Table>,
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
-        lock(&run.transaction.written_tables)
-            .insert(table.storage);
+        lock(&run.transaction.written_tables).insert(table.storage);
         run.keep_definition(&table).await?;
         Ok(Self {
             run,
@@ -72,35 +87,44 @@ impl<'r> Writer<'r> {
     }
 
     pub(crate) fn suspend(self) -> Unfinished {
-Unfinished { table: self.table, rules: self.rules, checks: self.checks, actions: self.actions }
-}
+        Unfinished {
+            table: self.table,
+            rules: self.rules,
+            checks: self.checks,
+            actions: self.actions,
+        }
+    }
 
-/// Writes an entry whose key had the value `before`.
-async fn put(&self, entry: Entry, before: Option<&Bytes>) -> SqlResult<()> {
-self.note_write(&entry, before)?;
-self.run.txn.put(entry.key, entry.value).await
-}
+    /// Writes an entry whose key had the value `before`.
+    async fn put(&self, entry: Entry, before: Option<&Bytes>) -> SqlResult<()> {
+        self.note_write(&entry, before)?;
+        self.run.txn.put(entry.key, entry.value).await
+    }
 
-async fn remove(&self, entry: &Entry) -> SqlResult<()> {
-self.note_write(entry, Some(&entry.value))?;
-self.run.txn.delete(entry.key.clone()).await
-}
+    async fn remove(&self, entry: &Entry) -> SqlResult<()> {
+        self.note_write(entry, Some(&entry.value))?;
+        self.run.txn.delete(entry.key.clone()).await
+    }
 
-fn note_write(&self, entry: &Entry, before: Option<&Bytes>) -> SqlResult<()> {
-if entry.index == 0 { self.run.transaction.locks.note_written(&entry.key); }
-self.run.snapshot.record(&entry.key, before)
-}
+    fn note_write(&self, entry: &Entry, before: Option<&Bytes>) -> SqlResult<()> {
+        if entry.index == 0 {
+            self.run.transaction.locks.note_written(&entry.key);
+        }
+        self.run.snapshot.record(&entry.key, before)
+    }
 
-/// The complete new row for SET. `row` begins with the old one.
-pub(crate) async fn assigned(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Row> {
-let mut new: Row = row.iter().take(self.table.columns.len()).cloned().collect();
-for (position, value) in set {
-if let Some(slot) = new.get_mut(*position) { *slot = self.run.eval(value, row, &self.env).await?; }
-}
-self.complete(&mut new).map(|()| new)
-}
+    /// The complete new row for SET. `row` begins with the old one.
+    pub(crate) async fn assigned(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Row> {
+        let mut new: Row = row.iter().take(self.table.columns.len()).cloned().collect();
+        for (position, value) in set {
+            if let Some(slot) = new.get_mut(*position) {
+                *slot = self.run.eval(value, row, &self.env).await?;
+            }
+        }
+        self.complete(&mut new).map(|()| new)
+    }
 
-/// The key of a row.
+    /// The key of a row.
     pub(crate) fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
         let columns = self
             .rules
@@ -242,13 +266,20 @@ self.complete(&mut new).map(|()| new)
             }
         }
         let kept: HashSet<Bytes> = added.iter().map(|(entry, _)| entry.key.clone()).collect();
-        for (key, entry) in &removed { if !kept.contains(key) { self.remove(entry).await?; } }
-for (entry, _) in added {
+        for (key, entry) in &removed {
+            if !kept.contains(key) {
+                self.remove(entry).await?;
+            }
+        }
+        for (entry, _) in added {
             // Entries of other indexes are often unchanged. The row itself is always written, so
             // that two transactions that change it conflict.
             let before = removed.get(&entry.key).map(|old| &old.value);
-if entry.index == 0 || before != Some(&entry.value) { self.put(entry, before).await?; } }
-for (old, new) in &changes {
+            if entry.index == 0 || before != Some(&entry.value) {
+                self.put(entry, before).await?;
+            }
+        }
+        for (old, new) in &changes {
             self.check_parents(Some(old), new);
         }
         self.children_of_updated(&changes);
@@ -294,8 +325,7 @@ impl Run {
     /// Lets the commit fail if the table's definition has changed meanwhile. Its rows may then be
     /// elsewhere, where nothing that this transaction has read for update is checked.
     pub async fn keep_definition(&self, table: &Table) -> SqlResult<()> {
-        let is_new = lock(&self.transaction.kept_tables)
-            .insert(table.storage);
+        let is_new = lock(&self.transaction.kept_tables).insert(table.storage);
         if is_new && !is_broken(Rule::TableVersion) {
             self.txn
                 .check_at_commit(keys::table_version(table.storage))
@@ -310,7 +340,7 @@ impl Run {
         let number = self.statement.next_row.fetch_add(1, Ordering::Relaxed);
         let mut id = [0; 16];
         let time = env.context.statement_time.to_be_bytes();
-        let random = env.context.random.identifier().to_be_bytes();
+        let random = meridian_sql_types::random::identifier().to_be_bytes();
         for (slot, byte) in id
             .iter_mut()
             .zip(time.into_iter().chain(number.to_be_bytes()).chain(random))
@@ -319,5 +349,4 @@ impl Run {
         }
         Datum::Uuid(id)
     }
-
-    }
+}

@@ -16,7 +16,8 @@ use crate::catalog::Table;
 use crate::expr::Expr;
 pub use crate::function::WindowFunction;
 pub use crate::logical::{
-    AggregateCall, Bound, CheckOption, CteId, Exclude, Frame, FrameUnit, FunctionCall, JoinKind, Limit, QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
+    AggregateCall, Bound, CheckOption, CteId, Exclude, Frame, FrameUnit, FunctionCall, JoinKind, Limit,
+    QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
 };
 use crate::system;
 
@@ -52,7 +53,7 @@ pub enum Plan {
     OneTimeFilter(Box<Plan>, Expr),
     /// Computes all columns of the result.
     Project(Box<Plan>, Vec<Expr>),
-    /// Finds the rows that belong to an enclosing row, where no index does.
+    /// Finds the rows that belong to an enclosing row.
     HashLookup(Box<HashLookup>),
     /// Joins two inputs.
     Join(Box<Join>),
@@ -133,7 +134,18 @@ pub struct TableScan {
 impl TableScan {
     /// All rows of a table.
     pub fn all(table: Arc<Table>) -> Self {
-        Self { table, index: 0, equal: Vec::new(), from: None, to: None, any: None, is_reverse: false, filter: None, limit: Vec::new(), projection: None }
+        Self {
+            table,
+            index: 0,
+            equal: Vec::new(),
+            from: None,
+            to: None,
+            any: None,
+            is_reverse: false,
+            filter: None,
+            limit: Vec::new(),
+            projection: None,
+        }
     }
 
     /// The expressions that say which part of the index is read.

@@ -99,13 +99,23 @@ pub trait Transaction: Send + Sync {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>>;
     /// Lets the commit fail if another transaction has written the key since the snapshot.
     fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        check_by_get(self, key)
+        Box::pin(async move { self.get(vec![key], true).await.map(drop) })
     }
     /// The same for all keys of a range, also for those that do not exist yet.
     fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        check_by_scan(self, start, end)
-}
-/// Begins a scan. It does not see later writes.
+        Box::pin(async move {
+            let scan = Scan {
+                start,
+                end,
+                for_update: true,
+                ..Scan::default()
+            };
+            let mut pages = self.scan(scan).await?;
+            while !pages.next().await?.is_empty() {}
+            Ok(())
+        })
+    }
+    /// Begins a scan. It does not see later writes.
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
     /// Sets a key.
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>>;
@@ -171,21 +181,6 @@ pub trait Store: Send + Sync {
     fn outcome(&self, token: String) -> BoxFuture<'_, SqlResult<Outcome>> {
         Box::pin(async move { Err(SqlError::unsupported(format!("the outcome of {token}"))) })
     }
-}
-
-/// [`Transaction::check_at_commit`] by reading the key for update.
-pub fn check_by_get<T: Transaction + ?Sized>(txn: &T, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-    Box::pin(async move { txn.get(vec![key], true).await.map(drop) })
-}
-
-/// [`Transaction::check_range`] by reading the range for update.
-pub fn check_by_scan<T: Transaction + ?Sized>(txn: &T, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-    Box::pin(async move {
-        let scan = Scan { start, end, for_update: true, ..Scan::default() };
-        let mut pages = txn.scan(scan).await?;
-        while !pages.next().await?.is_empty() {}
-        Ok(())
-    })
 }
 
 /// Lets other tasks of the process run. Operators that compute for long call it between batches,

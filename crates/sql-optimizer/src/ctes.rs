@@ -15,9 +15,15 @@ const FIRST_NEW_COLUMN: u32 = 1 << 31;
 const MAX_COPIED_NODES: usize = 10_000;
 
 pub(crate) fn inline(plan: &mut Plan) {
-    let mut inliner = Inliner { next_column: FIRST_NEW_COLUMN, budget: MAX_COPIED_NODES };
+    let mut inliner = Inliner {
+        next_column: FIRST_NEW_COLUMN,
+        copied: BTreeMap::new(),
+        budget: MAX_COPIED_NODES,
+    };
     plan.transform(&mut |plan| {
-        if let Plan::With(cte, body) = plan && inliner.eliminate(cte, body) {
+        if let Plan::With(cte, body) = plan
+            && inliner.eliminate(cte, body)
+        {
             *plan = body.take();
         }
     });
@@ -25,6 +31,9 @@ pub(crate) fn inline(plan: &mut Plan) {
 
 struct Inliner {
     next_column: u32,
+    /// The new id of a column, by the first column of its reader. An expression that the binder has
+    /// duplicated has the same ids twice, and they must keep meaning the same.
+    copied: BTreeMap<(Option<ColumnId>, ColumnId), ColumnId>,
     budget: usize,
 }
 
@@ -51,28 +60,32 @@ impl Inliner {
         query.visit(&mut |_| nodes += readers);
         query.visit_exprs(&mut |_| nodes += readers);
         // Copies of these would share an id.
-        if nodes > self.budget || contains(query, &|plan| matches!(plan, Plan::With(..) | Plan::Recursive(_))) {
+        if nodes > self.budget || contains(query, &|plan| matches!(plan, Plan::With(..) | Plan::Recursive(_)))
+        {
             return false;
         }
         self.budget -= nodes;
         body.transform(&mut |plan| {
-            if let Plan::Cte(id, columns) = plan && *id == cte.id {
-                *plan = renamed(&mut self.copy(&cte.query), columns);
+            if let Plan::Cte(id, columns) = plan
+                && *id == cte.id
+            {
+                *plan = renamed(&mut self.copy(&cte.query, columns.first().copied()), columns);
             }
         });
         true
     }
 
     /// The same rows with new columns.
-    fn copy(&mut self, query: &Relation) -> Relation {
-        let mut ids = BTreeMap::new();
+    fn copy(&mut self, query: &Relation, reader: Option<ColumnId>) -> Relation {
         query.plan.visit(&mut |plan| {
             plan.defined(&mut |id| {
-                ids.insert(*id, ColumnId(self.next_column));
+                self.copied
+                    .entry((reader, *id))
+                    .or_insert(ColumnId(self.next_column));
                 self.next_column += 1;
             });
         });
-        let mut rename = |id: &mut ColumnId| *id = *ids.get(id).unwrap_or(id);
+        let mut rename = |id: &mut ColumnId| *id = *self.copied.get(&(reader, *id)).unwrap_or(id);
         let mut copy = query.clone();
         copy.plan.rename_columns(&mut rename);
         copy.columns.iter_mut().for_each(rename);
@@ -82,7 +95,9 @@ impl Inliner {
 
 /// Replaces the only reader by the query, unless it would run repeatedly there.
 fn move_to_reader(plan: &mut Plan, id: CteId, query: &mut Relation) -> bool {
-    if let Plan::Cte(found, columns) = plan && *found == id {
+    if let Plan::Cte(found, columns) = plan
+        && *found == id
+    {
         *plan = renamed(query, columns);
         return true;
     }
@@ -106,5 +121,8 @@ fn move_to_reader(plan: &mut Plan, id: CteId, query: &mut Relation) -> bool {
 /// Takes the plan, and gives its columns these ids. They only rename, so they need no type.
 fn renamed(query: &mut Relation, columns: &[ColumnId]) -> Plan {
     let values = query.columns.iter().map(|id| Expr::var(*id, Oid::UNKNOWN));
-    query.plan.take().project(columns.iter().copied().zip(values).collect())
+    query
+        .plan
+        .take()
+        .project(columns.iter().copied().zip(values).collect())
 }

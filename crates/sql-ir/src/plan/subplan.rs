@@ -49,7 +49,7 @@ pub struct CacheKey {
     pub depends_on: Option<usize>,
 }
 
-/// A filter that equates an uncorrelated input with enclosing rows. If it runs more than once, it
+/// A filter that equates an uncorrelated input with enclosing rows. If it runs often enough, it
 /// keeps the input in a hash table.
 #[derive(Clone, Debug)]
 pub struct HashLookup {
@@ -59,6 +59,8 @@ pub struct HashLookup {
     pub keys: Vec<Expr>,
     /// What they must equal: expressions over enclosing rows.
     pub values: Vec<Expr>,
+    /// Finds the same rows through an index, as long as there is no hash table.
+    pub indexed: Option<Plan>,
     /// Where the hash table is kept.
     pub cache: CacheKey,
 }

@@ -14,9 +14,23 @@ impl Plan {
     /// Calls `visit` for each input. The plans of subqueries are not inputs.
     pub fn for_each_input<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
         with_stack(|| match self {
-            Self::Values(_) | Self::Scan(_) | Self::System(_) | Self::Input | Self::Cte(..) | Self::Function(_) => {}
-            Self::ProjectSet(input, _) | Self::Filter(input, _) | Self::OneTimeFilter(input, _) | Self::Project(input, _) | Self::Window(input, _) | Self::Sort(input, _) | Self::Distinct(input, _) | Self::Limit(input, _) | Self::Lock(input, _) | Self::Snapshot(input) => visit(input),
-            Self::HashLookup(lookup) => visit(&lookup.input),
+            Self::Values(_)
+            | Self::Scan(_)
+            | Self::System(_)
+            | Self::Input
+            | Self::Cte(..)
+            | Self::Function(_) => {}
+            Self::ProjectSet(input, _)
+            | Self::Filter(input, _)
+            | Self::OneTimeFilter(input, _)
+            | Self::Project(input, _)
+            | Self::Window(input, _)
+            | Self::Sort(input, _)
+            | Self::Distinct(input, _)
+            | Self::Limit(input, _)
+            | Self::Lock(input, _)
+            | Self::Snapshot(input) => visit(input),
+            Self::HashLookup(lookup) => lookup.indexed.iter().chain([&lookup.input]).for_each(visit),
             Self::Join(join) => [&join.left, &join.right].into_iter().for_each(visit),
             Self::Aggregate(grouping) => visit(&grouping.input),
             Self::Set { inputs, .. } => inputs.iter().for_each(visit),
@@ -33,7 +47,9 @@ impl Plan {
         match self {
             Self::Values(rows) => rows.iter().flatten().for_each(add),
             Self::Scan(scan) => scan.bounds().for_each(add),
-            Self::Function(scan) | Self::ProjectSet(_, scan) => scan.calls.iter().for_each(|call| add(&call.call)),
+            Self::Function(scan) | Self::ProjectSet(_, scan) => {
+                scan.calls.iter().for_each(|call| add(&call.call))
+            }
             Self::Filter(_, condition) | Self::OneTimeFilter(_, condition) => add(condition),
             Self::Project(_, exprs) => exprs.iter().for_each(add),
             Self::Join(join) => join.condition.iter().for_each(add),
@@ -49,7 +65,10 @@ impl Plan {
                     Operation::Update(set) => set.iter().for_each(|(_, value)| add(value)),
                     Operation::Delete => {}
                 }
-                modify.check_options.iter().for_each(|check| add(&check.condition));
+                modify
+                    .check_options
+                    .iter()
+                    .for_each(|check| add(&check.condition));
             }
             _ => {}
         }
@@ -62,37 +81,17 @@ impl Plan {
         loop {
             match plan {
                 Self::Modify(modify) => return Some(modify),
-                Self::Project(input, _) | Self::Snapshot(input) | Self::With { body: input, .. } => plan = input,
+                Self::Project(input, _) | Self::Snapshot(input) | Self::With { body: input, .. } => {
+                    plan = input
+                }
                 _ => return None,
             }
         }
     }
 
-    /// Whether the statement is a query, or has RETURNING.
-    pub fn returns_rows(&self) -> bool {
-        self.main_modify().is_none_or(|modify| modify.returns_rows)
-    }
-
     /// Whether the statement, or one of its WITH queries, writes a table.
     pub fn writes(&self) -> bool {
         matches!(self, Self::Snapshot(_)) || self.main_modify().is_some()
-    }
-
-    /// The name of the statement, if a read-only transaction must refuse it.
-    pub fn write_command(&self) -> Option<&'static str> {
-        match self.main_modify().map(|modify| &modify.operation) {
-            Some(Operation::Insert(_)) => Some("INSERT"),
-            Some(Operation::Update(_)) => Some("UPDATE"),
-            Some(Operation::Delete) => Some("DELETE"),
-            None if self.writes() => Some("SELECT"),
-            None => self.locks().then_some("SELECT FOR UPDATE"),
-        }
-    }
-
-    fn locks(&self) -> bool {
-        let mut locks = matches!(self, Self::Lock(_, locks) if !locks.is_empty());
-        self.for_each_input(&mut |input| locks |= input.locks());
-        locks || self.subplans().iter().any(|subplan| with_stack(|| subplan.plan.locks()))
     }
 }
 
@@ -100,7 +99,9 @@ fn add_subplans<'a>(expr: &'a Expr, found: &mut Vec<&'a SubPlan>) {
     expr.walk(&mut |node| {
         if let Kind::SubPlan(subplan) = &node.kind {
             found.push(subplan);
-            if let SubPlanKind::Any(test) | SubPlanKind::All(test) | SubPlanKind::Compare(test) = &subplan.kind {
+            if let SubPlanKind::Any(test) | SubPlanKind::All(test) | SubPlanKind::Compare(test) =
+                &subplan.kind
+            {
                 with_stack(|| add_subplans(test, found));
             }
         }

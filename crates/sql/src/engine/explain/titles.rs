@@ -26,12 +26,15 @@ pub(super) fn operator(plan: &Plan) -> Option<Node> {
         Plan::Values(rows) if rows.iter().all(Vec::is_empty) => Node::new("Result"),
         Plan::Values(_) | Plan::Input => Node::new("Values Scan"),
         Plan::Scan(table) => scan(table),
-        Plan::System(relation) => Node::new("System Scan").titled(format!("System Scan on {}", relation.name)).with("Relation Name", relation.name),
+        Plan::System(relation) => Node::new("System Scan")
+            .titled(format!("System Scan on {}", relation.name))
+            .with("Relation Name", relation.name),
         Plan::Cte(..) => Node::new("CTE Scan"),
         Plan::Function(_) => Node::new("Function Scan"),
         Plan::ProjectSet(..) => Node::new("ProjectSet"),
         Plan::Filter(..) => Node::new("Filter"),
         Plan::OneTimeFilter(..) => Node::new("Result"),
+        Plan::HashLookup(lookup) if lookup.indexed.is_some() => Node::new("Index or Hash Lookup"),
         Plan::HashLookup(_) => Node::new("Hash Lookup"),
         Plan::Join(inner) => join(inner),
         Plan::Aggregate(grouping) if grouping.keys.is_empty() => Node::new("Aggregate"),
@@ -57,7 +60,10 @@ pub(super) fn operator(plan: &Plan) -> Option<Node> {
                 Operation::Update(_) => "Update",
                 Operation::Delete => "Delete",
             };
-            Node::new("ModifyTable").titled(format!("{operation} on {}", modify.table.name)).with("Operation", operation).with("Relation Name", &modify.table.name)
+            Node::new("ModifyTable")
+                .titled(format!("{operation} on {}", modify.table.name))
+                .with("Operation", operation)
+                .with("Relation Name", &modify.table.name)
         }
     })
 }
@@ -85,10 +91,17 @@ fn join(join: &Join) -> Node {
 pub(super) fn scan(scan: &TableScan) -> Node {
     let table = &scan.table.name;
     let index = scan.table.indexes.get(scan.index).map_or("", |index| &index.name);
-    let (backward, direction) = if scan.is_reverse { (" Backward", "Backward") } else { ("", "Forward") };
+    let (backward, direction) = if scan.is_reverse {
+        (" Backward", "Backward")
+    } else {
+        ("", "Forward")
+    };
     let node = match scan.bounds().next().is_some() || scan.index > 0 {
-        true => Node::new("Index Scan").titled(format!("Index Scan{backward} using {index} on {table}")).with("Index Name", index),
+        true => Node::new("Index Scan")
+            .titled(format!("Index Scan{backward} using {index} on {table}"))
+            .with("Index Name", index),
         false => Node::new("Seq Scan").titled(format!("Seq Scan{backward} on {table}")),
     };
-    node.with("Relation Name", table).with("Scan Direction", direction)
+    node.with("Relation Name", table)
+        .with("Scan Direction", direction)
 }

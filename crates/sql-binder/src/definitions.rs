@@ -128,9 +128,13 @@ impl Definition<'_> {
         deparser.dependencies.into_iter().collect()
     }
 
-    /// Whether it uses the whole row of a table as a value.
+    /// Whether it uses the whole row of a relation as a value.
     pub fn uses_whole_row(&self) -> bool {
-        !self.mentions.whole_rows.is_empty()
+        self.mentions
+            .whole_rows
+            .iter()
+            .filter_map(|id| self.mentions.range(*id))
+            .any(|range| range.relation.is_some())
     }
 
     /// The system columns that it uses.

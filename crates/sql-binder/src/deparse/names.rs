@@ -125,7 +125,8 @@ impl<'a> Names<'a> {
     pub(super) fn value_text(&self, value: &Datum, oid: Oid) -> Option<String> {
         let (value, oid) = match value {
             Datum::Array(array)
-                if array.element.is_oid() || self.catalog.enum_type(array.element).is_some() =>
+                if array.element.is_oid() && array.element != Oid::OID
+                    || self.catalog.enum_type(array.element).is_some() =>
             {
                 let name = |value: &Datum| match value {
                     Datum::Null => Some(Datum::Null),

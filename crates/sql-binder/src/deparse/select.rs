@@ -138,16 +138,21 @@ impl Deparser<'_> {
     pub(super) fn sort_key(&mut self, key: &ast::Expr, outputs: &[Output]) -> String {
         match output_of(key, outputs) {
             Some(_) if self.is_stored() => key.to_string(),
-            Some((number, output)) => self.output_key(number, output),
+            Some((number, output)) => self.output_key(number, output, outputs),
             None => self.input_key(key),
         }
     }
 
-    fn output_key(&self, number: i64, output: &Output) -> String {
+    fn output_key(&self, number: i64, output: &Output, outputs: &[Output]) -> String {
+        // A constant would be read as a position, and grouping sets tell equal columns apart.
+        let is_repeated = outputs
+            .iter()
+            .filter(|other| other.value.text == output.value.text)
+            .count()
+            > 1;
         match output.value.class {
-            Class::Column => output.value.text.clone(),
-            // As a key, a constant would be a position, and a row would be a list of keys.
-            class if class == Class::Constant || self.is_stored() => number.to_string(),
+            Class::Column if !is_repeated => output.value.text.clone(),
+            class if class == Class::Constant || is_repeated || self.is_stored() => number.to_string(),
             _ => self.key_text(output.value.clone()),
         }
     }
@@ -200,7 +205,7 @@ impl Deparser<'_> {
             return with_stack(|| self.grouping_keys(fields, outputs));
         }
         match output_of(key, outputs).filter(|_| self.mentions.reference(key).is_none()) {
-            Some((number, output)) => self.output_key(number, output),
+            Some((number, output)) => self.output_key(number, output, outputs),
             None => self.input_key(key),
         }
     }

@@ -1,0 +1,57 @@
+"""The tables and views of a script. They are read from PostgreSQL, so no model has to predict
+which statements fail or are rolled back."""
+
+from dataclasses import dataclass
+from itertools import groupby
+
+from .server import Server
+from .tree import Sql
+
+# The type that expressions have, by the name of a column's type in pg_type.
+TYPES = {"int2": "int", "int4": "int", "int8": "bigint", "varchar": "text", "_int4": "int[]"}
+
+
+@dataclass(frozen=True, slots=True)
+class Value:
+    """Something that an expression can refer to."""
+
+    sql: Sql
+    type: str
+
+
+Scope = list[Value]
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """Its name tells its role: `id` identifies the row, `u…` may be part of a unique key, `r…`
+    refers to another table, `g…` is generated, and `c…` is none of these."""
+
+    name: str
+    type: str
+
+
+@dataclass(frozen=True, slots=True)
+class Relation:
+    name: str
+    columns: tuple[Column, ...]
+
+    def scope(self, alias: str = "") -> Scope:
+        prefix = f"{alias}." if alias else ""
+        return [Value(prefix + column.name, column.type) for column in self.columns]
+
+    def with_roles(self, initials: str) -> "Relation":
+        return Relation(self.name, tuple(c for c in self.columns if c.name[0] in initials))
+
+
+def read_relations(postgres: Server) -> list[Relation]:
+    answer = postgres.require("""
+        SELECT relname, attname, typname
+        FROM pg_class c JOIN pg_attribute ON attrelid = c.oid JOIN pg_type t ON t.oid = atttypid
+        WHERE relnamespace = current_schema::regnamespace AND relkind IN ('r', 'v') AND attnum > 0
+        ORDER BY relname, attnum""")
+    rows = [[value or "" for value in row] for row in answer.rows]
+    return [
+        Relation(name, tuple(Column(column, TYPES.get(type_, type_)) for _, column, type_ in group))
+        for name, group in groupby(rows, key=lambda row: row[0])
+    ]

@@ -1,0 +1,127 @@
+"""The statements of one seed."""
+
+from collections.abc import Iterator
+
+from psycopg.pq import TransactionStatus
+
+from . import vocabulary
+from .definitions import Definitions
+from .expressions import Dice, Expressions
+from .queries import Queries
+from .schema import Relation, read_relations
+from .server import Server
+from .tree import Sql, Statement, sequence
+from .writes import Writes
+
+STEPS = 220
+TABLES = 3
+
+
+class Script:
+    """Each statement must have run on PostgreSQL before the next one is asked for."""
+
+    def __init__(self, seed: int, postgres: Server) -> None:
+        self._dice = Dice(seed)
+        self._postgres = postgres
+        self._definitions = Definitions(self._dice)
+        self._relations: list[Relation] = []
+        self._savepoints = 0
+
+    @property
+    def _tables(self) -> list[Relation]:
+        return [relation for relation in self._relations if relation.name.startswith("t")]
+
+    def __iter__(self) -> Iterator[Statement]:
+        yield Statement("CREATE TYPE mood AS ENUM ('sad', 'ok', 'glad')")
+        for _ in range(STEPS):
+            if self._postgres.status == TransactionStatus.INERROR:
+                yield from self._change(self._transaction_control())
+            elif len(self._tables) < TABLES:
+                yield from self._new_table()
+            else:
+                yield from self._step(self._dice.choice(self._tables))
+        yield from self._change("COMMIT")
+        for relation in self._relations:
+            yield Statement(f"TABLE {relation.name}")
+
+    def _change(self, sql: Sql) -> Iterator[Statement]:
+        """A statement after which there may be other relations."""
+        yield Statement(sql, may_violate_several=" TYPE " in str(sql))
+        if self._postgres.status != TransactionStatus.INERROR:
+            self._relations = read_relations(self._postgres)
+
+    def _new_table(self) -> Iterator[Statement]:
+        old = self._tables
+        yield from self._change(self._definitions.table(old))
+        for table in self._tables:
+            if table not in old:
+                for _ in range(self._dice.randrange(3)):
+                    yield Statement(self._definitions.index(table))
+                for rows in (1, 4, 4, 4):
+                    yield Writes(self._dice, table, self._relations).load(rows)
+
+    def _step(self, table: Relation) -> Iterator[Statement]:
+        dice, relations = self._dice, self._relations
+        weights = {
+            "query": 56,
+            "lookup": 6,
+            "fallible": 4,
+            "write": 18,
+            "load": 3,
+            "index": 1,
+            "derived": 2,
+            "change": 4,
+        }
+        weights["control"] = 2 if self._postgres.status == TransactionStatus.IDLE else 15
+        match dice.choices(list(weights), list(weights.values()))[0]:
+            case "query":
+                yield Queries(dice, relations, budget=dice.randint(1, 4)).statement()
+            case "lookup":
+                yield self._lookup(table)
+            case "fallible":
+                yield Statement(
+                    sequence("SELECT ", Expressions(dice).fill(vocabulary.FALLIBLE, []))
+                )
+            case "write":
+                yield Writes(dice, table, relations).statement()
+            case "load":
+                yield Writes(dice, table, relations).load(dice.pick(1, 4))
+            case "index":
+                yield Statement(self._definitions.index(table))
+            case "derived":
+                yield from self._change(self._definitions.derived(relations))
+            case "change":
+                yield from self._change(self._definitions.change(table))
+            case _:
+                yield from self._change(self._transaction_control())
+
+    def _lookup(self, table: Relation) -> Statement:
+        """A query with parameters, whose filter and order an index may serve."""
+        dice = self._dice
+        columns = dice.subset(table.columns, 2)
+        tests = [
+            f"{column.name} {dice.choice(vocabulary.WORDS['cmp'])} ${number}"
+            for number, column in enumerate(columns, 1)
+        ]
+        keys = ", ".join(column.name + dice.direction() for column in columns)
+        sql = sequence(
+            f"SELECT {', '.join(column.name for column in columns)} FROM {table.name}",
+            f" WHERE {dice.pick(' AND ', ' OR ').join(tests)} ORDER BY {keys}",
+            dice.maybe(0.5, " LIMIT 2"),
+            dice.maybe(0.1, " FOR UPDATE"),
+        )
+        values = tuple(dice.choice(vocabulary.CONSTANTS[column.type]) for column in columns)
+        return Statement(sql, is_ordered=True, parameters=values)
+
+    def _transaction_control(self) -> str:
+        if self._postgres.status == TransactionStatus.IDLE:
+            self._savepoints = 0
+            return self._dice.pick(
+                "BEGIN", "BEGIN", "START TRANSACTION ISOLATION LEVEL SERIALIZABLE"
+            )
+        choices = ["COMMIT", "ROLLBACK", *["ROLLBACK TO s"] * 3 * self._savepoints]
+        if self._postgres.status == TransactionStatus.INTRANS:
+            choices += ["SAVEPOINT s"] * 3 + ["RELEASE s"] * self._savepoints
+        sql = self._dice.choice(choices)
+        self._savepoints += {"SAVEPOINT s": 1, "RELEASE s": -1}.get(sql, 0)
+        return sql

@@ -240,7 +240,7 @@ fn or_text(common: Option<Type>) -> Type {
 }
 
 /// Whether a type is an alias of `oid`, such as `regclass`, or an array of one.
-pub(crate) fn names_objects(ty: Oid) -> bool {
+pub fn names_objects(ty: Oid) -> bool {
     let base = ty.element().unwrap_or(ty);
     base.is_oid() && base != Oid::OID
 }

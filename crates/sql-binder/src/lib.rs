@@ -77,6 +77,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
 
 pub use access::Checks;
 pub use clause::Clause;
+pub use coerce::names_objects;
 pub use names::{Found, undefined_table};
 pub use output::output_name;
 pub use query::has_modifying_cte;

@@ -8,7 +8,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::calls::{Clauses, Resolved, wrong_kind};
-use crate::collation::unpadded;
+
 use crate::{Binder, Clause};
 
 /// A window with all that it inherits.
@@ -76,7 +76,9 @@ impl Binder<'_> {
                         window.location,
                     ));
                 }
-                binder.window(window, earlier)?;
+                let window = binder.window(window, earlier)?;
+                let order = window.order.into_iter().map(|key| key.expr);
+                binder.level.window_keys.extend(order.chain(window.partition));
             }
             Ok(())
         })
@@ -122,7 +124,7 @@ impl Binder<'_> {
                 binder
                     .require_equality(value.ty)
                     .map_err(|error| binder.at(error, key.start()))?;
-                partition.push(unpadded(value));
+                partition.push(value);
             }
             let frame = binder.frame(frame.as_ref(), &order)?;
             Ok(Window {

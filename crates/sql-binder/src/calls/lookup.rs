@@ -116,6 +116,8 @@ impl Binder<'_> {
         let mut values = Vec::new();
         for ((value, declared), parameter) in args.values.into_iter().zip(declared.iter()).zip(&parameters) {
             let mut value = match *declared {
+                // Such an argument says nothing about the type of a parameter.
+                Oid::ANY if matches!(value.kind, Kind::Param(_)) => value,
                 Oid::ANY => self.settled(value)?,
                 declared => self.implicitly(value, self.instantiate(declared, instance)?)?,
             };
@@ -212,8 +214,13 @@ impl Binder<'_> {
             .strip_prefix("pg_catalog.")
             .or(name.strip_prefix("information_schema."))
             .unwrap_or(name);
-        if self.builtins.functions.named(bare).is_empty()
-            && missing::is_function(bare)
+        if self
+            .builtins
+            .functions
+            .named(bare)
+            .iter()
+            .all(|function| function.is_internal)
+            && (missing::is_function(bare) || args.values.len() == 1 && missing::is_type(bare))
             && !intrinsics::NAMES.contains(&bare)
             && !BUILT_IN.iter().any(|ty| ty.name == bare)
         {

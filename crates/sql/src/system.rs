@@ -43,18 +43,69 @@ pub use meridian_sql_ir::system::{Builtins, Relation};
 use meridian_sql_types::Oid;
 
 pub(crate) use self::expressions::bound_text;
-pub(crate) use self::sequences::named_relations;
+pub(crate) use self::sequences::{is_identity_of, named_relations};
 
 /// All system relations.
 pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
-    let topics = [absent::RELATIONS, access_methods::RELATIONS, acl::RELATIONS, attributes::RELATIONS, casts::RELATIONS, classes::RELATIONS, collations::RELATIONS, comments::RELATIONS, constraints::RELATIONS, databases::RELATIONS, dependencies::RELATIONS, environment::RELATIONS, extensions::RELATIONS, indexes::RELATIONS, jobs::RELATIONS, operators::RELATIONS, procedures::RELATIONS, roles::RELATIONS, sequences::RELATIONS, session::RELATIONS, statistics::RELATIONS, types::RELATIONS, information_schema::columns::RELATIONS, information_schema::constraints::RELATIONS, information_schema::privileges::RELATIONS, information_schema::relations::RELATIONS, information_schema::routines::RELATIONS];
+    let topics = [
+        absent::RELATIONS,
+        access_methods::RELATIONS,
+        acl::RELATIONS,
+        attributes::RELATIONS,
+        casts::RELATIONS,
+        classes::RELATIONS,
+        collations::RELATIONS,
+        comments::RELATIONS,
+        constraints::RELATIONS,
+        databases::RELATIONS,
+        dependencies::RELATIONS,
+        environment::RELATIONS,
+        extensions::RELATIONS,
+        indexes::RELATIONS,
+        jobs::RELATIONS,
+        operators::RELATIONS,
+        procedures::RELATIONS,
+        roles::RELATIONS,
+        sequences::RELATIONS,
+        session::RELATIONS,
+        statistics::RELATIONS,
+        types::RELATIONS,
+        information_schema::columns::RELATIONS,
+        information_schema::constraints::RELATIONS,
+        information_schema::privileges::RELATIONS,
+        information_schema::relations::RELATIONS,
+        information_schema::routines::RELATIONS,
+    ];
     topics.into_iter().flatten().collect()
 });
 
 /// All functions that read the catalog or the session.
 pub fn functions() -> impl Iterator<Item = Descriptor> {
-    let topics = [absent::FUNCTIONS, acl::FUNCTIONS, attributes::FUNCTIONS, classes::FUNCTIONS, comments::FUNCTIONS, constraints::FUNCTIONS, dependencies::FUNCTIONS, encodings::FUNCTIONS, environment::FUNCTIONS, extensions::FUNCTIONS, identifiers::FUNCTIONS, indexes::FUNCTIONS, procedures::FUNCTIONS, roles::FUNCTIONS, sequences::FUNCTIONS, statistics::FUNCTIONS, types::FUNCTIONS, information_schema::columns::FUNCTIONS];
-    topics.into_iter().flatten().copied().chain(inquiries::functions())
+    let topics = [
+        absent::FUNCTIONS,
+        acl::FUNCTIONS,
+        attributes::FUNCTIONS,
+        classes::FUNCTIONS,
+        comments::FUNCTIONS,
+        constraints::FUNCTIONS,
+        dependencies::FUNCTIONS,
+        encodings::FUNCTIONS,
+        environment::FUNCTIONS,
+        extensions::FUNCTIONS,
+        identifiers::FUNCTIONS,
+        indexes::FUNCTIONS,
+        procedures::FUNCTIONS,
+        roles::FUNCTIONS,
+        sequences::FUNCTIONS,
+        statistics::FUNCTIONS,
+        types::FUNCTIONS,
+        information_schema::columns::FUNCTIONS,
+    ];
+    topics
+        .into_iter()
+        .flatten()
+        .copied()
+        .chain(inquiries::functions())
 }
 
 /// The system relations, and the functions of all layers.
@@ -68,7 +119,14 @@ pub fn builtins() -> &'static Builtins {
 
 /// The relation with this name in `information_schema` or `pg_catalog`.
 pub fn named(is_information: bool, name: &str) -> Option<&'static Relation> {
-    builtins().relation(if is_information { INFORMATION_SCHEMA } else { PG_CATALOG }, name)
+    builtins().relation(
+        if is_information {
+            INFORMATION_SCHEMA
+        } else {
+            PG_CATALOG
+        },
+        name,
+    )
 }
 
 /// The schemas in which the session finds names. Those that the user may not use are left out.
@@ -98,7 +156,12 @@ mod tests {
         assert_eq!(oids.len(), RELATIONS.len());
         let mut signatures = BTreeSet::new();
         for function in builtins().functions.all() {
-            let signature = (function.schema, function.name, function.args, function.is_variadic);
+            let signature = (
+                function.schema,
+                function.name,
+                function.args,
+                function.is_variadic,
+            );
             assert!(signatures.insert(signature), "{signature:?}");
         }
     }

@@ -189,14 +189,21 @@ impl Ddl<'_> {
         sequence: &Sequence,
         named: Option<&(QualifiedName, ast::Ident)>,
     ) -> SqlResult<Option<(Oid, u32)>> {
-        let old = sequence
-            .owned_by
-            .and_then(|(table, id)| self.catalog.table(table)?.column(id));
-        if old.is_some_and(|column| column.identity.is_some()) {
-            let what = "cannot change ownership of identity sequence";
-            return Err(
-                SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint("Use ALTER TABLE … DROP IDENTITY.")
-            );
+        if let Some((table, id)) = sequence.owned_by
+            && let Some(table) = self.catalog.table(table)
+            && table
+                .column(id)
+                .is_some_and(|column| crate::system::is_identity_of(sequence, column))
+        {
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "cannot change ownership of identity sequence",
+            )
+            .detail(format!(
+                "Sequence \"{}\" is linked to table \"{}\".",
+                sequence.name, table.name
+            ))
+            .hint("Use ALTER TABLE … DROP IDENTITY."));
         }
         let Some((relation, column)) = named else {
             return Ok(None);

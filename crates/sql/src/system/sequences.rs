@@ -1,17 +1,17 @@
 //! The options of sequences.
 
 use meridian_sql_ir::catalog::{Column, PG_CATALOG, Sequence};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::{Privilege, Protected};
-use meridian_sql_ir::system::{Relation, Needs};
+use meridian_sql_ir::system::{Needs, Relation};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use meridian_sql_types::error::{state};
 
-use crate::system::{names};
-use crate::system::declare::{relation};
-use crate::system::roles::{shown_owner};
 use crate::system::arguments::{oid_at, text_at, text_or_null};
+use crate::system::declare::relation;
+use crate::system::names;
+use crate::system::roles::shown_owner;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -44,8 +44,21 @@ pub(super) static RELATIONS: &[Relation] = &[
 ];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_get_serial_sequence", &[Oid::TEXT, Oid::TEXT], Oid::TEXT, serial_sequence),
-    Descriptor::catalog("pg_sequence_parameters", &[Oid::OID], Oid::RECORD, parameters).returning(&[("start_value", Oid::INT8), ("minimum_value", Oid::INT8), ("maximum_value", Oid::INT8), ("increment", Oid::INT8), ("cycle_option", Oid::BOOL), ("cache_size", Oid::INT8), ("data_type", Oid::OID)]),
+    Descriptor::catalog(
+        "pg_get_serial_sequence",
+        &[Oid::TEXT, Oid::TEXT],
+        Oid::TEXT,
+        serial_sequence,
+    ),
+    Descriptor::catalog("pg_sequence_parameters", &[Oid::OID], Oid::RECORD, parameters).returning(&[
+        ("start_value", Oid::INT8),
+        ("minimum_value", Oid::INT8),
+        ("maximum_value", Oid::INT8),
+        ("increment", Oid::INT8),
+        ("cycle_option", Oid::BOOL),
+        ("cache_size", Oid::INT8),
+        ("data_type", Oid::OID),
+    ]),
 ];
 
 pub(super) fn all(env: &Env) -> impl Iterator<Item = &Sequence> {
@@ -62,24 +75,49 @@ pub(crate) fn named_relations(text: &str) -> impl Iterator<Item = Oid> {
 }
 
 /// Whether an identity column takes its values from this sequence.
-pub(super) fn is_identity_of(sequence: &Sequence, column: &Column) -> bool {
-    column.identity.is_some() && column.default.as_ref().is_some_and(|text| named_relations(text).any(|oid| oid == sequence.oid))
+pub(crate) fn is_identity_of(sequence: &Sequence, column: &Column) -> bool {
+    column.identity.is_some()
+        && column
+            .default
+            .as_ref()
+            .is_some_and(|text| named_relations(text).any(|oid| oid == sequence.oid))
 }
 
 fn serial_sequence(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let Some(object) = env.catalog.object(names::relation_of(env, args.first())?) else { return Ok(Datum::Null) };
+    let Some(object) = env.catalog.object(names::relation_of(env, args.first())?) else {
+        return Ok(Datum::Null);
+    };
     let column = (object.oid(), names::column(object, text_at(args, 1))?.id);
     let found = all(env).find(|sequence| sequence.owned_by == Some(column));
-    Ok(text_or_null(found.map(|found| names::qualified(env, found.schema, &found.name))))
+    Ok(text_or_null(
+        found.map(|found| names::qualified(env, found.schema, &found.name)),
+    ))
 }
 
 fn parameters(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let oid = oid_at(args, 0);
-    let found = env.catalog.object(oid).and_then(|object| Some((Protected::object(object), object.as_sequence()?)));
-    let (protected, found) = found.ok_or_else(|| SqlError::new(state::WRONG_OBJECT_TYPE, format!("{oid} is not the OID of a sequence")))?;
+    let found = env
+        .catalog
+        .object(oid)
+        .and_then(|object| Some((Protected::object(object), object.as_sequence()?)));
+    let (protected, found) = found.ok_or_else(|| {
+        SqlError::new(
+            state::WRONG_OBJECT_TYPE,
+            format!("{oid} is not the OID of a sequence"),
+        )
+    })?;
     if protected.held(&env.context.roles, &env.context.user).0.is_empty() {
         return Err(protected.denied(&env.context, Privilege::Usage));
     }
     let numbers = [found.start, found.min, found.max, found.increment].map(Datum::Int8);
-    Ok(Datum::Record(numbers.into_iter().chain([Datum::Bool(found.cycles), Datum::Int8(found.cache), Datum::Oid(found.ty.oid)]).collect()))
+    Ok(Datum::Record(
+        numbers
+            .into_iter()
+            .chain([
+                Datum::Bool(found.cycles),
+                Datum::Int8(found.cache),
+                Datum::Oid(found.ty.oid),
+            ])
+            .collect(),
+    ))
 }

@@ -36,13 +36,10 @@ impl<'a> Graph<'a> {
         if let Some(object) = self.object_of(target)
             && self.searched.insert(object.oid())
         {
-            for other in self
-                .env
-                .catalog
-                .objects()
-                .filter(|other| may_depend(other, object))
-            {
-                self.load(other);
+            for other in self.env.catalog.objects() {
+                if !self.loaded.contains(&other.oid()) && may_depend(other, object) {
+                    self.load(other);
+                }
             }
         }
         if matches!(target, Target::Extension(_)) {

@@ -19,8 +19,8 @@ pub fn may_read(table: &Table, env: &Env) -> bool {
 pub(super) fn failing_row(table: &Table, row: &Row, assigned: &[usize], env: &Env) -> Option<String> {
     let may_read = may_read(table, env);
     let columns = table.columns.iter().zip(row).enumerate();
-    let columns =
-        columns.filter(|(position, (column, _))| !column.is_hidden && (may_read || assigned.contains(position)));
+    let columns = columns
+        .filter(|(position, (column, _))| !column.is_hidden && (may_read || assigned.contains(position)));
     let (names, values): (Vec<&str>, Vec<String>) = columns
         .map(|(_, (column, value))| (column.name.as_str(), shown(value, column.ty, env)))
         .unzip();
@@ -30,4 +30,3 @@ pub(super) fn failing_row(table: &Table, row: &Row, assigned: &[usize], env: &En
         false => (!names.is_empty()).then(|| format!("Failing row contains ({names}) = ({values}).")),
     }
 }
-

@@ -22,12 +22,12 @@ use std::sync::{MutexGuard, PoisonError};
 
 pub use self::blocks::Sequences;
 use self::blocks::{Next, Version};
+pub(crate) use self::functions::FUNCTIONS;
 use self::pending::Pending;
 pub use self::pending::PendingSequences;
 use self::position::Position;
 use self::record::{Record, dropped};
 use super::Run;
-pub(crate) use self::functions::FUNCTIONS;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_types::{Oid, SqlResult};
 
@@ -91,7 +91,10 @@ impl Callee {
 impl Run {
     /// What the statement has done with sequences.
     pub fn sequence_calls(&self) -> MutexGuard<'_, SequenceCalls> {
-        self.statement.sequence_calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.statement
+            .sequence_calls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The version of a sequence at some moment since the statement began.
@@ -122,7 +125,12 @@ impl Run {
     async fn sequence_position(&self, sequence: &Sequence) -> SqlResult<Option<Position>> {
         match self.transaction.pending_sequences.get(sequence) {
             Some(Pending::Private(position)) => Ok(Some(position)),
-            _ => self.session.sequences.position(&*self.session.store, sequence.oid).await,
+            _ => {
+                self.session
+                    .sequences
+                    .position(&*self.session.store, sequence.oid)
+                    .await
+            }
         }
     }
 
@@ -139,7 +147,10 @@ impl Run {
             (None, Some(Pending::Private(position))) => Next::Private(position.next(sequence)?),
             (None, _) => {
                 let seen = self.sequence_version(sequence).await?;
-                self.session.sequences.next(&*self.session.store, sequence, seen, pending).await?
+                self.session
+                    .sequences
+                    .next(&*self.session.store, sequence, seen, pending)
+                    .await?
             }
         };
         let value = match next {
@@ -158,11 +169,15 @@ impl Run {
         let callee = Callee::new(sequence, true);
         let is_repeated = self.sequence_calls().repeat(callee).is_some();
         if self.transaction.pending_sequences.get(sequence).is_some() {
-            self.transaction.pending_sequences
+            self.transaction
+                .pending_sequences
                 .insert(sequence, Pending::Private(position));
         } else if !is_repeated {
             // Setting it again would hand out twice what others have taken since the first run.
-            self.session.sequences.set(&*self.session.store, sequence, position).await?;
+            self.session
+                .sequences
+                .set(&*self.session.store, sequence, position)
+                .await?;
         }
         self.sequence_calls()
             .made
@@ -186,5 +201,4 @@ impl Run {
         self.transaction.pending_sequences.insert(new, pending);
         Ok(reached)
     }
-
 }

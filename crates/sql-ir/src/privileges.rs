@@ -5,7 +5,10 @@ pub mod inquiry;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
-pub use crate::acl::{Acl, Class, DATABASE_OWNER, DefaultGrant, Granted, PUBLIC, Privilege, Privileges, Protected, refusal, require_member};
+pub use crate::acl::{
+    Acl, Class, DATABASE_OWNER, DefaultGrant, Granted, PUBLIC, Privilege, Privileges, Protected, refusal,
+    require_member,
+};
 use crate::catalog::{Catalog, Object};
 
 /// Whether a user owns an object, itself or as a member of a role.
@@ -47,4 +50,3 @@ pub fn require_owner(context: &Context, object: &Object) -> SqlResult<()> {
 pub fn denied(context: &Context, object: &Object, privilege: Privilege) -> SqlError {
     Protected::object(object).denied(context, privilege)
 }
-

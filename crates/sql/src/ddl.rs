@@ -7,24 +7,24 @@
 //! Invariant: a statement finds its targets through `ownership`, which checks the user's rights
 //! before any row is read and before anything is changed.
 
+mod comment;
 mod database;
 mod default_privileges;
-mod comment;
 mod definitions;
-mod view;
-mod enums;
-mod extension;
-mod placement;
-mod schema;
-mod sequence;
-mod truncate;
 mod drop;
+mod enums;
 mod expressions;
+mod extension;
 mod grant;
 mod owned;
 mod ownership;
+mod placement;
 mod relocate;
+mod schema;
+mod sequence;
 mod table;
+mod truncate;
+mod view;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -108,13 +108,21 @@ impl<'a> Ddl<'a> {
             changed: BTreeSet::new(),
             altered: None,
             has_changed_database: false,
-has_stored: false,
+            has_stored: false,
         }
     }
 
     /// Runs a statement. `may_build`: whether it may leave the entries of an index for a job.
-    pub(crate) async fn run(frame: &'a Frame, statement: &'a Statement, tree: &ast::Ddl, may_build: bool) -> SqlResult<Done> {
-        let mut ddl = Self { may_build, ..Self::new(frame, &statement.text, frame.env.catalog.clone()) };
+    pub(crate) async fn run(
+        frame: &'a Frame,
+        statement: &'a Statement,
+        tree: &ast::Ddl,
+        may_build: bool,
+    ) -> SqlResult<Done> {
+        let mut ddl = Self {
+            may_build,
+            ..Self::new(frame, &statement.text, frame.env.catalog.clone())
+        };
         let tag = Box::pin(ddl.statement(tree)).await?;
         ddl.store().await?;
         Ok(Done {
@@ -150,7 +158,9 @@ has_stored: false,
             ast::Ddl::Comment(comment) => self.comment(comment).await,
             ast::Ddl::Reindex(reindex) => self.reindex(reindex).await,
             ast::Ddl::Grant(grant) => self.grant(grant).await,
-            ast::Ddl::UpdateExtension { name, version } => self.update_extension(&name.value, version.as_deref()),
+            ast::Ddl::UpdateExtension { name, version } => {
+                self.update_extension(&name.value, version.as_deref())
+            }
             ast::Ddl::DropOwned { roles, cascade } => self.drop_owned(roles, *cascade).await,
             ast::Ddl::ReassignOwned { roles, to } => self.reassign_owned(roles, to).await,
         }
@@ -174,7 +184,10 @@ has_stored: false,
                 self.catalog.insert(new);
             }
             let object = self.catalog.object(oid).cloned().or_else(|| {
-                let tombstone = Schema { is_dropped: true, ..Schema::new(oid, String::new(), String::new()) };
+                let tombstone = Schema {
+                    is_dropped: true,
+                    ..Schema::new(oid, String::new(), String::new())
+                };
                 (oid == PUBLIC).then(|| Arc::new(Object::Schema(tombstone)))
             });
             catalog::store(&*self.run.txn, oid, object.as_deref()).await?;
@@ -229,12 +242,19 @@ has_stored: false,
     }
 
     pub(crate) fn warn(&mut self, error: SqlError) {
-        self.notices.push(Notice { severity: "WARNING", error });
+        self.notices.push(Notice {
+            severity: "WARNING",
+            error,
+        });
     }
 
     /// Fails because an object is missing. With IF EXISTS, tells the client instead.
     pub(crate) fn skip_missing(&mut self, error: SqlError, if_exists: bool) -> SqlResult<()> {
-        let missing = [state::UNDEFINED_TABLE, state::UNDEFINED_OBJECT, state::INVALID_SCHEMA_NAME];
+        let missing = [
+            state::UNDEFINED_TABLE,
+            state::UNDEFINED_OBJECT,
+            state::INVALID_SCHEMA_NAME,
+        ];
         if !if_exists || !missing.contains(&error.code) {
             return Err(error);
         }
@@ -261,11 +281,21 @@ has_stored: false,
     }
 
     pub(crate) fn binder(&self) -> Binder<'_> {
-        crate::binder(&self.catalog, self.context, self.search_path, self.text, Vec::new())
+        crate::binder(
+            &self.catalog,
+            self.context,
+            self.search_path,
+            self.text,
+            Vec::new(),
+        )
     }
 
     /// The environment of expressions, with the catalog as it is now.
     pub(crate) fn env(&self) -> Arc<Env> {
-        Arc::new(Env { context: self.context.clone(), catalog: Arc::new(self.catalog.clone()), ..(*self.frame.env).clone() })
+        Arc::new(Env {
+            context: self.context.clone(),
+            catalog: Arc::new(self.catalog.clone()),
+            ..(*self.frame.env).clone()
+        })
     }
 }

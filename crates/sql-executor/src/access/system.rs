@@ -21,13 +21,12 @@ const fn database_privilege(args: &'static [Oid]) -> WaitingFunction {
 }
 
 pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
-database_privilege(SIGNATURES[0]),
-database_privilege(SIGNATURES[1]),
-database_privilege(SIGNATURES[2]),
-database_privilege(SIGNATURES[3]),
-database_privilege(SIGNATURES[4]),
-database_privilege(SIGNATURES[5]),
-
+    database_privilege(SIGNATURES[0]),
+    database_privilege(SIGNATURES[1]),
+    database_privilege(SIGNATURES[2]),
+    database_privilege(SIGNATURES[3]),
+    database_privilege(SIGNATURES[4]),
+    database_privilege(SIGNATURES[5]),
     WaitingFunction {
         descriptor: declare("shobj_description", &[Oid::OID, Oid::NAME], Oid::TEXT).stable(),
         call: |run, env, args| Box::pin(run.shared_comment(args, env)),
@@ -68,8 +67,16 @@ impl Run {
         let found = match inquiry.object {
             Datum::Oid(oid) => databases.iter().find(|database| database.oid() == *oid),
             other => {
-                let name = other.as_text().filter(|name| *name != MAINTENANCE).unwrap_or(FIRST);
-                Some(databases.iter().find(|database| database.name == name).ok_or_else(|| unknown(name))?)
+                let name = other
+                    .as_text()
+                    .filter(|name| *name != MAINTENANCE)
+                    .unwrap_or(FIRST);
+                Some(
+                    databases
+                        .iter()
+                        .find(|database| database.name == name)
+                        .ok_or_else(|| unknown(name))?,
+                )
             }
         };
         Ok(inquiry.answer(&env.context, found.map(Protected::database)))
@@ -78,11 +85,15 @@ impl Run {
     /// Of the objects that databases share, only they themselves can have comments.
     async fn shared_comment(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
         let found = match args {
-            [Datum::Oid(oid), class] if class.as_text() == Some("pg_database") => {
-                self.databases(env).await?.into_iter().find(|database| database.oid() == *oid)
-            }
+            [Datum::Oid(oid), class] if class.as_text() == Some("pg_database") => self
+                .databases(env)
+                .await?
+                .into_iter()
+                .find(|database| database.oid() == *oid),
             _ => None,
         };
-        Ok(found.and_then(|database| database.properties.comment).map_or(Datum::Null, Datum::text))
+        Ok(found
+            .and_then(|database| database.properties.comment)
+            .map_or(Datum::Null, Datum::text))
     }
 }

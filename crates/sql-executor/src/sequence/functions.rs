@@ -18,17 +18,44 @@ use crate::waiting::{WaitingFunction, declare};
 const SEQUENCE: &[Oid] = &[Oid::REGCLASS];
 
 pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
-WaitingFunction { descriptor: declare("nextval", SEQUENCE, Oid::INT8), call: |run, env, args| Box::pin(run.call_nextval(args, env, false)) },
-// `nextval` as the default of the column that owns the sequence.
-WaitingFunction { descriptor: declare("next identity", SEQUENCE, Oid::INT8).internal(), call: |run, env, args| Box::pin(run.call_nextval(args, env, true)) },
-WaitingFunction { descriptor: declare("currval", SEQUENCE, Oid::INT8), call: |run, env, args| Box::pin(ready(run.currval(args, env))) },
-WaitingFunction { descriptor: declare("lastval", &[], Oid::INT8), call: |run, env, _| Box::pin(ready(run.lastval(env))) },
-WaitingFunction { descriptor: declare("setval", &[Oid::REGCLASS, Oid::INT8], Oid::INT8), call: |run, env, args| Box::pin(run.call_setval(args, env)) },
-WaitingFunction { descriptor: declare("setval", &[Oid::REGCLASS, Oid::INT8, Oid::BOOL], Oid::INT8), call: |run, env, args| Box::pin(run.call_setval(args, env)) },
-WaitingFunction { descriptor: declare("pg_sequence_last_value", SEQUENCE, Oid::INT8), call: |run, env, args| Box::pin(run.last_value(args, env)) },
-// The columns of a sequence that is read as a table. The binder has checked SELECT.
-WaitingFunction { descriptor: declare("sequence_value", SEQUENCE, Oid::INT8).internal(), call: |run, env, args| Box::pin(run.read_position(args, env, |at| Datum::Int8(at.value))) },
-WaitingFunction { descriptor: declare("sequence_is_called", SEQUENCE, Oid::BOOL).internal(), call: |run, env, args| Box::pin(run.read_position(args, env, |at| Datum::Bool(at.is_called))) },
+    WaitingFunction {
+        descriptor: declare("nextval", SEQUENCE, Oid::INT8),
+        call: |run, env, args| Box::pin(run.call_nextval(args, env, false)),
+    },
+    // `nextval` as the default of the column that owns the sequence.
+    WaitingFunction {
+        descriptor: declare("next identity", SEQUENCE, Oid::INT8).internal(),
+        call: |run, env, args| Box::pin(run.call_nextval(args, env, true)),
+    },
+    WaitingFunction {
+        descriptor: declare("currval", SEQUENCE, Oid::INT8),
+        call: |run, env, args| Box::pin(ready(run.currval(args, env))),
+    },
+    WaitingFunction {
+        descriptor: declare("lastval", &[], Oid::INT8),
+        call: |run, env, _| Box::pin(ready(run.lastval(env))),
+    },
+    WaitingFunction {
+        descriptor: declare("setval", &[Oid::REGCLASS, Oid::INT8], Oid::INT8),
+        call: |run, env, args| Box::pin(run.call_setval(args, env)),
+    },
+    WaitingFunction {
+        descriptor: declare("setval", &[Oid::REGCLASS, Oid::INT8, Oid::BOOL], Oid::INT8),
+        call: |run, env, args| Box::pin(run.call_setval(args, env)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_sequence_last_value", SEQUENCE, Oid::INT8),
+        call: |run, env, args| Box::pin(run.last_value(args, env)),
+    },
+    // The columns of a sequence that is read as a table. The binder has checked SELECT.
+    WaitingFunction {
+        descriptor: declare("sequence_value", SEQUENCE, Oid::INT8).internal(),
+        call: |run, env, args| Box::pin(run.read_position(args, env, |at| Datum::Int8(at.value))),
+    },
+    WaitingFunction {
+        descriptor: declare("sequence_is_called", SEQUENCE, Oid::BOOL).internal(),
+        call: |run, env, args| Box::pin(run.read_position(args, env, |at| Datum::Bool(at.is_called))),
+    },
 ];
 
 impl Run {
@@ -52,13 +79,16 @@ impl Run {
         let Sequence { name, min, max, .. } = sequence;
         let value = args.get(1).and_then(Datum::as_int).unwrap_or(sequence.start);
         if !(*min..=*max).contains(&value) {
-            let what = format!("setval: value {value} is out of bounds for sequence \"{name}\" ({min}..{max})");
+            let what =
+                format!("setval: value {value} is out of bounds for sequence \"{name}\" ({min}..{max})");
             return Err(SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what));
         }
         let is_called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
         self.setval(sequence, Position { value, is_called }).await?;
         if is_called {
-            lock(&self.session.sequence_state).current.insert(sequence.oid, value);
+            lock(&self.session.sequence_state)
+                .current
+                .insert(sequence.oid, value);
         }
         Ok(Datum::Int8(value))
     }
@@ -66,13 +96,20 @@ impl Run {
     fn currval(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
         let sequence = argument(args, env)?;
         require_either(sequence, Usage, Select, env)?;
-        let current = lock(&self.session.sequence_state).current.get(&sequence.oid).copied();
-        current.map(Datum::Int8).ok_or_else(|| undefined(&format!("currval of sequence \"{}\"", sequence.name)))
+        let current = lock(&self.session.sequence_state)
+            .current
+            .get(&sequence.oid)
+            .copied();
+        current
+            .map(Datum::Int8)
+            .ok_or_else(|| undefined(&format!("currval of sequence \"{}\"", sequence.name)))
     }
 
     fn lastval(&self, env: &Env) -> SqlResult<Datum> {
         let seen = lock(&self.session.sequence_state);
-        let last = seen.last.and_then(|oid| Some((env.catalog.object(oid)?.as_sequence()?, *seen.current.get(&oid)?)));
+        let last = seen
+            .last
+            .and_then(|oid| Some((env.catalog.object(oid)?.as_sequence()?, *seen.current.get(&oid)?)));
         let (sequence, value) = last.ok_or_else(|| undefined("lastval"))?;
         if !is_covered_by_insert(sequence, env) {
             require_either(sequence, Usage, Select, env)?;
@@ -80,9 +117,17 @@ impl Run {
         Ok(Datum::Int8(value))
     }
 
-    async fn read_position(&self, args: &[Datum], env: &Env, field: fn(Position) -> Datum) -> SqlResult<Datum> {
+    async fn read_position(
+        &self,
+        args: &[Datum],
+        env: &Env,
+        field: fn(Position) -> Datum,
+    ) -> SqlResult<Datum> {
         let sequence = argument(args, env)?;
-        self.sequence_position(sequence).await?.map(field).ok_or_else(|| dropped(sequence))
+        self.sequence_position(sequence)
+            .await?
+            .map(field)
+            .ok_or_else(|| dropped(sequence))
     }
 
     async fn last_value(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
@@ -94,10 +139,14 @@ impl Run {
     /// The last value of a sequence; NULL if there is none, or if the user may not see it.
     pub(crate) async fn listed_last_value(&self, oid: Oid, env: &Env) -> SqlResult<Datum> {
         let position = match env.catalog.object(oid).and_then(|object| object.as_sequence()) {
-            Some(sequence) if may(oid, Usage, env) || may(oid, Select, env) => self.sequence_position(sequence).await?,
+            Some(sequence) if may(oid, Usage, env) || may(oid, Select, env) => {
+                self.sequence_position(sequence).await?
+            }
             _ => None,
         };
-        Ok(position.filter(|at| at.is_called).map_or(Datum::Null, |at| Datum::Int8(at.value)))
+        Ok(position
+            .filter(|at| at.is_called)
+            .map_or(Datum::Null, |at| Datum::Int8(at.value)))
     }
 
     fn require_writable(&self, function: &str, sequence: &Sequence, env: &Env) -> SqlResult<()> {
@@ -126,7 +175,10 @@ fn argument<'a>(args: &[Datum], env: &'a Env) -> SqlResult<&'a Sequence> {
 }
 
 fn undefined(what: &str) -> SqlError {
-    SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{what} is not yet defined in this session"))
+    SqlError::new(
+        state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("{what} is not yet defined in this session"),
+    )
 }
 
 fn may(object: Oid, privilege: Privilege, env: &Env) -> bool {
@@ -135,7 +187,9 @@ fn may(object: Oid, privilege: Privilege, env: &Env) -> bool {
 
 fn require_either(sequence: &Sequence, first: Privilege, second: Privilege, env: &Env) -> SqlResult<()> {
     match env.catalog.object(sequence.oid) {
-        Some(object) if !may(sequence.oid, first, env) && !may(sequence.oid, second, env) => Err(denied(&env.context, object, first)),
+        Some(object) if !may(sequence.oid, first, env) && !may(sequence.oid, second, env) => {
+            Err(denied(&env.context, object, first))
+        }
         _ => Ok(()),
     }
 }
@@ -144,11 +198,15 @@ fn require_either(sequence: &Sequence, first: Privilege, second: Privilege, env:
 fn fills_identity(sequence: &Sequence, env: &Env) -> bool {
     sequence.owned_by.is_some_and(|(table, id)| {
         let column = env.catalog.table(table).and_then(|table| table.column(id));
-        column.is_some_and(|column| column.identity.is_some()) && (may(table, Insert, env) || may(table, Update, env))
+        column.is_some_and(|column| column.identity.is_some())
+            && (may(table, Insert, env) || may(table, Update, env))
     })
 }
 
 /// Whether the sequence needs no USAGE, and the user may insert into its table.
 fn is_covered_by_insert(sequence: &Sequence, env: &Env) -> bool {
-    !sequence.needs_usage && sequence.owned_by.is_some_and(|(table, _)| may(table, Insert, env))
+    !sequence.needs_usage
+        && sequence
+            .owned_by
+            .is_some_and(|(table, _)| may(table, Insert, env))
 }

@@ -1,7 +1,7 @@
 //! The sequences that an open transaction has created, restarted or altered.
 //!
 //! Each such statement gives the descriptor a new generation, as PostgreSQL gives the sequence a
-//! new file. The catalogue says which generation counts, so a rollback, also to a savepoint, brings
+//! new file. The catalog says which generation counts, so a rollback, also to a savepoint, brings
 //! back the earlier one. Within a generation, `nextval` and `setval` are not undone.
 
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ impl PendingSequences {
         self.insert(sequence, Pending::Private(Position::before(value)));
     }
 
-    /// The private positions that count in this catalogue.
+    /// The private positions that count in this catalog.
     fn private<'a>(&self, catalog: &'a Catalog) -> Vec<(&'a Sequence, Position)> {
         let current =
             |(&(oid, generation), pending): (&(Oid, u32), &Pending)| match (&**catalog.object(oid)?, pending)
@@ -61,12 +61,7 @@ impl PendingSequences {
     }
 
     /// Adds the private positions to the writes of the transaction, just before its commit.
-    pub async fn publish(
-        &self,
-        txn: &dyn Transaction,
-        before: &Catalog,
-        now: &Catalog,
-    ) -> SqlResult<()> {
+    pub async fn publish(&self, txn: &dyn Transaction, before: &Catalog, now: &Catalog) -> SqlResult<()> {
         for (sequence, position) in self.private(now) {
             record::publish(txn, sequence, position, before.object(sequence.oid).is_none()).await?;
         }
@@ -74,13 +69,7 @@ impl PendingSequences {
     }
 
     /// Tidies up after the commit. No result depends on it, so its errors are ignored.
-    pub async fn settle(
-        &self,
-        blocks: &Sequences,
-        store: &dyn Store,
-        before: &Catalog,
-        now: &Catalog,
-    ) {
+    pub async fn settle(&self, blocks: &Sequences, store: &dyn Store, before: &Catalog, now: &Catalog) {
         for (sequence, _) in self.private(now) {
             if before.object(sequence.oid).is_some() {
                 // Nodes of an older version read only the position, not the restart.

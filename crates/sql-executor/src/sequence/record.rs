@@ -13,8 +13,8 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::position::{Position, damaged};
 use meridian_sql_ir::catalog::{Object, Sequence, keys};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 /// How often a change is tried if other processes do the same.

@@ -106,7 +106,8 @@ async fn the_locale_and_the_settings_of_a_database_apply_to_its_sessions() {
         first.batch_execute(statement).await.unwrap();
     }
     let effects = "SELECT concat_ws(' ', datctype, upper('ä'), 'a' < 'B', current_setting('timezone'),
-                   shobj_description(oid, 'pg_database')) FROM pg_database WHERE datname = current_database()";
+                   shobj_description(oid, 'pg_database'))
+                   FROM pg_database WHERE datname = current_database()";
     for (name, expected) in [
         ("plain", "C ä f UTC"),
         ("german", "de_DE.UTF-8 Ä t Europe/Berlin noted"),

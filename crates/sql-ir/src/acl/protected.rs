@@ -33,7 +33,7 @@ impl Class {
             Self::Table => "table",
             Self::Sequence => "sequence",
             Self::Type => "type",
-Self::Function => "function",
+            Self::Function => "function",
             Self::Schema => "schema",
             Self::Database => "database",
         }
@@ -54,7 +54,7 @@ Self::Function => "function",
             ],
             Self::Sequence => &[P::Select, P::Update, P::Usage],
             Self::Type => &[P::Usage],
-Self::Function => &[P::Execute],
+            Self::Function => &[P::Execute],
             Self::Schema => &[P::Usage, P::Create],
             Self::Database => &[P::Create, P::Temporary, P::Connect],
         };
@@ -192,7 +192,9 @@ impl<'a> Protected<'a> {
         }
         (
             held,
-            if user != PUBLIC && self.is_owned_by(roles, user) { all } else {
+            if user != PUBLIC && self.is_owned_by(roles, user) {
+                all
+            } else {
                 grantable
             },
         )

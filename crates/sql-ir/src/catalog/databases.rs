@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::load::touch_at;
 use super::{INFORMATION_SCHEMA, Object, PG_CATALOG, keys};
-use meridian_sql_types::collation::Collation;
-use meridian_sql_types::error::state;
 use crate::acl::{Acl, DATABASE_OWNER, Granted, Privilege, Privileges, Protected};
 use crate::store::{Transaction, read_range};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 /// The name of the database that every cluster has.
@@ -98,7 +98,7 @@ impl Database {
             acl: Acl::default(),
             allows_connections: true,
             connection_limit: None,
-properties: Properties::default(),
+            properties: Properties::default(),
             lacks_acl: false,
         }
     }
@@ -119,7 +119,8 @@ properties: Properties::default(),
 
     /// Whether only ASCII letters of such texts have a case.
     pub fn has_ascii_ctype(&self) -> bool {
-        self.properties.icu_locale.is_none() && matches!(self.properties.ctype.as_deref(), Some("C" | "POSIX"))
+        self.properties.icu_locale.is_none()
+            && matches!(self.properties.ctype.as_deref(), Some("C" | "POSIX"))
     }
 
     /// Decodes the record of a database.
@@ -135,7 +136,7 @@ properties: Properties::default(),
             acl: record.acl.unwrap_or_default(),
             allows_connections: !record.is_closed,
             connection_limit: record.connection_limit,
-properties: record.properties,
+            properties: record.properties,
         })
     }
 
@@ -146,7 +147,7 @@ properties: record.properties,
             acl: (!self.lacks_acl).then(|| self.acl.clone()),
             is_closed: !self.allows_connections,
             connection_limit: self.connection_limit,
-properties: self.properties.clone(),
+            properties: self.properties.clone(),
         };
         let record = serde_json::to_vec(&record).map_err(|error| SqlError::internal(error.to_string()))?;
         let key = match self.number {
@@ -206,11 +207,7 @@ properties: self.properties.clone(),
     }
 
     /// As [`Self::find`], but it also finds the first database.
-    pub async fn named(
-        txn: &dyn Transaction,
-        name: &str,
-        for_update: bool,
-    ) -> SqlResult<Option<Self>> {
+    pub async fn named(txn: &dyn Transaction, name: &str, for_update: bool) -> SqlResult<Option<Self>> {
         if ![FIRST, MAINTENANCE].contains(&name) {
             return Self::find(txn, name, for_update).await;
         }

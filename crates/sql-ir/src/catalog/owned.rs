@@ -37,7 +37,7 @@ pub trait Owned: Clone + PartialEq {
         let entries = entries.chain(defaults.iter().map(|default| &default.granted));
         let named = entries.flat_map(|entry| [entry.to.as_str(), entry.by.as_str()]);
         let extensions = self.extensions().iter().map(|extension| extension.owner.as_str());
-named.chain(extensions).chain([self.protected().owner])
+        named.chain(extensions).chain([self.protected().owner])
     }
 
     /// Whether it names this role.
@@ -75,7 +75,7 @@ named.chain(extensions).chain([self.protected().owner])
             if self.protected().owner == *role {
                 self.reassign((*heir).clone());
             }
-self.reassign_extensions(role, heir);
+            self.reassign_extensions(role, heir);
             self.revoke_all(role, |_| true);
         }
         !named.is_empty()

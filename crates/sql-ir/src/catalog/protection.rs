@@ -8,7 +8,6 @@ impl Privileges {
     pub fn of(object: &Object) -> Self {
         Class::of(object).all()
     }
-
 }
 
 impl Class {
@@ -21,7 +20,6 @@ impl Class {
             Object::Schema(_) => Self::Schema,
         }
     }
-
 }
 
 impl<'a> Protected<'a> {
@@ -46,7 +44,6 @@ impl<'a> Protected<'a> {
             ..Self::new(Class::Database, &database.owner, &database.acl)
         }
     }
-
 }
 
 impl Schema {
@@ -62,4 +59,3 @@ impl Schema {
         }
     }
 }
-

@@ -24,7 +24,11 @@ pub const SIGNATURES: [&[Oid]; 6] = [
 
 /// The name of the bootstrap superuser; without users, that of the session.
 pub fn bootstrap_user(context: &Context) -> &str {
-    if context.roles.is_open() { &context.user } else { ADMINISTRATOR }
+    if context.roles.is_open() {
+        &context.user
+    } else {
+        ADMINISTRATOR
+    }
 }
 
 /// The identifier of a role. The cluster knows roles by their names, so it is a hash of the name.
@@ -43,7 +47,11 @@ pub fn role_name<'a>(context: &'a Context, catalog: &'a Catalog, oid: Oid) -> Op
     let roles = context.roles.all().map(|role| role.name.as_str());
     let lists = catalog.objects().filter_map(|object| object.acl());
     let grantees = lists.flat_map(|acl| &acl.0).map(|entry| entry.to.as_str());
-    let mut all = [bootstrap_user(context), DATABASE_OWNER].into_iter().chain(roles).chain(catalog.owners()).chain(grantees);
+    let mut all = [bootstrap_user(context), DATABASE_OWNER]
+        .into_iter()
+        .chain(roles)
+        .chain(catalog.owners())
+        .chain(grantees);
     all.find(|name| *name != PUBLIC && role_oid(context, name) == oid)
 }
 
@@ -54,8 +62,13 @@ pub fn role<'a>(context: &'a Context, catalog: &'a Catalog, named: &'a Datum) ->
     }
     match named.as_text().unwrap_or_default() {
         "public" => Ok(PUBLIC),
-        name if context.roles.is_open() || name == DATABASE_OWNER || context.roles.get(name).is_some() => Ok(name),
-        name => Err(SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))),
+        name if context.roles.is_open() || name == DATABASE_OWNER || context.roles.get(name).is_some() => {
+            Ok(name)
+        }
+        name => Err(SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("role \"{name}\" does not exist"),
+        )),
     }
 }
 
@@ -71,7 +84,12 @@ pub struct Inquiry<'a> {
 
 impl<'a> Inquiry<'a> {
     /// Reads arguments with one of [`SIGNATURES`]. `valid`: the privileges that may be asked for.
-    pub fn new(context: &'a Context, catalog: &'a Catalog, args: &'a [Datum], valid: Privileges) -> SqlResult<Self> {
+    pub fn new(
+        context: &'a Context,
+        catalog: &'a Catalog,
+        args: &'a [Datum],
+        valid: Privileges,
+    ) -> SqlResult<Self> {
         let (user, object, list) = match args {
             [object, Datum::Text(list)] => (context.user.as_str(), object, list),
             [user, object, Datum::Text(list)] => (role(context, catalog, user)?, object, list),
@@ -86,22 +104,39 @@ impl<'a> Inquiry<'a> {
             };
             // An obsolete privilege for tables, which nobody has.
             if name != "RULE" || !valid.has(Privilege::Trigger) {
-                asked.push(Privilege::named(name).filter(|found| valid.has(*found)).ok_or_else(|| unrecognized(text))?);
+                asked.push(
+                    Privilege::named(name)
+                        .filter(|found| valid.has(*found))
+                        .ok_or_else(|| unrecognized(text))?,
+                );
             }
         }
-        Ok(Self { user, object, plain: plain.into_iter().collect(), with_grant_option: with_grant_option.into_iter().collect() })
+        Ok(Self {
+            user,
+            object,
+            plain: plain.into_iter().collect(),
+            with_grant_option: with_grant_option.into_iter().collect(),
+        })
     }
 
     /// The answer; NULL if there is no such object.
     pub fn answer(&self, context: &Context, object: Option<Protected<'_>>) -> Datum {
         object.map_or(Datum::Null, |object| {
             let (held, grantable) = object.held(&context.roles, self.user);
-            Datum::Bool(!held.common(self.plain).with(grantable.common(self.with_grant_option)).is_empty())
+            Datum::Bool(
+                !held
+                    .common(self.plain)
+                    .with(grantable.common(self.with_grant_option))
+                    .is_empty(),
+            )
         })
     }
 }
 
 /// The error for a privilege that an object cannot have.
 pub fn unrecognized(privilege: &str) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{privilege}\""))
+    SqlError::new(
+        state::INVALID_PARAMETER_VALUE,
+        format!("unrecognized privilege type: \"{privilege}\""),
+    )
 }

@@ -2,15 +2,15 @@
 
 mod options;
 
+use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::databases::unknown;
-use meridian_sql_ir::catalog::{Database};
 use meridian_sql_ir::privileges::{Protected, refusal};
 use meridian_sql_parser::ast::{self, DatabaseAction, Role};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::Ddl;
 pub(crate) use self::options::{check_template, new_database};
+use super::Ddl;
 
 impl Ddl<'_> {
     /// The database with this name. The commit fails if others change it meanwhile.
@@ -63,7 +63,8 @@ impl Ddl<'_> {
             DatabaseAction::Options(list) => {
                 let was_open = database.allows_connections;
                 options::alter(&mut database, list)?;
-                if was_open && !database.allows_connections && database.number == self.catalog.database.number {
+                if was_open && !database.allows_connections && database.number == self.catalog.database.number
+                {
                     let what = "cannot disallow connections for current database";
                     return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
                 }
@@ -77,15 +78,20 @@ impl Ddl<'_> {
                     (_, None) => settings.retain(|(known, _)| *known != name),
                 }
             }
-DatabaseAction::Reset(Some(name)) => {
- let name = name.to_lowercase();
- self.context.check_setting(&name, None)?;
- database.properties.settings.retain(|(known, _)| *known != name);
-}
-// What only a superuser may set stays.
-DatabaseAction::Reset(None) => database.properties.settings.retain(|(name, _)| self.context.check_setting(name, None).is_err()),
+            DatabaseAction::Reset(Some(name)) => {
+                let name = name.to_lowercase();
+                self.context.check_setting(&name, None)?;
+                database.properties.settings.retain(|(known, _)| *known != name);
+            }
+            // What only a superuser may set stays.
+            DatabaseAction::Reset(None) => database
+                .properties
+                .settings
+                .retain(|(name, _)| self.context.check_setting(name, None).is_err()),
             // Nothing that is stored depends on the version of a collation.
-            DatabaseAction::RefreshCollationVersion => self.notice(SqlError::new("00000", "version has not changed")),
+            DatabaseAction::RefreshCollationVersion => {
+                self.notice(SqlError::new("00000", "version has not changed"))
+            }
         }
         self.put_database(database).await?;
         Ok("ALTER DATABASE")
@@ -93,12 +99,16 @@ DatabaseAction::Reset(None) => database.properties.settings.retain(|(name, _)| s
 
     /// The name and the checked value of a setting; no value for DEFAULT.
     fn database_setting(&self, setting: &ast::Setting) -> SqlResult<(String, Option<String>)> {
-        use ast::Setting::{FromCurrent, SessionCharacteristics, TimeZoneInterval, Transaction, TransactionSnapshot, Variable};
+        use ast::Setting::{
+            FromCurrent, SessionCharacteristics, TimeZoneInterval, Transaction, TransactionSnapshot, Variable,
+        };
         let (name, value) = match setting {
             Variable { name, values } => (name, crate::engine::setting_text(name, values)?),
             FromCurrent(name) => (name, Some(self.context.current_setting(name)?)),
             TimeZoneInterval(_) | Transaction(_) | SessionCharacteristics(_) | TransactionSnapshot(_) => {
-                return Err(SqlError::unsupported("this form of ALTER DATABASE … SET").hint("Use SET name = value."));
+                return Err(
+                    SqlError::unsupported("this form of ALTER DATABASE … SET").hint("Use SET name = value.")
+                );
             }
         };
         let name = name.to_lowercase();

@@ -16,21 +16,34 @@ impl Ddl<'_> {
         &mut self,
         alter: &ast::AlterDefaultPrivileges,
     ) -> SqlResult<&'static str> {
-        let ast::AlterDefaultPrivileges { roles, schemas, class, change } = alter;
+        let ast::AlterDefaultPrivileges {
+            roles,
+            schemas,
+            class,
+            change,
+        } = alter;
         let (class, change) = (class_of(*class), self.privilege_change(change, false)?);
         let asked = change.asked(class)?;
         let owners = match roles.is_empty() {
             true => vec![self.context.user.clone()],
-            false => roles.iter().map(|role| self.role_named(role)).collect::<SqlResult<_>>()?,
+            false => roles
+                .iter()
+                .map(|role| self.role_named(role))
+                .collect::<SqlResult<_>>()?,
         };
         for owner in &owners {
             require_member(self.context, owner)?;
         }
-        let mut schemas: Vec<Oid> = schemas.iter().map(|name| self.catalog.schema(&name.value)).collect::<SqlResult<_>>()?;
+        let mut schemas: Vec<Oid> = schemas
+            .iter()
+            .map(|name| self.catalog.schema(&name.value))
+            .collect::<SqlResult<_>>()?;
         if schemas.is_empty() {
             schemas.push(PG_CATALOG);
         } else if class == Class::Schema {
-            return Err(invalid("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS"));
+            return Err(invalid(
+                "cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS",
+            ));
         } else {
             // Nothing can be created there, and its list stands for all schemas.
             schemas.retain(|schema| *schema != PG_CATALOG);

@@ -3,13 +3,12 @@
 //! Rows and keys hold the ordinal of a label, so an ordinal never changes.
 
 use meridian_sql_ir::catalog::{EnumType, Object};
-use meridian_sql_ir::privileges::{Acl};
+use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{self, EnumAction, EnumPosition};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Ddl, MAX_NAME};
-
 
 impl Ddl<'_> {
     pub(super) async fn create_enum(&mut self, create: &ast::CreateEnum) -> SqlResult<&'static str> {
@@ -20,15 +19,31 @@ impl Ddl<'_> {
         for label in labels {
             check_label(label)?;
             if !seen.insert(label) {
-                return Err(SqlError::new(state::UNIQUE_VIOLATION, format!("enum label \"{label}\" used more than once")));
+                return Err(SqlError::new(
+                    state::UNIQUE_VIOLATION,
+                    format!("enum label \"{label}\" used more than once"),
+                ));
             }
         }
-        let labels = (0..).map(|index| index * EnumType::GAP).zip(labels.iter().cloned()).collect();
+        let labels = (0..)
+            .map(|index| index * EnumType::GAP)
+            .zip(labels.iter().cloned())
+            .collect();
         let (oid, array) = (self.oid().await?, self.oid().await?);
         if is_temporary {
             self.temporary.push((oid, false));
         }
-        self.put(Object::Enum(EnumType { oid, array, schema, name, owner: self.context.user.clone(), labels, acl: Acl::default(), comment: None, uncommitted: Vec::new() }));
+        self.put(Object::Enum(EnumType {
+            oid,
+            array,
+            schema,
+            name,
+            owner: self.context.user.clone(),
+            labels,
+            acl: Acl::default(),
+            comment: None,
+            uncommitted: Vec::new(),
+        }));
         Ok("CREATE TYPE")
     }
 
@@ -37,10 +52,16 @@ impl Ddl<'_> {
         let found = self.catalog.enum_type(self.owned_enum(name)?).cloned();
         let mut found = found.ok_or_else(|| SqlError::internal("an enum type is missing"))?;
         match action {
-            EnumAction::AddValue { label, if_not_exists, position } => {
+            EnumAction::AddValue {
+                label,
+                if_not_exists,
+                position,
+            } => {
                 check_label(label)?;
                 if index_of(&found, label).is_ok() {
-                    return self.skip_duplicate(duplicate(label), *if_not_exists).map(|()| "ALTER TYPE");
+                    return self
+                        .skip_duplicate(duplicate(label), *if_not_exists)
+                        .map(|()| "ALTER TYPE");
                 }
                 let index = match position {
                     None => found.labels.len(),
@@ -71,8 +92,11 @@ impl Ddl<'_> {
 fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
     let at = |index: usize| found.labels.get(index).map(|(ordinal, _)| *ordinal);
     match (index.checked_sub(1).and_then(at), at(index)) {
-        (Some(before), Some(after)) if after - before < 2 => Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "no further label fits between these two")
-            .hint("Create a type with all labels, and convert the columns to it.")),
+        (Some(before), Some(after)) if after - before < 2 => Err(SqlError::new(
+            state::PROGRAM_LIMIT_EXCEEDED,
+            "no further label fits between these two",
+        )
+        .hint("Create a type with all labels, and convert the columns to it.")),
         (Some(before), Some(after)) => Ok(before.midpoint(after)),
         (Some(before), None) => Ok(before + EnumType::GAP),
         (None, Some(after)) => Ok(after - EnumType::GAP),
@@ -82,16 +106,27 @@ fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
 
 fn index_of(found: &EnumType, label: &str) -> SqlResult<usize> {
     let index = found.labels.iter().position(|(_, known)| known == label);
-    index.ok_or_else(|| SqlError::new(state::INVALID_PARAMETER_VALUE, format!("\"{label}\" is not an existing enum label")))
+    index.ok_or_else(|| {
+        SqlError::new(
+            state::INVALID_PARAMETER_VALUE,
+            format!("\"{label}\" is not an existing enum label"),
+        )
+    })
 }
 
 fn check_label(label: &str) -> SqlResult<()> {
     if label.len() > MAX_NAME {
-        return Err(SqlError::new(state::INVALID_NAME, format!("invalid enum label \"{label}\"")).detail(format!("A label has at most {MAX_NAME} bytes.")));
+        return Err(
+            SqlError::new(state::INVALID_NAME, format!("invalid enum label \"{label}\""))
+                .detail(format!("A label has at most {MAX_NAME} bytes.")),
+        );
     }
     Ok(())
 }
 
 fn duplicate(label: &str) -> SqlError {
-    SqlError::new(state::DUPLICATE_OBJECT, format!("enum label \"{label}\" already exists"))
+    SqlError::new(
+        state::DUPLICATE_OBJECT,
+        format!("enum label \"{label}\" already exists"),
+    )
 }

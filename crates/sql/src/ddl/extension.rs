@@ -13,13 +13,27 @@ use super::Ddl;
 use crate::system::extensions::{self, Available, PREINSTALLED};
 
 impl Ddl<'_> {
-    pub(super) async fn create_extension(&mut self, create: &ast::CreateExtension) -> SqlResult<&'static str> {
+    pub(super) async fn create_extension(
+        &mut self,
+        create: &ast::CreateExtension,
+    ) -> SqlResult<&'static str> {
         // CASCADE installs required extensions, and none requires another.
-        let ast::CreateExtension { name, if_not_exists, schema, version, cascade: _ } = create;
+        let ast::CreateExtension {
+            name,
+            if_not_exists,
+            schema,
+            version,
+            cascade: _,
+        } = create;
         let name = &name.value;
         if self.extension_named(name).is_ok() {
-            let error = SqlError::new(state::DUPLICATE_OBJECT, format!("extension \"{name}\" already exists"));
-            return self.skip_duplicate(error, *if_not_exists).map(|()| "CREATE EXTENSION");
+            let error = SqlError::new(
+                state::DUPLICATE_OBJECT,
+                format!("extension \"{name}\" already exists"),
+            );
+            return self
+                .skip_duplicate(error, *if_not_exists)
+                .map(|()| "CREATE EXTENSION");
         }
         let available = available(name, version.as_deref())?;
         let schema = match schema {
@@ -42,7 +56,10 @@ impl Ddl<'_> {
     pub(super) fn update_extension(&mut self, name: &str, version: Option<&str>) -> SqlResult<&'static str> {
         self.owned_extension(name)?;
         let version = available(name, version)?.version;
-        self.notice(SqlError::new("00000", format!("version \"{version}\" of extension \"{name}\" is already installed")));
+        self.notice(SqlError::new(
+            "00000",
+            format!("version \"{version}\" of extension \"{name}\" is already installed"),
+        ));
         Ok("ALTER EXTENSION")
     }
 
@@ -56,13 +73,24 @@ impl Ddl<'_> {
     }
 
     fn extension_schema(&self, name: &str, schema: Option<Oid>) -> SqlResult<Oid> {
-        let fits = |schema: &Oid| !self.catalog.is_temporary_schema(*schema) && (name != PREINSTALLED || *schema == PG_CATALOG);
-        schema.filter(fits).ok_or_else(|| SqlError::unsupported(format!("the extension {name} in this schema")))
+        let fits = |schema: &Oid| {
+            !self.catalog.is_temporary_schema(*schema) && (name != PREINSTALLED || *schema == PG_CATALOG)
+        };
+        schema
+            .filter(fits)
+            .ok_or_else(|| SqlError::unsupported(format!("the extension {name} in this schema")))
     }
 
     fn extension_named(&self, name: &str) -> SqlResult<(Oid, Extension)> {
-        let found = extensions::installed(&self.catalog).into_iter().find(|(_, found)| found.name == name);
-        found.ok_or_else(|| SqlError::new(state::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist")))
+        let found = extensions::installed(&self.catalog)
+            .into_iter()
+            .find(|(_, found)| found.name == name);
+        found.ok_or_else(|| {
+            SqlError::new(
+                state::UNDEFINED_OBJECT,
+                format!("extension \"{name}\" does not exist"),
+            )
+        })
     }
 
     /// The extension with this name, which the user must own, and its schema.
@@ -70,7 +98,10 @@ impl Ddl<'_> {
         let (schema, extension) = self.extension_named(name)?;
         match self.has_privileges_of(&extension.owner) {
             true => Ok((schema, extension)),
-            false => Err(refusal(self.context, format!("must be owner of extension {name}"))),
+            false => Err(refusal(
+                self.context,
+                format!("must be owner of extension {name}"),
+            )),
         }
     }
 
@@ -86,17 +117,30 @@ impl Ddl<'_> {
     }
 
     pub(super) fn remove_extension(&mut self, oid: Oid) {
-        if let Some((schema, found)) = extensions::installed(&self.catalog).into_iter().find(|(_, found)| found.oid == oid) {
-            self.put_extension(schema, Extension { version: String::new(), ..found });
+        if let Some((schema, found)) = extensions::installed(&self.catalog)
+            .into_iter()
+            .find(|(_, found)| found.oid == oid)
+        {
+            self.put_extension(
+                schema,
+                Extension {
+                    version: String::new(),
+                    ..found
+                },
+            );
         }
     }
 }
 
 fn available(name: &str, version: Option<&str>) -> SqlResult<&'static Available> {
-    let found = extensions::available(name).ok_or_else(|| SqlError::unsupported(format!("the extension {name}")))?;
+    let found =
+        extensions::available(name).ok_or_else(|| SqlError::unsupported(format!("the extension {name}")))?;
     match version.filter(|version| *version != found.version) {
-        Some(version) => Err(SqlError::new(state::INVALID_PARAMETER_VALUE, format!("extension \"{name}\" has no version \"{version}\""))
-            .hint(format!("Its version is {}.", found.version))),
+        Some(version) => Err(SqlError::new(
+            state::INVALID_PARAMETER_VALUE,
+            format!("extension \"{name}\" has no version \"{version}\""),
+        )
+        .hint(format!("Its version is {}.", found.version))),
         None => Ok(found),
     }
 }

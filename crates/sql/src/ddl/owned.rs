@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{Database, Object};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
-use meridian_sql_parser::ast::{Role};
+use meridian_sql_parser::ast::Role;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -18,10 +18,17 @@ impl Ddl<'_> {
         let (roles, databases) = self.owners_named(named, "drop").await?;
         // The sequence of a column goes with its table.
         let is_part = |object: &Object| object.as_sequence().is_some_and(|found| found.owned_by.is_some());
-        let own = self.catalog.objects().filter(|object| roles.contains(object.owner()) && !is_part(object));
+        let own = self
+            .catalog
+            .objects()
+            .filter(|object| roles.contains(object.owner()) && !is_part(object));
         let mut targets: Vec<Target> = own.map(|object| Target::Object(object.oid())).collect();
         for (_, extension) in extensions::installed(&self.catalog) {
-            targets.extend(roles.contains(&extension.owner).then_some(Target::Extension(extension.oid)));
+            targets.extend(
+                roles
+                    .contains(&extension.owner)
+                    .then_some(Target::Extension(extension.oid)),
+            );
         }
         self.drop_all(&targets, cascade).await?;
         self.give_up(&roles, None, &databases).await?;
@@ -54,7 +61,12 @@ impl Ddl<'_> {
     }
 
     /// Applies [`Self::given_up`] to all objects and databases.
-    async fn give_up(&mut self, roles: &BTreeSet<String>, heir: Option<&str>, databases: &[Database]) -> SqlResult<()> {
+    async fn give_up(
+        &mut self,
+        roles: &BTreeSet<String>,
+        heir: Option<&str>,
+        databases: &[Database],
+    ) -> SqlResult<()> {
         // A session would lose the use of its temporary schema.
         let is_temporary = |oid| heir.is_some() && self.catalog.is_temporary_schema(oid);
         let objects = self.catalog.objects();
@@ -79,8 +91,10 @@ impl Ddl<'_> {
 
     /// A user or role, or a name that has been left without one.
     fn owner_named(&self, role: &Role, databases: &[Database]) -> SqlResult<String> {
-        let Role::Named(name) = role else { return self.role_named(role) };
-let written = name.value.clone();
+        let Role::Named(name) = role else {
+            return self.role_named(role);
+        };
+        let written = name.value.clone();
         let is_left = self.catalog.objects().any(|object| object.names(&written))
             || databases.iter().any(|database| database.names(&written));
         match self.role_named(role) {
@@ -112,10 +126,12 @@ let written = name.value.clone();
             .any(|role| roles.contains(role))
             .then(|| old.clone())?;
         match heir {
-Some(heir) => {
- if roles.contains(old.protected().owner) { new.reassign(heir.to_owned()); }
- roles.iter().for_each(|role| new.reassign_extensions(role, heir));
-}
+            Some(heir) => {
+                if roles.contains(old.protected().owner) {
+                    new.reassign(heir.to_owned());
+                }
+                roles.iter().for_each(|role| new.reassign_extensions(role, heir));
+            }
             // As with REVOKE, a user takes back only what it has granted.
             None => roles
                 .iter()
@@ -123,5 +139,4 @@ Some(heir) => {
         }
         (new != *old).then_some(new)
     }
-
 }

@@ -104,7 +104,12 @@ impl Ddl<'_> {
     }
 
     fn lookup(&self) -> Lookup<'_> {
-        Lookup { catalog: &self.catalog, context: self.context, search_path: self.search_path, checks_usage: true }
+        Lookup {
+            catalog: &self.catalog,
+            context: self.context,
+            search_path: self.search_path,
+            checks_usage: true,
+        }
     }
 
     /// The relation with this name, which may be an index or a system relation.
@@ -147,7 +152,11 @@ impl Ddl<'_> {
     }
 
     /// As [`Self::owned_number`]. `None` if IF EXISTS allows that.
-    pub(super) fn owned_if_exists(&mut self, name: &QualifiedName, if_exists: bool) -> SqlResult<Option<Oid>> {
+    pub(super) fn owned_if_exists(
+        &mut self,
+        name: &QualifiedName,
+        if_exists: bool,
+    ) -> SqlResult<Option<Oid>> {
         match self.owned_number(name) {
             Ok(oid) => Ok(Some(oid)),
             Err(error) => self.skip_missing(error, if_exists).map(|()| None),
@@ -158,7 +167,12 @@ impl Ddl<'_> {
     pub(super) fn owned_index(&self, name: &QualifiedName) -> SqlResult<(Table, Oid)> {
         let oid = self.owned_number(name)?;
         let found = self.catalog.index(oid).map(|(table, _)| (table.clone(), oid));
-        found.ok_or_else(|| SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{}\" is not an index", name.name)))
+        found.ok_or_else(|| {
+            SqlError::new(
+                state::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not an index", name.name),
+            )
+        })
     }
 
     /// The schema with this name, which the user must own.
@@ -176,7 +190,10 @@ impl Ddl<'_> {
         }
         match self.catalog.enum_type(oid) {
             Some(_) => Ok(oid),
-            None => Err(SqlError::new(state::WRONG_OBJECT_TYPE, format!("{} is not an enum", name.name))),
+            None => Err(SqlError::new(
+                state::WRONG_OBJECT_TYPE,
+                format!("{} is not an enum", name.name),
+            )),
         }
     }
 }

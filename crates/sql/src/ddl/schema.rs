@@ -10,10 +10,14 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::Ddl;
 
-
 impl Ddl<'_> {
     pub(super) async fn create_schema(&mut self, create: &ast::CreateSchema) -> SqlResult<&'static str> {
-        let ast::CreateSchema { name, if_not_exists, authorization, elements } = create;
+        let ast::CreateSchema {
+            name,
+            if_not_exists,
+            authorization,
+            elements,
+        } = create;
         if *if_not_exists && !elements.is_empty() {
             let what = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
             return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
@@ -36,7 +40,10 @@ impl Ddl<'_> {
 
     /// Runs each element as a statement of the owner, with the schema first in the search path.
     async fn create_elements(&mut self, schema: Oid, owner: String, elements: &[ast::Ddl]) -> SqlResult<()> {
-        let context = Arc::new(Context { user: owner, ..(**self.context).clone() });
+        let context = Arc::new(Context {
+            user: owner,
+            ..(**self.context).clone()
+        });
         let search_path = [&[schema], self.search_path].concat();
         for element in elements {
             let mut nested = Ddl {
@@ -57,11 +64,17 @@ impl Ddl<'_> {
     /// Refuses a name that no new schema can have.
     pub(super) fn check_schema_name(&self, name: &str) -> SqlResult<()> {
         if name.starts_with("pg_") {
-            return Err(SqlError::new(state::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
-                .detail("The prefix \"pg_\" is reserved for system schemas."));
+            return Err(SqlError::new(
+                state::RESERVED_NAME,
+                format!("unacceptable schema name \"{name}\""),
+            )
+            .detail("The prefix \"pg_\" is reserved for system schemas."));
         }
         if self.catalog.schema(name).is_ok() {
-            return Err(SqlError::new(state::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")));
+            return Err(SqlError::new(
+                state::DUPLICATE_SCHEMA,
+                format!("schema \"{name}\" already exists"),
+            ));
         }
         Ok(())
     }
@@ -80,8 +93,13 @@ fn ordered_elements(elements: &[ast::Ddl], schema: &str) -> SqlResult<Vec<ast::D
             ast::Ddl::Grant(_) => (&mut *grants, None),
             _ => return Err(SqlError::unsupported("this statement as a part of CREATE SCHEMA")),
         };
-        if let Some(other) = name.and_then(|name| name.schema.replace(schema.to_owned())).filter(|other| other != schema) {
-            let what = format!("CREATE specifies a schema ({other}) different from the one being created ({schema})");
+        if let Some(other) = name
+            .and_then(|name| name.schema.replace(schema.to_owned()))
+            .filter(|other| other != schema)
+        {
+            let what = format!(
+                "CREATE specifies a schema ({other}) different from the one being created ({schema})"
+            );
             return Err(SqlError::new(state::INVALID_SCHEMA_DEFINITION, what));
         }
         kind.push(element);

@@ -1,17 +1,20 @@
 //! TRUNCATE. A table gets new storage, and garbage collection removes the old rows.
 
 use meridian_sql_ir::catalog::{FIRST_OID, Object, Table};
-use meridian_sql_ir::privileges::{Privilege};
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, ObjectKind};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Ddl;
 
-
 impl Ddl<'_> {
     pub(super) async fn truncate(&mut self, truncate: &ast::Truncate) -> SqlResult<&'static str> {
-        let ast::Truncate { tables: names, restart_identity, cascade } = truncate;
+        let ast::Truncate {
+            tables: names,
+            restart_identity,
+            cascade,
+        } = truncate;
         let mut tables: Vec<Table> = Vec::new();
         // ONLY leaves out child tables, and there is no inheritance.
         for ast::Relation { name, only: _ } in names {
@@ -59,10 +62,16 @@ impl Ddl<'_> {
                     let what = "cannot truncate a table referenced in a foreign key constraint";
                     return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
                         .detail(format!("Table \"{}\" references \"{name}\".", other.name))
-                        .hint(format!("Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.", other.name)));
+                        .hint(format!(
+                            "Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.",
+                            other.name
+                        )));
                 }
                 self.require(other.oid, Privilege::Truncate)?;
-                self.notice(SqlError::new("00000", format!("truncate cascades to table \"{}\"", other.name)));
+                self.notice(SqlError::new(
+                    "00000",
+                    format!("truncate cascades to table \"{}\"", other.name),
+                ));
                 tables.push(other.clone());
             }
             next += 1;

@@ -147,7 +147,10 @@ impl Change<'_> {
     /// Returns whether there was something to change.
     async fn apply(&self, txn: &dyn Transaction) -> SqlResult<bool> {
         let (name, if_exists, context) = match *self {
-            Self::Create(database, template) => { check_template(txn, template).await?; return database.clone().add(txn).await.map(|()| true); }
+            Self::Create(database, template) => {
+                check_template(txn, template).await?;
+                return database.clone().add(txn).await.map(|()| true);
+            }
             Self::Drop {
                 name,
                 if_exists,
@@ -158,7 +161,12 @@ impl Change<'_> {
             return if if_exists { Ok(false) } else { Err(unknown(name)) };
         };
         Protected::database(&database).require_owner(context)?;
-if database.properties.is_template { return Err(SqlError::new(state::WRONG_OBJECT_TYPE, "cannot drop a template database").hint("Use ALTER DATABASE … IS_TEMPLATE false first.")); }
+        if database.properties.is_template {
+            return Err(
+                SqlError::new(state::WRONG_OBJECT_TYPE, "cannot drop a template database")
+                    .hint("Use ALTER DATABASE … IS_TEMPLATE false first."),
+            );
+        }
         let what = match name {
             _ if name == context.database => "cannot drop the currently open database",
             FIRST | MAINTENANCE => "cannot drop the first database of a cluster",
@@ -184,16 +192,29 @@ impl EngineSession {
                     .hint("Administrators of the cluster may create databases."),
             );
         }
-let (database, template) = new_database(create, &context)?;
-engine.change_databases(Change::Create(&database, template.as_deref()), &context, statement).await.map(drop)
-}
+        let (database, template) = new_database(create, &context)?;
+        engine
+            .change_databases(
+                Change::Create(&database, template.as_deref()),
+                &context,
+                statement,
+            )
+            .await
+            .map(drop)
+    }
 
     /// DROP DATABASE.
     pub(super) async fn drop_database(
         &mut self,
-        drop: &ast::DropDatabase, statement: &Statement) -> SqlResult<()> {
+        drop: &ast::DropDatabase,
+        statement: &Statement,
+    ) -> SqlResult<()> {
         // Other sessions never keep a database from being dropped, which is what FORCE asks for.
-        let ast::DropDatabase { name, if_exists, force: _ } = drop;
+        let ast::DropDatabase {
+            name,
+            if_exists,
+            force: _,
+        } = drop;
         let (name, if_exists) = (name.value.as_str(), *if_exists);
         self.check_database_change("DROP DATABASE")?;
         self.refresh_roles().await?;
@@ -204,10 +225,13 @@ engine.change_databases(Change::Create(&database, template.as_deref()), &context
             context: &context,
         };
         if !engine.change_databases(change, &context, statement).await? {
- let error = SqlError::new("00000", format!("{}, skipping", unknown(name).message));
- self.notices.push(Notice { severity: "NOTICE", error });
-}
-Ok(())
+            let error = SqlError::new("00000", format!("{}, skipping", unknown(name).message));
+            self.notices.push(Notice {
+                severity: "NOTICE",
+                error,
+            });
+        }
+        Ok(())
     }
 
     fn check_database_change(&self, what: &str) -> SqlResult<()> {
@@ -226,7 +250,7 @@ impl Engine {
         context: &Context,
         statement: &Statement,
     ) -> SqlResult<bool> {
-let mut attempts = 0;
+        let mut attempts = 0;
         loop {
             attempts += 1;
             let txn = self.store.begin(Begin::default()).await?;
@@ -243,4 +267,3 @@ let mut attempts = 0;
         }
     }
 }
-

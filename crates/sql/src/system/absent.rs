@@ -1,13 +1,13 @@
 //! Relations and functions about kinds of objects that cannot be created. Tools query them anyway.
 
 use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, PG_CATALOG};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-use crate::system::{names};
-use crate::system::declare::{relation};
+use crate::system::declare::relation;
+use crate::system::names;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -288,18 +288,43 @@ pub(super) static RELATIONS: &[Relation] = &[
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_get_triggerdef", &[Oid::OID], Oid::TEXT, no_such_object),
-    Descriptor::catalog("pg_get_triggerdef", &[Oid::OID, Oid::BOOL], Oid::TEXT, no_such_object),
+    Descriptor::catalog(
+        "pg_get_triggerdef",
+        &[Oid::OID, Oid::BOOL],
+        Oid::TEXT,
+        no_such_object,
+    ),
     Descriptor::catalog("pg_get_partkeydef", &[Oid::OID], Oid::TEXT, no_such_object),
-    Descriptor::catalog("pg_get_partition_constraintdef", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog(
+        "pg_get_partition_constraintdef",
+        &[Oid::OID],
+        Oid::TEXT,
+        no_such_object,
+    ),
     Descriptor::catalog("pg_get_statisticsobjdef", &[Oid::OID], Oid::TEXT, no_such_object),
-    Descriptor::catalog("pg_get_statisticsobjdef_columns", &[Oid::OID], Oid::TEXT, no_such_object),
+    Descriptor::catalog(
+        "pg_get_statisticsobjdef_columns",
+        &[Oid::OID],
+        Oid::TEXT,
+        no_such_object,
+    ),
     Descriptor::catalog("pg_get_function_sqlbody", &[Oid::OID], Oid::TEXT, no_such_object),
     Descriptor::catalog("pg_conversion_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
-    Descriptor::catalog("pg_statistics_obj_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog(
+        "pg_statistics_obj_is_visible",
+        &[Oid::OID],
+        Oid::BOOL,
+        no_such_object,
+    ),
     Descriptor::catalog("pg_ts_config_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
     Descriptor::catalog("pg_ts_dict_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
     Descriptor::catalog("pg_ts_parser_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
-    Descriptor::catalog("pg_ts_template_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
+    Descriptor::catalog(
+        "pg_ts_template_is_visible",
+        &[Oid::OID],
+        Oid::BOOL,
+        no_such_object,
+    ),
     Descriptor::catalog("row_security_active", &[Oid::OID], Oid::BOOL, has_no_policy),
     Descriptor::catalog("row_security_active", &[Oid::TEXT], Oid::BOOL, has_no_policy),
 ];

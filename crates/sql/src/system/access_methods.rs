@@ -1,14 +1,14 @@
 //! Access methods, and their operator classes and families.
 
-use std::collections::{BTreeSet};
+use std::collections::BTreeSet;
 
+use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{PG_CATALOG, operator_classes};
-use meridian_sql_ir::catalog::operator_classes::{OperatorClass};
-use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP};
-use meridian_sql_ir::system::{Relation};
-use meridian_sql_types::{Oid};
+use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::Oid;
 
-use crate::system::{builtins};
+use crate::system::builtins;
 use crate::system::declare::{NO_OID, relation};
 
 pub(super) static RELATIONS: &[Relation] = &[
@@ -68,7 +68,9 @@ pub(super) fn method_oid(name: &str) -> Oid {
 /// One class of each family.
 fn families() -> impl Iterator<Item = &'static OperatorClass> {
     let mut seen = BTreeSet::new();
-    operator_classes::ALL.iter().filter(move |class| seen.insert(class.family))
+    operator_classes::ALL
+        .iter()
+        .filter(move |class| seen.insert(class.family))
 }
 
 fn family_name(class: &OperatorClass) -> &'static str {
@@ -84,10 +86,21 @@ fn family_name(class: &OperatorClass) -> &'static str {
 
 /// The operators of the default classes, with their strategy numbers.
 fn members() -> impl Iterator<Item = (&'static OperatorClass, i16, Oid)> {
-    operator_classes::ALL.iter().filter(|class| class.is_default).flat_map(|class| {
-        let symbols: &[&str] = if class.method == "hash" { &["="] } else { &["<", "<=", "=", ">=", ">"] };
-        symbols.iter().zip(1..).filter_map(move |(symbol, strategy)| {
-            Some((class, strategy, Oid(builtins().functions.exact(symbol, &[class.input; 2])?.id.0)))
+    operator_classes::ALL
+        .iter()
+        .filter(|class| class.is_default)
+        .flat_map(|class| {
+            let symbols: &[&str] = if class.method == "hash" {
+                &["="]
+            } else {
+                &["<", "<=", "=", ">=", ">"]
+            };
+            symbols.iter().zip(1..).filter_map(move |(symbol, strategy)| {
+                Some((
+                    class,
+                    strategy,
+                    Oid(builtins().functions.exact(symbol, &[class.input; 2])?.id.0),
+                ))
+            })
         })
-    })
 }

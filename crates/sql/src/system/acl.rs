@@ -1,40 +1,54 @@
 //! Access control lists, as `aclitem[]`.
 
-use std::collections::{BTreeSet};
+use std::collections::BTreeSet;
 
+use meridian_sql_functions::Rows;
 use meridian_sql_ir::catalog::{Database, Object, PG_CATALOG, Schema};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::privileges::{Acl, Class, Granted, PUBLIC, Privilege, Protected};
-use meridian_sql_ir::privileges::inquiry::{role_oid, role_name};
-use meridian_sql_ir::system::{Relation};
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use meridian_sql_types::error::{state};
-use meridian_sql_types::value::{Array};
-use meridian_sql_functions::{Rows};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::unrecognized;
+use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
+use meridian_sql_ir::privileges::{Acl, Class, Granted, PUBLIC, Privilege, Protected};
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::error::state;
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+use crate::system::arguments::{is_true_at, oid_at, rows_of, text_at};
 use crate::system::declare::{NO_OID, relation};
 use crate::system::roles::{owner_oid, shown_owner};
-use crate::system::arguments::{oid_at, text_at, is_true_at, rows_of};
 
-pub(super) static RELATIONS: &[Relation] = &[
-    relation! {
-        PG_CATALOG.pg_default_acl = 826;
-        |env| for ((schema, owner, class, letter), oid) in defaults(env).into_iter().zip(1 << 30..);
-        oid: oid = Oid(oid),
-        defaclrole: oid = owner_oid(env, owner),
-        defaclnamespace: oid = if schema.oid == PG_CATALOG { NO_OID } else { schema.oid },
-        defaclobjtype: char = letter,
-        defaclacl: aclitem_array =
-            items(&renamed(schema.default_acl(class, owner), owner, shown_owner(env, owner))),
-    },
-];
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_default_acl = 826;
+    |env| for ((schema, owner, class, letter), oid) in defaults(env).into_iter().zip(1 << 30..);
+    oid: oid = Oid(oid),
+    defaclrole: oid = owner_oid(env, owner),
+    defaclnamespace: oid = if schema.oid == PG_CATALOG { NO_OID } else { schema.oid },
+    defaclobjtype: char = letter,
+    defaclacl: aclitem_array =
+        items(&renamed(schema.default_acl(class, owner), owner, shown_owner(env, owner))),
+}];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("acldefault", &[Oid::CHAR, Oid::OID], Oid(1034), default_list),
-    Descriptor::catalog("makeaclitem", &[Oid::OID, Oid::OID, Oid::TEXT, Oid::BOOL], Oid::ACLITEM, make_item),
-Descriptor::catalog_set("aclexplode", &[Oid(1034)], &[("grantor", Oid::OID), ("grantee", Oid::OID), ("privilege_type", Oid::TEXT), ("is_grantable", Oid::BOOL)], explode),];
+    Descriptor::catalog(
+        "makeaclitem",
+        &[Oid::OID, Oid::OID, Oid::TEXT, Oid::BOOL],
+        Oid::ACLITEM,
+        make_item,
+    ),
+    Descriptor::catalog_set(
+        "aclexplode",
+        &[Oid(1034)],
+        &[
+            ("grantor", Oid::OID),
+            ("grantee", Oid::OID),
+            ("privilege_type", Oid::TEXT),
+            ("is_grantable", Oid::BOOL),
+        ],
+        explode,
+    ),
+];
 
 /// The entries of a list, with the name under which its owner is shown.
 fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
@@ -56,7 +70,11 @@ fn items(entries: &[Granted]) -> Vec<String> {
 
 /// The complete list of an object.
 pub(super) fn entries(env: &Env, object: &Object) -> Vec<Granted> {
-    renamed(Protected::object(object).listed(), object.owner(), shown_owner(env, object.owner()))
+    renamed(
+        Protected::object(object).listed(),
+        object.owner(),
+        shown_owner(env, object.owner()),
+    )
 }
 
 /// The list of an object, unless it is the default.
@@ -69,15 +87,30 @@ pub(super) fn of_object(env: &Env, object: &Object) -> Option<Vec<String>> {
 /// The same for a database.
 pub(super) fn of_database(env: &Env, database: &Database) -> Option<Vec<String>> {
     let found = Protected::database(database);
-    (!found.is_default()).then(|| items(&renamed(found.listed(), found.owner, super::databases::owner(env, database))))
+    (!found.is_default()).then(|| {
+        items(&renamed(
+            found.listed(),
+            found.owner,
+            super::databases::owner(env, database),
+        ))
+    })
 }
 
 fn defaults(env: &Env) -> Vec<(&Schema, &str, Class, &'static str)> {
-    let letters = [(Class::Table, "r"), (Class::Sequence, "S"), (Class::Function, "f"), (Class::Type, "T"), (Class::Schema, "n")];
+    let letters = [
+        (Class::Table, "r"),
+        (Class::Sequence, "S"),
+        (Class::Function, "f"),
+        (Class::Type, "T"),
+        (Class::Schema, "n"),
+    ];
     let mut all = Vec::new();
     for schema in env.catalog.objects().filter_map(|object| object.as_schema()) {
         for (class, letter) in letters {
-            let known = schema.default_grants.iter().filter(|known| known.kind == class.name());
+            let known = schema
+                .default_grants
+                .iter()
+                .filter(|known| known.kind == class.name());
             let owners: BTreeSet<&str> = known.map(|known| known.owner.as_str()).collect();
             all.extend(owners.into_iter().map(|owner| (schema, owner, class, letter)));
         }
@@ -105,15 +138,32 @@ fn default_list(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         "L" => only(&[Privilege::Select, Privilege::Update]),
         "t" => only(&[Privilege::Create]),
         "F" | "S" => only(&[Privilege::Usage]),
-        other => return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, format!("unrecognized object type \"{other}\""))),
+        other => {
+            return Err(SqlError::new(
+                state::INVALID_PARAMETER_VALUE,
+                format!("unrecognized object type \"{other}\""),
+            ));
+        }
     };
-    Ok(Datum::Array(Array::new(Oid::ACLITEM, items(&list.0).into_iter().map(Datum::text).collect()).into()))
+    Ok(Datum::Array(
+        Array::new(
+            Oid::ACLITEM,
+            items(&list.0).into_iter().map(Datum::text).collect(),
+        )
+        .into(),
+    ))
 }
 
 fn make_item(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let name = text_at(args, 2);
-    let privileges = [Privilege::named(name).ok_or_else(|| unrecognized(name))?].into_iter().collect();
-    let mut entry = Granted::new(&role_text(env, oid_at(args, 0)), &role_text(env, oid_at(args, 1)), privileges);
+    let privileges = [Privilege::named(name).ok_or_else(|| unrecognized(name))?]
+        .into_iter()
+        .collect();
+    let mut entry = Granted::new(
+        &role_text(env, oid_at(args, 0)),
+        &role_text(env, oid_at(args, 1)),
+        privileges,
+    );
     if is_true_at(args, 3) {
         entry.grantable = privileges;
     }
@@ -121,14 +171,26 @@ fn make_item(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 fn explode(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
-    let [Datum::Array(list)] = args else { return Ok(rows_of(Vec::new())) };
+    let [Datum::Array(list)] = args else {
+        return Ok(rows_of(Vec::new()));
+    };
     let role = |name: &str| Datum::Oid(role_oid(&env.context, name));
     let mut rows = Vec::new();
     for item in &list.values {
         let entry = item.as_text().and_then(Granted::parse);
-        let entry = entry.ok_or_else(|| SqlError::new(state::INVALID_TEXT_REPRESENTATION, "an aclitem must have the form grantee=privileges/grantor"))?;
+        let entry = entry.ok_or_else(|| {
+            SqlError::new(
+                state::INVALID_TEXT_REPRESENTATION,
+                "an aclitem must have the form grantee=privileges/grantor",
+            )
+        })?;
         for privilege in entry.privileges.iter() {
-            rows.push(vec![role(&entry.by), role(&entry.to), Datum::text(privilege.name()), Datum::Bool(entry.grantable.has(privilege))]);
+            rows.push(vec![
+                role(&entry.by),
+                role(&entry.to),
+                Datum::text(privilege.name()),
+                Datum::Bool(entry.grantable.has(privilege)),
+            ]);
         }
     }
     Ok(rows_of(rows))

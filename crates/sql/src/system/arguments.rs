@@ -1,13 +1,16 @@
 //! The arguments and results of catalog functions. The binder has checked their types.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 
-use meridian_sql_ir::expr::{Row};
+use meridian_sql_functions::Rows;
+use meridian_sql_ir::expr::Row;
 use meridian_sql_types::{Datum, Oid};
-use meridian_sql_functions::{Rows};
 
 pub(super) fn oid_at(args: &[Datum], index: usize) -> Oid {
-    match args.get(index) { Some(Datum::Oid(oid)) => *oid, _ => Oid(0) }
+    match args.get(index) {
+        Some(Datum::Oid(oid)) => *oid,
+        _ => Oid(0),
+    }
 }
 
 pub(super) fn text_at(args: &[Datum], index: usize) -> &str {

@@ -1,18 +1,18 @@
 //! The columns of all relations, and their defaults.
 
 use meridian_sql_ir::catalog::{Column, Identity, Object, PG_CATALOG, Table};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-use crate::system::{expressions, dependencies};
-use crate::system::declare::{NULL, NO_OID, relation};
-use crate::system::arguments::{text_or_null, oid_at, text_at, is_true_at};
+use crate::system::arguments::{is_true_at, oid_at, text_at, text_or_null};
 use crate::system::classes::{self, Entry, Source, option_list};
 use crate::system::collations::collation_of;
+use crate::system::declare::{NO_OID, NULL, relation};
 use crate::system::indexes::key_expressions;
 use crate::system::types::Layout;
+use crate::system::{dependencies, expressions};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -58,7 +58,12 @@ pub(super) static RELATIONS: &[Relation] = &[
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_get_expr", &[Oid::TEXT, Oid::OID], Oid::TEXT, expression),
-    Descriptor::catalog("pg_get_expr", &[Oid::TEXT, Oid::OID, Oid::BOOL], Oid::TEXT, expression),
+    Descriptor::catalog(
+        "pg_get_expr",
+        &[Oid::TEXT, Oid::OID, Oid::BOOL],
+        Oid::TEXT,
+        expression,
+    ),
 ];
 
 /// The system columns that tables have.
@@ -75,44 +80,83 @@ fn all(env: &Env) -> Vec<Attribute> {
     let mut all = Vec::new();
     for class in classes::all(env) {
         let system = SYSTEM_COLUMNS.iter().filter(|_| class.table().is_some());
-        let system = system.map(|(number, name, ty)| (*number, Column { statistics_target: Some(0), ..required(0, name, *ty) }));
+        let system = system.map(|(number, name, ty)| {
+            (
+                *number,
+                Column {
+                    statistics_target: Some(0),
+                    ..required(0, name, *ty)
+                },
+            )
+        });
         for (number, column) in system.chain((1..).zip(columns_of(env, &class))) {
-            all.push(Attribute { relation: class.oid, number, layout: Layout::of(&env.catalog, column.ty.oid), column });
+            all.push(Attribute {
+                relation: class.oid,
+                number,
+                layout: Layout::of(&env.catalog, column.ty.oid),
+                column,
+            });
         }
     }
     all
 }
 
 fn required(id: u32, name: &str, ty: Oid) -> Column {
-    Column { not_null: true, ..Column::new(id, name.to_owned(), ty.into()) }
+    Column {
+        not_null: true,
+        ..Column::new(id, name.to_owned(), ty.into())
+    }
 }
 
 /// The columns of a relation by their numbers, without gaps: a dropped one has no type.
 pub(super) fn columns_of(env: &Env, class: &Entry<'_>) -> Vec<Column> {
     match class.source {
-        Source::Table(table) => (1..=last_number(table)).map(|id| match table.column(id).filter(|column| !column.is_hidden) {
-            Some(column) => column.clone(),
-            None => Column { statistics_target: Some(0), ..Column::new(id, format!("........pg.dropped.{id}........"), NO_OID.into()) },
-        }).collect(),
+        Source::Table(table) => (1..=last_number(table))
+            .map(|id| match table.column(id).filter(|column| !column.is_hidden) {
+                Some(column) => column.clone(),
+                None => Column {
+                    statistics_target: Some(0),
+                    ..Column::new(id, format!("........pg.dropped.{id}........"), NO_OID.into())
+                },
+            })
+            .collect(),
         Source::View(view) => view.columns.clone(),
-        Source::Sequence(_) => vec![required(1, "last_value", Oid::INT8), required(2, "log_cnt", Oid::INT8), required(3, "is_called", Oid::BOOL)],
+        Source::Sequence(_) => vec![
+            required(1, "last_value", Oid::INT8),
+            required(2, "log_cnt", Oid::INT8),
+            required(3, "is_called", Oid::BOOL),
+        ],
         Source::Index(table, index) => super::indexes::columns_of(env, table, index),
-        Source::System(relation) => relation.columns.iter().zip(1..).map(|((name, ty), id)| Column::new(id, (*name).to_owned(), (*ty).into())).collect(),
+        Source::System(relation) => relation
+            .columns
+            .iter()
+            .zip(1..)
+            .map(|((name, ty), id)| Column::new(id, (*name).to_owned(), (*ty).into()))
+            .collect(),
     }
 }
 
 /// The highest number that a column of a table has had.
 pub(super) fn last_number(table: &Table) -> u32 {
-    (1..table.next_column).rfind(|id| table.column(*id).is_none_or(|column| !column.is_hidden)).unwrap_or(0)
+    (1..table.next_column)
+        .rfind(|id| table.column(*id).is_none_or(|column| !column.is_hidden))
+        .unwrap_or(0)
 }
 
 /// The stored default or generation expression. That of an identity column is not the user's.
 pub(super) fn expression_of(column: &Column) -> Option<&str> {
-    column.generated.as_deref().or(column.default.as_deref().filter(|_| column.identity.is_none()))
+    column
+        .generated
+        .as_deref()
+        .or(column.default.as_deref().filter(|_| column.identity.is_none()))
 }
 
 fn defaults(env: &Env) -> impl Iterator<Item = (&Object, &Column, &str)> {
-    env.catalog.objects().flat_map(|object| object.columns().filter_map(|column| Some((&**object, column, expression_of(column)?))))
+    env.catalog.objects().flat_map(|object| {
+        object
+            .columns()
+            .filter_map(|column| Some((&**object, column, expression_of(column)?)))
+    })
 }
 
 /// The same text can mean different values for columns of different types.

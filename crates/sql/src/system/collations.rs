@@ -1,34 +1,36 @@
 //! Collations.
 
 use meridian_sql_ir::catalog::{Column, PG_CATALOG};
-use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP};
-use meridian_sql_ir::system::{Relation};
-use meridian_sql_types::{Oid};
-use meridian_sql_types::collation::{Collation};
+use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::Oid;
+use meridian_sql_types::collation::Collation;
 
-use crate::system::declare::{NULL, NO_OID, relation};
+use crate::system::declare::{NO_OID, NULL, relation};
 use crate::system::encodings::UTF8;
 
-pub(super) static RELATIONS: &[Relation] = &[
-    relation! {
-        PG_CATALOG.pg_collation = 3456;
-        |_| for collation in Collation::all();
-        oid: oid = collation.oid(),
-        collname: name = collation.name(),
-        collnamespace: oid = PG_CATALOG,
-        collowner: oid = BOOTSTRAP,
-        collprovider: char = provider(collation),
-        collisdeterministic: bool = true,
-        collencoding: int4 = if collation.is_icu() || collation.oid().0 < 10_000 { -1 } else { UTF8 },
-        collcollate: text = libc_locale(collation),
-        collctype: text = libc_locale(collation),
-        colliculocale: text = collation.locale().filter(|_| collation.is_icu()),
-        collversion: text = NULL,
-    },
-];
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_collation = 3456;
+    |_| for collation in Collation::all();
+    oid: oid = collation.oid(),
+    collname: name = collation.name(),
+    collnamespace: oid = PG_CATALOG,
+    collowner: oid = BOOTSTRAP,
+    collprovider: char = provider(collation),
+    collisdeterministic: bool = true,
+    collencoding: int4 = if collation.is_icu() || collation.oid().0 < 10_000 { -1 } else { UTF8 },
+    collcollate: text = libc_locale(collation),
+    collctype: text = libc_locale(collation),
+    colliculocale: text = collation.locale().filter(|_| collation.is_icu()),
+    collversion: text = NULL,
+}];
 
 fn provider(collation: Collation) -> &'static str {
-    match collation { Collation::DEFAULT => "d", _ if collation.is_icu() => "i", _ => "c" }
+    match collation {
+        Collation::DEFAULT => "d",
+        _ if collation.is_icu() => "i",
+        _ => "c",
+    }
 }
 
 fn libc_locale(collation: Collation) -> Option<&'static str> {

@@ -123,7 +123,9 @@ pub(crate) struct YesOrNo;
 /// An array with this element type and lower bound.
 pub(crate) struct List<Kind, const ELEMENT: u32, const LOWER: i32>(std::marker::PhantomData<Kind>);
 
-impl<Kind, T: Value<Kind>, const ELEMENT: u32, const LOWER: i32> Value<List<Kind, ELEMENT, LOWER>> for Vec<T> {
+impl<Kind, T: Value<Kind>, const ELEMENT: u32, const LOWER: i32> Value<List<Kind, ELEMENT, LOWER>>
+    for Vec<T>
+{
     fn datum(self) -> Datum {
         let mut array = Array::new(Oid(ELEMENT), self.into_iter().map(T::datum).collect());
         array.dimensions.iter_mut().for_each(|(lower, _)| *lower = LOWER);

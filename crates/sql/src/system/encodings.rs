@@ -1,15 +1,23 @@
 //! The names and numbers of character sets.
 
-use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_types::{Datum, Oid};
 
-use crate::system::arguments::{text_at, int_at};
+use crate::system::arguments::{int_at, text_at};
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("getdatabaseencoding", &[], Oid::NAME, |env, _| env.context.current_setting("server_encoding").map(Datum::text)),
-    Descriptor::catalog("pg_client_encoding", &[], Oid::NAME, |env, _| env.context.current_setting("client_encoding").map(Datum::text)),
-    Descriptor::catalog("pg_char_to_encoding", &[Oid::NAME], Oid::INT4, |_, args| Ok(Datum::Int4(named(text_at(args, 0)).unwrap_or(-1)))),
-    Descriptor::catalog("pg_encoding_to_char", &[Oid::INT4], Oid::NAME, |_, args| Ok(Datum::text(int_at(args, 0).and_then(name).unwrap_or_default()))),
+    Descriptor::catalog("getdatabaseencoding", &[], Oid::NAME, |env, _| {
+        env.context.current_setting("server_encoding").map(Datum::text)
+    }),
+    Descriptor::catalog("pg_client_encoding", &[], Oid::NAME, |env, _| {
+        env.context.current_setting("client_encoding").map(Datum::text)
+    }),
+    Descriptor::catalog("pg_char_to_encoding", &[Oid::NAME], Oid::INT4, |_, args| {
+        Ok(Datum::Int4(named(text_at(args, 0)).unwrap_or(-1)))
+    }),
+    Descriptor::catalog("pg_encoding_to_char", &[Oid::INT4], Oid::NAME, |_, args| {
+        Ok(Datum::text(int_at(args, 0).and_then(name).unwrap_or_default()))
+    }),
 ];
 
 /// The encoding of every database.
@@ -27,7 +35,10 @@ pub(crate) fn name(number: i32) -> Option<&'static str> {
 
 /// The number of an encoding. Case and punctuation do not matter.
 pub(crate) fn named(name: &str) -> Option<i32> {
-    let plain = |name: &str| name.replace(|next: char| !next.is_ascii_alphanumeric(), "").to_ascii_uppercase();
+    let plain = |name: &str| {
+        name.replace(|next: char| !next.is_ascii_alphanumeric(), "")
+            .to_ascii_uppercase()
+    };
     let name = plain(name).replace("WINDOWS", "WIN");
     let name = match name.as_str() {
         "UNICODE" => "UTF8",
@@ -36,5 +47,8 @@ pub(crate) fn named(name: &str) -> Option<i32> {
         "ISO885915" => "LATIN9",
         other => other,
     };
-    NAMES.split(' ').zip(0..).find_map(|(known, number)| (plain(known) == name).then_some(number))
+    NAMES
+        .split(' ')
+        .zip(0..)
+        .find_map(|(known, number)| (plain(known) == name).then_some(number))
 }

@@ -1,15 +1,15 @@
 //! Extensions.
 
 use meridian_sql_ir::catalog::{Catalog, Extension, PG_CATALOG};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::inquiry::ADMINISTRATOR;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid};
 
+use crate::system::arguments::rows_of;
 use crate::system::declare::{NULL, relation};
-use crate::system::roles::{owner_oid};
-use crate::system::arguments::{rows_of};
+use crate::system::roles::owner_oid;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -47,8 +47,26 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
 ];
 
-pub(super) static FUNCTIONS: &[Descriptor] = &[
-Descriptor::catalog_set("pg_available_extensions", &[], &[("name", Oid::NAME), ("default_version", Oid::TEXT), ("comment", Oid::TEXT)], |_, _| Ok(rows_of(offered().map(|found| [found.name, found.version, found.comment].map(Datum::text).to_vec()).collect()))),];
+pub(super) static FUNCTIONS: &[Descriptor] = &[Descriptor::catalog_set(
+    "pg_available_extensions",
+    &[],
+    &[
+        ("name", Oid::NAME),
+        ("default_version", Oid::TEXT),
+        ("comment", Oid::TEXT),
+    ],
+    |_, _| {
+        Ok(rows_of(
+            offered()
+                .map(|found| {
+                    [found.name, found.version, found.comment]
+                        .map(Datum::text)
+                        .to_vec()
+                })
+                .collect(),
+        ))
+    },
+)];
 
 /// The extension that a new database has. Schema files of ORMs and old dumps ask for it.
 pub(crate) const PREINSTALLED: &str = "plpgsql";
@@ -64,28 +82,56 @@ pub(crate) struct Available {
 }
 
 const fn implemented(name: &'static str, version: &'static str, comment: &'static str) -> Available {
-    Available { name, version, comment, is_implemented: true }
+    Available {
+        name,
+        version,
+        comment,
+        is_implemented: true,
+    }
 }
 
 const fn tolerated(name: &'static str, version: &'static str) -> Available {
-    Available { name, version, comment: "", is_implemented: false }
+    Available {
+        name,
+        version,
+        comment: "",
+        is_implemented: false,
+    }
 }
 
 static AVAILABLE: &[Available] = &[
     implemented(PREINSTALLED, "1.0", "PL/pgSQL procedural language"),
     implemented("pgcrypto", "1.3", "cryptographic functions"),
-    implemented("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
-    tolerated("btree_gin", "1.3"), tolerated("btree_gist", "1.7"), tolerated("citext", "1.6"), tolerated("fuzzystrmatch", "1.1"),
-    tolerated("hstore", "1.8"), tolerated("pg_stat_statements", "1.10"), tolerated("pg_trgm", "1.6"), tolerated("unaccent", "1.1"),
+    implemented(
+        "uuid-ossp",
+        "1.1",
+        "generate universally unique identifiers (UUIDs)",
+    ),
+    tolerated("btree_gin", "1.3"),
+    tolerated("btree_gist", "1.7"),
+    tolerated("citext", "1.6"),
+    tolerated("fuzzystrmatch", "1.1"),
+    tolerated("hstore", "1.8"),
+    tolerated("pg_stat_statements", "1.10"),
+    tolerated("pg_trgm", "1.6"),
+    tolerated("unaccent", "1.1"),
 ];
 
 impl Available {
     pub(crate) fn install(&self, oid: Oid, owner: &str) -> Extension {
-        Extension { oid, name: self.name.to_owned(), version: self.version.to_owned(), owner: owner.to_owned(), comment: self.is_implemented.then(|| self.comment.to_owned()) }
+        Extension {
+            oid,
+            name: self.name.to_owned(),
+            version: self.version.to_owned(),
+            owner: owner.to_owned(),
+            comment: self.is_implemented.then(|| self.comment.to_owned()),
+        }
     }
 
     fn installed_version(&self, env: &Env) -> Option<String> {
-        installed(&env.catalog).into_iter().find_map(|(_, found)| (found.name == self.name).then_some(found.version))
+        installed(&env.catalog)
+            .into_iter()
+            .find_map(|(_, found)| (found.name == self.name).then_some(found.version))
     }
 }
 
@@ -100,9 +146,14 @@ fn offered() -> impl Iterator<Item = &'static Available> {
 /// The extensions of a database, with their schemas.
 pub(crate) fn installed(catalog: &Catalog) -> Vec<(Oid, Extension)> {
     let schemas = catalog.objects().filter_map(|object| object.as_schema());
-    let mut all: Vec<_> = schemas.flat_map(|schema| schema.extensions.iter().map(|found| (schema.oid, found.clone()))).collect();
+    let mut all: Vec<_> = schemas
+        .flat_map(|schema| schema.extensions.iter().map(|found| (schema.oid, found.clone())))
+        .collect();
     if all.iter().all(|(_, found)| found.name != PREINSTALLED) {
-        all.splice(..0, available(PREINSTALLED).map(|found| (PG_CATALOG, found.install(Oid(13_500), ADMINISTRATOR))));
+        all.splice(
+            ..0,
+            available(PREINSTALLED).map(|found| (PG_CATALOG, found.install(Oid(13_500), ADMINISTRATOR))),
+        );
     }
     all.retain(|(_, found)| !found.version.is_empty());
     all

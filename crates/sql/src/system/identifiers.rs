@@ -1,41 +1,67 @@
 //! The text forms of `regclass`, `regtype` and the other object identifier types.
 
-use meridian_sql_ir::catalog::{PG_CATALOG};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::privileges::inquiry::{role_oid, role_name};
-use meridian_sql_ir::system::{Lookup};
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use meridian_sql_types::error::{state};
-use meridian_sql_types::value::{Array};
+use meridian_sql_ir::catalog::PG_CATALOG;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
+use meridian_sql_ir::system::Lookup;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::array;
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::system::{search_path, names};
 use crate::system::arguments::{oid_at, text_at};
-use crate::system::names::{quoted};
+use crate::system::names::quoted;
+use crate::system::{names, search_path};
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-// The binder calls these for casts. The second argument is the type.
-    Descriptor::catalog("reg_in", &[Oid::TEXT, Oid::OID], Oid::OID, |env, args| read_in(env, text_at(args, 0), oid_at(args, 1))).internal(),
-    Descriptor::catalog("reg_out", &[Oid::ANY, Oid::OID], Oid::TEXT, |env, args| Ok(write(env, args.first().unwrap_or(&Datum::Null), oid_at(args, 1)))).internal(),
-    Descriptor::catalog("to_regclass", &[Oid::TEXT], Oid::REGCLASS, |env, args| find(env, args, Oid::REGCLASS)),
-    Descriptor::catalog("to_regtype", &[Oid::TEXT], Oid::REGTYPE, |env, args| find(env, args, Oid::REGTYPE)),
-    Descriptor::catalog("to_regnamespace", &[Oid::TEXT], Oid::REGNAMESPACE, |env, args| find(env, args, Oid::REGNAMESPACE)),
-    Descriptor::catalog("to_regrole", &[Oid::TEXT], Oid::REGROLE, |env, args| find(env, args, Oid::REGROLE)),
-    Descriptor::catalog("to_regproc", &[Oid::TEXT], Oid::REGPROC, |env, args| find(env, args, Oid::REGPROC)),
-    Descriptor::catalog("to_regprocedure", &[Oid::TEXT], Oid::REGPROCEDURE, |env, args| find(env, args, Oid::REGPROCEDURE)),
-    Descriptor::catalog("to_regoper", &[Oid::TEXT], Oid::REGOPER, |env, args| find(env, args, Oid::REGOPER)),
-    Descriptor::catalog("to_regoperator", &[Oid::TEXT], Oid::REGOPERATOR, |env, args| find(env, args, Oid::REGOPERATOR)),
+    // The binder calls these for casts. The second argument is the type.
+    Descriptor::catalog("reg_in", &[Oid::TEXT, Oid::OID], Oid::OID, |env, args| {
+        read_in(env, text_at(args, 0), oid_at(args, 1))
+    })
+    .internal(),
+    Descriptor::catalog("reg_out", &[Oid::ANY, Oid::OID], Oid::TEXT, |env, args| {
+        Ok(write(env, args.first().unwrap_or(&Datum::Null), oid_at(args, 1)))
+    })
+    .internal(),
+    Descriptor::catalog("to_regclass", &[Oid::TEXT], Oid::REGCLASS, |env, args| {
+        find(env, args, Oid::REGCLASS)
+    }),
+    Descriptor::catalog("to_regtype", &[Oid::TEXT], Oid::REGTYPE, |env, args| {
+        find(env, args, Oid::REGTYPE)
+    }),
+    Descriptor::catalog("to_regnamespace", &[Oid::TEXT], Oid::REGNAMESPACE, |env, args| {
+        find(env, args, Oid::REGNAMESPACE)
+    }),
+    Descriptor::catalog("to_regrole", &[Oid::TEXT], Oid::REGROLE, |env, args| {
+        find(env, args, Oid::REGROLE)
+    }),
+    Descriptor::catalog("to_regproc", &[Oid::TEXT], Oid::REGPROC, |env, args| {
+        find(env, args, Oid::REGPROC)
+    }),
+    Descriptor::catalog("to_regprocedure", &[Oid::TEXT], Oid::REGPROCEDURE, |env, args| {
+        find(env, args, Oid::REGPROCEDURE)
+    }),
+    Descriptor::catalog("to_regoper", &[Oid::TEXT], Oid::REGOPER, |env, args| {
+        find(env, args, Oid::REGOPER)
+    }),
+    Descriptor::catalog("to_regoperator", &[Oid::TEXT], Oid::REGOPERATOR, |env, args| {
+        find(env, args, Oid::REGOPERATOR)
+    }),
 ];
 
 /// Reads a value of an object identifier type, or an array of them.
 pub(super) fn read(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Datum> {
     if let Some(element) = ty.element() {
-        return Ok(Datum::Array(array::parse(text, element, |text| read(lookup, text, element))?.into()));
+        return Ok(Datum::Array(
+            array::parse(text, element, |text| read(lookup, text, element))?.into(),
+        ));
     }
     match text {
         "-" if !matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) => Ok(Datum::Oid(Oid(0))),
-        _ if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) => lookup.catalog.read_text(text, Oid::OID.into(), lookup.context),
+        _ if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) => {
+            lookup.catalog.read_text(text, Oid::OID.into(), lookup.context)
+        }
         _ => resolve(lookup, text, ty).map(Datum::Oid),
     }
 }
@@ -46,7 +72,13 @@ pub(super) fn read_in(env: &Env, text: &str, ty: Oid) -> SqlResult<Datum> {
 
 /// `to_regclass` and its relatives: NULL if there is no such object.
 fn find(env: &Env, args: &[Datum], ty: Oid) -> SqlResult<Datum> {
-    let missing = [state::UNDEFINED_TABLE, state::UNDEFINED_OBJECT, state::UNDEFINED_FUNCTION, state::AMBIGUOUS_FUNCTION, state::INVALID_SCHEMA_NAME];
+    let missing = [
+        state::UNDEFINED_TABLE,
+        state::UNDEFINED_OBJECT,
+        state::UNDEFINED_FUNCTION,
+        state::AMBIGUOUS_FUNCTION,
+        state::INVALID_SCHEMA_NAME,
+    ];
     match resolve(&names::lookup(env, &search_path(env)), text_at(args, 0), ty) {
         Err(error) if missing.contains(&error.code) => Ok(Datum::Null),
         // Drivers probe for types in this way.
@@ -62,13 +94,17 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
     };
     match ty {
         Oid::REGCLASS => names::relation(lookup, &names::parse(text)?),
-        Oid::REGTYPE => Ok(names::binder(lookup).data_type(&meridian_sql_parser::parse_type_name(text)?)?.oid),
+        Oid::REGTYPE => Ok(names::binder(lookup)
+            .data_type(&meridian_sql_parser::parse_type_name(text)?)?
+            .oid),
         Oid::REGNAMESPACE => lookup.catalog.schema(&plain_name()?),
         Oid::REGROLE => {
             let name = plain_name()?;
             let oid = role_oid(lookup.context, &name);
             let found = role_name(lookup.context, lookup.catalog, oid).map(|_| oid);
-            found.ok_or_else(|| SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")))
+            found.ok_or_else(|| {
+                SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+            })
         }
         _ => resolve_callable(lookup, text, ty),
     }
@@ -77,7 +113,9 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
 /// The identifiers, names and argument types of what a value of this type can name.
 fn callables(ty: Oid) -> Box<dyn Iterator<Item = (Oid, &'static str, &'static [Oid])>> {
     match ty {
-        Oid::REGOPER | Oid::REGOPERATOR => Box::new(super::operators::all().map(|found| (Oid(found.id.0), found.name, found.args))),
+        Oid::REGOPER | Oid::REGOPERATOR => {
+            Box::new(super::operators::all().map(|found| (Oid(found.id.0), found.name, found.args)))
+        }
         _ => Box::new(super::procedures::all().map(|found| (Oid(found.id.0), found.name, found.args))),
     }
 }
@@ -89,20 +127,41 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
     };
     let name = names::parse(name)?;
     let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
-    let mut found = callables(ty).filter(|(_, known, args)| is_searched && *known == name.name && wanted.as_ref().is_none_or(|wanted| wanted == args));
-    let kind = if matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) { "operator" } else { "function" };
+    let mut found = callables(ty).filter(|(_, known, args)| {
+        is_searched && *known == name.name && wanted.as_ref().is_none_or(|wanted| wanted == args)
+    });
+    let kind = if matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) {
+        "operator"
+    } else {
+        "function"
+    };
     match (found.next(), found.next()) {
-        (None, _) => Err(SqlError::new(state::UNDEFINED_FUNCTION, format!("{kind} \"{text}\" does not exist"))),
-        (Some(_), Some(_)) if wanted.is_none() => Err(SqlError::new(state::AMBIGUOUS_FUNCTION, format!("more than one {kind} named \"{text}\""))),
+        (None, _) => Err(SqlError::new(
+            state::UNDEFINED_FUNCTION,
+            format!("{kind} \"{text}\" does not exist"),
+        )),
+        (Some(_), Some(_)) if wanted.is_none() => Err(SqlError::new(
+            state::AMBIGUOUS_FUNCTION,
+            format!("more than one {kind} named \"{text}\""),
+        )),
         (Some((oid, ..)), _) => Ok(oid),
     }
 }
 
 /// The name and the argument types in a text like `round(numeric(5, 2), int)`.
 fn signature<'a>(lookup: &Lookup<'_>, text: &'a str, ty: Oid) -> SqlResult<(&'a str, Vec<Oid>)> {
-    let expected = |side| SqlError::new(state::INVALID_TEXT_REPRESENTATION, format!("expected a {side} parenthesis"));
+    let expected = |side| {
+        SqlError::new(
+            state::INVALID_TEXT_REPRESENTATION,
+            format!("expected a {side} parenthesis"),
+        )
+    };
     let (name, list) = text.split_once('(').ok_or_else(|| expected("left"))?;
-    let list = list.trim_end().strip_suffix(')').ok_or_else(|| expected("right"))?.trim();
+    let list = list
+        .trim_end()
+        .strip_suffix(')')
+        .ok_or_else(|| expected("right"))?
+        .trim();
     let (mut depth, mut is_quoted) = (0_usize, false);
     let types = list.split_terminator(|next| {
         match next {
@@ -114,16 +173,33 @@ fn signature<'a>(lookup: &Lookup<'_>, text: &'a str, ty: Oid) -> SqlResult<(&'a 
         next == ',' && depth == 0 && !is_quoted
     });
     let types = types.filter(|name| ty != Oid::REGOPERATOR || !name.trim().eq_ignore_ascii_case("none"));
-    Ok((name, types.map(|name| resolve(lookup, name, Oid::REGTYPE)).collect::<SqlResult<_>>()?))
+    Ok((
+        name,
+        types
+            .map(|name| resolve(lookup, name, Oid::REGTYPE))
+            .collect::<SqlResult<_>>()?,
+    ))
 }
 
 /// The name of an object; its number if there is none.
 fn write(env: &Env, value: &Datum, ty: Oid) -> Datum {
     match value {
         Datum::Array(all) => {
-            let values = all.values.iter().map(|value| write(env, value, ty.element().unwrap_or(ty))).collect();
+            let values = all
+                .values
+                .iter()
+                .map(|value| write(env, value, ty.element().unwrap_or(ty)))
+                .collect();
             let mut text = String::new();
-            array::write(&Array { element: Oid::TEXT, dimensions: all.dimensions.clone(), values }, &env.context, &mut text);
+            array::write(
+                &Array {
+                    element: Oid::TEXT,
+                    dimensions: all.dimensions.clone(),
+                    values,
+                },
+                &env.context,
+                &mut text,
+            );
             Datum::text(text)
         }
         Datum::Oid(Oid(0)) if !matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) => Datum::text("-"),
@@ -135,19 +211,34 @@ fn write(env: &Env, value: &Datum, ty: Oid) -> Datum {
 pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
     match ty {
         Oid::REGCLASS => names::relation_name(env, oid),
-        Oid::REGTYPE => env.catalog.type_descriptor(oid).map(|_| names::type_name(env, oid)),
+        Oid::REGTYPE => env
+            .catalog
+            .type_descriptor(oid)
+            .map(|_| names::type_name(env, oid)),
         Oid::REGNAMESPACE => Some(quoted(env, &env.catalog.object(oid)?.as_schema()?.name)),
         Oid::REGROLE => role_name(&env.context, &env.catalog, oid).map(|name| quoted(env, name)),
         _ => {
             let (_, name, args) = callables(ty).find(|(known, ..)| *known == oid)?;
             let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);
-            let shown = if is_operator { name.to_owned() } else { quoted(env, name) };
+            let shown = if is_operator {
+                name.to_owned()
+            } else {
+                quoted(env, name)
+            };
             if matches!(ty, Oid::REGPROC | Oid::REGOPER) {
                 let is_overloaded = callables(ty).any(|(other, known, _)| known == name && other != oid);
-                return Some(if is_overloaded { format!("pg_catalog.{shown}") } else { shown });
+                return Some(if is_overloaded {
+                    format!("pg_catalog.{shown}")
+                } else {
+                    shown
+                });
             }
             let types: Vec<String> = args.iter().map(|ty| names::type_name(env, *ty)).collect();
-            let left = if is_operator && args.len() == 1 { "NONE," } else { "" };
+            let left = if is_operator && args.len() == 1 {
+                "NONE,"
+            } else {
+                ""
+            };
             Some(format!("{shown}({left}{})", types.join(",")))
         }
     }

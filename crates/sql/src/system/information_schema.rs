@@ -6,12 +6,12 @@ pub(super) mod privileges;
 pub(super) mod relations;
 pub(super) mod routines;
 
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::privileges::{Privilege};
-use meridian_sql_types::{Oid};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_ir::privileges::{held, owns};
+use meridian_sql_types::Oid;
 
-use crate::system::{builtins};
+use crate::system::builtins;
 use crate::system::classes::{self, Entry};
 
 /// Which privileges let a user see an object that it does not own.
@@ -25,12 +25,18 @@ const FOR_COLUMNS: Needed = |privilege| super::inquiries::FOR_COLUMNS.contains(&
 fn is_shown(env: &Env, oid: Oid, needed: Needed) -> bool {
     let (roles, user) = (&env.context.roles, &env.context.user);
     match env.catalog.object(oid) {
-        Some(object) => (owns(roles, user, object) || held(roles, user, object).0.iter().any(needed)) && !env.catalog.is_of_other_session(object.schema(), &env.context),
-        None => builtins().relation_by_oid(oid).is_some_and(|found| roles.is_superuser(user) || !found.is_restricted && needed(Privilege::Select)),
+        Some(object) => {
+            (owns(roles, user, object) || held(roles, user, object).0.iter().any(needed))
+                && !env.catalog.is_of_other_session(object.schema(), &env.context)
+        }
+        None => builtins().relation_by_oid(oid).is_some_and(|found| {
+            roles.is_superuser(user) || !found.is_restricted && needed(Privilege::Select)
+        }),
     }
 }
 
 /// The tables and views that the user sees.
 fn shown_relations(env: &Env, needed: Needed) -> impl Iterator<Item = Entry<'_>> {
-    classes::all(env).filter(move |class| matches!(class.kind(), "r" | "v") && is_shown(env, class.oid, needed))
+    classes::all(env)
+        .filter(move |class| matches!(class.kind(), "r" | "v") && is_shown(env, class.oid, needed))
 }

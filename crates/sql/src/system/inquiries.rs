@@ -1,73 +1,162 @@
 //! `has_table_privilege` and its relatives.
 
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected};
-use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, Inquiry, SIGNATURES};
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use meridian_sql_types::error::{state};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::CatalogCall;
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry;
+use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, Inquiry, SIGNATURES};
+use meridian_sql_ir::privileges::{
+    Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
+};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::system::{names};
-use crate::system::declare::{NO_OID};
-use crate::system::arguments::{oid_at};
+use crate::system::arguments::oid_at;
 use crate::system::attributes::{SYSTEM_COLUMNS, columns_of};
 use crate::system::classes::{self, Source};
+use crate::system::declare::NO_OID;
 use crate::system::identifiers;
+use crate::system::names;
 
 /// The forms of `([user,] table, column, privileges)`.
-const COLUMN_SIGNATURES: &[&[Oid]] = &[&[Oid::TEXT, Oid::TEXT, Oid::TEXT], &[Oid::TEXT, Oid::INT2, Oid::TEXT], &[Oid::OID, Oid::TEXT, Oid::TEXT], &[Oid::OID, Oid::INT2, Oid::TEXT], &[Oid::NAME, Oid::TEXT, Oid::TEXT, Oid::TEXT], &[Oid::NAME, Oid::TEXT, Oid::INT2, Oid::TEXT], &[Oid::NAME, Oid::OID, Oid::TEXT, Oid::TEXT], &[Oid::NAME, Oid::OID, Oid::INT2, Oid::TEXT], &[Oid::OID, Oid::TEXT, Oid::TEXT, Oid::TEXT], &[Oid::OID, Oid::TEXT, Oid::INT2, Oid::TEXT], &[Oid::OID, Oid::OID, Oid::TEXT, Oid::TEXT], &[Oid::OID, Oid::OID, Oid::INT2, Oid::TEXT]];
+const COLUMN_SIGNATURES: &[&[Oid]] = &[
+    &[Oid::TEXT, Oid::TEXT, Oid::TEXT],
+    &[Oid::TEXT, Oid::INT2, Oid::TEXT],
+    &[Oid::OID, Oid::TEXT, Oid::TEXT],
+    &[Oid::OID, Oid::INT2, Oid::TEXT],
+    &[Oid::NAME, Oid::TEXT, Oid::TEXT, Oid::TEXT],
+    &[Oid::NAME, Oid::TEXT, Oid::INT2, Oid::TEXT],
+    &[Oid::NAME, Oid::OID, Oid::TEXT, Oid::TEXT],
+    &[Oid::NAME, Oid::OID, Oid::INT2, Oid::TEXT],
+    &[Oid::OID, Oid::TEXT, Oid::TEXT, Oid::TEXT],
+    &[Oid::OID, Oid::TEXT, Oid::INT2, Oid::TEXT],
+    &[Oid::OID, Oid::OID, Oid::TEXT, Oid::TEXT],
+    &[Oid::OID, Oid::OID, Oid::INT2, Oid::TEXT],
+];
 /// The forms of `([user,] role, privileges)`.
-const ROLE_SIGNATURES: &[&[Oid]] = &[&[Oid::NAME, Oid::TEXT], &[Oid::OID, Oid::TEXT], &[Oid::NAME, Oid::NAME, Oid::TEXT], &[Oid::NAME, Oid::OID, Oid::TEXT], &[Oid::OID, Oid::NAME, Oid::TEXT], &[Oid::OID, Oid::OID, Oid::TEXT]];
+const ROLE_SIGNATURES: &[&[Oid]] = &[
+    &[Oid::NAME, Oid::TEXT],
+    &[Oid::OID, Oid::TEXT],
+    &[Oid::NAME, Oid::NAME, Oid::TEXT],
+    &[Oid::NAME, Oid::OID, Oid::TEXT],
+    &[Oid::OID, Oid::NAME, Oid::TEXT],
+    &[Oid::OID, Oid::OID, Oid::TEXT],
+];
 
 /// The privileges for a table that apply to each of its columns.
-pub(super) const FOR_COLUMNS: [Privilege; 4] = [Privilege::Select, Privilege::Insert, Privilege::Update, Privilege::References];
+pub(super) const FOR_COLUMNS: [Privilege; 4] = [
+    Privilege::Select,
+    Privilege::Insert,
+    Privilege::Update,
+    Privilege::References,
+];
 
 pub(super) fn functions() -> Vec<Descriptor> {
     let mut all = Vec::new();
     let mut add = |name, signatures: &[&'static [Oid]], call: CatalogCall| {
-        all.extend(signatures.iter().map(|args| Descriptor::catalog(name, args, Oid::BOOL, call)));
+        all.extend(
+            signatures
+                .iter()
+                .map(|args| Descriptor::catalog(name, args, Oid::BOOL, call)),
+        );
     };
-    add("has_table_privilege", &SIGNATURES, |env, args| of_relation(env, args, Class::Table.all()));
-    add("has_any_column_privilege", &SIGNATURES, |env, args| of_relation(env, args, FOR_COLUMNS.into_iter().collect()));
-    add("has_sequence_privilege", &SIGNATURES, |env, args| of_relation(env, args, Class::Sequence.all()));
+    add("has_table_privilege", &SIGNATURES, |env, args| {
+        of_relation(env, args, Class::Table.all())
+    });
+    add("has_any_column_privilege", &SIGNATURES, |env, args| {
+        of_relation(env, args, FOR_COLUMNS.into_iter().collect())
+    });
+    add("has_sequence_privilege", &SIGNATURES, |env, args| {
+        of_relation(env, args, Class::Sequence.all())
+    });
     add("has_column_privilege", COLUMN_SIGNATURES, of_column);
     add("has_schema_privilege", &SIGNATURES, of_schema);
-    add("has_function_privilege", &SIGNATURES, |env, args| of_identified(env, args, Class::Function, Oid::REGPROCEDURE));
-    add("has_type_privilege", &SIGNATURES, |env, args| of_identified(env, args, Class::Type, Oid::REGTYPE));
-    add("has_language_privilege", &SIGNATURES, |env, args| of_listed(env, args, "language", super::procedures::LANGUAGES, Privilege::Usage));
-    add("has_tablespace_privilege", &SIGNATURES, |env, args| of_listed(env, args, "tablespace", super::databases::TABLESPACES, Privilege::Create));
+    add("has_function_privilege", &SIGNATURES, |env, args| {
+        of_identified(env, args, Class::Function, Oid::REGPROCEDURE)
+    });
+    add("has_type_privilege", &SIGNATURES, |env, args| {
+        of_identified(env, args, Class::Type, Oid::REGTYPE)
+    });
+    add("has_language_privilege", &SIGNATURES, |env, args| {
+        of_listed(
+            env,
+            args,
+            "language",
+            super::procedures::LANGUAGES,
+            Privilege::Usage,
+        )
+    });
+    add("has_tablespace_privilege", &SIGNATURES, |env, args| {
+        of_listed(
+            env,
+            args,
+            "tablespace",
+            super::databases::TABLESPACES,
+            Privilege::Create,
+        )
+    });
     add("pg_has_role", ROLE_SIGNATURES, has_role);
     all
 }
 
 fn of_relation(env: &Env, args: &[Datum], valid: Privileges) -> SqlResult<Datum> {
     let inquiry = Inquiry::new(&env.context, &env.catalog, args, valid)?;
-    let Some(class) = classes::find(env, names::relation_of(env, Some(inquiry.object))?) else { return Ok(Datum::Null) };
+    let Some(class) = classes::find(env, names::relation_of(env, Some(inquiry.object))?) else {
+        return Ok(Datum::Null);
+    };
     if valid == Class::Sequence.all() && class.kind() != "S" {
-        return Err(SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", class.name)));
+        return Err(SqlError::new(
+            state::WRONG_OBJECT_TYPE,
+            format!("\"{}\" is not a sequence", class.name),
+        ));
     }
     let (owner, mut list) = (class.owner(env), Acl::default());
     if matches!(class.source, Source::System(relation) if !relation.is_restricted) {
-        list.grant(Granted::new(PUBLIC, owner, [Privilege::Select].into_iter().collect()));
+        list.grant(Granted::new(
+            PUBLIC,
+            owner,
+            [Privilege::Select].into_iter().collect(),
+        ));
     }
-    let stored = env.catalog.object(class.oid).map(|object| Protected::object(object));
-    Ok(inquiry.answer(&env.context, stored.or(Some(Protected::new(Class::Table, owner, &list)))))
+    let stored = env
+        .catalog
+        .object(class.oid)
+        .map(|object| Protected::object(object));
+    Ok(inquiry.answer(
+        &env.context,
+        stored.or(Some(Protected::new(Class::Table, owner, &list))),
+    ))
 }
 
 fn of_column(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let [others @ .., column, privileges] = args else { return Ok(Datum::Null) };
-    let answer = of_relation(env, &[others, std::slice::from_ref(privileges)].concat(), FOR_COLUMNS.into_iter().collect())?;
-    let Some(class) = classes::find(env, names::relation_of(env, others.last())?) else { return Ok(Datum::Null) };
+    let [others @ .., column, privileges] = args else {
+        return Ok(Datum::Null);
+    };
+    let answer = of_relation(
+        env,
+        &[others, std::slice::from_ref(privileges)].concat(),
+        FOR_COLUMNS.into_iter().collect(),
+    )?;
+    let Some(class) = classes::find(env, names::relation_of(env, others.last())?) else {
+        return Ok(Datum::Null);
+    };
     let columns = columns_of(env, &class);
-    let own = (1..).zip(&columns).map(|(number, found)| (number, found.name.as_str(), found.ty.oid));
+    let own = (1..)
+        .zip(&columns)
+        .map(|(number, found)| (number, found.name.as_str(), found.ty.oid));
     let mut all = own.chain(SYSTEM_COLUMNS.into_iter().filter(|_| class.kind() == "r"));
     let found = match column.as_text() {
-        Some(name) => Some(all.find(|(_, known, _)| *known == name).ok_or_else(|| names::no_column(class.name, name))?),
+        Some(name) => Some(
+            all.find(|(_, known, _)| *known == name)
+                .ok_or_else(|| names::no_column(class.name, name))?,
+        ),
         None => all.find(|(number, ..)| column.as_int() == Some(i64::from(*number))),
     };
-    Ok(if found.is_some_and(|(.., ty)| ty != NO_OID) { answer } else { Datum::Null })
+    Ok(if found.is_some_and(|(.., ty)| ty != NO_OID) {
+        answer
+    } else {
+        Datum::Null
+    })
 }
 
 fn of_schema(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
@@ -76,7 +165,10 @@ fn of_schema(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         Datum::Oid(oid) => *oid,
         other => env.catalog.schema(other.as_text().unwrap_or_default())?,
     };
-    let schema = env.catalog.object(oid).filter(|found| found.as_schema().is_some());
+    let schema = env
+        .catalog
+        .object(oid)
+        .filter(|found| found.as_schema().is_some());
     Ok(inquiry.answer(&env.context, schema.map(|found| Protected::object(found))))
 }
 
@@ -85,30 +177,66 @@ fn of_identified(env: &Env, args: &[Datum], class: Class, ty: Oid) -> SqlResult<
     let inquiry = Inquiry::new(&env.context, &env.catalog, args, class.all())?;
     let oid = match inquiry.object {
         Datum::Oid(oid) => *oid,
-        other => oid_at(&[identifiers::read_in(env, other.as_text().unwrap_or_default(), ty)?], 0),
+        other => oid_at(
+            &[identifiers::read_in(
+                env,
+                other.as_text().unwrap_or_default(),
+                ty,
+            )?],
+            0,
+        ),
     };
     let list = Acl::default();
-    let found = identifiers::name_of(env, oid, ty).map(|_| match env.catalog.object(env.catalog.enum_array(oid).unwrap_or(oid)) {
-        Some(object) => Protected::object(object),
-        None => Protected::new(class, ADMINISTRATOR, &list),
+    let found = identifiers::name_of(env, oid, ty).map(|_| {
+        match env.catalog.object(env.catalog.enum_array(oid).unwrap_or(oid)) {
+            Some(object) => Protected::object(object),
+            None => Protected::new(class, ADMINISTRATOR, &list),
+        }
     });
     Ok(inquiry.answer(&env.context, found))
 }
 
 /// For built-in objects with one privilege. By default, everyone has USAGE and nobody CREATE.
-fn of_listed(env: &Env, args: &[Datum], kind: &str, all: &[(Oid, &str)], privilege: Privilege) -> SqlResult<Datum> {
-    let inquiry = Inquiry::new(&env.context, &env.catalog, args, [privilege].into_iter().collect())?;
+fn of_listed(
+    env: &Env,
+    args: &[Datum],
+    kind: &str,
+    all: &[(Oid, &str)],
+    privilege: Privilege,
+) -> SqlResult<Datum> {
+    let inquiry = Inquiry::new(
+        &env.context,
+        &env.catalog,
+        args,
+        [privilege].into_iter().collect(),
+    )?;
     let exists = match inquiry.object.as_text() {
         Some(name) if all.iter().any(|(_, known)| *known == name) => true,
-        Some(name) => return Err(SqlError::new(state::UNDEFINED_OBJECT, format!("{kind} \"{name}\" does not exist"))),
-        None => all.iter().any(|(oid, _)| matches!(inquiry.object, Datum::Oid(given) if given == oid)),
+        Some(name) => {
+            return Err(SqlError::new(
+                state::UNDEFINED_OBJECT,
+                format!("{kind} \"{name}\" does not exist"),
+            ));
+        }
+        None => all
+            .iter()
+            .any(|(oid, _)| matches!(inquiry.object, Datum::Oid(given) if given == oid)),
     };
-    let class = if privilege == Privilege::Usage { Class::Type } else { Class::Schema };
-    Ok(inquiry.answer(&env.context, exists.then_some(Protected::new(class, ADMINISTRATOR, &Acl::default()))))
+    let class = if privilege == Privilege::Usage {
+        Class::Type
+    } else {
+        Class::Schema
+    };
+    Ok(inquiry.answer(
+        &env.context,
+        exists.then_some(Protected::new(class, ADMINISTRATOR, &Acl::default())),
+    ))
 }
 
 fn has_role(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let [user @ .., of, Datum::Text(list)] = args else { return Ok(Datum::Null) };
+    let [user @ .., of, Datum::Text(list)] = args else {
+        return Ok(Datum::Null);
+    };
     let named = |argument| inquiry::role(&env.context, &env.catalog, argument);
     let user = user.first().map_or(Ok(env.context.user.as_str()), named)?;
     let of = match named(of)? {

@@ -1,11 +1,11 @@
 //! Index builds and other jobs. No session owns one: each process can continue any of them.
 
 use meridian_sql_ir::catalog::{Job, JobState, PG_CATALOG};
-use meridian_sql_ir::system::{Relation, Needs, SYS};
-use meridian_sql_types::{Datum};
+use meridian_sql_ir::system::{Needs, Relation, SYS};
+use meridian_sql_types::Datum;
 
-use crate::system::{dependencies};
-use crate::system::declare::{relation};
+use crate::system::declare::relation;
+use crate::system::dependencies;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -55,6 +55,12 @@ fn status(job: &Job) -> &'static str {
 }
 
 fn failure(job: &Job) -> Option<String> {
-    let JobState::Failed { message, detail, .. } = &job.state else { return None };
-    Some(detail.as_ref().map_or_else(|| message.clone(), |detail| format!("{message} {detail}")))
+    let JobState::Failed { message, detail, .. } = &job.state else {
+        return None;
+    };
+    Some(
+        detail
+            .as_ref()
+            .map_or_else(|| message.clone(), |detail| format!("{message} {detail}")),
+    )
 }

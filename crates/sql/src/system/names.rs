@@ -1,17 +1,17 @@
 //! From the names of relations and types to their identifiers, and back.
 
-use meridian_sql_binder::{Checks};
-use meridian_sql_ir::catalog::{Catalog, Column, FIRST_OID, Object, PG_CATALOG, Table};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::privileges::{Privilege};
-use meridian_sql_ir::system::{Lookup, SYS};
-use meridian_sql_parser::ast::{QualifiedName};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-use meridian_sql_types::error::{state};
-use meridian_sql_types::types::{BUILT_IN};
 use meridian_sql_binder::Binder;
+use meridian_sql_binder::Checks;
 use meridian_sql_binder::deparse::format_type;
+use meridian_sql_ir::catalog::{Catalog, Column, FIRST_OID, Object, PG_CATALOG, Table};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_ir::privileges::context_may;
+use meridian_sql_ir::system::{Lookup, SYS};
+use meridian_sql_parser::ast::QualifiedName;
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::BUILT_IN;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::system::{builtins, search_path};
 
@@ -32,17 +32,29 @@ pub(super) fn explicit_path(env: &Env) -> Vec<Oid> {
 
 /// Looks names up as the session does.
 pub(super) fn lookup<'a>(env: &'a Env, search_path: &'a [Oid]) -> Lookup<'a> {
-    Lookup { catalog: &env.catalog, context: &env.context, search_path, checks_usage: true }
+    Lookup {
+        catalog: &env.catalog,
+        context: &env.context,
+        search_path,
+        checks_usage: true,
+    }
 }
 
 pub(super) fn binder<'a>(lookup: &Lookup<'a>) -> Binder<'a> {
-    let checks = if lookup.checks_usage { Checks::Names } else { Checks::None };
+    let checks = if lookup.checks_usage {
+        Checks::Names
+    } else {
+        Checks::None
+    };
     crate::binder(lookup.catalog, lookup.context, lookup.search_path, "", Vec::new()).checking(checks)
 }
 
 /// A binder for stored definitions, which are only inspected.
 pub(super) fn inspector(env: &Env) -> Binder<'_> {
-    binder(&Lookup { checks_usage: false, ..lookup(env, &[]) })
+    binder(&Lookup {
+        checks_usage: false,
+        ..lookup(env, &[])
+    })
 }
 
 /// The parts of a dotted name in a string. Unlike in a statement, keywords need no quotes.
@@ -73,22 +85,37 @@ pub(super) fn split(text: &str) -> SqlResult<Vec<String>> {
         if rest.is_empty() {
             return Ok(parts);
         }
-        rest = rest.trim_ascii().strip_prefix('.').ok_or_else(invalid)?.trim_ascii();
+        rest = rest
+            .trim_ascii()
+            .strip_prefix('.')
+            .ok_or_else(invalid)?
+            .trim_ascii();
     }
 }
 
 pub(super) fn parse(text: &str) -> SqlResult<QualifiedName> {
     let mut parts = split(text)?;
     if parts.len() > 3 {
-        let what = format!("improper qualified name (too many dotted names): {}", parts.join("."));
+        let what = format!(
+            "improper qualified name (too many dotted names): {}",
+            parts.join(".")
+        );
         return Err(SqlError::new(state::SYNTAX_ERROR, what));
     }
     let bare = QualifiedName::new(None, parts.pop().unwrap_or_default());
-    Ok(QualifiedName { schema: parts.pop(), database: parts.pop(), ..bare })
+    Ok(QualifiedName {
+        schema: parts.pop(),
+        database: parts.pop(),
+        ..bare
+    })
 }
 
 pub(crate) fn require_current_database(name: &QualifiedName, context: &Context) -> SqlResult<()> {
-    if name.database.as_ref().is_some_and(|database| *database != context.database) {
+    if name
+        .database
+        .as_ref()
+        .is_some_and(|database| *database != context.database)
+    {
         let what = format!("cross-database references are not implemented: {}", name.dotted());
         return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
     }
@@ -98,7 +125,9 @@ pub(crate) fn require_current_database(name: &QualifiedName, context: &Context) 
 /// A search path with `pg_catalog`, which comes before all lasting schemas unless it is named.
 pub(super) fn with_catalog(mut path: Vec<Oid>, context: &Context) -> Vec<Oid> {
     if !path.contains(&PG_CATALOG) {
-        let after_temporary = path.first().is_some_and(|first| context.temporary_schema == Some(*first));
+        let after_temporary = path
+            .first()
+            .is_some_and(|first| context.temporary_schema == Some(*first));
         path.insert(usize::from(after_temporary), PG_CATALOG);
     }
     path
@@ -109,7 +138,11 @@ pub(super) fn schemas(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Ve
     require_current_database(name, lookup.context)?;
     let binder = binder(lookup);
     let Some(schema) = &name.schema else {
-        let usable = lookup.search_path.iter().copied().filter(|schema| binder.is_usable(*schema));
+        let usable = lookup
+            .search_path
+            .iter()
+            .copied()
+            .filter(|schema| binder.is_usable(*schema));
         return Ok(with_catalog(usable.collect(), lookup.context));
     };
     let schema = lookup.catalog.schema_for(schema, lookup.context)?;
@@ -124,46 +157,83 @@ pub(super) fn relation_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<
 
 pub(super) fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
     let with_array = |name: &str| match schema {
-        PG_CATALOG => BUILT_IN.iter().find(|found| found.name == name).map(|found| (found.oid, found.array)),
-        _ => catalog.enum_type(catalog.type_in(schema, name)?).map(|found| (found.oid, found.array)),
+        PG_CATALOG => BUILT_IN
+            .iter()
+            .find(|found| found.name == name)
+            .map(|found| (found.oid, found.array)),
+        _ => catalog
+            .enum_type(catalog.type_in(schema, name)?)
+            .map(|found| (found.oid, found.array)),
     };
     let found = with_array(name).map(|(oid, _)| oid);
-    found.or_else(|| Some(with_array(name.strip_prefix('_')?)?.1)).filter(|oid| oid.0 != 0)
+    found
+        .or_else(|| Some(with_array(name.strip_prefix('_')?)?.1))
+        .filter(|oid| oid.0 != 0)
 }
 
 /// The table, view, sequence, index or system relation with this name.
 pub(crate) fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
-    if name.schema.as_deref() == Some("sys") && let Some(found) = builtins().relation(SYS, &name.name) {
+    if name.schema.as_deref() == Some("sys")
+        && let Some(found) = builtins().relation(SYS, &name.name)
+    {
         return Ok(Oid(found.oid));
     }
-    let found = schemas(lookup, name)?.into_iter().find_map(|schema| relation_in(lookup.catalog, schema, &name.name));
-    found.ok_or_else(|| SqlError::new(state::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", name.dotted())))
+    let found = schemas(lookup, name)?
+        .into_iter()
+        .find_map(|schema| relation_in(lookup.catalog, schema, &name.name));
+    found.ok_or_else(|| {
+        SqlError::new(
+            state::UNDEFINED_TABLE,
+            format!("relation \"{}\" does not exist", name.dotted()),
+        )
+    })
 }
 
 /// The relation that an argument gives by its name or its identifier.
 pub(super) fn relation_of(env: &Env, argument: Option<&Datum>) -> SqlResult<Oid> {
     match argument {
         Some(Datum::Oid(oid)) => Ok(*oid),
-        other => relation(&lookup(env, &search_path(env)), &parse(other.and_then(Datum::as_text).unwrap_or_default())?),
+        other => relation(
+            &lookup(env, &search_path(env)),
+            &parse(other.and_then(Datum::as_text).unwrap_or_default())?,
+        ),
     }
 }
 
 /// The type with this name. For the rows of a table or view, that is the relation.
 pub(crate) fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     let catalog = lookup.catalog;
-    let has_rows = |oid: &Oid| catalog.object(*oid).is_some_and(|found| found.as_sequence().is_none());
-    let within = |schema| type_in(catalog, schema, &name.name).or_else(|| catalog.relation_in(schema, &name.name).filter(has_rows));
+    let has_rows = |oid: &Oid| {
+        catalog
+            .object(*oid)
+            .is_some_and(|found| found.as_sequence().is_none())
+    };
+    let within = |schema| {
+        type_in(catalog, schema, &name.name)
+            .or_else(|| catalog.relation_in(schema, &name.name).filter(has_rows))
+    };
     let found = schemas(lookup, name)?.into_iter().find_map(within);
-    found.ok_or_else(|| SqlError::new(state::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.dotted())))
+    found.ok_or_else(|| {
+        SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("type \"{}\" does not exist", name.dotted()),
+        )
+    })
 }
 
 /// The column of a table or view with this name.
 pub(crate) fn column<'a>(object: &'a Object, name: &str) -> SqlResult<&'a Column> {
-    object.columns().find(|column| column.name == name).ok_or_else(|| no_column(object.name(), name))
+    object
+        .columns()
+        .find(|column| column.name == name)
+        .ok_or_else(|| no_column(object.name(), name))
 }
 
 pub(super) fn no_column(relation: &str, name: &str) -> SqlError {
-    SqlError::new(state::UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{relation}\" does not exist"))
+    SqlError::new(
+        state::UNDEFINED_COLUMN,
+        format!("column \"{name}\" of relation \"{relation}\" does not exist"),
+    )
 }
 
 /// The schema and the name of a relation of any kind.
@@ -171,13 +241,22 @@ pub(super) fn locate(catalog: &Catalog, oid: Oid) -> Option<(Oid, &str)> {
     match catalog.object(oid).map(|object| &**object) {
         Some(Object::Schema(_) | Object::Enum(_)) => None,
         Some(object) => Some((object.schema(), object.name())),
-        None if oid.0 < FIRST_OID => builtins().relation_by_oid(oid).map(|found| (found.schema, found.name)),
-        None => catalog.index(oid).map(|(table, index)| (table.schema, index.name.as_str())),
+        None if oid.0 < FIRST_OID => builtins()
+            .relation_by_oid(oid)
+            .map(|found| (found.schema, found.name)),
+        None => catalog
+            .index(oid)
+            .map(|(table, index)| (table.schema, index.name.as_str())),
     }
 }
 
 /// Whether the search path finds an object by its name alone.
-pub(super) fn is_visible(env: &Env, schema: Oid, name: &str, find: fn(&Catalog, Oid, &str) -> Option<Oid>) -> bool {
+pub(super) fn is_visible(
+    env: &Env,
+    schema: Oid,
+    name: &str,
+    find: fn(&Catalog, Oid, &str) -> Option<Oid>,
+) -> bool {
     let mut path = with_catalog(search_path(env), &env.context).into_iter();
     path.find(|other| *other == schema || find(&env.catalog, *other, name).is_some()) == Some(schema)
 }
@@ -216,5 +295,8 @@ pub(super) fn type_name(env: &Env, oid: Oid) -> String {
 /// The names of columns, separated by commas.
 pub(super) fn column_list(env: &Env, table: &Table, ids: &[u32]) -> String {
     let columns = ids.iter().filter_map(|id| table.column(*id));
-    columns.map(|column| quoted(env, &column.name)).collect::<Vec<_>>().join(", ")
+    columns
+        .map(|column| quoted(env, &column.name))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

@@ -1,18 +1,18 @@
 //! The functions and aggregates of the registry.
 
 use meridian_sql_ir::catalog::{PG_CATALOG, operator_classes};
-use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation, Volatility};
-use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use meridian_sql_types::error::{state};
-use meridian_sql_types::collation::{Collation};
 
-use crate::system::{builtins, names};
-use crate::system::declare::{NULL, NO_OID, relation};
 use crate::system::arguments::{oid_at, text_or_null};
-use crate::system::names::{quoted};
+use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::names::quoted;
+use crate::system::{builtins, names};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -92,15 +92,59 @@ pub(super) static RELATIONS: &[Relation] = &[
 ];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_get_function_arguments", &[Oid::OID], Oid::TEXT, |env, args| Ok(text_or_null(find(args).map(|found| parameter_list(env, found, true))))),
-    Descriptor::catalog("pg_get_function_identity_arguments", &[Oid::OID], Oid::TEXT, |env, args| Ok(text_or_null(find(args).map(|found| parameter_list(env, found, false))))),
-    Descriptor::catalog("pg_get_function_result", &[Oid::OID], Oid::TEXT, |env, args| Ok(text_or_null(find(args).map(|found| result(env, found))))),
-    Descriptor::catalog("pg_get_functiondef", &[Oid::OID], Oid::TEXT, |env, args| Ok(text_or_null(find(args).map(|found| definition(env, found)).transpose()?))),
-    Descriptor::catalog("pg_function_is_visible", &[Oid::OID], Oid::BOOL, |_, args| Ok(visibility(find(args).is_some()))),
-    Descriptor::catalog("pg_operator_is_visible", &[Oid::OID], Oid::BOOL, |_, args| Ok(visibility(super::operators::all().any(|found| found.id.0 == oid_at(args, 0).0)))),
-    Descriptor::catalog("pg_collation_is_visible", &[Oid::OID], Oid::BOOL, |_, args| Ok(visibility(Collation::from_oid(oid_at(args, 0)).is_some()))),
-    Descriptor::catalog("pg_opclass_is_visible", &[Oid::OID], Oid::BOOL, |_, args| Ok(visibility(operator_classes::ALL.iter().any(|class| class.oid == oid_at(args, 0))))),
-    Descriptor::catalog("pg_opfamily_is_visible", &[Oid::OID], Oid::BOOL, |_, args| Ok(visibility(operator_classes::ALL.iter().any(|class| class.family == oid_at(args, 0))))),
+    Descriptor::catalog(
+        "pg_get_function_arguments",
+        &[Oid::OID],
+        Oid::TEXT,
+        |env, args| {
+            Ok(text_or_null(
+                find(args).map(|found| parameter_list(env, found, true)),
+            ))
+        },
+    ),
+    Descriptor::catalog(
+        "pg_get_function_identity_arguments",
+        &[Oid::OID],
+        Oid::TEXT,
+        |env, args| {
+            Ok(text_or_null(
+                find(args).map(|found| parameter_list(env, found, false)),
+            ))
+        },
+    ),
+    Descriptor::catalog("pg_get_function_result", &[Oid::OID], Oid::TEXT, |env, args| {
+        Ok(text_or_null(find(args).map(|found| result(env, found))))
+    }),
+    Descriptor::catalog("pg_get_functiondef", &[Oid::OID], Oid::TEXT, |env, args| {
+        Ok(text_or_null(
+            find(args).map(|found| definition(env, found)).transpose()?,
+        ))
+    }),
+    Descriptor::catalog("pg_function_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
+        Ok(visibility(find(args).is_some()))
+    }),
+    Descriptor::catalog("pg_operator_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
+        Ok(visibility(
+            super::operators::all().any(|found| found.id.0 == oid_at(args, 0).0),
+        ))
+    }),
+    Descriptor::catalog("pg_collation_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
+        Ok(visibility(Collation::from_oid(oid_at(args, 0)).is_some()))
+    }),
+    Descriptor::catalog("pg_opclass_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
+        Ok(visibility(
+            operator_classes::ALL
+                .iter()
+                .any(|class| class.oid == oid_at(args, 0)),
+        ))
+    }),
+    Descriptor::catalog("pg_opfamily_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
+        Ok(visibility(
+            operator_classes::ALL
+                .iter()
+                .any(|class| class.family == oid_at(args, 0)),
+        ))
+    }),
 ];
 
 const INTERNAL: Oid = Oid(12);
@@ -109,7 +153,8 @@ pub(super) const LANGUAGES: &[(Oid, &str)] = &[(INTERNAL, "internal")];
 /// The functions in `pg_catalog`. Dumps would try to create those of other schemas.
 pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
     let registered = builtins().functions.all().iter();
-    let listed = registered.filter(|found| !found.is_operator && !found.is_internal && found.schema == "pg_catalog");
+    let listed =
+        registered.filter(|found| !found.is_operator && !found.is_internal && found.schema == "pg_catalog");
     super::types::IO_FUNCTIONS.iter().chain(listed)
 }
 
@@ -123,11 +168,19 @@ fn visibility(exists: bool) -> Datum {
 }
 
 pub(super) fn kind(function: &Descriptor) -> &'static str {
-    match function.implementation { Implementation::Aggregate(_) => "a", Implementation::Window(_) => "w", _ => "f" }
+    match function.implementation {
+        Implementation::Aggregate(_) => "a",
+        Implementation::Window(_) => "w",
+        _ => "f",
+    }
 }
 
 fn volatility(function: &Descriptor) -> &'static str {
-    match function.volatility { Volatility::Immutable => "i", Volatility::Stable => "s", Volatility::Volatile => "v" }
+    match function.volatility {
+        Volatility::Immutable => "i",
+        Volatility::Stable => "s",
+        Volatility::Volatile => "v",
+    }
 }
 
 pub(super) struct Parameter {
@@ -159,41 +212,79 @@ pub(super) fn parameters(function: &Descriptor) -> impl Iterator<Item = Paramete
         }
     });
     let outputs = function.columns.iter().filter(|_| function.columns.len() > 1);
-    inputs.chain(outputs.map(|&(name, ty)| Parameter { mode: "o", name, ty, default: None }))
+    inputs.chain(outputs.map(|&(name, ty)| Parameter {
+        mode: "o",
+        name,
+        ty,
+        default: None,
+    }))
 }
 
 /// A field of all parameters, if one of them makes the list necessary.
-fn listed<T>(function: &Descriptor, needs_it: fn(Parameter) -> bool, field: fn(Parameter) -> T) -> Option<Vec<T>> {
-    parameters(function).any(needs_it).then(|| parameters(function).map(field).collect())
+fn listed<T>(
+    function: &Descriptor,
+    needs_it: fn(Parameter) -> bool,
+    field: fn(Parameter) -> T,
+) -> Option<Vec<T>> {
+    parameters(function)
+        .any(needs_it)
+        .then(|| parameters(function).map(field).collect())
 }
 
 fn parameter_list(env: &Env, function: &Descriptor, with_defaults: bool) -> String {
     let mut text = String::new();
     for (index, parameter) in parameters(function).enumerate() {
         let is_ordered = function.is_ordered_set && index + 1 == function.args.len();
-        text += match (index, is_ordered) { (0, false) => "", (0, true) => "ORDER BY ", (_, false) => ", ", (_, true) => " ORDER BY " };
-        text += match parameter.mode { "o" => "OUT ", "v" => "VARIADIC ", _ => "" };
+        text += match (index, is_ordered) {
+            (0, false) => "",
+            (0, true) => "ORDER BY ",
+            (_, false) => ", ",
+            (_, true) => " ORDER BY ",
+        };
+        text += match parameter.mode {
+            "o" => "OUT ",
+            "v" => "VARIADIC ",
+            _ => "",
+        };
         text.extend((!parameter.name.is_empty()).then(|| quoted(env, parameter.name) + " "));
         text += &names::type_name(env, parameter.ty);
-        text.extend(parameter.default_text(env).filter(|_| with_defaults).map(|value| format!(" DEFAULT {value}")));
+        text.extend(
+            parameter
+                .default_text(env)
+                .filter(|_| with_defaults)
+                .map(|value| format!(" DEFAULT {value}")),
+        );
     }
     text
 }
 
 fn result(env: &Env, function: &Descriptor) -> String {
-    format!("{}{}", if function.returns_set() { "SETOF " } else { "" }, names::type_name(env, function.result))
+    format!(
+        "{}{}",
+        if function.returns_set() { "SETOF " } else { "" },
+        names::type_name(env, function.result)
+    )
 }
 
 fn definition(env: &Env, function: &Descriptor) -> SqlResult<String> {
     let name = function.name;
     if kind(function) == "a" {
-        return Err(SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{name}\" is an aggregate function")));
+        return Err(SqlError::new(
+            state::WRONG_OBJECT_TYPE,
+            format!("\"{name}\" is an aggregate function"),
+        ));
     }
-    let volatility = match function.volatility { Volatility::Immutable => "IMMUTABLE PARALLEL SAFE", Volatility::Stable => "STABLE PARALLEL SAFE", Volatility::Volatile => "VOLATILE" };
+    let volatility = match function.volatility {
+        Volatility::Immutable => "IMMUTABLE PARALLEL SAFE",
+        Volatility::Stable => "STABLE PARALLEL SAFE",
+        Volatility::Volatile => "VOLATILE",
+    };
     let strict = if function.is_strict { " STRICT" } else { "" };
     Ok(format!(
         "CREATE OR REPLACE FUNCTION {}({})\n RETURNS {}\n LANGUAGE internal\n {volatility}{strict}\n\
          AS $function${name}$function$\n",
-        names::qualified(env, PG_CATALOG, name), parameter_list(env, function, true), result(env, function)
+        names::qualified(env, PG_CATALOG, name),
+        parameter_list(env, function, true),
+        result(env, function)
     ))
 }

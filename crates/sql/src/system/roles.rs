@@ -1,19 +1,19 @@
 //! Users and roles.
 
-use std::collections::{BTreeSet};
+use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, BOOTSTRAP, role_name, role_oid};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Protected};
-use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, ADMINISTRATOR, role_oid, role_name};
-use meridian_sql_ir::system::{Relation, Needs};
-use meridian_sql_types::{Datum, Oid};
+use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::roles::Role;
+use meridian_sql_types::{Datum, Oid};
 
-use crate::system::{dependencies};
-use crate::system::declare::{NULL, NO_OID, relation};
-use crate::system::arguments::{oid_at};
+use crate::system::arguments::oid_at;
+use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::dependencies;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -103,9 +103,16 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
 ];
 
-pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_get_userbyid", &[Oid::OID], Oid::NAME, |env, args| { let oid = oid_at(args, 0); Ok(role_name(&env.context, &env.catalog, oid).map_or_else(|| Datum::text(format!("unknown (OID={oid})")), Datum::text)) }),
-];
+pub(super) static FUNCTIONS: &[Descriptor] = &[Descriptor::catalog(
+    "pg_get_userbyid",
+    &[Oid::OID],
+    Oid::NAME,
+    |env, args| {
+        let oid = oid_at(args, 0);
+        Ok(role_name(&env.context, &env.catalog, oid)
+            .map_or_else(|| Datum::text(format!("unknown (OID={oid})")), Datum::text))
+    },
+)];
 
 const PG_AUTHID: Oid = Oid(1260);
 
@@ -122,10 +129,20 @@ pub(super) fn owner_oid(env: &Env, owner: &str) -> Oid {
 }
 
 pub(super) fn all(env: &Env) -> Vec<Role> {
-    let named = |name: &str| Role { name: name.to_owned(), ..Role::default() };
+    let named = |name: &str| Role {
+        name: name.to_owned(),
+        ..Role::default()
+    };
     let roles = &env.context.roles;
     if roles.is_open() {
-        return vec![Role { is_superuser: true, can_login: true, ..named(&env.context.user) }, named(DATABASE_OWNER)];
+        return vec![
+            Role {
+                is_superuser: true,
+                can_login: true,
+                ..named(&env.context.user)
+            },
+            named(DATABASE_OWNER),
+        ];
     }
     // pg_dump refuses an owner that is not listed.
     let owners = env.catalog.owners().chain([ADMINISTRATOR, DATABASE_OWNER]);
@@ -135,11 +152,17 @@ pub(super) fn all(env: &Env) -> Vec<Role> {
 
 /// Each member with one of its roles.
 pub(super) fn memberships(env: &Env) -> impl Iterator<Item = (&str, &str)> {
-    env.context.roles.all().flat_map(|role| role.member_of.iter().map(|of| (role.name.as_str(), of.as_str())))
+    env.context
+        .roles
+        .all()
+        .flat_map(|role| role.member_of.iter().map(|of| (role.name.as_str(), of.as_str())))
 }
 
 fn members(env: &Env, role: &str) -> Vec<Oid> {
-    memberships(env).filter(|(_, of)| *of == role).map(|(member, _)| role_oid(&env.context, member)).collect()
+    memberships(env)
+        .filter(|(_, of)| *of == role)
+        .map(|(member, _)| role_oid(&env.context, member))
+        .collect()
 }
 
 /// The databases, and the objects of this one, that a role owns or has privileges for.
@@ -149,7 +172,14 @@ fn dependents(env: &Env) -> BTreeSet<(Oid, Oid, Oid, Oid, &'static str)> {
         let (class, oid, _) = dependencies::Target::Object(object.oid()).address(catalog);
         (catalog.database.oid(), class, oid, Protected::object(object))
     });
-    let databases = catalog.databases.iter().map(|found| (NO_OID, super::databases::PG_DATABASE, found.oid(), Protected::database(found)));
+    let databases = catalog.databases.iter().map(|found| {
+        (
+            NO_OID,
+            super::databases::PG_DATABASE,
+            found.oid(),
+            Protected::database(found),
+        )
+    });
     let mut all = BTreeSet::new();
     for (database, class, oid, found) in objects.chain(databases) {
         all.insert((database, class, oid, owner_oid(env, found.owner), "o"));

@@ -21,10 +21,17 @@ struct Options<'a>(BTreeMap<&'a str, &'a Parameter>);
 
 impl<'a> Options<'a> {
     fn new(list: &'a [Parameter]) -> SqlResult<Self> {
-        let options = Self(list.iter().map(|option| (option.name.value.as_str(), option)).collect());
+        let options = Self(
+            list.iter()
+                .map(|option| (option.name.value.as_str(), option))
+                .collect(),
+        );
         match options.0.len() == list.len() {
             true => Ok(options),
-            false => Err(SqlError::new(state::SYNTAX_ERROR, "conflicting or redundant options")),
+            false => Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "conflicting or redundant options",
+            )),
         }
     }
 
@@ -43,13 +50,26 @@ impl<'a> Options<'a> {
                 "connection_limit" => {
                     let limit = if is_default { -1 } else { option.integer()? };
                     if !(-1..=i32::MAX.into()).contains(&limit) {
-                        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, format!("invalid connection limit: {limit}")));
+                        return Err(SqlError::new(
+                            state::INVALID_PARAMETER_VALUE,
+                            format!("invalid connection limit: {limit}"),
+                        ));
                     }
                     database.connection_limit = u32::try_from(limit).ok();
                 }
                 "tablespace" if is_default || option.text()? == "pg_default" => {}
-                "tablespace" => return Err(SqlError::new(state::UNDEFINED_OBJECT, format!("tablespace \"{}\" does not exist", option.text()?))),
-                _ => return Err(SqlError::new(state::SYNTAX_ERROR, format!("option \"{name}\" not recognized"))),
+                "tablespace" => {
+                    return Err(SqlError::new(
+                        state::UNDEFINED_OBJECT,
+                        format!("tablespace \"{}\" does not exist", option.text()?),
+                    ));
+                }
+                _ => {
+                    return Err(SqlError::new(
+                        state::SYNTAX_ERROR,
+                        format!("option \"{name}\" not recognized"),
+                    ));
+                }
             }
         }
         Ok(())
@@ -62,21 +82,41 @@ impl<'a> Options<'a> {
         ctype.as_deref().map(libc_collation).transpose()?;
         let libc = collate.as_deref().map(libc_collation).transpose()?;
         let icu_locale = self.take("icu_locale");
-        let provider = self.take("locale_provider").unwrap_or_else(|| "libc".to_owned()).to_lowercase();
+        let provider = self
+            .take("locale_provider")
+            .unwrap_or_else(|| "libc".to_owned())
+            .to_lowercase();
         let invalid = |what: String| Err(SqlError::new(state::INVALID_OBJECT_DEFINITION, what));
         let collation = match (provider.as_str(), &icu_locale) {
             ("libc", None) => libc,
             ("libc", Some(_)) => return invalid("ICU_LOCALE needs LOCALE_PROVIDER icu".to_owned()),
-            ("icu", None) => return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, "ICU locale must be specified")),
+            ("icu", None) => {
+                return Err(SqlError::new(
+                    state::INVALID_PARAMETER_VALUE,
+                    "ICU locale must be specified",
+                ));
+            }
             ("icu", Some(tag)) => {
-                let bare = tag.split('.').next().unwrap_or_default().trim_end_matches("-x-icu");
+                let bare = tag
+                    .split('.')
+                    .next()
+                    .unwrap_or_default()
+                    .trim_end_matches("-x-icu");
                 let found = Collation::named(&format!("{}-x-icu", bare.replace('_', "-")));
                 Some(found.ok_or_else(|| SqlError::unsupported(format!("the ICU locale \"{tag}\"")))?)
             }
             _ => return invalid(format!("unrecognized locale provider: {provider}")),
         };
-        let collation = collation.filter(|found| !found.is_bytewise()).map(|found| found.name().to_owned());
-        Ok(Properties { collate, ctype, icu_locale, collation, ..Properties::default() })
+        let collation = collation
+            .filter(|found| !found.is_bytewise())
+            .map(|found| found.name().to_owned());
+        Ok(Properties {
+            collate,
+            ctype,
+            icu_locale,
+            collation,
+            ..Properties::default()
+        })
     }
 }
 
@@ -85,32 +125,69 @@ fn libc_collation(name: &str) -> SqlResult<Collation> {
     let (locale, encoding) = name.split_once('.').unwrap_or((name, "UTF8"));
     let found = Collation::named(if name.is_empty() { "C" } else { locale });
     let found = found.filter(|found| !found.is_icu() && encodings::named(encoding) == Some(encodings::UTF8));
-    found.ok_or_else(|| SqlError::new(state::WRONG_OBJECT_TYPE, format!("invalid locale name: \"{name}\"")).hint("Use C, or a name like en_US.UTF-8."))
+    found.ok_or_else(|| {
+        SqlError::new(
+            state::WRONG_OBJECT_TYPE,
+            format!("invalid locale name: \"{name}\""),
+        )
+        .hint("Use C, or a name like en_US.UTF-8.")
+    })
 }
 
 /// The database that a statement describes, and its template unless that is an empty one.
-pub(crate) fn new_database(create: &ast::CreateDatabase, context: &Context) -> SqlResult<(Database, Option<String>)> {
+pub(crate) fn new_database(
+    create: &ast::CreateDatabase,
+    context: &Context,
+) -> SqlResult<(Database, Option<String>)> {
     let ast::CreateDatabase { name, options } = create;
     let mut options = Options::new(options)?;
-    let owner = existing_role(context, &options.take("owner").unwrap_or_else(|| context.user.clone()))?;
+    let owner = existing_role(
+        context,
+        &options.take("owner").unwrap_or_else(|| context.user.clone()),
+    )?;
     let mut database = Database::new(&name.value, &owner);
     database.properties = options.take_locale()?;
     if let Some(encoding) = options.take("encoding") {
-        let number = encoding.parse().ok().filter(|number| encodings::name(*number).is_some());
+        let number = encoding
+            .parse()
+            .ok()
+            .filter(|number| encodings::name(*number).is_some());
         match number.or_else(|| encodings::named(&encoding)) {
             Some(encodings::UTF8) => {}
-            Some(_) => return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")).hint("Use UTF8.")),
-            None => return Err(SqlError::new(state::UNDEFINED_OBJECT, format!("{encoding} is not a valid encoding name"))),
+            Some(_) => {
+                return Err(
+                    SqlError::unsupported(format!("a database with the encoding {encoding}"))
+                        .hint("Use UTF8."),
+                );
+            }
+            None => {
+                return Err(SqlError::new(
+                    state::UNDEFINED_OBJECT,
+                    format!("{encoding} is not a valid encoding name"),
+                ));
+            }
         }
     }
     // It says how the template is copied, and there is nothing to copy.
-    if let Some(strategy) = options.take("strategy") && !["wal_log", "file_copy"].contains(&strategy.to_lowercase().as_str()) {
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, format!("invalid create database strategy \"{strategy}\"")));
+    if let Some(strategy) = options.take("strategy")
+        && !["wal_log", "file_copy"].contains(&strategy.to_lowercase().as_str())
+    {
+        return Err(SqlError::new(
+            state::INVALID_PARAMETER_VALUE,
+            format!("invalid create database strategy \"{strategy}\""),
+        ));
     }
-    if let Some(name) = ["oid", "collation_version", "location"].into_iter().find(|name| options.take(name).is_some()) {
-        return Err(SqlError::unsupported(format!("the option {name} of CREATE DATABASE")));
+    if let Some(name) = ["oid", "collation_version", "location"]
+        .into_iter()
+        .find(|name| options.take(name).is_some())
+    {
+        return Err(SqlError::unsupported(format!(
+            "the option {name} of CREATE DATABASE"
+        )));
     }
-    let template = options.take("template").filter(|name| !TEMPLATES.contains(&name.as_str()));
+    let template = options
+        .take("template")
+        .filter(|name| !TEMPLATES.contains(&name.as_str()));
     options.finish(&mut database)?;
     if TEMPLATES.contains(&name.value.as_str()) {
         return Err(exists(&name.value));
@@ -121,8 +198,13 @@ pub(crate) fn new_database(create: &ast::CreateDatabase, context: &Context) -> S
 /// Refuses to copy a database.
 pub(crate) async fn check_template(txn: &dyn Transaction, template: Option<&str>) -> SqlResult<()> {
     let Some(name) = template else { return Ok(()) };
-    Database::named(txn, name, false).await?.ok_or_else(|| unknown(name))?;
-    Err(SqlError::unsupported("a template other than template0 and template1").hint("Copy the database with pg_dump."))
+    Database::named(txn, name, false)
+        .await?
+        .ok_or_else(|| unknown(name))?;
+    Err(
+        SqlError::unsupported("a template other than template0 and template1")
+            .hint("Copy the database with pg_dump."),
+    )
 }
 
 /// Applies the options of ALTER DATABASE.

@@ -1,19 +1,19 @@
 //! Columns and their types.
 
 use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Identity, Sequence};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::function::{Descriptor};
-use meridian_sql_ir::system::{Relation};
-use meridian_sql_types::{Datum, Oid, Type};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
 use meridian_sql_types::types::datetime::fields;
+use meridian_sql_types::{Datum, Oid, Type};
 
-use crate::system::{expressions};
-use crate::system::declare::{NULL, NO_OID, relation};
-use crate::system::arguments::{oid_at, int_at};
 use super::{FOR_COLUMNS, NONE, Needed, shown_relations};
+use crate::system::arguments::{int_at, oid_at};
 use crate::system::attributes::{columns_of, expression_of};
 use crate::system::classes::Entry;
 use crate::system::constraints::columns_read;
+use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::expressions;
 use crate::system::{sequences, types};
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
@@ -122,37 +122,85 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
 ];
 
 pub(in crate::system) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("_pg_char_max_length", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, char_max_length))).in_schema("information_schema"),
-    Descriptor::catalog("_pg_char_octet_length", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, char_octet_length))).in_schema("information_schema"),
-    Descriptor::catalog("_pg_numeric_precision", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, numeric_precision))).in_schema("information_schema"),
-    Descriptor::catalog("_pg_numeric_precision_radix", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, numeric_precision_radix))).in_schema("information_schema"),
-    Descriptor::catalog("_pg_numeric_scale", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, numeric_scale))).in_schema("information_schema"),
-    Descriptor::catalog("_pg_datetime_precision", &[Oid::OID, Oid::INT4], Oid::INT4, |_, args| Ok(figure(args, datetime_precision))).in_schema("information_schema"),
+    Descriptor::catalog(
+        "_pg_char_max_length",
+        &[Oid::OID, Oid::INT4],
+        Oid::INT4,
+        |_, args| Ok(figure(args, char_max_length)),
+    )
+    .in_schema("information_schema"),
+    Descriptor::catalog(
+        "_pg_char_octet_length",
+        &[Oid::OID, Oid::INT4],
+        Oid::INT4,
+        |_, args| Ok(figure(args, char_octet_length)),
+    )
+    .in_schema("information_schema"),
+    Descriptor::catalog(
+        "_pg_numeric_precision",
+        &[Oid::OID, Oid::INT4],
+        Oid::INT4,
+        |_, args| Ok(figure(args, numeric_precision)),
+    )
+    .in_schema("information_schema"),
+    Descriptor::catalog(
+        "_pg_numeric_precision_radix",
+        &[Oid::OID, Oid::INT4],
+        Oid::INT4,
+        |_, args| Ok(figure(args, numeric_precision_radix)),
+    )
+    .in_schema("information_schema"),
+    Descriptor::catalog(
+        "_pg_numeric_scale",
+        &[Oid::OID, Oid::INT4],
+        Oid::INT4,
+        |_, args| Ok(figure(args, numeric_scale)),
+    )
+    .in_schema("information_schema"),
+    Descriptor::catalog(
+        "_pg_datetime_precision",
+        &[Oid::OID, Oid::INT4],
+        Oid::INT4,
+        |_, args| Ok(figure(args, datetime_precision)),
+    )
+    .in_schema("information_schema"),
 ];
 
 /// Each column with its relation, and whether it can be assigned.
 fn all(env: &Env, needed: Needed) -> Vec<(Entry<'_>, Column, bool)> {
     let mut all = Vec::new();
     for class in shown_relations(env, needed) {
-        let updatable = class.updatable_columns(env).into_iter().flatten().chain(std::iter::repeat(false));
-        let columns = columns_of(env, &class).into_iter().zip(updatable).filter(|(column, _)| column.ty.oid != NO_OID);
+        let updatable = class
+            .updatable_columns(env)
+            .into_iter()
+            .flatten()
+            .chain(std::iter::repeat(false));
+        let columns = columns_of(env, &class)
+            .into_iter()
+            .zip(updatable)
+            .filter(|(column, _)| column.ty.oid != NO_OID);
         all.extend(columns.map(|(column, is_updatable)| (class, column, is_updatable)));
     }
     all
 }
 
 fn arrays(env: &Env) -> impl Iterator<Item = (Entry<'_>, Column, Oid)> {
-    all(env, FOR_COLUMNS).into_iter().filter_map(|(class, column, _)| {
-        let element = types::Entry::of(&env.catalog, column.ty.oid)?.element?;
-        Some((class, column, element))
-    })
+    all(env, FOR_COLUMNS)
+        .into_iter()
+        .filter_map(|(class, column, _)| {
+            let element = types::Entry::of(&env.catalog, column.ty.oid)?.element?;
+            Some((class, column, element))
+        })
 }
 
 fn generated(env: &Env) -> Vec<(Entry<'_>, &Column, &Column)> {
     let mut all = Vec::new();
     for (class, table) in shown_relations(env, NONE).filter_map(|class| Some((class, class.table()?))) {
         for column in table.visible() {
-            let read = column.generated.iter().flat_map(|text| columns_read(env, table, text));
+            let read = column
+                .generated
+                .iter()
+                .flat_map(|text| columns_read(env, table, text));
             all.extend(read.filter_map(|id| Some((class, table.column(id)?, column))));
         }
     }
@@ -167,11 +215,19 @@ fn position(class: &Entry<'_>, column: &Column) -> u32 {
 
 fn expression(env: &Env, class: &Entry<'_>, column: &Column, is_generated: bool) -> Option<String> {
     let text = expression_of(column).filter(|_| column.generated.is_some() == is_generated)?;
-    Some(expressions::shown(env, class.table(), text, Some(column.ty), false))
+    Some(expressions::shown(
+        env,
+        class.table(),
+        text,
+        Some(column.ty),
+        false,
+    ))
 }
 
 fn identity<'a>(env: &'a Env, column: &Column) -> Option<&'a Sequence> {
-    column.identity.and_then(|_| sequences::all(env).find(|found| sequences::is_identity_of(found, column)))
+    column
+        .identity
+        .and_then(|_| sequences::all(env).find(|found| sequences::is_identity_of(found, column)))
 }
 
 pub(super) fn data_type(env: &Env, ty: Oid) -> &'static str {
@@ -190,7 +246,14 @@ pub(super) fn type_name(env: &Env, ty: Oid) -> Option<String> {
 }
 
 fn figure(args: &[Datum], of: fn(Type) -> Option<i32>) -> Datum {
-    int_at(args, 1).and_then(|modifier| of(Type { oid: oid_at(args, 0), modifier })).map_or(Datum::Null, Datum::Int4)
+    int_at(args, 1)
+        .and_then(|modifier| {
+            of(Type {
+                oid: oid_at(args, 0),
+                modifier,
+            })
+        })
+        .map_or(Datum::Null, Datum::Int4)
 }
 
 fn char_max_length(ty: Type) -> Option<i32> {
@@ -198,19 +261,28 @@ fn char_max_length(ty: Type) -> Option<i32> {
 }
 
 fn char_octet_length(ty: Type) -> Option<i32> {
-    matches!(ty.oid, Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR).then(|| char_max_length(ty).map_or(1 << 30, |length| length.saturating_mul(4)))
+    matches!(ty.oid, Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR)
+        .then(|| char_max_length(ty).map_or(1 << 30, |length| length.saturating_mul(4)))
 }
 
 pub(super) fn numeric_precision(ty: Type) -> Option<i32> {
     match ty.oid {
-        Oid::INT2 => Some(16), Oid::INT4 => Some(32), Oid::INT8 => Some(64), Oid::FLOAT4 => Some(24), Oid::FLOAT8 => Some(53),
+        Oid::INT2 => Some(16),
+        Oid::INT4 => Some(32),
+        Oid::INT8 => Some(64),
+        Oid::FLOAT4 => Some(24),
+        Oid::FLOAT8 => Some(53),
         Oid::NUMERIC if ty.modifier >= 4 => Some((ty.modifier - 4) >> 16),
         _ => None,
     }
 }
 
 fn numeric_precision_radix(ty: Type) -> Option<i32> {
-    if ty.oid == Oid::NUMERIC { Some(10) } else { numeric_precision(ty).map(|_| 2) }
+    if ty.oid == Oid::NUMERIC {
+        Some(10)
+    } else {
+        numeric_precision(ty).map(|_| 2)
+    }
 }
 
 fn numeric_scale(ty: Type) -> Option<i32> {
@@ -224,7 +296,9 @@ fn numeric_scale(ty: Type) -> Option<i32> {
 fn datetime_precision(ty: Type) -> Option<i32> {
     match ty.oid {
         Oid::DATE => Some(0),
-        Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => Some((ty.modifier & 0xffff).min(6)),
+        Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => {
+            Some((ty.modifier & 0xffff).min(6))
+        }
         _ => None,
     }
 }

@@ -1,12 +1,12 @@
 //! Constraints. Here, NOT NULL is a CHECK constraint.
 
 use meridian_sql_ir::catalog::{Column, ForeignKey, INFORMATION_SCHEMA, Index, Table};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::system::Relation;
 
-use crate::system::declare::{relation};
 use super::{BEYOND_SELECT, FOR_COLUMNS, NONE, Needed, is_shown};
 use crate::system::constraints::{Constraint, action, of_table};
+use crate::system::declare::relation;
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
     relation! {
@@ -82,11 +82,17 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
 ];
 
 #[derive(Clone, Copy)]
-enum Listed<'a> { Declared(Constraint<'a>), NotNull(&'a Column) }
+enum Listed<'a> {
+    Declared(Constraint<'a>),
+    NotNull(&'a Column),
+}
 
 impl<'a> Listed<'a> {
     fn declared(self) -> Option<Constraint<'a>> {
-        match self { Self::Declared(found) => Some(found), Self::NotNull(_) => None }
+        match self {
+            Self::Declared(found) => Some(found),
+            Self::NotNull(_) => None,
+        }
     }
 
     fn is_check(self) -> bool {
@@ -98,7 +104,13 @@ impl<'a> Listed<'a> {
     }
 
     fn nulls_distinct(self, env: &'a Env) -> Option<bool> {
-        Some(!self.declared().filter(|found| found.kind().0 == "u")?.index(env)?.nulls_not_distinct)
+        Some(
+            !self
+                .declared()
+                .filter(|found| found.kind().0 == "u")?
+                .index(env)?
+                .nulls_not_distinct,
+        )
     }
 
     fn clause(self, env: &Env) -> String {
@@ -110,7 +122,9 @@ impl<'a> Listed<'a> {
 }
 
 fn tables(env: &Env, needed: Needed) -> impl Iterator<Item = &Table> {
-    env.catalog.tables().filter(move |table| is_shown(env, table.oid, needed))
+    env.catalog
+        .tables()
+        .filter(move |table| is_shown(env, table.oid, needed))
 }
 
 fn with_not_null(env: &Env, needed: Needed) -> impl Iterator<Item = (&Table, String, Listed<'_>)> {
@@ -118,40 +132,69 @@ fn with_not_null(env: &Env, needed: Needed) -> impl Iterator<Item = (&Table, Str
     for table in tables(env, needed) {
         all.extend(of_table(table).map(|found| (table, found.name.to_owned(), Listed::Declared(found))));
         for column in table.visible().filter(|column| column.not_null) {
-            all.push((table, format!("{}_{}_{}_not_null", table.schema, table.oid, column.id), Listed::NotNull(column)));
+            all.push((
+                table,
+                format!("{}_{}_{}_not_null", table.schema, table.oid, column.id),
+                Listed::NotNull(column),
+            ));
         }
     }
     all.into_iter()
 }
 
 fn key_columns(env: &Env) -> impl Iterator<Item = (Constraint<'_>, usize, &Column)> {
-    let keys = tables(env, FOR_COLUMNS).flat_map(of_table).filter(|found| found.check().is_none());
-    keys.flat_map(|key| key.columns(env).into_iter().enumerate().filter_map(move |(index, id)| Some((key, index, key.table.column(id)?))))
+    let keys = tables(env, FOR_COLUMNS)
+        .flat_map(of_table)
+        .filter(|found| found.check().is_none());
+    keys.flat_map(|key| {
+        key.columns(env)
+            .into_iter()
+            .enumerate()
+            .filter_map(move |(index, id)| Some((key, index, key.table.column(id)?)))
+    })
 }
 
 fn referenced_position(env: &Env, constraint: &Constraint<'_>, index: usize) -> Option<usize> {
     let id = *constraint.foreign_key()?.to_columns.get(index)?;
-    Some(constraint.index(env)?.columns.iter().position(|key| key.column == id)? + 1)
+    Some(
+        constraint
+            .index(env)?
+            .columns
+            .iter()
+            .position(|key| key.column == id)?
+            + 1,
+    )
 }
 
 /// Each constraint with the table that it reads: for a foreign key, the referenced one.
 fn used_tables(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &Table)> {
     env.catalog.tables().flat_map(of_table).filter_map(|found| {
-        let table = env.catalog.table(found.foreign_key().map_or(found.table.oid, |key| key.to))?;
+        let table = env
+            .catalog
+            .table(found.foreign_key().map_or(found.table.oid, |key| key.to))?;
         is_shown(env, table.oid, NONE).then_some((found, table))
     })
 }
 
 fn used_columns(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &Table, &Column)> {
     used_tables(env).flat_map(|(found, table)| {
-        let ids = found.foreign_key().map_or_else(|| found.columns(env), |key| key.to_columns.clone());
-        ids.into_iter().filter_map(move |id| Some((found, table, table.column(id)?)))
+        let ids = found
+            .foreign_key()
+            .map_or_else(|| found.columns(env), |key| key.to_columns.clone());
+        ids.into_iter()
+            .filter_map(move |id| Some((found, table, table.column(id)?)))
     })
 }
 
 fn foreign_keys(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &ForeignKey, Option<(&Table, &Index)>)> {
     tables(env, BEYOND_SELECT).flat_map(of_table).filter_map(|found| {
         let key = found.foreign_key()?;
-        Some((found, key, env.catalog.table(key.to).zip(found.index(env).filter(|index| index.is_constraint))))
+        Some((
+            found,
+            key,
+            env.catalog
+                .table(key.to)
+                .zip(found.index(env).filter(|index| index.is_constraint)),
+        ))
     })
 }

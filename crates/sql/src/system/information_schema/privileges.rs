@@ -1,13 +1,13 @@
 //! The roles of the user, and what they have granted or were granted.
 
 use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Object};
-use meridian_sql_ir::expr::{Env};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::{Class, DATABASE_OWNER, PUBLIC, Privilege};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::system::Relation;
 
-use crate::system::{acl};
-use crate::system::declare::{relation};
-use crate::system::roles::{shown_owner};
+use crate::system::acl;
+use crate::system::declare::relation;
+use crate::system::roles::shown_owner;
 use crate::system::{databases, roles};
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
@@ -86,16 +86,28 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
 ];
 
 #[derive(Clone)]
-struct Grant<'a> { object: &'a Object, to: String, by: String, privilege: Privilege, is_grantable: bool }
+struct Grant<'a> {
+    object: &'a Object,
+    to: String,
+    by: String,
+    privilege: Privilege,
+    is_grantable: bool,
+}
 
 fn is_enabled(env: &Env, role: &str) -> bool {
-    let role = if role == DATABASE_OWNER { &env.catalog.database.owner } else { role };
+    let role = if role == DATABASE_OWNER {
+        &env.catalog.database.owner
+    } else {
+        role
+    };
     env.context.roles.is_superuser(&env.context.user) || env.context.roles.has(&env.context.user, role)
 }
 
 fn applicable(env: &Env) -> impl Iterator<Item = (&str, &str)> {
     let implicit = (databases::owner(env, &env.catalog.database), DATABASE_OWNER);
-    roles::memberships(env).chain([implicit]).filter(|(member, _)| is_enabled(env, member))
+    roles::memberships(env)
+        .chain([implicit])
+        .filter(|(member, _)| is_enabled(env, member))
 }
 
 /// `with_public`: also what others have granted to everyone.
@@ -105,7 +117,13 @@ fn grants(env: &Env, class: Class, with_public: bool) -> impl Iterator<Item = Gr
         for entry in acl::entries(env, object) {
             if is_enabled(env, &entry.to) || is_enabled(env, &entry.by) || with_public && entry.to == PUBLIC {
                 let is_owner = env.context.roles.has(&entry.to, shown_owner(env, object.owner()));
-                all.extend(entry.privileges.iter().map(|privilege| Grant { object, to: entry.to.clone(), by: entry.by.clone(), privilege, is_grantable: is_owner || entry.grantable.has(privilege) }));
+                all.extend(entry.privileges.iter().map(|privilege| Grant {
+                    object,
+                    to: entry.to.clone(),
+                    by: entry.by.clone(),
+                    privilege,
+                    is_grantable: is_owner || entry.grantable.has(privilege),
+                }));
             }
         }
     }

@@ -1,18 +1,18 @@
 //! Schemas, tables, views, sequences and collations.
 
-use std::collections::{BTreeMap};
+use std::collections::BTreeMap;
 
-use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Sequence, View};
-use meridian_sql_ir::expr::{Env};
-use meridian_sql_ir::system::{Relation};
-use meridian_sql_types::{Oid};
-use meridian_sql_types::collation::{Collation};
+use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Object, Sequence, View};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::Oid;
+use meridian_sql_types::collation::Collation;
 
-use crate::system::{views};
-use crate::system::declare::{NULL, relation};
 use super::columns::{data_type, numeric_precision};
 use super::{ANY, NONE, is_shown, shown_relations};
 use crate::system::classes::{self, Entry};
+use crate::system::declare::{NULL, relation};
+use crate::system::views;
 use crate::system::{attributes, sequences};
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
@@ -23,7 +23,7 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
     },
     relation! {
         INFORMATION_SCHEMA.schemata = 13382;
-        |env| for schema in env.catalog.objects().filter(|it| it.as_schema().is_some() && is_shown(env, it.oid(), ANY));
+        |env| for schema in schemas(env);
         catalog_name: name = &env.context.database,
         schema_name: name = schema.name(),
         schema_owner: name = classes::schema_owner(env, schema),
@@ -109,6 +109,11 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
     },
 ];
 
+fn schemas(env: &Env) -> impl Iterator<Item = &Object> {
+    let all = env.catalog.objects().map(|object| &**object);
+    all.filter(|object| object.as_schema().is_some() && is_shown(env, object.oid(), ANY))
+}
+
 fn table_type(env: &Env, class: &Entry<'_>) -> &'static str {
     match class.kind() {
         _ if env.catalog.is_temporary_schema(class.schema) => "LOCAL TEMPORARY",
@@ -118,7 +123,9 @@ fn table_type(env: &Env, class: &Entry<'_>) -> &'static str {
 }
 
 fn is_updatable(env: &Env, class: &Entry<'_>) -> bool {
-    class.updatable_columns(env).is_some_and(|all| all.contains(&true))
+    class
+        .updatable_columns(env)
+        .is_some_and(|all| all.contains(&true))
 }
 
 fn own_view<'a>(env: &Env, class: &Entry<'a>) -> Option<&'a View> {
@@ -127,8 +134,11 @@ fn own_view<'a>(env: &Env, class: &Entry<'a>) -> Option<&'a View> {
 
 /// The sequence of an identity column is a part of that column.
 fn is_listed(env: &Env, sequence: &Sequence) -> bool {
-    let column = sequence.owned_by.and_then(|(table, id)| env.catalog.table(table)?.column(id));
-    is_shown(env, sequence.oid, ANY) && column.is_none_or(|column| !sequences::is_identity_of(sequence, column))
+    let column = sequence
+        .owned_by
+        .and_then(|(table, id)| env.catalog.table(table)?.column(id));
+    is_shown(env, sequence.oid, ANY)
+        && column.is_none_or(|column| !sequences::is_identity_of(sequence, column))
 }
 
 /// Each view with a relation of the user's that it reads, and the ids of the columns.
@@ -140,7 +150,11 @@ fn view_usage(env: &Env) -> Vec<(&View, Entry<'_>, Vec<u32>)> {
             used.entry(oid).or_default().push(id);
         }
         for (oid, ids) in used.into_iter().filter(|(oid, _)| is_shown(env, *oid, NONE)) {
-            all.extend(classes::find(env, oid).filter(|class| class.kind() != "S").map(|class| (view, class, ids)));
+            all.extend(
+                classes::find(env, oid)
+                    .filter(|class| class.kind() != "S")
+                    .map(|class| (view, class, ids)),
+            );
         }
     }
     all

@@ -1,11 +1,11 @@
 //! Functions and their parameters.
 
-use meridian_sql_ir::catalog::{INFORMATION_SCHEMA};
+use meridian_sql_ir::catalog::INFORMATION_SCHEMA;
 use meridian_sql_ir::function::{Descriptor, Volatility};
-use meridian_sql_ir::system::{Relation};
+use meridian_sql_ir::system::Relation;
 
-use crate::system::declare::{NULL, relation};
 use super::columns::{data_type, type_name, type_schema};
+use crate::system::declare::{NULL, relation};
 use crate::system::procedures::{self, Parameter};
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
@@ -134,5 +134,9 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
 ];
 
 fn parameters() -> impl Iterator<Item = (&'static Descriptor, Parameter, i32)> {
-    procedures::all().flat_map(|function| procedures::parameters(function).zip(1..).map(move |(parameter, position)| (function, parameter, position)))
+    procedures::all().flat_map(|function| {
+        procedures::parameters(function)
+            .zip(1..)
+            .map(move |(parameter, position)| (function, parameter, position))
+    })
 }

@@ -1,5 +1,10 @@
 //! Settings, prepared statements and cursors together with the protocol, cached plans and replays.
 
+use std::sync::Arc;
+
+use futures::{SinkExt, TryStreamExt};
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql_gateway::ClientStore;
 use tokio_postgres::NoTls;
 
 use crate::server::{Server, code, rows};
@@ -135,4 +140,38 @@ async fn settings_can_end_the_connection() {
         let error = error.as_db_error().unwrap();
         assert_eq!((error.severity(), error.code().code()), ("FATAL", expected));
     }
+}
+
+#[tokio::test]
+async fn copy_writes_and_reads_the_names_of_objects() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t (c regclass); INSERT INTO t VALUES ('t')").await;
+    let lines: Vec<_> = client
+        .copy_out("COPY t TO STDOUT")
+        .await
+        .unwrap()
+        .try_collect()
+        .await
+        .unwrap();
+    assert_eq!(lines, ["t\n"]);
+    let mut sink = Box::pin(client.copy_in("COPY t FROM STDIN").await.unwrap());
+    sink.send(lines[0].clone()).await.unwrap();
+    sink.as_mut().finish().await.unwrap();
+    assert_eq!(rows(&client, "SELECT c FROM t").await, ["t", "t"]);
+}
+
+#[tokio::test]
+async fn a_loaded_table_is_no_garbage_after_its_drop_is_rolled_back() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(
+        &client,
+        "BEGIN; CREATE TABLE t AS SELECT 7; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s; COMMIT",
+    )
+    .await;
+    let store = Arc::new(ClientStore::new(server.cluster.client()));
+    let engine = Engine::new(store, Arc::new(|| i64::MAX / 2), Options::default());
+    engine.collect_garbage().await.unwrap();
+    assert_eq!(rows(&client, "TABLE t").await, ["7"]);
 }

@@ -58,7 +58,7 @@ impl EngineSession {
             }
             Transaction::Release(name) => {
                 self.needs_explicit_block("RELEASE SAVEPOINT")?;
-                self.release(self.savepoint(&name.value)?)?;
+                self.release(self.savepoint(&name.value)?).await?;
                 "RELEASE"
             }
         })
@@ -127,10 +127,11 @@ impl EngineSession {
         Ok(())
     }
 
-    fn release(&mut self, index: usize) -> SqlResult<()> {
+    async fn release(&mut self, index: usize) -> SqlResult<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         let released = open.savepoints.drain(index..).next();
         if let Some(savepoint) = released {
+            open.bulk_load.release(&savepoint.id).await?;
             open.subtransactions.release(&savepoint.id)?;
             // As in PostgreSQL, the access mode of a subtransaction ends with it.
             self.set_read_only(savepoint.is_read_only);

@@ -13,7 +13,9 @@
 //! If the transaction does not commit, the rows are deleted like those of a dropped table. After a
 //! conflict they stay until its rollback, because the engine may run it again and publish them.
 
-use std::collections::BTreeMap;
+mod undo;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -28,6 +30,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 
+use self::undo::UndoLog;
 use super::Clock;
 
 /// Rows are committed when they have so many keys or bytes. With one more, they must still fit into
@@ -67,12 +70,9 @@ struct State {
     bytes: usize,
     /// Sees all writes that were committed.
     reading: Option<Arc<dyn Transaction>>,
-    /// All writes so far.
-    total: u64,
-    /// Some were not committed, so the rows are incomplete.
+    /// Some writes were not committed, so the rows are incomplete.
     is_incomplete: bool,
-    /// The writes at each savepoint.
-    savepoints: Vec<(String, u64)>,
+    undo: UndoLog,
 }
 
 /// The rows under one number.
@@ -137,22 +137,9 @@ impl BulkLoad {
         if let Some(rows) = state.storages.get_mut(&storage) {
             rows.writes += 1;
         }
-        let writing = match state.writing.take() {
-            Some(writing) => writing,
-            None => self.store.begin(Begin::default()).await?,
-        };
-        state.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-        match value {
-            Some(value) => writing.put(key, value).await?,
-            None => writing.delete(key).await?,
-        }
-        state.writing = Some(writing);
-        state.count += 1;
-        state.total += 1;
-        if state.count >= CHUNK || state.bytes >= CHUNK_BYTES {
-            state.flush().await?;
-        }
-        Ok(())
+        let writing = state.take_writing(&*self.store).await?;
+        state.undo.note(storage, &key, &*writing).await?;
+        state.write(writing, key, value).await
     }
 
     /// A transaction that sees all rows that were written.
@@ -217,6 +204,38 @@ impl BulkLoad {
 }
 
 impl State {
+    /// The numbers whose rows the transaction would publish.
+    fn wanted(&self) -> BTreeSet<u32> {
+        let wanted = self.storages.iter().filter(|(_, rows)| !rows.is_dropped);
+        wanted.map(|(storage, _)| *storage).collect()
+    }
+
+    async fn take_writing(&mut self, store: &dyn Store) -> SqlResult<Box<dyn Transaction>> {
+        match self.writing.take() {
+            Some(writing) => Ok(writing),
+            None => store.begin(Begin::default()).await,
+        }
+    }
+
+    async fn write(
+        &mut self,
+        writing: Box<dyn Transaction>,
+        key: Bytes,
+        value: Option<Bytes>,
+    ) -> SqlResult<()> {
+        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+        match value {
+            Some(value) => writing.put(key, value).await?,
+            None => writing.delete(key).await?,
+        }
+        self.writing = Some(writing);
+        self.count += 1;
+        if self.count >= CHUNK || self.bytes >= CHUNK_BYTES {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
     /// Commits what was written.
     async fn flush(&mut self) -> SqlResult<()> {
         if let Some(writing) = self.writing.take() {
@@ -314,9 +333,7 @@ impl Transaction for BulkLoad {
 
     fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            let mut state = self.state.lock().await;
-            let total = state.total;
-            state.savepoints.push((name.clone(), total));
+            self.mark(name.clone()).await?;
             self.main.savepoint(name).await
         }
         .boxed()
@@ -324,13 +341,7 @@ impl Transaction for BulkLoad {
 
     fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            let state = self.state.lock().await;
-            let before = state.savepoints.iter().rfind(|(known, _)| *known == name);
-            if before.is_some_and(|(_, total)| *total != state.total) {
-                let what =
-                    "ROLLBACK TO SAVEPOINT after changes of a table that COPY has filled in this transaction";
-                return Err(SqlError::unsupported(what).hint("Commit between COPY and the savepoint."));
-            }
+            self.undo(&name).await?;
             self.main.rollback_to(name).await
         }
         .boxed()
@@ -376,9 +387,7 @@ impl Transaction for BulkLoad {
                 if !is_broken(Rule::RowsFirst) {
                     state.flush().await?;
                 }
-                let wanted = state.storages.iter().filter(|(_, rows)| !rows.is_dropped);
-                let wanted: Vec<u32> = wanted.map(|(storage, _)| *storage).collect();
-                (wanted, state.began)
+                (state.wanted(), state.began)
             };
             if began.is_some_and(|began| (self.clock)().saturating_sub(began) > MAX_MICROS) {
                 let what = "a transaction that fills new tables may take at most 23 hours";

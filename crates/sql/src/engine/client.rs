@@ -52,6 +52,8 @@ pub struct EngineSession {
     pub(super) status: TransactionStatus,
     /// The running simple query has several statements.
     pub(super) is_implicit_block: bool,
+    /// The transaction has run its first statement, whose time is that of `now()`.
+    has_begun: bool,
     /// The transaction has run a statement after which PostgreSQL's snapshot is fixed.
     pub(super) has_snapshot: bool,
     pub(super) constraints: ConstraintModes,
@@ -105,6 +107,7 @@ impl EngineSession {
             is_deferrable: false,
             status: TransactionStatus::Idle,
             is_implicit_block: false,
+            has_begun: false,
             has_snapshot: false,
             constraints: ConstraintModes::default(),
             done: limits::Done::default(),
@@ -142,10 +145,14 @@ impl EngineSession {
 
     /// Begins a statement.
     pub(super) async fn begin_statement(&mut self) -> SqlResult<()> {
-        Arc::make_mut(&mut self.context).statement_time = (self.engine.clock)();
+        let context = Arc::make_mut(&mut self.context);
+        context.statement_time = (self.engine.clock)();
+        if !std::mem::replace(&mut self.has_begun, true) {
+            context.transaction_time = context.statement_time;
+        }
         // A suspended portal may have left some.
-self.apply_requested_settings()?;
-self.publish_modes();
+        self.apply_requested_settings()?;
+        self.publish_modes();
         self.follow_roles().await
     }
 
@@ -161,10 +168,11 @@ self.publish_modes();
 
     /// Begins a transaction, while there is none.
     pub(super) async fn begin_transaction(&mut self, expected: Expected) -> SqlResult<()> {
-        let now = (self.engine.clock)();
-        let context = Arc::make_mut(&mut self.context);
-        context.transaction_time = now;
-        context.statement_time = now;
+        if !self.has_begun {
+            let context = Arc::make_mut(&mut self.context);
+            context.statement_time = (self.engine.clock)();
+            context.transaction_time = context.statement_time;
+        }
         self.keep_settings();
         let begin = Begin {
             read_only: self.refuses_all_writes(),
@@ -244,8 +252,9 @@ self.publish_modes();
     /// Forgets what belonged to the transaction that has ended.
     fn become_idle(&mut self) {
         self.context.take_requests();
-self.pending_locks.clear();
+        self.pending_locks.clear();
         self.reset_modes();
+        self.has_begun = false;
         self.has_snapshot = false;
         self.constraints = ConstraintModes::default();
         self.done = limits::Done::default();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::Clause;
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -116,7 +117,7 @@ impl EngineSession {
     fn zone_of_interval(&self, offset: &ast::Expr, text: &str) -> SqlResult<String> {
         let env = Env {
             context: Arc::default(),
-            catalog: self.engine.known_catalog(),
+            catalog: Arc::new(Catalog::new(0, [])),
             params: Arc::new([]),
             outer: Vec::new(),
         };
@@ -175,7 +176,9 @@ impl EngineSession {
     /// `current_setting()` still needs the requests.
     pub(super) fn apply_requested_settings_so_far(&mut self) -> SqlResult<()> {
         let requests = super::lock(&self.context.requests).clone();
-        requests.iter().try_for_each(|request| self.assign_setting(request))
+        requests
+            .iter()
+            .try_for_each(|request| self.assign_setting(request))
     }
 
     /// The settings of which the client must be told, with their new values.

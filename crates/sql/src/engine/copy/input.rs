@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use meridian_sql_binder::names_objects;
 use meridian_sql_executor::Run;
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::Expr;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
@@ -172,22 +174,37 @@ impl CopyIn {
             return Ok(Row::new());
         }
         let mut fields = fields::split(line, &self.format)?;
-        if let Some(name) = self.names.get(fields.len()) {
-            return Err(malformed(format!("missing data for column \"{name}\"")));
-        }
         if fields.len() > self.types.len() {
             return Err(malformed("extra data after last expected column"));
         }
         fields::force(&mut fields, &self.format);
         let value = |(field, ty): (Option<String>, &Type)| match field {
             None => Ok(Datum::Null),
-            Some(field) => self
-                .frame
-                .env
-                .catalog
-                .read_text(&field, *ty, &self.frame.env.context),
+            Some(field) => self.value(&field, *ty),
         };
-        fields.into_iter().zip(&self.types).map(value).collect()
+        let row: Row = fields
+            .into_iter()
+            .zip(&self.types)
+            .map(value)
+            .collect::<SqlResult<_>>()?;
+        match self.names.get(row.len()) {
+            Some(name) => Err(malformed(format!("missing data for column \"{name}\""))),
+            None => Ok(row),
+        }
+    }
+
+    fn value(&self, text: &str, ty: Type) -> SqlResult<Datum> {
+        let env = &self.frame.env;
+        if !names_objects(ty.oid) {
+            return env.catalog.read_text(text, ty, &env.context);
+        }
+        let lookup = Lookup {
+            catalog: &env.catalog,
+            context: &env.context,
+            search_path: &self.frame.search_path,
+            checks_usage: true,
+        };
+        (crate::system::builtins().read_identifier)(&lookup, text, ty.oid)
     }
 
     /// Returns how many bytes it has used.

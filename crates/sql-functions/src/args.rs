@@ -129,33 +129,3 @@ pub fn grow(scratch: &mut Scratch<'_>, bytes: usize) -> SqlResult<()> {
 pub fn elements(count: usize) -> usize {
     count.saturating_mul(size_of::<Datum>())
 }
-
-/// The type of a value. Types that share a representation are shown as their most general one.
-pub fn type_of(value: &Datum) -> Oid {
-    match value {
-        Datum::Null => Oid::UNKNOWN,
-        Datum::Bool(_) => Oid::BOOL,
-        Datum::Int2(_) => Oid::INT2,
-        Datum::Int4(_) => Oid::INT4,
-        Datum::Int8(_) => Oid::INT8,
-        Datum::Float4(_) => Oid::FLOAT4,
-        Datum::Float8(_) => Oid::FLOAT8,
-        Datum::Numeric(_) => Oid::NUMERIC,
-        Datum::Text(_) => Oid::TEXT,
-        Datum::Bytea(_) => Oid::BYTEA,
-        Datum::Date(_) => Oid::DATE,
-        Datum::Time(_) => Oid::TIME,
-        Datum::TimeTz(..) => Oid::TIMETZ,
-        Datum::Timestamp(_) => Oid::TIMESTAMP,
-        Datum::TimestampTz(_) => Oid::TIMESTAMPTZ,
-        Datum::Interval(_) => Oid::INTERVAL,
-        Datum::Uuid(_) => Oid::UUID,
-        Datum::Inet(_) => Oid::INET,
-        Datum::Json(_) => Oid::JSON,
-        Datum::Jsonb(_) => Oid::JSONB,
-        Datum::Oid(_) => Oid::OID,
-        Datum::Enum(value) => value.oid,
-        Datum::Array(array) => array.element.array().unwrap_or(Oid::ANYARRAY),
-        Datum::Record(_) => Oid::RECORD,
-    }
-}

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::args::{any, array, check_bytes, elements, int4, reserve, type_of};
+use super::args::{any, array, check_bytes, elements, int4, reserve};
 use super::strings::size;
 use super::{Function, Operator};
 use meridian_sql_types::error::state;
@@ -62,7 +62,7 @@ pub fn concatenate(a: &Arc<Array>, b: &Arc<Array>) -> SqlResult<Datum> {
 /// Adds an element at the end or at the beginning, without changing the lower bound. NULL counts as
 /// an empty array.
 fn add(array: &Datum, element: &Datum, is_first: bool) -> SqlResult<Datum> {
-    let empty = Arc::new(Array::new(type_of(element), Vec::new()));
+    let empty = Arc::new(Array::new(element.type_of(), Vec::new()));
     let array = match array {
         Datum::Array(array) => array,
         _ => &empty,
@@ -198,7 +198,7 @@ fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         lower.into_iter().zip(lengths).collect()
     };
     Ok(Datum::Array(Arc::new(Array {
-        element: type_of(value),
+        element: value.type_of(),
         values: vec![value.clone(); if dimensions.is_empty() { 0 } else { count }],
         dimensions,
     })))

@@ -75,6 +75,7 @@ pub const OPERATORS: &[Operator] = comparisons! {
     INTERVAL order,
     UUID order,
     INET order,
+    MACADDR order,
     JSONB order,
     OID order,
     TID order,

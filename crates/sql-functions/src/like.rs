@@ -136,16 +136,17 @@ fn ilike(args: &[Datum]) -> SqlResult<bool> {
     matches(&fold(text(args, 0)?), &fold(text(args, 1)?), escape(args)?)
 }
 
-/// Whether bytes match: each byte is taken as one character.
+/// A bytea with each byte as one character.
+fn characters(args: &[Datum], index: usize) -> SqlResult<String> {
+    Ok(super::args::bytea(args, index)?
+        .iter()
+        .copied()
+        .map(char::from)
+        .collect())
+}
+
 fn bytes_like(args: &[Datum]) -> SqlResult<bool> {
-    let characters = |index| -> SqlResult<String> {
-        Ok(super::args::bytea(args, index)?
-            .iter()
-            .copied()
-            .map(char::from)
-            .collect())
-    };
-    matches(&characters(0)?, &characters(1)?, Some(BACKSLASH))
+    matches(&characters(args, 0)?, &characters(args, 1)?, Some(BACKSLASH))
 }
 
 /// Rewrites a pattern with its own escape character to one with the backslash.
@@ -179,6 +180,11 @@ macro_rules! functions {
                 Function::new($name, TWO, Oid::BOOL, |_, args| Ok(Datum::Bool($test(args)? == $expected))),
                 Function::new($name, THREE, Oid::BOOL, |_, args| Ok(Datum::Bool($test(args)? == $expected))),
             )*
+            Function::new("like_escape", &[Oid::BYTEA, Oid::BYTEA], Oid::BYTEA, |_, args| {
+                let escape = escape(&[Datum::Null, Datum::Null, Datum::text(characters(args, 1)?)])?;
+                let pattern = characters(args, 0)?;
+                Ok(Datum::Bytea(with_backslash(&pattern, escape)?.chars().map(|byte| byte as u8).collect()))
+            }),
             Function::new("like_escape", TWO, Oid::TEXT, |_, args| {
                 let escape = escape(&[Datum::Null, Datum::Null, args.get(1).cloned().unwrap_or_default()])?;
                 Ok(Datum::text(with_backslash(text(args, 0)?, escape)?))

@@ -1,8 +1,8 @@
-//! Functions and operators of inet and cidr.
+//! Functions and operators of inet, cidr and macaddr.
 
 use std::net::IpAddr;
 
-use super::args::{inet, int, int4};
+use super::args::{any, inet, int, int4};
 use super::{Function, Operator};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::inet::{mask, write};
@@ -88,6 +88,17 @@ fn shifted(value: Inet, by: i64) -> SqlResult<Datum> {
     Ok(Datum::Inet(value.with_number(number << unused)))
 }
 
+/// Combines the bytes of two MAC addresses.
+fn combine_macs(a: &Datum, b: &Datum, combine: fn(u8, u8) -> u8) -> SqlResult<Datum> {
+    let (Datum::Opaque(ty, a), Datum::Opaque(_, b)) = (a, b) else {
+        return Err(SqlError::internal("an argument is no macaddr"));
+    };
+    Ok(Datum::Opaque(
+        *ty,
+        a.iter().zip(b.iter()).map(|(a, b)| combine(*a, *b)).collect(),
+    ))
+}
+
 /// Functions.
 pub const FUNCTIONS: &[Function] = &[
     Function::new("host", &[Oid::INET], Oid::TEXT, |_, args| {
@@ -108,6 +119,10 @@ pub const FUNCTIONS: &[Function] = &[
     }),
     Function::new("abbrev", &[Oid::CIDR], Oid::TEXT, |_, args| {
         Ok(Datum::text(abbreviated(inet(args, 0)?)))
+    }),
+    Function::new("trunc", &[Oid::MACADDR], Oid::MACADDR, |_, args| {
+        let manufacturer = Datum::Opaque(Oid::MACADDR, [0xff, 0xff, 0xff, 0, 0, 0].into());
+        combine_macs(any(args, 0)?, &manufacturer, |a, b| a & b)
     }),
     Function::new("family", &[Oid::INET], Oid::INT4, |_, args| {
         Ok(Datum::Int4(if inet(args, 0)?.address.is_ipv4() { 4 } else { 6 }))
@@ -186,6 +201,15 @@ macro_rules! bits {
 
 /// Operators that compute addresses.
 pub const OPERATORS: &[Operator] = &[
+    Operator::binary("&", Oid::MACADDR, Oid::MACADDR, Oid::MACADDR, |_, args| {
+        combine_macs(any(args, 0)?, any(args, 1)?, |a, b| a & b)
+    }),
+    Operator::binary("|", Oid::MACADDR, Oid::MACADDR, Oid::MACADDR, |_, args| {
+        combine_macs(any(args, 0)?, any(args, 1)?, |a, b| a | b)
+    }),
+    Operator::prefix("~", Oid::MACADDR, Oid::MACADDR, |_, args| {
+        combine_macs(any(args, 0)?, any(args, 0)?, |a, _| !a)
+    }),
     bits!("&", "AND", |a, b| a & b),
     bits!("|", "OR", |a, b| a | b),
     Operator::prefix("~", Oid::INET, Oid::INET, |_, args| {

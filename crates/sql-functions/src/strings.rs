@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::args::{any, bytea, check_bytes, grow, int, int4, reserve, text, type_of};
+use super::args::{any, bytea, check_bytes, grow, int, int4, reserve, text};
 use super::{Function, Operator, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, types};
@@ -35,7 +35,7 @@ pub fn write(value: &Datum, context: &Context) -> String {
         Datum::Text(text) => text.as_ref().to_owned(),
         other => {
             let mut written = String::new();
-            types::text::write(other, type_of(other).into(), context, &mut written);
+            types::text::write(other, other.type_of().into(), context, &mut written);
             written
         }
     }

@@ -115,11 +115,7 @@ fn show(value: &Datum, declared: Oid) -> String {
         declared,
         Oid::ANYARRAY | Oid::ANYCOMPATIBLEARRAY | Oid::ANYELEMENT | Oid::ANYCOMPATIBLE
     );
-    let oid = if is_polymorphic {
-        super::args::type_of(value)
-    } else {
-        declared
-    };
+    let oid = if is_polymorphic { value.type_of() } else { declared };
     let mut written = String::new();
     if value.is_null() {
         written += "NULL";

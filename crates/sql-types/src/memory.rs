@@ -14,9 +14,9 @@
 
 pub mod size;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::error::state;
 use crate::{Datum, SqlError, SqlResult};

@@ -35,11 +35,6 @@ impl Random {
         }
     }
 
-    /// See [`identifier`].
-    pub fn identifier(&self) -> u64 {
-        identifier()
-    }
-
     /// `setseed`, with a number from -1 to 1.
     pub fn set_seed(&self, seed: f64) {
         let seed = (seed * (FRACTIONS - 1) as f64) as i64;

@@ -11,6 +11,7 @@
 //! | [`datetime`] | dates, times and intervals |
 //! | [`json`] | json and jsonb |
 //! | [`inet`] | addresses of networks |
+//! | [`opaque`] | types that need nothing but their input and output functions |
 
 pub mod array;
 pub mod binary;
@@ -21,6 +22,7 @@ pub mod float;
 pub mod inet;
 pub mod json;
 pub mod numeric;
+pub mod opaque;
 pub mod order;
 pub mod text;
 
@@ -105,9 +107,17 @@ pub struct BuiltIn {
 }
 
 macro_rules! built_in {
-    ($($constant:ident = $oid:literal $name:literal $sql:literal $array:literal $category:ident $preferred:literal $length:literal;)*) => {
+    ($($constant:ident = $oid:literal $name:literal $sql:literal $array:literal $category:ident $preferred:literal $length:literal $($codec:path)?;)*) => {
         impl Oid {
             $(#[doc = concat!("`", $sql, "`")] pub const $constant: Self = Self($oid);)*
+
+            /// The input and output functions of an opaque type.
+            pub fn codec(self) -> Option<&'static opaque::Codec> {
+                match self.0 {
+                    $($($oid => Some(&$codec),)?)*
+                    _ => None,
+                }
+            }
         }
 
         /// All built-in types, without those of arrays.
@@ -147,6 +157,7 @@ built_in! {
     FLOAT4 = 700 "float4" "real" 1021 Numeric false 4;
     FLOAT8 = 701 "float8" "double precision" 1022 Numeric true 8;
     UNKNOWN = 705 "unknown" "unknown" 0 Unknown false -2;
+    MACADDR = 829 "macaddr" "macaddr" 1040 User false 6 opaque::macaddr::CODEC;
     INET = 869 "inet" "inet" 1041 Network true -1;
     ACLITEM = 1033 "aclitem" "aclitem" 1034 User false 12;
     BPCHAR = 1042 "bpchar" "character" 1014 String false -1;

@@ -60,6 +60,8 @@ pub enum Datum {
     Array(Arc<Array>),
     /// A row
     Record(Record),
+    /// A value of an [opaque](crate::types::opaque) type
+    Opaque(Oid, Arc<[u8]>),
 }
 
 /// The fields of a row value. Their names are not compared, hashed or stored.
@@ -232,6 +234,7 @@ impl Datum {
             Self::Enum(value) => value.oid,
             Self::Array(array) => array.element.array().unwrap_or(Oid::ANYARRAY),
             Self::Record(_) => Oid::RECORD,
+            Self::Opaque(ty, _) => *ty,
         }
     }
 

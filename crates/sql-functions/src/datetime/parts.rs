@@ -3,7 +3,7 @@
 use num_bigint::BigInt;
 
 use super::{not_recognized, not_supported, unexpected};
-use crate::args::{text, type_of};
+use crate::args::text;
 use crate::numeric;
 use meridian_sql_types::types::datetime::calendar::{
     Civil, DAY, HOUR, JULIAN_EPOCH, MINUTE, SECOND, UNIX_EPOCH_DAYS, weekday,
@@ -163,7 +163,7 @@ fn part(context: &Context, args: &[Datum]) -> SqlResult<Value> {
     );
     let part = Part::named(&name)
         .filter(|&part| has_date || part != Part::Other)
-        .ok_or_else(|| not_recognized(&name, type_of(value)))?;
+        .ok_or_else(|| not_recognized(&name, value.type_of()))?;
     let found = match *value {
         Datum::Date(days) if days == i32::MIN || days == i32::MAX => {
             if of_clock(part, 0).or_else(|| of_zone(part, 0)).is_some() {
@@ -192,7 +192,7 @@ fn part(context: &Context, args: &[Datum]) -> SqlResult<Value> {
         Datum::Interval(interval) => of_interval(part, interval),
         _ => return Err(unexpected(args)),
     };
-    found.ok_or_else(|| not_supported(&name, type_of(value)))
+    found.ok_or_else(|| not_supported(&name, value.type_of()))
 }
 
 /// Parts that grow for ever are infinite, the others unknown.

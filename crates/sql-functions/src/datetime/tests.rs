@@ -4,7 +4,6 @@ use jiff::tz::TimeZone;
 use proptest::prelude::*;
 
 use super::{FUNCTIONS, OPERATORS, format, scan};
-use crate::args::type_of;
 use meridian_sql_types::types::datetime::calendar::DAY;
 use meridian_sql_types::types::datetime::zone::{abbreviation_at, for_session};
 use meridian_sql_types::types::datetime::{cast, parse, round_to};
@@ -100,7 +99,7 @@ fn show(value: &Datum, context: &Context) -> String {
     match value {
         Datum::Null => text.push_str("NULL"),
         Datum::Bool(value) => text = value.to_string(),
-        _ => write(value, type_of(value).into(), context, &mut text),
+        _ => write(value, value.type_of().into(), context, &mut text),
     }
     text
 }
@@ -382,7 +381,7 @@ proptest! {
             Datum::Interval(Interval { months, days, micros: time }),
         ] {
             let text = show(&value, &context);
-            let read = parse(&text, type_of(&value).into(), &context);
+            let read = parse(&text, value.type_of().into(), &context);
             prop_assert_eq!(format!("{:?}", read), format!("{:?}", Ok::<_, SqlError>(value)));
         }
     }

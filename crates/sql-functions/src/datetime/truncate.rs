@@ -2,7 +2,7 @@
 
 use super::parts::{Part, era};
 use super::{not_recognized, not_supported, unexpected};
-use crate::args::{text, type_of};
+use crate::args::text;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::weekday;
 use meridian_sql_types::types::datetime::calendar::{
@@ -23,8 +23,8 @@ pub fn date_trunc(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     {
         return Ok(value.clone());
     }
-    let part = Part::unit(&name).ok_or_else(|| not_recognized(&name, type_of(value)))?;
-    let unsupported = || not_supported(&name, type_of(value));
+    let part = Part::unit(&name).ok_or_else(|| not_recognized(&name, value.type_of()))?;
+    let unsupported = || not_supported(&name, value.type_of());
     match *value {
         Datum::Timestamp(local) => {
             let start = start(part, local).ok_or_else(unsupported)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::args::texts;
 use super::invalid;
-use crate::args::{any, array, boolean, type_of};
+use crate::args::{any, array, boolean};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
@@ -122,7 +122,7 @@ fn write_record(
         }
         write_string(&column(names, at), out);
         out.push(':');
-        write_json(value, type_of(value), context, out);
+        write_json(value, value.type_of(), context, out);
     }
     out.push('}');
 }
@@ -174,7 +174,7 @@ fn json_of_array(
 }
 
 fn json_of_record(names: &[impl AsRef<str>], values: &[Datum], context: &Context) -> SqlResult<Json> {
-    let pair = |(at, value)| Ok((column(names, at), json_of(value, type_of(value), context)?));
+    let pair = |(at, value)| Ok((column(names, at), json_of(value, value.type_of(), context)?));
     let pairs = values.iter().enumerate().map(pair);
     pairs.collect::<SqlResult<_>>().map(object)
 }
@@ -215,14 +215,14 @@ pub fn key_of<'a>(value: &'a Datum, ty: Oid, context: &Context) -> SqlResult<Cow
 pub fn to_json(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = any(args, 0)?;
     let mut out = String::new();
-    write_json(value, type_of(value), context, &mut out);
+    write_json(value, value.type_of(), context, &mut out);
     Ok(Datum::Json(out.into()))
 }
 
 /// to_jsonb
 pub fn to_jsonb(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = any(args, 0)?;
-    datum(json_of(value, type_of(value), context)?)
+    datum(json_of(value, value.type_of(), context)?)
 }
 
 /// array_to_json
@@ -251,7 +251,7 @@ pub fn build_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         if at > 0 {
             out.push_str(", ");
         }
-        write_json(value, type_of(value), context, &mut out);
+        write_json(value, value.type_of(), context, &mut out);
     }
     out.push(']');
     Ok(Datum::Json(out.into()))
@@ -259,7 +259,7 @@ pub fn build_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// jsonb_build_array
 pub fn build_jsonb_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let values = args.iter().map(|value| json_of(value, type_of(value), context));
+    let values = args.iter().map(|value| json_of(value, value.type_of(), context));
     datum(Json::Array(values.collect::<SqlResult<_>>()?))
 }
 
@@ -287,9 +287,9 @@ pub fn build_object(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             return Err(invalid(format!("argument {} cannot be null", 2 * at + 1))
                 .hint("Object keys should be text."));
         }
-        write_string(&key_of(key, type_of(key), context)?, &mut out);
+        write_string(&key_of(key, key.type_of(), context)?, &mut out);
         out.push_str(" : ");
-        write_json(value, type_of(value), context, &mut out);
+        write_json(value, value.type_of(), context, &mut out);
     }
     out.push('}');
     Ok(Datum::Json(out.into()))
@@ -304,8 +304,8 @@ pub fn build_jsonb_object(context: &Context, args: &[Datum]) -> SqlResult<Datum>
         if key.is_null() {
             return Err(invalid(format!("argument {}: key must not be null", 2 * at + 1)));
         }
-        let key = key_of(key, type_of(key), context)?;
-        pairs.push((key.into(), json_of(value, type_of(value), context)?));
+        let key = key_of(key, key.type_of(), context)?;
+        pairs.push((key.into(), json_of(value, value.type_of(), context)?));
     }
     datum(object(pairs))
 }

@@ -13,7 +13,7 @@
 //! | interval | its estimated length in microseconds: an integer |
 //! | real, double precision | `01`, 4 or 8 bytes: the sign bit flipped, or all bits of negative numbers |
 //! | text | its bytes, `00`. Within it, `00` is `01 01`, and `01` is `01 02` |
-//! | bytea | `01`, then like text |
+//! | bytea, opaque types | `01`, then like text |
 //! | uuid | `01`, 16 bytes |
 //! | inet, cidr | 4 or 6, the bytes of the network, the length of the mask, the bytes of the address |
 //! | numeric, jsonb | see the modules `number` and `json` |
@@ -121,6 +121,10 @@ fn append_ascending(value: &Datum, out: &mut Vec<u8>) {
         Datum::Numeric(value) => number::append(value, out),
         Datum::Text(text) | Datum::Json(text) => append_bytes(text.as_bytes(), out),
         Datum::Bytea(bytes) => {
+            out.push(PRESENT);
+            append_bytes(bytes, out);
+        }
+        Datum::Opaque(_, bytes) => {
             out.push(PRESENT);
             append_bytes(bytes, out);
         }
@@ -281,6 +285,10 @@ impl Reader<'_> {
             Oid::BYTEA => {
                 self.present()?;
                 Datum::Bytea(self.escaped()?.into())
+            }
+            ty if ty.codec().is_some() => {
+                self.present()?;
+                Datum::Opaque(ty, self.escaped()?.into())
             }
             Oid::UUID => {
                 self.present()?;

@@ -24,6 +24,7 @@
 //! | 23 | array | length; element type, number of dimensions, for each its signed lower bound and length, elements |
 //! | 24 | record | length; elements |
 //! | 25 | inet, cidr | length; the length of the mask, the bytes of the address |
+//! | 26 | opaque types | length; unsigned type, the bytes |
 //!
 //! Unsigned integers, lengths among them, have seven bits in each byte, the lowest first, and the
 //! highest bit marks that another one follows. Signed ones are mapped to them: 0, -1, 1, -2, … An
@@ -180,6 +181,7 @@ fn kind(value: &Datum) -> u8 {
         Datum::Array(_) => 23,
         Datum::Record(_) => 24,
         Datum::Inet(_) => 25,
+        Datum::Opaque(..) => 26,
     }
 }
 
@@ -207,6 +209,10 @@ fn append_value(value: &Datum, out: &mut Vec<u8>) {
             append_signed(value.days.into(), out);
             append_signed(value.micros, out);
         }
+        Datum::Opaque(ty, bytes) => append_part(out, |out| {
+            append_unsigned(ty.0.into(), out);
+            out.extend_from_slice(bytes);
+        }),
         Datum::Uuid(bytes) => out.extend(bytes),
         Datum::Inet(value) => append_part(out, |out| {
             out.push(value.bits);
@@ -340,6 +346,10 @@ fn take_value(kind: u8, bytes: &mut &[u8]) -> SqlResult<Datum> {
             let [bits] = take_fixed(&mut part)?;
             Datum::Inet(from_octets(part, bits).ok_or_else(|| corrupt("an address in a row"))?)
         }
+        26 => {
+            let mut part = take_part(bytes)?;
+            Datum::Opaque(take_oid(&mut part)?, part.into())
+        }
         _ => return Err(corrupt("the kind of a value")),
     })
 }
@@ -376,7 +386,7 @@ fn skip_value(kind: u8, bytes: &mut &[u8]) -> SqlResult<()> {
         7 | 15 | 16 => return take_fixed::<8>(bytes).map(drop),
         9 => return take_fixed::<1>(bytes).map(drop),
         18 => return take_fixed::<16>(bytes).map(drop),
-        8 | 10 | 11 | 19 | 20 | 23 | 24 | 25 => return take_part(bytes).map(drop),
+        8 | 10 | 11 | 19 | 20 | 23..=26 => return take_part(bytes).map(drop),
         _ => return Err(corrupt("the kind of a value")),
     };
     for _ in 0..integers {

@@ -79,6 +79,7 @@ pub fn types() -> impl Strategy<Value = Oid> {
         Oid::TIMESTAMPTZ,
         Oid::INTERVAL,
         Oid::UUID,
+        Oid::MACADDR,
         Oid::INET,
         Oid::OID,
         Oid::JSONB,
@@ -125,6 +126,9 @@ pub fn values(ty: Oid) -> BoxedStrategy<Datum> {
         ]
         .prop_map(|(months, days, micros)| Datum::Interval(Interval { months, days, micros }))
         .boxed(),
+        Oid::MACADDR => any::<[u8; 6]>()
+            .prop_map(|bytes| Datum::Opaque(Oid::MACADDR, bytes.into()))
+            .boxed(),
         Oid::UUID => any::<[u8; 16]>().prop_map(Datum::Uuid).boxed(),
         Oid::INET => (any::<u32>(), any::<bool>(), any::<u8>())
             .prop_map(|(number, is_v4, bits)| {

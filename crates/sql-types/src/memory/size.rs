@@ -62,6 +62,7 @@ pub fn heap(value: &Datum) -> usize {
     match value {
         Datum::Text(text) | Datum::Json(text) => text_heap(text),
         Datum::Bytea(bytes) => allocated(bytes.len()),
+        Datum::Opaque(_, bytes) => allocated(COUNTERS + bytes.len()),
         Datum::Numeric(number) => numeric(number),
         Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) => Walk::of(value, None),
         _ => 0,
@@ -253,6 +254,7 @@ impl Walk {
         match value {
             Datum::Text(text) | Datum::Json(text) => self.text(text, quotings),
             Datum::Bytea(bytes) => self.add(allocated(bytes.len()) * (1 + usize::from(self.is_written))),
+            Datum::Opaque(..) => self.add(heap(value)),
             Datum::Numeric(Numeric::Finite(number)) => self.number(number),
             Datum::Jsonb(json) => {
                 self.add(allocated(COUNTERS + size_of::<Json>()));

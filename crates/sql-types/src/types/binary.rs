@@ -145,7 +145,11 @@ fn read(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
                     modifier: ty.modifier,
                 },
             )?,
-            None => return Err(text::unknown_type(oid)),
+            None => match oid.codec() {
+                Some(codec) if (codec.is_valid)(bytes) => Datum::Opaque(oid, std::mem::take(bytes).into()),
+                Some(_) => return Err(malformed("incorrect binary data format")),
+                None => return Err(text::unknown_type(oid)),
+            },
         },
     })
 }
@@ -261,6 +265,7 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
             out.extend(days.to_be_bytes());
             out.extend(months.to_be_bytes());
         }
+        Datum::Opaque(_, bytes) => out.extend_from_slice(bytes),
         Datum::Uuid(bytes) => out.extend(bytes),
         Datum::Inet(value) => inet::send(*value, ty.oid, out),
         Datum::Jsonb(value) => {

@@ -33,6 +33,7 @@ pub fn compare(a: &Datum, b: &Datum) -> Ordering {
             (utc_time(*a, *a_zone), a_zone).cmp(&(utc_time(*b, *b_zone), b_zone))
         }
         (Datum::Interval(a), Datum::Interval(b)) => interval_length(a).cmp(&interval_length(b)),
+        (Datum::Opaque(_, a), Datum::Opaque(_, b)) => a.cmp(b),
         (Datum::Uuid(a), Datum::Uuid(b)) => a.cmp(b),
         (Datum::Inet(a), Datum::Inet(b)) => a.compare(*b),
         (Datum::Jsonb(a), Datum::Jsonb(b)) => json::compare(a, b),
@@ -118,6 +119,7 @@ pub fn hash(value: &Datum, state: &mut impl Hasher) {
         Datum::Time(value) | Datum::Timestamp(value) | Datum::TimestampTz(value) => value.hash(state),
         Datum::TimeTz(micros, zone) => (utc_time(*micros, *zone), zone).hash(state),
         Datum::Interval(value) => interval_length(value).hash(state),
+        Datum::Opaque(_, bytes) => bytes.hash(state),
         Datum::Uuid(value) => value.hash(state),
         Datum::Inet(value) => value.hash(state),
         Datum::Jsonb(value) => json::hash(value, state),

@@ -11,7 +11,7 @@ use std::fmt::Write;
 
 pub use string::{char_byte, fit_char, fit_varchar, truncate_name};
 
-use super::{array, datetime, float, inet, json, numeric};
+use super::{array, datetime, float, inet, json, numeric, opaque};
 use crate::error::state;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -61,7 +61,7 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
                     .into(),
                 )
             }
-            None => return Err(unknown_type(oid)),
+            None => opaque::parse(text, oid).ok_or_else(|| unknown_type(oid))??,
         },
     })
 }
@@ -171,6 +171,11 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
         | Datum::Timestamp(_)
         | Datum::TimestampTz(_)
         | Datum::Interval(_) => datetime::write(value, context, out),
+        Datum::Opaque(ty, bytes) => {
+            if let Some(codec) = ty.codec() {
+                (codec.output)(bytes, out);
+            }
+        }
         Datum::Uuid(bytes) => bytes::write_uuid(bytes, out),
         Datum::Inet(value) => inet::write(*value, ty.oid == Oid::CIDR, out),
         Datum::Jsonb(value) => json::write_jsonb(value, out),

@@ -171,6 +171,7 @@ impl Binder<'_> {
             all,
             inputs,
             columns: columns.iter().map(|column| column.id).collect(),
+            types: columns.iter().map(|column| column.ty).collect(),
         };
         Ok(Query {
             plan: Plan::Set(Box::new(set)),

@@ -94,9 +94,12 @@ impl Run {
     }
 
     pub(crate) fn cte_scan(&self, id: CteId) -> Rows<'_> {
-        let buffer = lock(&self.ctes.buffers).get(&id).and_then(std::sync::Weak::upgrade);
+        let buffer = lock(&self.ctes.buffers)
+            .get(&id)
+            .and_then(std::sync::Weak::upgrade);
         produce(move |mut out| async move {
-            let buffer = buffer.ok_or_else(|| SqlError::internal("a WITH query is read outside of its scope"))?;
+            let buffer =
+                buffer.ok_or_else(|| SqlError::internal("a WITH query is read outside of its scope"))?;
             let mut read = 0;
             loop {
                 let batch = poll_fn(|_| lock(&buffer).poll_rows(read)).await;
@@ -111,7 +114,12 @@ impl Run {
 
     pub(crate) fn with<'a>(&'a self, id: CteId, query: &'a Plan, body: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
-            let mut with = With { buffer: self.publish(id, Buffer::default()), query: self.rows(query, env.clone()), body: self.rows(body, env), held: self.memory.hold() };
+            let mut with = With {
+                buffer: self.publish(id, Buffer::default()),
+                query: self.rows(query, env.clone()),
+                body: self.rows(body, env),
+                held: self.memory.hold(),
+            };
             while let Some(batch) = poll_fn(|context| with.poll_body(context)).await? {
                 out.send(batch).await;
             }
@@ -122,19 +130,33 @@ impl Run {
         })
     }
 
-    pub(crate) fn recursive<'a>(&'a self, id: CteId, first: &'a Plan, step: &'a Plan, all: bool, env: Arc<Env>) -> Rows<'a> {
+    pub(crate) fn recursive<'a>(
+        &'a self,
+        id: CteId,
+        first: &'a Plan,
+        step: &'a Plan,
+        all: bool,
+        padded: &'a [usize],
+        env: Arc<Env>,
+    ) -> Rows<'a> {
         produce(move |mut out| async move {
             // The rows of all iterations count, which also ends a recursion that never would.
             let mut held = self.memory.hold();
             let mut seen = Seen::new(self.memory.hold());
-            let working_table = self.publish(id, Buffer { is_complete: true, ..Buffer::default() });
+            let working_table = self.publish(
+                id,
+                Buffer {
+                    is_complete: true,
+                    ..Buffer::default()
+                },
+            );
             let mut rows = self.rows(first, env.clone());
             loop {
                 let mut new = Vec::new();
                 while let Some(mut batch) = rows.try_next().await? {
                     match all {
                         true => held.add_rows(&batch)?,
-                        false => batch = seen.fresh(batch)?,
+                        false => batch = seen.fresh(batch, padded)?,
                     }
                     new.extend_from_slice(&batch);
                     out.send(batch).await;

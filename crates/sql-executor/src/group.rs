@@ -1,19 +1,19 @@
 //! GROUP BY and aggregate functions.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use indexmap::IndexMap;
 use indexmap::map::Entry;
 
 use super::set::insert_counted;
-use super::sort::{HashKey, compare, eval_keys};
+use super::sort::{HashKey, compare, eval_keys, trimmed};
 use super::{Rows, Run, produce};
+use meridian_sql_functions::Accumulator;
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::function::{Descriptor, Implementation};
-use meridian_sql_functions::Accumulator;
+use meridian_sql_ir::plan::{AggregateCall, Grouping, has_uneven_padding};
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_ir::plan::{AggregateCall, Grouping};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// The state of one aggregate in one group.
@@ -35,23 +35,31 @@ struct Kept {
 
 /// The state of an aggregate before its first row.
 pub(crate) fn accumulator(function: &Descriptor, args: &[Expr]) -> SqlResult<Box<dyn Accumulator>> {
-let Implementation::Aggregate(aggregate) = function.implementation else {
-return Err(SqlError::internal(format!("{} is not an aggregate", function.name)));
-};
-Ok((aggregate.begin)(&args.iter().map(|arg| arg.ty.oid).collect::<Vec<_>>()))
+    let Implementation::Aggregate(aggregate) = function.implementation else {
+        return Err(SqlError::internal(format!(
+            "{} is not an aggregate",
+            function.name
+        )));
+    };
+    Ok((aggregate.begin)(
+        &args.iter().map(|arg| arg.ty.oid).collect::<Vec<_>>(),
+    ))
 }
 
 impl State {
-fn new(call: &AggregateCall) -> SqlResult<Self> {
-let accumulator = accumulator(call.function, &call.args)?;
-Ok(Self { bytes: accumulator.bytes(), accumulator, kept: None })
-}
+    fn new(call: &AggregateCall) -> SqlResult<Self> {
+        let accumulator = accumulator(call.function, &call.args)?;
+        Ok(Self {
+            bytes: accumulator.bytes(),
+            accumulator,
+            kept: None,
+        })
+    }
 
-#[inline]
+    #[inline]
     fn add(&mut self, call: &AggregateCall, row: &[Datum], env: &Env, held: &mut Held) -> SqlResult<()> {
         // Most aggregates take a column as it is, or nothing.
-        let is_plain =
-             call.filter.is_none() && !call.is_distinct && call.order.is_empty();
+        let is_plain = call.filter.is_none() && !call.is_distinct && call.order.is_empty();
         match call.args.as_slice() {
             [] if is_plain => self.accumulator.add(&[]),
             [arg] if is_plain => match arg.at_hand(row, env) {
@@ -98,7 +106,9 @@ Ok(Self { bytes: accumulator.bytes(), accumulator, kept: None })
             held.add(size_of::<Kept>() + 4 * size_of::<(Row, Row)>())?;
         }
         let kept = self.kept.get_or_insert_default();
-        if call.is_distinct && !insert_counted(&mut kept.seen, args.to_vec(), held)? {
+        if call.is_distinct
+            && !insert_counted(&mut kept.seen, trimmed(args.to_vec(), &padded(&call.args)), held)?
+        {
             return Ok(());
         }
         if call.order.is_empty() {
@@ -122,13 +132,7 @@ Ok(Self { bytes: accumulator.bytes(), accumulator, kept: None })
         Ok(())
     }
 
-    fn result(
-        &mut self,
-        call: &AggregateCall,
-        
-        env: &Env,
-        held: &mut Held,
-    ) -> SqlResult<Datum> {
+    fn result(&mut self, call: &AggregateCall, env: &Env, held: &mut Held) -> SqlResult<Datum> {
         let mut ordered = self.kept.take().map(|kept| kept.ordered).unwrap_or_default();
         ordered.sort_by(|(a, _), (b, _)| compare(a, b, &call.order));
         for (_, args) in ordered {
@@ -170,11 +174,25 @@ fn group<'a>(
     Ok(match groups.entry(key) {
         Entry::Occupied(found) => found.into_mut(),
         Entry::Vacant(new) => {
-            let states: Box<[State]> = grouping.aggregates.iter().map(State::new).collect::<SqlResult<_>>()?;
+            let states: Box<[State]> = grouping
+                .aggregates
+                .iter()
+                .map(State::new)
+                .collect::<SqlResult<_>>()?;
             held.add_row(&new.key().1.0, GROUP_SLOT + states_bytes(&states))?;
             new.insert(states)
         }
     })
+}
+
+/// The positions of the expressions whose trailing spaces do not count.
+fn padded(exprs: &[Expr]) -> Vec<usize> {
+    exprs
+        .iter()
+        .enumerate()
+        .filter(|(_, expr)| has_uneven_padding(expr.ty))
+        .map(|(position, _)| position)
+        .collect()
 }
 
 fn states_bytes(states: &[State]) -> usize {
@@ -186,6 +204,8 @@ impl Run {
         produce(move |mut out| async move {
             let mut held = self.memory.hold();
             let mut groups = Groups::new();
+            // By its number, the keys of a group as its first row had them, if they are trimmed.
+            let (padded, mut untrimmed) = (padded(&grouping.keys), BTreeMap::new());
             // One group needs no keys.
             let is_single = grouping.keys.is_empty() && grouping.sets.len() == 1;
             let add_row = |row: &[Datum]| {
@@ -194,15 +214,22 @@ impl Run {
                 }
                 let keys = eval_all(&grouping.keys, row, &env)?;
                 for (number, set) in grouping.sets.iter().enumerate() {
-                    let key = keys
-                        .iter()
-                        .enumerate()
-                        .map(|(position, value)| match set.contains(&position) {
-                            true => value.clone(),
-                            false => Datum::Null,
-                        });
-                    let states = group(&mut groups, (number, HashKey(key.collect())), grouping, &mut held)?;
+                    let key =
+                        keys.iter()
+                            .enumerate()
+                            .map(|(position, value)| match set.contains(&position) {
+                                true => value.clone(),
+                                false => Datum::Null,
+                            });
+                    let (known, hashed) = (groups.len(), HashKey(trimmed(key.clone().collect(), &padded)));
+                    let states = group(&mut groups, (number, hashed), grouping, &mut held)?;
                     add(states, grouping, row, &env, &mut held)?;
+                    if !padded.is_empty() && groups.len() > known {
+                        held.add_row(
+                            untrimmed.entry(known).or_insert(key.collect()),
+                            size::slot::<Row>(),
+                        )?;
+                    }
                 }
                 Ok(())
             };
@@ -213,7 +240,8 @@ impl Run {
                 group(&mut groups, (number, key), grouping, &mut held)?;
             }
             let mut batch = self.batch();
-            for ((number, HashKey(mut row)), mut states) in groups {
+            for (index, ((number, HashKey(key)), mut states)) in groups.into_iter().enumerate() {
+                let mut row = untrimmed.remove(&index).unwrap_or(key);
                 let set = grouping.sets.get(number).map(Vec::as_slice).unwrap_or_default();
                 let key_bytes = size::owned_row(&row);
                 row.reserve_exact(states.len() + grouping.groupings.len());
@@ -221,10 +249,13 @@ impl Run {
                     row.push(state.result(call, &env, &mut held)?);
                 }
                 for keys in &grouping.groupings {
-// One bit for each argument: 1 if the grouping set does not have it.
-row.push(Datum::Int4(keys.iter().fold(0, |bits, key| bits << 1 | i32::from(!set.contains(key)))));
-}
-held.release(key_bytes + states_bytes(&states));
+                    // One bit for each argument: 1 if the grouping set does not have it.
+                    row.push(Datum::Int4(
+                        keys.iter()
+                            .fold(0, |bits, key| bits << 1 | i32::from(!set.contains(key))),
+                    ));
+                }
+                held.release(key_bytes + states_bytes(&states));
                 drop(states);
                 batch.add(row, &mut out).await?;
             }

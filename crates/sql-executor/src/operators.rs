@@ -70,9 +70,20 @@ impl Run {
             Plan::Sort(input, keys) => self.sort(input, keys, env),
             Plan::Distinct(input, keys) => self.distinct(input, keys, env),
             Plan::Limit(input, limit) => self.limit(input, limit, env),
-            Plan::Set { operation, all, inputs } => self.set(*operation, *all, inputs, env),
+            Plan::Set {
+                operation,
+                padded,
+                all,
+                inputs,
+            } => self.set(*operation, *all, padded, inputs, env),
             Plan::With { id, query, body } => self.with(*id, query, body, env),
-            Plan::Recursive { id, first, step, all } => self.recursive(*id, first, step, *all, env),
+            Plan::Recursive {
+                id,
+                first,
+                step,
+                all,
+                padded,
+            } => self.recursive(*id, first, step, *all, padded, env),
             Plan::Lock(input, locks) => produce(move |mut out| async move {
                 let mut input = self.rows(input, env.clone());
                 while let Some(batch) = input.try_next().await? {
@@ -94,7 +105,9 @@ impl Run {
                     batch.add(eval_all(exprs, &[], &env)?, &mut out).await?;
                 } else {
                     batch.send(&mut out).await?;
-                    batch.add(self.eval_all(exprs, &[], &env).await?, &mut out).await?;
+                    batch
+                        .add(self.eval_all(exprs, &[], &env).await?, &mut out)
+                        .await?;
                 }
             }
             batch.send(&mut out).await
@@ -106,7 +119,9 @@ impl Run {
             return self.lazily(input, RowStep::Filter(condition), env);
         }
         // The input still counts the memory of these rows.
-        self.mapped(self.rows(input, env.clone()), move |row| Ok(condition.holds(&row, &env)?.then_some((row, 0))))
+        self.mapped(self.rows(input, env.clone()), move |row| {
+            Ok(condition.holds(&row, &env)?.then_some((row, 0)))
+        })
     }
 
     fn project<'a>(&'a self, input: &'a Plan, exprs: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
@@ -138,7 +153,10 @@ impl Run {
             while let Some(rows) = input.try_next().await? {
                 for row in rows {
                     let result = match step {
-                        RowStep::Filter(condition) => self.holds(condition, &row, &env).await.map(|holds| holds.then_some(row)),
+                        RowStep::Filter(condition) => self
+                            .holds(condition, &row, &env)
+                            .await
+                            .map(|holds| holds.then_some(row)),
                         RowStep::Project(exprs) => self.eval_all(exprs, &row, &env).await.map(Some),
                     };
                     let row = match result {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 
-use super::sort::HashKey;
+use super::sort::{HashKey, trimmed};
 use super::{Rows, Run, produce};
-use meridian_sql_types::SqlResult;
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
-use meridian_sql_types::memory::Held;
 use meridian_sql_ir::plan::{Plan, SetOperation};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::Held;
 
 impl Run {
     pub(crate) fn distinct<'a>(&'a self, input: &'a Plan, keys: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
@@ -35,6 +35,7 @@ impl Run {
         &'a self,
         operation: SetOperation,
         all: bool,
+        padded: &'a [usize],
         inputs: &'a [Plan],
         env: Arc<Env>,
     ) -> Rows<'a> {
@@ -45,7 +46,7 @@ impl Run {
                     let mut input = self.rows(input, env.clone());
                     while let Some(mut batch) = input.try_next().await? {
                         if !all {
-                            batch = seen.fresh(batch)?;
+                            batch = seen.fresh(batch, padded)?;
                         }
                         out.send(batch).await;
                     }
@@ -59,7 +60,7 @@ impl Run {
             let mut right = self.rows(right, env.clone());
             while let Some(batch) = right.try_next().await? {
                 for row in batch {
-                    match counts.entry(HashKey(row)) {
+                    match counts.entry(HashKey(trimmed(row, padded))) {
                         Entry::Occupied(mut count) => *count.get_mut() += 1,
                         Entry::Vacant(count) => {
                             held.add_row(&count.key().0, HashKey::SLOT)?;
@@ -72,7 +73,7 @@ impl Run {
             let mut left = self.rows(left, env.clone());
             while let Some(mut batch) = left.try_next().await? {
                 batch.retain(|row| {
-                    let key = HashKey(row.clone());
+                    let key = HashKey(trimmed(row.clone(), padded));
                     let is_right = match counts.get_mut(&key) {
                         Some(count) if !all => *count > 0,
                         Some(count) if *count > 0 => {
@@ -84,15 +85,14 @@ impl Run {
                     is_right == (operation == SetOperation::Intersect)
                 });
                 if !all {
-                    batch = seen.fresh(batch)?;
+                    batch = seen.fresh(batch, padded)?;
                 }
                 out.send(batch).await;
             }
             Ok(())
         })
     }
-
-    }
+}
 
 /// The distinct rows so far.
 pub(super) struct Seen {
@@ -114,10 +114,10 @@ impl Seen {
     }
 
     /// The rows that are new.
-    pub(super) fn fresh(&mut self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
+    pub(super) fn fresh(&mut self, rows: Vec<Row>, padded: &[usize]) -> SqlResult<Vec<Row>> {
         let mut fresh = Vec::new();
         for row in rows {
-            if self.insert(row.clone())? {
+            if self.insert(trimmed(row.clone(), padded))? {
                 fresh.push(row);
             }
         }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 
 use super::{Rows, Run, produce};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_types::memory::size;
 use meridian_sql_ir::plan::{Limit, Plan, SortKey};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
@@ -49,6 +49,18 @@ impl Hash for HashKey {
             }
         }
     }
+}
+
+/// Removes the trailing spaces of the values at these positions.
+pub(crate) fn trimmed(mut row: Row, padded: &[usize]) -> Row {
+    for position in padded {
+        if let Some(Datum::Text(text)) = row.get_mut(*position)
+            && text.ends_with(' ')
+        {
+            *text = text.trim_end_matches(' ').into();
+        }
+    }
+    row
 }
 
 /// The values to sort a row by.
@@ -101,16 +113,23 @@ impl Run {
         })
     }
 
-    pub(crate) fn limit<'a>(
-        &'a self,
-        input: &'a Plan,
-        limit: &'a Limit, env: Arc<Env>) -> Rows<'a> {
-produce(move |mut out| async move {
-let offset = self.row_count(limit.offset.as_ref(), "OFFSET", state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE, &env);
-let mut skip = offset.await?.unwrap_or(0);
-let count = self.row_count(limit.count.as_ref(), "LIMIT", state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, &env);
-let mut left = count.await?.unwrap_or(u64::MAX);
-let mut last: Option<Row> = None;
+    pub(crate) fn limit<'a>(&'a self, input: &'a Plan, limit: &'a Limit, env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let offset = self.row_count(
+                limit.offset.as_ref(),
+                "OFFSET",
+                state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE,
+                &env,
+            );
+            let mut skip = offset.await?.unwrap_or(0);
+            let count = self.row_count(
+                limit.count.as_ref(),
+                "LIMIT",
+                state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
+                &env,
+            );
+            let mut left = count.await?.unwrap_or(u64::MAX);
+            let mut last: Option<Row> = None;
             if left == 0 {
                 return Ok(());
             }
@@ -152,10 +171,18 @@ let mut last: Option<Row> = None;
         })
     }
 
-/// The value of LIMIT or OFFSET; NULL means none. `code`: the SQLSTATE for a negative one.
-async fn row_count(&self, expr: Option<&Expr>, clause: &str, code: &'static str, env: &Arc<Env>) -> SqlResult<Option<u64>> {
-let Some(expr) = expr else { return Ok(None) };
-let count = self.eval(expr, &[], env).await?.as_int().map(u64::try_from);
-count.transpose().map_err(|_| SqlError::new(code, format!("{clause} must not be negative")))
-}
+    /// The value of LIMIT or OFFSET; NULL means none. `code`: the SQLSTATE for a negative one.
+    async fn row_count(
+        &self,
+        expr: Option<&Expr>,
+        clause: &str,
+        code: &'static str,
+        env: &Arc<Env>,
+    ) -> SqlResult<Option<u64>> {
+        let Some(expr) = expr else { return Ok(None) };
+        let count = self.eval(expr, &[], env).await?.as_int().map(u64::try_from);
+        count
+            .transpose()
+            .map_err(|_| SqlError::new(code, format!("{clause} must not be negative")))
+    }
 }

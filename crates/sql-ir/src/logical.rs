@@ -51,8 +51,8 @@ pub struct QueryColumn {
     pub ty: Type,
     /// The table and column that it comes from; both 0 for an expression.
     pub source: (Oid, i16),
-/// Its collation, if it has one.
-pub collation: Option<Collation>,
+    /// Its collation, if it has one.
+    pub collation: Option<Collation>,
 }
 
 /// A plan whose consumer takes its columns by position.
@@ -237,6 +237,8 @@ pub struct Set {
     pub inputs: Vec<Relation>,
     /// The new columns of the result.
     pub columns: Vec<ColumnId>,
+    /// Their types.
+    pub types: Vec<Type>,
 }
 
 /// A WITH query. One that writes runs even if nothing reads it.
@@ -263,6 +265,8 @@ pub struct Recursive {
     pub all: bool,
     /// The new columns of the result.
     pub columns: Vec<ColumnId>,
+    /// Their types.
+    pub types: Vec<Type>,
 }
 
 /// Rows to lock.

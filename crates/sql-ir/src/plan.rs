@@ -9,6 +9,7 @@ mod walk;
 
 use std::sync::Arc;
 
+use meridian_sql_types::{Oid, Type};
 pub use modify::{ConflictUpdate, Modify, OnConflict, Operation};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
 
@@ -20,6 +21,11 @@ pub use crate::logical::{
     QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
 };
 use crate::system;
+
+/// Whether equal values of a type differ in trailing spaces: `character` without a length.
+pub fn has_uneven_padding(ty: Type) -> bool {
+    ty.oid == Oid::BPCHAR && ty.modifier < 0
+}
 
 /// An optimized statement.
 #[derive(Clone, Debug)]
@@ -73,6 +79,8 @@ pub enum Plan {
         operation: SetOperation,
         /// Whether duplicates stay.
         all: bool,
+        /// The columns whose trailing spaces do not count.
+        padded: Vec<usize>,
         /// The inputs, with columns of the same types.
         inputs: Vec<Plan>,
     },
@@ -96,6 +104,8 @@ pub enum Plan {
         step: Box<Plan>,
         /// Whether duplicates stay.
         all: bool,
+        /// The columns whose trailing spaces do not count.
+        padded: Vec<usize>,
     },
     /// FOR UPDATE and its kin.
     Lock(Box<Plan>, Vec<RowLock>),

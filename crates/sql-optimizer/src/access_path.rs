@@ -5,13 +5,19 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::{Index, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
-use meridian_sql_ir::plan::TableScan;
+use meridian_sql_ir::plan::{TableScan, has_uneven_padding};
 use meridian_sql_types::{Datum, Oid, Type};
 
 use crate::properties::{comparison, is_row_independent, widened};
 
 /// What a boolean column must equal if it is a condition itself.
-static TRUE: Expr = Expr { kind: Kind::Const(Datum::Bool(true)), ty: Type { oid: Oid::BOOL, modifier: -1 } };
+static TRUE: Expr = Expr {
+    kind: Kind::Const(Datum::Bool(true)),
+    ty: Type {
+        oid: Oid::BOOL,
+        modifier: -1,
+    },
+};
 
 /// What a condition says about a column.
 #[derive(Clone, Copy)]
@@ -43,19 +49,41 @@ pub(crate) fn choose(table: &Arc<Table>, conditions: &mut Vec<Expr>) -> TableSca
 
 /// The same among the scans that look up a value of the nearest enclosing row.
 pub(crate) fn choose_lookup(table: &Arc<Table>, conditions: &mut Vec<Expr>) -> Option<TableScan> {
-    let is_key = |equal: &Restriction<'_>| equal.value.any(&mut |node| matches!(node.kind, Kind::Outer(0, _)));
+    let is_key = |equal: &Restriction<'_>| {
+        equal
+            .value
+            .any(&mut |node| matches!(node.kind, Kind::Outer(0, _)))
+    };
     best(table, conditions, &|path| path.equal.iter().any(is_key))
 }
 
 /// Removes the conditions that the scan guarantees. Ranges stay: they may include NULLs.
-fn best(table: &Arc<Table>, conditions: &mut Vec<Expr>, is_eligible: &dyn Fn(&Path<'_>) -> bool) -> Option<TableScan> {
-    let restrictions: Vec<_> = conditions.iter().enumerate().filter_map(|(position, condition)| restriction(table, position, condition)).collect();
-    let indexes = table.indexes.iter().enumerate().filter(|(_, index)| index.has_all_rows());
+fn best(
+    table: &Arc<Table>,
+    conditions: &mut Vec<Expr>,
+    is_eligible: &dyn Fn(&Path<'_>) -> bool,
+) -> Option<TableScan> {
+    let restrictions: Vec<_> = conditions
+        .iter()
+        .enumerate()
+        .filter_map(|(position, condition)| restriction(table, position, condition))
+        .collect();
+    let indexes = table
+        .indexes
+        .iter()
+        .enumerate()
+        .filter(|(_, index)| index.has_all_rows());
     let paths = indexes.map(|(position, index)| path(position, index, &restrictions));
     // Of equal ones the first wins. The primary index needs no second read.
-    let path = paths.filter(|path| path.score > 0 && is_eligible(path)).rev().max_by_key(|path| path.score)?;
+    let path = paths
+        .filter(|path| path.score > 0 && is_eligible(path))
+        .rev()
+        .max_by_key(|path| path.score)?;
     let bound = |bound: Restriction<'_>| {
-        let is_included = matches!(bound.operator, Some(Comparison::LessOrEqual | Comparison::GreaterOrEqual));
+        let is_included = matches!(
+            bound.operator,
+            Some(Comparison::LessOrEqual | Comparison::GreaterOrEqual)
+        );
         (bound.value.clone(), is_included)
     };
     let scan = TableScan {
@@ -66,17 +94,34 @@ fn best(table: &Arc<Table>, conditions: &mut Vec<Expr>, is_eligible: &dyn Fn(&Pa
         to: path.to.map(bound),
         ..TableScan::all(table.clone())
     };
-    let served: Vec<usize> = path.equal.iter().chain(&path.any).map(|served| served.condition).collect();
+    let served: Vec<usize> = path
+        .equal
+        .iter()
+        .chain(&path.any)
+        .map(|served| served.condition)
+        .collect();
     let mut positions = 0..;
-    conditions.retain(|_| positions.next().is_some_and(|position| !served.contains(&position)));
+    conditions.retain(|_| {
+        positions
+            .next()
+            .is_some_and(|position| !served.contains(&position))
+    });
     Some(scan)
 }
 
 fn path<'a>(position: usize, index: &Index, restrictions: &[Restriction<'a>]) -> Path<'a> {
     use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
-    let mut path = Path { index: position, ..Path::default() };
+    let mut path = Path {
+        index: position,
+        ..Path::default()
+    };
     for key in &index.columns {
-        let find = |operators: &[Option<Comparison>]| restrictions.iter().rfind(|found| found.column == key.column && operators.contains(&found.operator)).copied();
+        let find = |operators: &[Option<Comparison>]| {
+            restrictions
+                .iter()
+                .rfind(|found| found.column == key.column && operators.contains(&found.operator))
+                .copied()
+        };
         if let Some(equal) = find(&[Some(Equal)]) {
             path.equal.push(equal);
             continue;
@@ -104,16 +149,24 @@ fn path<'a>(position: usize, index: &Index, restrictions: &[Restriction<'a>]) ->
 fn restriction<'a>(table: &Table, position: usize, condition: &'a Expr) -> Option<Restriction<'a>> {
     let (key, operator, value) = match &condition.kind {
         Kind::Column(_) => (condition, Some(Comparison::Equal), &TRUE),
-        Kind::Quantified { left, array, function, is_all: false } if function.comparison == Some(Comparison::Equal) => (&**left, None, &**array),
+        Kind::Quantified {
+            left,
+            array,
+            function,
+            is_all: false,
+        } if function.comparison == Some(Comparison::Equal) => (&**left, None, &**array),
         _ => match comparison(condition)? {
             (operator, a, b) if is_row_independent(b) => (a, Some(operator), b),
             (operator, a, b) => (b, Some(operator.commuted()), a),
         },
     };
     let column = table.columns.get(key_column(key)?)?;
-    // Without a length, equal values of type `character` are stored with different padding.
-    let is_searchable = column.ty.oid != Oid::BPCHAR || column.ty.modifier >= 0;
-    (is_searchable && is_row_independent(value)).then_some(Restriction { condition: position, column: column.id, operator, value })
+    (!has_uneven_padding(column.ty) && is_row_independent(value)).then_some(Restriction {
+        condition: position,
+        column: column.id,
+        operator,
+        value,
+    })
 }
 
 /// The position of the column whose stored values are equal and ordered like the expression.

@@ -6,7 +6,7 @@ use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, Cte, CteId, Plan, Relation};
 use meridian_sql_types::Oid;
 
-use crate::properties::{contains, has_effects};
+use crate::properties::{calls_volatile, contains, has_effects};
 
 /// The binder counts columns up from 0, and cannot get here.
 const FIRST_NEW_COLUMN: u32 = 1 << 31;
@@ -14,19 +14,42 @@ const FIRST_NEW_COLUMN: u32 = 1 << 31;
 /// such queries grows exponentially.
 const MAX_COPIED_NODES: usize = 10_000;
 
+/// Further WITH queries stay as they are. Each costs a pass over the statement, and inlining it
+/// makes the plan deeper.
+const MAX_EXAMINED: usize = 100;
+
 pub(crate) fn inline(plan: &mut Plan) {
     let mut inliner = Inliner {
         next_column: FIRST_NEW_COLUMN,
         copied: BTreeMap::new(),
+        examined: 0,
         budget: MAX_COPIED_NODES,
     };
+    let mut hoisted = Vec::new();
     plan.transform(&mut |plan| {
         if let Plan::With(cte, body) = plan
             && inliner.eliminate(cte, body)
         {
             *plan = body.take();
         }
+        if matches!(plan, Plan::With(cte, _) if must_run_once(&cte.query.plan))
+            && let Plan::With(cte, body) = plan.take()
+        {
+            hoisted.push(cte);
+            *plan = *body;
+        }
     });
+    *plan = hoisted
+        .into_iter()
+        .fold(plan.take(), |body, cte| Plan::With(cte, Box::new(body)));
+}
+
+/// Whether a WITH query is volatile and self-contained. It moves to the top of the statement, so
+/// that a subquery around it does not repeat its calls.
+fn must_run_once(query: &Plan) -> bool {
+    calls_volatile(query)
+        && query.free_columns().is_empty()
+        && !contains(query, &|plan| matches!(plan, Plan::Cte(..) | Plan::Modify(_)))
 }
 
 struct Inliner {
@@ -34,12 +57,18 @@ struct Inliner {
     /// The new id of a column, by the first column of its reader. An expression that the binder has
     /// duplicated has the same ids twice, and they must keep meaning the same.
     copied: BTreeMap<(Option<ColumnId>, ColumnId), ColumnId>,
+    examined: usize,
+    /// How many more nodes may be copied.
     budget: usize,
 }
 
 impl Inliner {
     /// Returns whether `body` no longer needs the WITH query.
     fn eliminate(&mut self, cte: &mut Cte, body: &mut Plan) -> bool {
+        self.examined += 1;
+        if self.examined > MAX_EXAMINED {
+            return false;
+        }
         let mut readers = 0;
         body.visit(&mut |plan| readers += usize::from(matches!(plan, Plan::Cte(id, _) if *id == cte.id)));
         if readers == 0 {

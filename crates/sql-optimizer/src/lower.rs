@@ -5,6 +5,7 @@ mod filter;
 mod join;
 mod layout;
 mod modify;
+mod padding;
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,11 @@ use crate::properties::is_volatile;
 pub(crate) fn statement(relation: Relation) -> SqlResult<Plan> {
     let needs_snapshot = modify::reads_after_writing(&relation.plan);
     let plan = Lowering::default().relation(relation)?;
-    Ok(if needs_snapshot { Plan::Snapshot(Box::new(plan)) } else { plan })
+    Ok(if needs_snapshot {
+        Plan::Snapshot(Box::new(plan))
+    } else {
+        plan
+    })
 }
 
 pub(crate) fn standalone(mut expr: Expr) -> SqlResult<Expr> {
@@ -73,6 +78,7 @@ impl Lowering {
 
     /// `above`: how many of the live columns are used above the operator rather than by it.
     fn operator(&mut self, mut plan: Logical, above: usize) -> SqlResult<Lowered> {
+        padding::trim_keys(&mut plan);
         let input = self.only_input(&mut plan)?;
         Ok(match plan {
             Logical::Values(rows, columns) => Lowered::new(Plan::Values(rows), columns),
@@ -92,7 +98,10 @@ impl Lowering {
             }
             Logical::ProjectSet(_, calls) => {
                 let (scan, columns) = function_scan(calls, None);
-                Lowered::new(Plan::ProjectSet(Box::new(input.plan), scan), [input.columns, columns].concat())
+                Lowered::new(
+                    Plan::ProjectSet(Box::new(input.plan), scan),
+                    [input.columns, columns].concat(),
+                )
             }
             Logical::Project(_, columns) => input.project(self.live_above(above), columns),
             Logical::Filter(input, condition) => self.filter(*input, condition.conjuncts())?,
@@ -100,14 +109,28 @@ impl Lowering {
             Logical::Aggregate(grouping) => aggregate(input, *grouping),
             Logical::Window(_, calls) => window(input, calls),
             Logical::Sort(_, keys) => sort(input, keys),
-            Logical::Distinct(_, mut keys) => input.precompute(&mut keys).wrap(|input| Plan::Distinct(input, keys)),
+            Logical::Distinct(_, mut keys) => input
+                .precompute(&mut keys)
+                .wrap(|input| Plan::Distinct(input, keys)),
             Logical::Limit(_, clause) => limit(input, clause),
             // No condition moves any more.
             Logical::Barrier(_) => input,
             Logical::Lock(_, locks) => input.wrap(|input| Plan::Lock(input, locks)),
             Logical::Set(set) => {
-                let inputs = set.inputs.into_iter().map(|input| self.relation(input)).collect::<SqlResult<_>>()?;
-                Lowered::new(Plan::Set { operation: set.operation, all: set.all, inputs }, set.columns)
+                let inputs = set
+                    .inputs
+                    .into_iter()
+                    .map(|input| self.relation(input))
+                    .collect::<SqlResult<_>>()?;
+                Lowered::new(
+                    Plan::Set {
+                        operation: set.operation,
+                        all: set.all,
+                        padded: padding::positions(&set.types),
+                        inputs,
+                    },
+                    set.columns,
+                )
             }
             Logical::With(cte, body) => self.with(*cte, *body)?,
             Logical::Recursive(recursive) => self.recursive(*recursive)?,
@@ -122,8 +145,15 @@ impl Lowering {
         let input = match plan {
             Logical::Values(..) | Logical::Functions(..) => none,
             // These keep all rows in memory.
-            Logical::Sort(input, _) | Logical::Window(input, _) => self.plan(input.take())?.narrow(&self.live),
-            Logical::Project(input, _) | Logical::ProjectSet(input, _) | Logical::Distinct(input, _) | Logical::Limit(input, _) | Logical::Barrier(input) | Logical::Lock(input, _) => self.plan(input.take())?,
+            Logical::Sort(input, _) | Logical::Window(input, _) => {
+                self.plan(input.take())?.narrow(&self.live)
+            }
+            Logical::Project(input, _)
+            | Logical::ProjectSet(input, _)
+            | Logical::Distinct(input, _)
+            | Logical::Limit(input, _)
+            | Logical::Barrier(input)
+            | Logical::Lock(input, _) => self.plan(input.take())?,
             Logical::Aggregate(aggregate) => self.plan(aggregate.input.take())?,
             _ => return Ok(none),
         };
@@ -142,7 +172,10 @@ impl Lowering {
 
     /// Lowers something that runs inside a row with these columns.
     fn inside<T>(&mut self, columns: &[ColumnId], lower: impl FnOnce(&mut Self) -> T) -> T {
-        self.outer.push(OuterRow { columns: columns.to_vec(), references: 0 });
+        self.outer.push(OuterRow {
+            columns: columns.to_vec(),
+            references: 0,
+        });
         let lowered = lower(self);
         self.outer.pop();
         lowered
@@ -152,7 +185,13 @@ impl Lowering {
     fn tracked<T>(&mut self, lower: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<(T, Option<usize>)> {
         let before: Vec<usize> = self.outer.iter().map(|row| row.references).collect();
         let lowered = lower(self)?;
-        Ok((lowered, self.outer.iter().zip(before).rposition(|(row, before)| row.references > before)))
+        Ok((
+            lowered,
+            self.outer
+                .iter()
+                .zip(before)
+                .rposition(|(row, before)| row.references > before),
+        ))
     }
 
     fn with(&mut self, cte: logical::Cte, body: Logical) -> SqlResult<Lowered> {
@@ -160,21 +199,52 @@ impl Lowering {
         let (query, depends_on) = self.tracked(|this| this.relation(cte.query))?;
         self.is_in_cte = was_in_cte;
         self.ctes.insert(cte.id, depends_on);
-        Ok(self.plan(body)?.wrap(|body| Plan::With { id: cte.id, query: Box::new(query), body }))
+        Ok(self.plan(body)?.wrap(|body| Plan::With {
+            id: cte.id,
+            query: Box::new(query),
+            body,
+        }))
     }
 
     fn recursive(&mut self, recursive: logical::Recursive) -> SqlResult<Lowered> {
-        let logical::Recursive { working_table: id, first, step, all, columns } = recursive;
+        let logical::Recursive {
+            working_table: id,
+            first,
+            step,
+            all,
+            columns,
+            types,
+        } = recursive;
         let first = Box::new(self.relation(first)?);
         self.ctes.insert(id, Some(self.outer.len()));
         let step = Box::new(self.inside(&[], |this| this.relation(step))?);
-        Ok(Lowered::new(Plan::Recursive { id, first, step, all }, columns))
+        Ok(Lowered::new(
+            Plan::Recursive {
+                id,
+                padded: padding::positions(&types),
+                first,
+                step,
+                all,
+            },
+            columns,
+        ))
     }
 }
 
 fn function_scan(calls: Vec<FunctionCall>, ordinality: Option<ColumnId>) -> (FunctionScan, Vec<ColumnId>) {
-    let columns = calls.iter().flat_map(|call| &call.columns).copied().chain(ordinality).collect();
-    (FunctionScan { calls, with_ordinality: ordinality.is_some() }, columns)
+    let columns = calls
+        .iter()
+        .flat_map(|call| &call.columns)
+        .copied()
+        .chain(ordinality)
+        .collect();
+    (
+        FunctionScan {
+            calls,
+            with_ordinality: ordinality.is_some(),
+        },
+        columns,
+    )
 }
 
 fn aggregate(input: Lowered, aggregate: logical::Aggregate) -> Lowered {
@@ -182,24 +252,35 @@ fn aggregate(input: Lowered, aggregate: logical::Aggregate) -> Lowered {
     let mut input = input.precompute(&mut keys);
     let mut aggregates = Vec::new();
     for (id, mut call) in aggregate.aggregates {
-        let args = call.args.iter_mut().chain(call.order.iter_mut().map(|key| &mut key.expr));
+        let args = call
+            .args
+            .iter_mut()
+            .chain(call.order.iter_mut().map(|key| &mut key.expr));
         input = input.precompute_filtered(args.collect(), call.filter.as_mut());
         columns.push(id);
         aggregates.push(call);
     }
     columns.extend(aggregate.groupings.iter().map(|(id, _)| *id));
     let groupings = aggregate.groupings.into_iter().map(|(_, keys)| keys).collect();
-    let grouping = Grouping { input: input.plan, keys, sets: aggregate.sets, aggregates, groupings };
+    let grouping = Grouping {
+        input: input.plan,
+        keys,
+        sets: aggregate.sets,
+        aggregates,
+        groupings,
+    };
     Lowered::new(Plan::Aggregate(Box::new(grouping)), columns)
 }
 
 fn window(mut input: Lowered, calls: Vec<(ColumnId, WindowCall)>) -> Lowered {
     let (ids, mut calls): (Vec<_>, Vec<_>) = calls.into_iter().unzip();
     for call in &mut calls {
-        let offsets = [&mut call.frame.start, &mut call.frame.end].into_iter().filter_map(|bound| match bound {
-            Bound::Preceding(offset) | Bound::Following(offset) => Some(offset),
-            Bound::Start | Bound::Current | Bound::End => None,
-        });
+        let offsets = [&mut call.frame.start, &mut call.frame.end]
+            .into_iter()
+            .filter_map(|bound| match bound {
+                Bound::Preceding(offset) | Bound::Following(offset) => Some(offset),
+                Bound::Start | Bound::Current | Bound::End => None,
+            });
         let order = call.order.iter_mut().map(|key| &mut key.expr);
         input = input.precompute(call.partition.iter_mut().chain(order).chain(offsets));
         input = input.precompute_filtered(call.args.iter_mut().collect(), call.filter.as_mut());
@@ -212,14 +293,22 @@ fn sort(mut input: Lowered, mut keys: Vec<SortKey>) -> Lowered {
     if ordering::provide(&mut input.plan, &keys) {
         return input;
     }
-    input.precompute(keys.iter_mut().map(|key| &mut key.expr)).wrap(|input| Plan::Sort(input, keys))
+    input
+        .precompute(keys.iter_mut().map(|key| &mut key.expr))
+        .wrap(|input| Plan::Sort(input, keys))
 }
 
 fn limit(mut input: Lowered, mut limit: Box<Limit>) -> Lowered {
     let counts = limit.count.iter().chain(&limit.offset);
     // The scan evaluates them once more.
-    if limit.count.is_some() && counts.clone().all(|count| !count.can_wait() && !is_volatile(count)) {
+    if limit.count.is_some()
+        && counts
+            .clone()
+            .all(|count| !count.can_wait() && !is_volatile(count))
+    {
         ordering::limit_scan(&mut input.plan, counts.cloned().collect());
     }
-    input.precompute(limit.with_ties.iter_mut().flatten().map(|key| &mut key.expr)).wrap(|input| Plan::Limit(input, limit))
+    input
+        .precompute(limit.with_ties.iter_mut().flatten().map(|key| &mut key.expr))
+        .wrap(|input| Plan::Limit(input, limit))
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::logical::{ColumnId, ColumnSet, Plan, Relation, Set, SetOperation, SubqueryKind, visit_deep};
+use meridian_sql_ir::logical::{
+    ColumnId, ColumnSet, Plan, Relation, Set, SetOperation, SubqueryKind, visit_deep,
+};
 use meridian_sql_types::stack::with_stack;
 
 use crate::properties::{has_subquery, is_volatile};
@@ -12,7 +14,10 @@ use crate::properties::{has_subquery, is_volatile};
 const MAX_MERGED_NODES: usize = 64;
 
 pub(crate) fn columns(relation: &mut Relation) {
-    prune(&mut relation.plan, &mut relation.columns.iter().copied().collect());
+    prune(
+        &mut relation.plan,
+        &mut relation.columns.iter().copied().collect(),
+    );
 }
 
 /// Every use of a column is visited before its definition, so one set serves the whole statement.
@@ -59,9 +64,13 @@ fn drop_unused(plan: &mut Plan, used: &ColumnSet) {
                 merge(columns, inner, used);
             }
         }
-        Plan::Window(_, calls) => calls.retain(|(id, call)| used.contains(id) || call.args.iter().any(is_volatile)),
+        Plan::Window(_, calls) => {
+            calls.retain(|(id, call)| used.contains(id) || call.args.iter().any(is_volatile))
+        }
         Plan::Aggregate(aggregate) => {
-            aggregate.aggregates.retain(|(id, call)| used.contains(id) || call.args.iter().chain(&call.filter).any(is_volatile));
+            aggregate.aggregates.retain(|(id, call)| {
+                used.contains(id) || call.args.iter().chain(&call.filter).any(is_volatile)
+            });
         }
         Plan::Set(set) if set.operation == SetOperation::Union && set.all => narrow_union(set, used),
         _ => {}
@@ -71,9 +80,17 @@ fn drop_unused(plan: &mut Plan, used: &ColumnSet) {
 fn narrow_union(set: &mut Set, used: &ColumnSet) {
     for input in &mut set.inputs {
         let mut results = set.columns.iter();
-        input.columns.retain(|_| results.next().is_some_and(|id| used.contains(id)));
+        input
+            .columns
+            .retain(|_| results.next().is_some_and(|id| used.contains(id)));
     }
-    set.columns.retain(|id| used.contains(id));
+    (set.columns, set.types) = set
+        .columns
+        .iter()
+        .zip(&set.types)
+        .filter(|(id, _)| used.contains(id))
+        .map(|(id, ty)| (*id, *ty))
+        .unzip();
 }
 
 /// EXISTS only asks for a row. Like PostgreSQL, it does not even make volatile calls for it.
@@ -89,14 +106,20 @@ fn merge(outer: &mut [(ColumnId, Expr)], inner: &mut Vec<(ColumnId, Expr)>, used
     let mut uses = BTreeMap::<ColumnId, usize>::new();
     for (_, expr) in outer.iter() {
         // A subquery may read a column any number of times.
-        let weight = if has_subquery(expr) || !is_small(expr) { 2 } else { 1 };
+        let weight = if has_subquery(expr) || !is_small(expr) {
+            2
+        } else {
+            1
+        };
         visit_deep(expr, &mut |node| {
             if let Kind::Var(id) = node.kind {
                 *uses.entry(id).or_default() += weight;
             }
         });
     }
-    let can_move = |(id, expr): &mut (ColumnId, Expr)| uses.get(id) == Some(&1) && !used.contains(id) && is_small(expr) && !is_volatile(expr);
+    let can_move = |(id, expr): &mut (ColumnId, Expr)| {
+        uses.get(id) == Some(&1) && !used.contains(id) && is_small(expr) && !is_volatile(expr)
+    };
     let mut moved: BTreeMap<_, _> = inner.extract_if(.., can_move).collect();
     for (_, expr) in outer {
         expr.replace(&mut |node| match node.kind {

@@ -197,6 +197,7 @@ impl Binder<'_> {
             step: step.into(),
             all: terms.all,
             columns: columns.iter().map(|column| column.id).collect(),
+            types: columns.iter().map(|column| column.ty).collect(),
         };
         Ok(with_ctes(
             ctes,

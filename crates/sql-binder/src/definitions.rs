@@ -79,13 +79,14 @@ impl Definition<'_> {
     }
 
     /// The text to store in a later catalog, where objects may have other names and tables other
-    /// columns. `keeps_column_names`: aliases give renamed columns their old names.
-    pub fn renamed(&self, catalog: &Catalog, keeps_column_names: bool) -> String {
+    /// columns. `fields`: the old and new names of the fields that `(row).field` selects.
+    pub fn renamed(&self, catalog: &Catalog, fields: &[(&str, &str)]) -> String {
         let mut deparser = self.deparser(Names {
             catalog,
             ..self.names
         });
-        deparser.renames_columns = !keeps_column_names;
+        deparser.renames_columns = true;
+        deparser.renamed_fields = fields;
         self.marked(deparser)
     }
 

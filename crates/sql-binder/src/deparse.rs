@@ -50,6 +50,8 @@ pub(crate) struct Deparser<'a> {
     is_legacy: bool,
     /// Whether the columns of relations get the names that they have in the catalog.
     pub(crate) renames_columns: bool,
+    /// The old and new names of fields of rows.
+    pub(crate) renamed_fields: &'a [(&'a str, &'a str)],
     /// The objects and columns that were printed.
     pub(crate) dependencies: BTreeSet<(Oid, u32)>,
     pub(crate) system_columns: Vec<String>,
@@ -73,6 +75,7 @@ impl<'a> Deparser<'a> {
             names,
             is_legacy,
             renames_columns: false,
+            renamed_fields: &[],
             dependencies: BTreeSet::new(),
             system_columns: Vec::new(),
             range_names: HashMap::new(),

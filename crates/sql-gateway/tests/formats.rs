@@ -121,7 +121,7 @@ async fn write_fixture(name: &str, cluster: &FakeCluster, answers: Vec<String>) 
 }
 
 fn path_of(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/{name}.txt"))
+    Path::new("tests/formats").join(name).with_extension("txt")
 }
 
 fn is_to_be_written(name: &str) -> bool {
@@ -183,12 +183,10 @@ async fn view_rows(cluster: &FakeCluster) -> Vec<String> {
     .await
     {
         let query = format!("SET datestyle = 'ISO, DMY'; SET search_path = ''; SELECT * FROM public.{view}");
-        found.extend(
-            rows(cluster, &query)
-                .await
-                .iter()
-                .map(|row| format!("{view}: {row}")),
-        );
+        let answer = run(cluster, &query)
+            .await
+            .unwrap_or_else(|error| vec![format!("{error:?}")]);
+        found.extend(answer.iter().map(|row| format!("{view}: {row}")));
     }
     found.sort();
     found
@@ -230,7 +228,11 @@ async fn definitions_of_version_1_keep_their_meaning() {
 async fn definitions_of_version_2_keep_their_meaning() {
     if is_to_be_written("definitions-2") {
         let cluster = FakeCluster::new();
-        rows(&cluster, include_str!("formats/definitions.sql")).await;
+        rows(
+            &cluster,
+            &std::fs::read_to_string("tests/formats/definitions.sql").unwrap(),
+        )
+        .await;
         write_fixture("definitions-2", &cluster, view_rows(&cluster).await).await;
     }
     check_definitions("definitions-2").await;

@@ -32,16 +32,21 @@ impl<'a> Deparser<'a> {
         if let ([operand], Some(ty)) = (values.as_slice(), self.mentions.data_type(name)) {
             return self.cast(operand, ty);
         }
-        let mut texts = Vec::new();
+        let (mut texts, has_path) = (Vec::new(), name.name.starts_with("jsonb_path_"));
         for (ast::Argument { name, value }, ty) in arguments.iter().zip(self.argument_types(expr, &values)) {
             let variadic = when(*variadic && texts.len() + 1 == arguments.len(), "VARIADIC ");
             let name = name
                 .as_ref()
                 .map_or_else(String::new, |name| format!("{} => ", self.quoted(&name.value)));
             let star = when(!self.is_stored() && self.is_whole_row(value), ".*");
+            let value = if has_path && texts.len() == 1 {
+                self.json_path(value)
+            } else {
+                self.coerced(value, ty)
+            };
             texts.push(format!(
                 "{variadic}{name}{}{star}",
-                self.names.style.delimited(self.coerced(value, ty))
+                self.names.style.delimited(value)
             ));
         }
         if !*variadic && let Some(first) = self.variadic_start(expr).filter(|first| *first < texts.len()) {

@@ -175,7 +175,10 @@ impl Deparser<'_> {
         };
         for step in path {
             text += &match step {
-                Indirection::Field(name) => format!(".{}", self.quoted(&name.value)),
+                Indirection::Field(name) => {
+                    let renamed = self.renamed_fields.iter().find(|(old, _)| *old == name.value);
+                    format!(".{}", self.quoted(renamed.map_or(&name.value, |(_, new)| new)))
+                }
                 Indirection::Star => ".*".to_owned(),
                 Indirection::Index(index) => format!("[{}]", self.text(index)),
                 Indirection::Slice { lower, upper } => {

@@ -239,6 +239,15 @@ impl Deparser<'_> {
             .collect()
     }
 
+    /// A JSON path is a text here, and has a type of its own in PostgreSQL. Both read a literal
+    /// without a type.
+    pub(super) fn json_path(&mut self, path: &ast::Expr) -> Fragment {
+        self.coerced(
+            path,
+            matches!(path.kind, ExprKind::Literal(_)).then_some(Oid::UNKNOWN),
+        )
+    }
+
     /// The operands of a node with their implicit casts.
     pub(super) fn operands(&mut self, parent: &ast::Expr, operands: &[&ast::Expr]) -> Vec<Fragment> {
         let types = self.operand_types(parent, operands);

@@ -17,15 +17,23 @@ fn columns_of(object: &Object) -> &[Column] {
     }
 }
 
+/// The old and new names of columns. A statement that renames one neither adds nor drops any.
+fn renamed_columns<'o>(old: &'o Object, new: &'o Object) -> impl Iterator<Item = (&'o str, &'o str)> {
+    let columns = columns_of(old).iter().zip(columns_of(new));
+    columns
+        .filter(|(old, new)| old.id == new.id && old.name != new.name)
+        .map(|(old, new)| (old.name.as_str(), new.name.as_str()))
+}
+
 /// Whether a name has changed that a definition can contain.
 fn is_renamed(old: &Object, new: &Object) -> bool {
     let is_relabeled = matches!((old, new), (Object::Enum(old), Object::Enum(new))
         if old.labels.iter().any(|(_, label)| new.labels.iter().all(|(_, other)| other != label)));
-    let mut columns = columns_of(old).iter().zip(columns_of(new));
+
     old.name() != new.name()
         || old.schema() != new.schema()
         || is_relabeled
-        || columns.any(|(old, new)| old.id == new.id && old.name != new.name)
+        || renamed_columns(old, new).next().is_some()
 }
 
 fn has_other_columns(old: &Object, new: &Object) -> bool {
@@ -100,14 +108,23 @@ impl Ddl<'_> {
         for view in views {
             // A view that an earlier release has broken stays as it is.
             if let Ok((definition, query)) = inspector(&before, self.context, &[]).view_definition(view) {
-                self.set_query(view.oid, definition.renamed(&self.catalog, false));
+                self.set_query(view.oid, definition.renamed(&self.catalog, &[]));
                 rewritten.push((view, definition, query));
             }
         }
         rewritten.retain(|(view, _, query)| self.check_view(view.oid, query).is_err());
-        // These may select the fields of a whole row by their old names.
-        for (view, definition, _) in &rewritten {
-            self.set_query(view.oid, definition.renamed(&self.catalog, true));
+        // A row that has passed through a subquery does not say which table names its fields.
+        for (view, definition, query) in &rewritten {
+            let versions = view
+                .uses
+                .iter()
+                .filter_map(|oid| before.object(*oid).zip(self.catalog.object(*oid)));
+            let fields: Vec<_> = versions
+                .flat_map(|(old, new)| renamed_columns(old, new))
+                .collect();
+            if self.check_view(view.oid, query).is_err() {
+                self.set_query(view.oid, definition.renamed(&self.catalog, &fields));
+            }
         }
         for (view, _, query) in &rewritten {
             self.check_view(view.oid, query).map_err(|error| {
@@ -158,7 +175,7 @@ impl Ddl<'_> {
             if let Ok((definition, _)) =
                 inspector(&self.before, self.context, self.search_path).expression_definition(text, table, ty)
             {
-                let renamed = definition.renamed(&self.catalog, false);
+                let renamed = definition.renamed(&self.catalog, &[]);
                 if renamed != definition.stored() || old.name() != current.name() {
                     *text = renamed;
                 }

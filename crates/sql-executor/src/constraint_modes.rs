@@ -32,7 +32,15 @@ impl ConstraintModes {
             return false;
         }
         let (table, constraint) = check.key();
-        let initially = catalog.table(table).and_then(|table| table.initially_deferred(constraint));
-        initially.is_some_and(|initially| self.named.get(&constraint).copied().or(self.all).unwrap_or(initially))
+        let initially = catalog
+            .table(table)
+            .and_then(|table| table.initially_deferred(constraint));
+        initially.is_some_and(|initially| {
+            self.named
+                .get(&constraint)
+                .copied()
+                .or(self.all)
+                .unwrap_or(initially)
+        })
     }
 }

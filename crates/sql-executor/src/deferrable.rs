@@ -22,8 +22,8 @@ use super::write::Writer;
 /// More values than this come from a bulk load, so they make up most of their index.
 const MANY_VALUES: usize = MAX_TXN_KEYS / 2;
 
-/// What the entries of a deferrable index begin with that would be duplicates of this row's. `None`:
-/// it can have none.
+/// The prefix that a row's entry in a deferrable index shares with its duplicates. `None`: it can
+/// have none.
 pub fn deferrable_prefix(table: &Table, position: usize, row: &Row) -> Option<Bytes> {
     let index = table.indexes.get(position)?;
     Some(prefix(table, position, index, &key_values(table, index, row)?))

@@ -1,9 +1,9 @@
 //! Errors about values that are not unique.
 
 use meridian_sql_ir::catalog::{Table, definition_text};
-use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::TableRules;
+use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, SqlError};
@@ -34,7 +34,9 @@ pub(super) fn key_text(table: &Table, rules: &TableRules, position: usize, row: 
     let parts = table.indexes.get(position).map(|index| index.columns.as_slice());
     let exprs = rules.indexes.get(position).map(|(columns, _)| columns.as_slice());
     for (part, expr) in parts.unwrap_or_default().iter().zip(exprs.unwrap_or_default()) {
-        let name = table.column(part.column).map(|column| quote_identifier(&column.name).to_string());
+        let name = table
+            .column(part.column)
+            .map(|column| quote_identifier(&column.name).to_string());
         let name = name.or_else(|| Some(definition_text(part.expression.as_ref()?).to_owned()));
         names.push(name.unwrap_or_default());
         values.push(

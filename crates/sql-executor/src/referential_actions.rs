@@ -28,7 +28,11 @@ pub(crate) struct PendingAction {
 
 impl PendingAction {
     fn kind(&self, key: &ForeignKey) -> Action {
-        if self.new.is_some() { key.on_update } else { key.on_delete }
+        if self.new.is_some() {
+            key.on_update
+        } else {
+            key.on_delete
+        }
     }
 }
 
@@ -61,15 +65,23 @@ impl Writer<'_> {
         if old.is_empty() || !self.enforces(key) {
             return;
         }
-        let action = PendingAction { key: (child.oid, key.oid), old, new };
+        let action = PendingAction {
+            key: (child.oid, key.oid),
+            old,
+            new,
+        };
         let kind = action.kind(key);
         let (table, key) = action.key;
         let old = action.old.iter().cloned();
         match kind {
-            Action::Restrict => self.checks.extend(old.map(|values| PendingCheck::Restrict { table, key, values })),
+            Action::Restrict => {
+                self.checks
+                    .extend(old.map(|values| PendingCheck::Restrict { table, key, values }))
+            }
             // The default may be a value that is gone, too.
             Action::NoAction | Action::SetDefault => {
-                self.checks.extend(old.map(|values| PendingCheck::Children { table, key, values }));
+                self.checks
+                    .extend(old.map(|values| PendingCheck::Children { table, key, values }));
             }
             Action::Cascade | Action::SetNull => {}
         }
@@ -92,7 +104,8 @@ impl Writer<'_> {
                 continue;
             }
             let rules = self.run.session.definitions.rules(child, &env)?;
-            let mut writer = Writer::new(self.run, env.clone(), Arc::new(child.clone()), Arc::new(rules)).await?;
+            let mut writer =
+                Writer::new(self.run, env.clone(), Arc::new(child.clone()), Arc::new(rules)).await?;
             match (action.kind(key), action.new) {
                 (Action::Cascade, None) => writer.delete(rows).await?,
                 (Action::Cascade, Some(new)) => {
@@ -111,7 +124,13 @@ impl Writer<'_> {
     }
 
     /// ON UPDATE CASCADE.
-    async fn cascade_update(&mut self, rows: Vec<Row>, key: &ForeignKey, types: &KeyTypes, replacements: &HashMap<HashKey, Row>) -> SqlResult<()> {
+    async fn cascade_update(
+        &mut self,
+        rows: Vec<Row>,
+        key: &ForeignKey,
+        types: &KeyTypes,
+        replacements: &HashMap<HashKey, Row>,
+    ) -> SqlResult<()> {
         let positions = positions(&self.table, &key.columns);
         let context = &self.env.context;
         let mut changes = Vec::new();
@@ -130,7 +149,12 @@ impl Writer<'_> {
         let mut defaults = Vec::new();
         if kind == Action::SetDefault {
             for column in columns.iter().filter_map(|id| self.table.column(*id)) {
-                defaults.push(self.run.session.definitions.default(&self.table, column, &self.env)?);
+                defaults.push(
+                    self.run
+                        .session
+                        .definitions
+                        .default(&self.table, column, &self.env)?,
+                );
             }
         }
         let mut changes = Vec::new();

@@ -77,7 +77,12 @@ impl Column {
             generated: None,
             missing: None,
             is_hidden: false,
-            comment: None, collation: None, statistics_target: None, storage: None, compression: None, options: Vec::new(),
+            comment: None,
+            collation: None,
+            statistics_target: None,
+            storage: None,
+            compression: None,
+            options: Vec::new(),
         }
     }
 }

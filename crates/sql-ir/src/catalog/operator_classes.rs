@@ -23,11 +23,21 @@ pub struct OperatorClass {
 }
 
 const fn btree(oid: u32, name: &'static str, input: Oid, family: u32, is_default: bool) -> OperatorClass {
-    OperatorClass { oid: Oid(oid), name, method: "btree", input, family: Oid(family), is_default }
+    OperatorClass {
+        oid: Oid(oid),
+        name,
+        method: "btree",
+        input,
+        family: Oid(family),
+        is_default,
+    }
 }
 
 const fn hash(oid: u32, name: &'static str, input: Oid, family: u32, is_default: bool) -> OperatorClass {
-    OperatorClass { method: "hash", ..btree(oid, name, input, family, is_default) }
+    OperatorClass {
+        method: "hash",
+        ..btree(oid, name, input, family, is_default)
+    }
 }
 
 /// All of them.
@@ -49,6 +59,7 @@ pub static ALL: &[OperatorClass] = &[
     btree(3124, "int8_ops", Oid::INT8, 1976, true),
     btree(10022, "interval_ops", Oid::INTERVAL, 1982, true),
     btree(10088, "jsonb_ops", Oid::JSONB, 4033, true),
+    btree(10024, "macaddr_ops", Oid::MACADDR, 1984, true),
     btree(10028, "name_ops", Oid::NAME, 1994, true),
     btree(3125, "numeric_ops", Oid::NUMERIC, 1988, true),
     btree(1981, "oid_ops", Oid::OID, 1989, true),
@@ -82,6 +93,7 @@ pub static ALL: &[OperatorClass] = &[
     hash(10021, "int8_ops", Oid::INT8, 1977, true),
     hash(10023, "interval_ops", Oid::INTERVAL, 1983, true),
     hash(10089, "jsonb_ops", Oid::JSONB, 4034, true),
+    hash(10025, "macaddr_ops", Oid::MACADDR, 1985, true),
     hash(10029, "name_ops", Oid::NAME, 1995, true),
     hash(10030, "numeric_ops", Oid::NUMERIC, 1998, true),
     hash(10031, "oid_ops", Oid::OID, 1990, true),
@@ -102,19 +114,25 @@ pub static ALL: &[OperatorClass] = &[
 impl OperatorClass {
     /// The class of an access method with this name.
     pub fn named(method: &str, name: &str) -> Option<&'static Self> {
-        ALL.iter().find(|class| class.method == method && class.name == name)
+        ALL.iter()
+            .find(|class| class.method == method && class.name == name)
     }
 
     /// The default class of an access method for a type.
     pub fn default_for(catalog: &Catalog, method: &str, ty: Oid) -> Option<&'static Self> {
         let input = input_type(catalog, ty);
-        ALL.iter().find(|class| class.method == method && class.is_default && class.input == input)
+        ALL.iter()
+            .find(|class| class.method == method && class.is_default && class.input == input)
     }
 
     /// Whether it takes values of a type without converting them.
     pub fn accepts(&self, catalog: &Catalog, ty: Oid) -> bool {
         let input = input_type(catalog, ty);
-        input == self.input || matches!((input, self.input), (Oid::TEXT, Oid::BPCHAR) | (Oid::INT4, Oid::OID) | (Oid::OID, Oid::INT4))
+        input == self.input
+            || matches!(
+                (input, self.input),
+                (Oid::TEXT, Oid::BPCHAR) | (Oid::INT4, Oid::OID) | (Oid::OID, Oid::INT4)
+            )
     }
 }
 

@@ -78,7 +78,27 @@ pub struct PartComment {
 impl Table {
     /// A table that has no columns and no index yet.
     pub fn new(oid: Oid, schema: Oid, name: String, owner: String) -> Self {
-        Self { oid, schema, name, owner, storage: oid.0, columns: Vec::new(), next_column: 1, indexes: Vec::new(), next_index: 1, checks: Vec::new(), foreign_keys: Vec::new(), disabled_keys: Vec::new(), part_comments: Vec::new(), acl: Acl::default(), comment: None, options: Vec::new(), is_unlogged: false, deletes_rows_on_commit: false, replica_identity: None }
+        Self {
+            oid,
+            schema,
+            name,
+            owner,
+            storage: oid.0,
+            columns: Vec::new(),
+            next_column: 1,
+            indexes: Vec::new(),
+            next_index: 1,
+            checks: Vec::new(),
+            foreign_keys: Vec::new(),
+            disabled_keys: Vec::new(),
+            part_comments: Vec::new(),
+            acl: Acl::default(),
+            comment: None,
+            options: Vec::new(),
+            is_unlogged: false,
+            deletes_rows_on_commit: false,
+            replica_identity: None,
+        }
     }
 
     /// The names and numbers of its constraints. PRIMARY KEY and UNIQUE have those of their index.
@@ -92,7 +112,8 @@ impl Table {
 
     /// The number of the constraint with this name.
     pub fn constraint_named(&self, name: &str) -> Option<Oid> {
-        self.constraints().find_map(|(known, oid)| (known == name).then_some(oid))
+        self.constraints()
+            .find_map(|(known, oid)| (known == name).then_some(oid))
     }
 
     /// Whether a constraint is INITIALLY DEFERRED. `None`: it is not deferrable.
@@ -171,6 +192,8 @@ impl Table {
     /// The position of the index that finds the row with these columns, as a foreign key needs
     /// it: unique, and over all rows.
     pub fn unique_over(&self, columns: &[u32]) -> Option<usize> {
-        self.indexes.iter().position(|index| index.is_unique && index.is_over(columns))
+        self.indexes
+            .iter()
+            .position(|index| index.is_unique && index.is_over(columns))
     }
 }

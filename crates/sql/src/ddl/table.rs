@@ -68,7 +68,10 @@ fn find_column<'t>(table: &'t Table, name: &str) -> Option<&'t Column> {
 /// The column that a statement wants to `verb`.
 fn target_column<'t>(table: &'t Table, name: &str, verb: &str) -> SqlResult<&'t Column> {
     find_column(table, name).ok_or_else(|| match SYSTEM_COLUMNS.contains(&name) {
-        true => SqlError::new(state::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\"")),
+        true => SqlError::new(
+            state::FEATURE_NOT_SUPPORTED,
+            format!("cannot {verb} system column \"{name}\""),
+        ),
         false => column_error(state::UNDEFINED_COLUMN, table, name, "does not exist"),
     })
 }
@@ -81,11 +84,17 @@ fn replace_column(table: &mut Table, column: Column) {
 }
 
 fn column_error(code: &'static str, table: &Table, column: &str, predicate: &str) -> SqlError {
-    SqlError::new(code, format!("column \"{column}\" of relation \"{}\" {predicate}", table.name))
+    SqlError::new(
+        code,
+        format!("column \"{column}\" of relation \"{}\" {predicate}", table.name),
+    )
 }
 
 fn constraint_error(code: &'static str, table: &Table, name: &str, predicate: &str) -> SqlError {
-    SqlError::new(code, format!("constraint \"{name}\" of relation \"{}\" {predicate}", table.name))
+    SqlError::new(
+        code,
+        format!("constraint \"{name}\" of relation \"{}\" {predicate}", table.name),
+    )
 }
 
 /// The number of the constraint that a statement names.

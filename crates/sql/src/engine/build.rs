@@ -29,8 +29,8 @@ use std::sync::PoisonError;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::store::Begin;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
 
 use self::step::Step;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_executor::{decode, entries};
+use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, read_range};
 use meridian_sql_types::{Context, SqlResult};

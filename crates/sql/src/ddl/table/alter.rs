@@ -215,17 +215,13 @@ impl Ddl<'_> {
                 )));
             }
             A::Rule { name, .. } => {
-                let what = format!(
-                    "rule \"{}\" for relation \"{}\" does not exist",
-                    name.value, table.name
-                );
+                let (name, table) = (&name.value, &table.name);
+                let what = format!("rule \"{name}\" for relation \"{table}\" does not exist");
                 return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
             }
             A::SetStatisticsByNumber { .. } => {
-                return Err(SqlError::new(
-                    state::FEATURE_NOT_SUPPORTED,
-                    "cannot refer to non-index column by number",
-                ));
+                let what = "cannot refer to non-index column by number";
+                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
             }
             A::Unsupported(feature) => return Err(SqlError::unsupported(format!("ALTER TABLE … {feature}"))),
         }

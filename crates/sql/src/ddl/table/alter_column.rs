@@ -16,13 +16,29 @@ use super::{column_error, replace_column, target_column};
 use crate::ddl::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn add_column<'t>(&mut self, table: &mut Table, alteration: &mut Alteration<'t>, definition: &'t ColumnDefinition, if_not_exists: bool) -> SqlResult<()> {
+    pub(super) async fn add_column<'t>(
+        &mut self,
+        table: &mut Table,
+        alteration: &mut Alteration<'t>,
+        definition: &'t ColumnDefinition,
+        if_not_exists: bool,
+    ) -> SqlResult<()> {
         let name = &definition.name.value;
         if table.named(name).is_some() {
             if !if_not_exists {
-                return Err(column_error(state::DUPLICATE_COLUMN, table, name, "already exists"));
+                return Err(column_error(
+                    state::DUPLICATE_COLUMN,
+                    table,
+                    name,
+                    "already exists",
+                ));
             }
-            self.notice(column_error(state::DUPLICATE_COLUMN, table, name, "already exists, skipping"));
+            self.notice(column_error(
+                state::DUPLICATE_COLUMN,
+                table,
+                name,
+                "already exists, skipping",
+            ));
             return Ok(());
         }
         let mut constraints = Constraints::default();
@@ -46,11 +62,28 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) async fn alter_column(&mut self, mut table: Table, alteration: &mut Alteration<'_>, name: &str, action: &ColumnAction) -> SqlResult<()> {
+    pub(super) async fn alter_column(
+        &mut self,
+        mut table: Table,
+        alteration: &mut Alteration<'_>,
+        name: &str,
+        action: &ColumnAction,
+    ) -> SqlResult<()> {
         let mut column = target_column(&table, name, "alter")?.clone();
         match action {
-            ColumnAction::SetType { type_name, collation, using } => {
-                self.retype(alteration, &mut column, type_name, collation.as_ref(), using.as_ref()).await?;
+            ColumnAction::SetType {
+                type_name,
+                collation,
+                using,
+            } => {
+                self.retype(
+                    alteration,
+                    &mut column,
+                    type_name,
+                    collation.as_ref(),
+                    using.as_ref(),
+                )
+                .await?;
             }
             ColumnAction::SetDefault(value) => {
                 require_plain(&table, &column)?;
@@ -73,13 +106,23 @@ impl Ddl<'_> {
                 }
             }
             ColumnAction::AddIdentity(identity) => self.add_identity(&table, &mut column, identity).await?,
-            ColumnAction::AlterIdentity { always, options } => self.alter_identity(&table, &mut column, *always, options).await?,
-            ColumnAction::DropIdentity { if_exists } => return self.drop_identity(table, column, *if_exists).await,
-            ColumnAction::SetStatistics(target) => column.statistics_target = self.statistics_target(*target)?,
-            ColumnAction::SetParameters(given) => parameters::set(&mut column.options, Subject::Column, given)?,
+            ColumnAction::AlterIdentity { always, options } => {
+                self.alter_identity(&table, &mut column, *always, options).await?
+            }
+            ColumnAction::DropIdentity { if_exists } => {
+                return self.drop_identity(table, column, *if_exists).await;
+            }
+            ColumnAction::SetStatistics(target) => {
+                column.statistics_target = self.statistics_target(*target)?
+            }
+            ColumnAction::SetParameters(given) => {
+                parameters::set(&mut column.options, Subject::Column, given)?
+            }
             ColumnAction::ResetParameters(given) => parameters::reset(&mut column.options, given)?,
             ColumnAction::SetStorage(mode) => column.storage = Some(self.storage_mode(column.ty.oid, mode)?),
-            ColumnAction::SetCompression(method) => column.compression = self.compression_method(column.ty.oid, method)?,
+            ColumnAction::SetCompression(method) => {
+                column.compression = self.compression_method(column.ty.oid, method)?
+            }
         }
         replace_column(&mut table, column);
         self.put_table(table);
@@ -93,7 +136,13 @@ pub(super) fn rename_column(table: &mut Table, from: &str, to: &str) -> SqlResul
     if table.named(to).is_some() {
         return Err(column_error(state::DUPLICATE_COLUMN, table, to, "already exists"));
     }
-    replace_column(table, Column { name: to.to_owned(), ..column });
+    replace_column(
+        table,
+        Column {
+            name: to.to_owned(),
+            ..column
+        },
+    );
     Ok(())
 }
 
@@ -104,8 +153,11 @@ fn require_plain(table: &Table, column: &Column) -> SqlResult<()> {
         (_, Some(_)) => ("is a generated column", "EXPRESSION"),
         (None, None) => return Ok(()),
     };
-    Err(column_error(state::SYNTAX_ERROR, table, &column.name, what)
-        .hint(format!("Use ALTER TABLE ... ALTER COLUMN ... DROP {property} first.")))
+    Err(
+        column_error(state::SYNTAX_ERROR, table, &column.name, what).hint(format!(
+            "Use ALTER TABLE ... ALTER COLUMN ... DROP {property} first."
+        )),
+    )
 }
 
 /// Refuses a column that must stay NOT NULL.
@@ -116,10 +168,17 @@ fn require_optional(table: &Table, column: &Column) -> SqlResult<()> {
     let has_it = |index: &Index| index.column_ids().contains(&column.id);
     let key = if table.primary_key().is_some_and(has_it) {
         "a primary key"
-    } else if table.indexes.iter().any(|index| index.is_replica_identity && has_it(index)) {
+    } else if table
+        .indexes
+        .iter()
+        .any(|index| index.is_replica_identity && has_it(index))
+    {
         "index used as replica identity"
     } else {
         return Ok(());
     };
-    Err(SqlError::new(state::INVALID_TABLE_DEFINITION, format!("column \"{}\" is in {key}", column.name)))
+    Err(SqlError::new(
+        state::INVALID_TABLE_DEFINITION,
+        format!("column \"{}\" is in {key}", column.name),
+    ))
 }

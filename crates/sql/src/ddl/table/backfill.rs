@@ -52,10 +52,18 @@ impl IndexLoader<'_> {
 
 impl Ddl<'_> {
     /// The last phase of ALTER TABLE. `retyped`: the columns that were given a type.
-    pub(super) async fn backfill(&mut self, old: &Table, values: &NewValues, retyped: BTreeSet<u32>) -> SqlResult<()> {
+    pub(super) async fn backfill(
+        &mut self,
+        old: &Table,
+        values: &NewValues,
+        retyped: BTreeSet<u32>,
+    ) -> SqlResult<()> {
         let mut table = self.current_table(old.oid)?;
         let key = |table: &Table| table.primary().map(|index| index.oid);
-        let mut retyped = Retyped { columns: retyped, with_new_values: BTreeSet::new() };
+        let mut retyped = Retyped {
+            columns: retyped,
+            with_new_values: BTreeSet::new(),
+        };
         self.check_retyped_keys(&table, &retyped)?;
         if !values.is_empty() || key(old) != key(&table) {
             retyped.with_new_values = self.rewrite(old, &mut table, values).await?;
@@ -79,7 +87,9 @@ impl Ddl<'_> {
         } else if self.may_build {
             self.schedule_builds(table, first).await
         } else {
-            self.rewrite(&table.clone(), table, &NewValues::new()).await.map(drop)
+            self.rewrite(&table.clone(), table, &NewValues::new())
+                .await
+                .map(drop)
         }
     }
 
@@ -88,7 +98,12 @@ impl Ddl<'_> {
         for index in table.indexes.iter_mut().skip(first) {
             index.is_building = true;
             self.building.push(index.oid);
-            let mut job = Job::new(index.oid, table.oid, index.name.clone(), self.context.statement_time);
+            let mut job = Job::new(
+                index.oid,
+                table.oid,
+                index.name.clone(),
+                self.context.statement_time,
+            );
             job.is_replacement = index.replaces.is_some();
             job.store(&*self.run.txn).await?;
         }
@@ -120,7 +135,13 @@ impl Ddl<'_> {
     }
 
     fn index_loader<'t>(&self, table: &'t Table, first: usize) -> SqlResult<IndexLoader<'t>> {
-        Ok(IndexLoader { table, rules: self.binder().rules(table)?, env: self.env(), first, unique_keys: HashSet::new() })
+        Ok(IndexLoader {
+            table,
+            rules: self.binder().rules(table)?,
+            env: self.env(),
+            first,
+            unique_keys: HashSet::new(),
+        })
     }
 
     async fn add_entries(&self, table: &Table, first: usize) -> SqlResult<()> {
@@ -138,10 +159,20 @@ impl Ddl<'_> {
     /// Copies the rows with all indexes to new storage, which nobody else sees and which therefore
     /// takes any amount. Checks NOT NULL and uniqueness. Returns the columns in which a value has
     /// changed.
-    pub(super) async fn rewrite(&mut self, old: &Table, new: &mut Table, values: &NewValues) -> SqlResult<BTreeSet<u32>> {
+    pub(super) async fn rewrite(
+        &mut self,
+        old: &Table,
+        new: &mut Table,
+        values: &NewValues,
+    ) -> SqlResult<BTreeSet<u32>> {
         // Old rows are read with the new columns after their own, to get the missing values.
         let mut source = old.clone();
-        source.columns.extend(new.columns.iter().filter(|column| column.id >= old.next_column).cloned());
+        source.columns.extend(
+            new.columns
+                .iter()
+                .filter(|column| column.id >= old.next_column)
+                .cloned(),
+        );
         new.storage = match self.run.txn.write_ahead().await? {
             Some(number) => number,
             None => self.oid().await?.0,
@@ -153,7 +184,10 @@ impl Ddl<'_> {
         let changed = self.copy_rows(source, new, values).await?;
         self.discard(old.storage).await?;
         // Nobody knows the new storage yet, but the key must exist for those who will check it.
-        self.run.txn.put(keys::table_version(new.storage), Bytes::new()).await?;
+        self.run
+            .txn
+            .put(keys::table_version(new.storage), Bytes::new())
+            .await?;
         Ok(changed)
     }
 
@@ -161,7 +195,11 @@ impl Ddl<'_> {
         let mut loader = self.index_loader(new, 0)?;
         let env = loader.env.clone();
         let generator = self.generator(&old, &loader).await?;
-        let sources: Vec<_> = new.columns.iter().map(|column| (column.id, old.position(column.id))).collect();
+        let sources: Vec<_> = new
+            .columns
+            .iter()
+            .map(|column| (column.id, old.position(column.id)))
+            .collect();
         let (mut changed, mut null_error) = (BTreeSet::new(), None);
         let scan = TableScan::all(Arc::new(old));
         let mut rows = self.run.scan(&scan, env.clone(), true);
@@ -169,7 +207,10 @@ impl Ddl<'_> {
             for row in batch {
                 let mut copy = Row::with_capacity(sources.len());
                 for (id, position) in &sources {
-                    let before = position.and_then(|position| row.get(position)).cloned().unwrap_or(Datum::Null);
+                    let before = position
+                        .and_then(|position| row.get(position))
+                        .cloned()
+                        .unwrap_or(Datum::Null);
                     let Some(value) = values.get(id) else {
                         copy.push(before);
                         continue;
@@ -194,10 +235,18 @@ impl Ddl<'_> {
     /// old rows may violate NOT VALID constraints.
     async fn generator(&self, old: &Table, loader: &IndexLoader<'_>) -> SqlResult<Writer<'_>> {
         let mut table = loader.table.clone();
-        table.columns.iter_mut().for_each(|column| column.not_null = false);
+        table
+            .columns
+            .iter_mut()
+            .for_each(|column| column.not_null = false);
         let mut rules = loader.rules.clone();
         rules.checks.clear();
-        rules.generated.retain(|(position, _)| table.columns.get(*position).is_some_and(|column| column.id >= old.next_column));
+        rules.generated.retain(|(position, _)| {
+            table
+                .columns
+                .get(*position)
+                .is_some_and(|column| column.id >= old.next_column)
+        });
         Writer::new(self.run, loader.env.clone(), Arc::new(table), Arc::new(rules)).await
     }
 }

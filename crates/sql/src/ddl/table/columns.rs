@@ -46,8 +46,20 @@ impl ValueSource<'_> {
 
 impl Ddl<'_> {
     /// Adds a column to a descriptor, and its constraints to `pending`.
-    pub(super) async fn define_column<'t>(&mut self, table: &mut Table, definition: &'t ColumnDefinition, pending: &mut Constraints<'t>) -> SqlResult<UnboundColumn<'t>> {
-        let ColumnDefinition { name, type_name, compression, collation, properties, constraints } = definition;
+    pub(super) async fn define_column<'t>(
+        &mut self,
+        table: &mut Table,
+        definition: &'t ColumnDefinition,
+        pending: &mut Constraints<'t>,
+    ) -> SqlResult<UnboundColumn<'t>> {
+        let ColumnDefinition {
+            name,
+            type_name,
+            compression,
+            collation,
+            properties,
+            constraints,
+        } = definition;
         let serial = self.serial_type(type_name)?;
         let ty = self.column_type(&name.value, serial.as_ref().unwrap_or(type_name))?;
         let mut column = self.new_column(table, &name.value, ty)?;
@@ -56,7 +68,10 @@ impl Ddl<'_> {
             column.compression = self.compression_method(ty.oid, method)?;
         }
         let (not_null, source) = combine(properties, serial.is_some()).map_err(|(conflict, location)| {
-            let what = format!("{conflict} for column \"{}\" of table \"{}\"", name.value, table.name);
+            let what = format!(
+                "{conflict} for column \"{}\" of table \"{}\"",
+                name.value, table.name
+            );
             self.error_at(state::SYNTAX_ERROR, what, location)
         })?;
         column.not_null = not_null;
@@ -67,7 +82,9 @@ impl Ddl<'_> {
             Some(ValueSource::Generated(_)) => column.generated = Some(String::new()),
             Some(ValueSource::Default(_)) | None => {}
         }
-        constraints.iter().try_for_each(|constraint| pending.push(constraint))?;
+        constraints
+            .iter()
+            .try_for_each(|constraint| pending.push(constraint))?;
         let id = column.id;
         table.columns.push(column);
         Ok(UnboundColumn { id, source })
@@ -79,7 +96,9 @@ impl Ddl<'_> {
         };
         match unbound.source {
             Some(ValueSource::Default(value)) => column.default = self.stored_default(value, &column)?,
-            Some(ValueSource::Generated(value)) => column.generated = Some(self.stored_generated(value, table, &column)?),
+            Some(ValueSource::Generated(value)) => {
+                column.generated = Some(self.stored_generated(value, table, &column)?)
+            }
             Some(ValueSource::Serial | ValueSource::Identity(_)) | None => {}
         }
         replace_column(table, column);
@@ -89,11 +108,17 @@ impl Ddl<'_> {
     /// A column with the table's next id, which the caller adds.
     pub(super) fn new_column(&self, table: &mut Table, name: &str, ty: Type) -> SqlResult<Column> {
         if table.named(name).is_some() {
-            return Err(SqlError::new(state::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+            return Err(SqlError::new(
+                state::DUPLICATE_COLUMN,
+                format!("column \"{name}\" specified more than once"),
+            ));
         }
         refuse_system_name(name)?;
         if table.visible().count() >= MAX_COLUMNS {
-            return Err(SqlError::new(state::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")));
+            return Err(SqlError::new(
+                state::TOO_MANY_COLUMNS,
+                format!("tables can have at most {MAX_COLUMNS} columns"),
+            ));
         }
         self.require_storable(name, ty.oid)?;
         table.next_column += 1;
@@ -109,9 +134,16 @@ impl Ddl<'_> {
             _ => return Ok(None),
         };
         if !written.array_bounds.is_empty() {
-            return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, "array of serial is not implemented", written.name.location));
+            return Err(self.error_at(
+                state::FEATURE_NOT_SUPPORTED,
+                "array of serial is not implemented",
+                written.name.location,
+            ));
         }
-        Ok(Some(TypeName { name: QualifiedName::new(Some("pg_catalog"), integer), ..written.clone() }))
+        Ok(Some(TypeName {
+            name: QualifiedName::new(Some("pg_catalog"), integer),
+            ..written.clone()
+        }))
     }
 
     /// The type that a statement names for a column.
@@ -127,23 +159,39 @@ impl Ddl<'_> {
 
     /// Refuses pseudo-types, and types that the user may not use.
     pub(in crate::ddl) fn require_storable(&self, column: &str, ty: Oid) -> SqlResult<()> {
-        if matches!(ty.element().unwrap_or(ty).category(), Category::Pseudo | Category::Unknown) {
-            let what = format!("column \"{column}\" has pseudo-type {}", self.binder().type_name(ty));
+        if matches!(
+            ty.element().unwrap_or(ty).category(),
+            Category::Pseudo | Category::Unknown
+        ) {
+            let what = format!(
+                "column \"{column}\" has pseudo-type {}",
+                self.binder().type_name(ty)
+            );
             return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
         }
         self.require_type(ty)
     }
 
     /// What the descriptor of a column stores for its COLLATE clause.
-    pub(super) fn column_collation(&self, name: Option<&QualifiedName>, ty: Oid) -> SqlResult<Option<String>> {
-        let collation = name.map(|name| self.binder().collation_for(name, ty)).transpose()?;
+    pub(super) fn column_collation(
+        &self,
+        name: Option<&QualifiedName>,
+        ty: Oid,
+    ) -> SqlResult<Option<String>> {
+        let collation = name
+            .map(|name| self.binder().collation_for(name, ty))
+            .transpose()?;
         Ok(collation.and_then(|collation| stored_collation(collation, ty)))
     }
 }
 
 /// The name of a collation, unless it is the default of the type.
 pub(in crate::ddl) fn stored_collation(collation: Collation, ty: Oid) -> Option<String> {
-    let default = if ty.element().unwrap_or(ty) == Oid::NAME { "C" } else { "default" };
+    let default = if ty.element().unwrap_or(ty) == Oid::NAME {
+        "C"
+    } else {
+        "default"
+    };
     (ty.is_collatable() && collation.name() != default).then(|| collation.name().to_owned())
 }
 
@@ -156,7 +204,10 @@ pub(super) fn refuse_system_name(name: &str) -> SqlResult<()> {
 }
 
 /// Whether a column is NOT NULL, and the source of its values; or the first contradiction.
-fn combine(properties: &[(ColumnProperty, Location)], is_serial: bool) -> Result<(bool, Option<ValueSource<'_>>), (&'static str, Location)> {
+fn combine(
+    properties: &[(ColumnProperty, Location)],
+    is_serial: bool,
+) -> Result<(bool, Option<ValueSource<'_>>), (&'static str, Location)> {
     let (mut not_null, mut source) = is_serial.then_some((true, ValueSource::Serial)).unzip();
     for (property, location) in properties {
         let (new_not_null, new_source) = match property {

@@ -32,7 +32,14 @@ pub(super) struct Constraints<'t> {
 
 impl<'t> Constraints<'t> {
     pub(super) fn push(&mut self, constraint: &'t ast::Constraint) -> SqlResult<()> {
-        let ast::Constraint { name, kind, deferrable, initially_deferred, not_valid, location } = constraint;
+        let ast::Constraint {
+            name,
+            kind,
+            deferrable,
+            initially_deferred,
+            not_valid,
+            location,
+        } = constraint;
         let attributes = Attributes {
             name: name.as_ref().map(|name| name.value.as_str()),
             is_deferrable: *deferrable,
@@ -43,10 +50,15 @@ impl<'t> Constraints<'t> {
         match kind {
             ConstraintKind::Check { expr, no_inherit } => self.checks.push((attributes, expr, *no_inherit)),
             ConstraintKind::Key(key) => self.keys.push((attributes, key)),
-            ConstraintKind::KeyUsingIndex { primary, index } => self.adopted.push((attributes, &index.value, *primary)),
+            ConstraintKind::KeyUsingIndex { primary, index } => {
+                self.adopted.push((attributes, &index.value, *primary))
+            }
             ConstraintKind::ForeignKey(key) => self.foreign_keys.push((attributes, key)),
             ConstraintKind::Exclusion => {
-                let name = attributes.name.map(|name| format!(" \"{name}\"")).unwrap_or_default();
+                let name = attributes
+                    .name
+                    .map(|name| format!(" \"{name}\""))
+                    .unwrap_or_default();
                 return Err(SqlError::unsupported(format!("the exclusion constraint{name}")));
             }
         }
@@ -55,7 +67,13 @@ impl<'t> Constraints<'t> {
 }
 
 impl Ddl<'_> {
-    pub(super) async fn add_check(&mut self, table: &mut Table, attributes: Attributes<'_>, condition: &ast::Expr, is_no_inherit: bool) -> SqlResult<()> {
+    pub(super) async fn add_check(
+        &mut self,
+        table: &mut Table,
+        attributes: Attributes<'_>,
+        condition: &ast::Expr,
+        is_no_inherit: bool,
+    ) -> SqlResult<()> {
         let condition = self.stored_check(condition, table)?;
         let mut columns = self.columns_read(table, &condition);
         columns.dedup();
@@ -64,7 +82,13 @@ impl Ddl<'_> {
             columns.clear();
         }
         let name = self.name_constraint(table, attributes.name, &columns, "check")?;
-        table.checks.push(Check { oid: self.oid().await?, name, condition, is_unchecked: attributes.not_valid, is_no_inherit });
+        table.checks.push(Check {
+            oid: self.oid().await?,
+            name,
+            condition,
+            is_unchecked: attributes.not_valid,
+            is_no_inherit,
+        });
         Ok(())
     }
 
@@ -92,16 +116,31 @@ pub(super) fn mark_valid(table: &mut Table, name: &str) -> SqlResult<()> {
     } else if let Some(key) = table.foreign_keys.iter_mut().find(|key| key.oid == oid) {
         key.is_unchecked = false;
     } else {
-        return Err(constraint_error(state::WRONG_OBJECT_TYPE, table, name, "is not a foreign key or check constraint"));
+        return Err(constraint_error(
+            state::WRONG_OBJECT_TYPE,
+            table,
+            name,
+            "is not a foreign key or check constraint",
+        ));
     }
     Ok(())
 }
 
 /// ALTER CONSTRAINT.
-pub(super) fn set_deferrable(table: &mut Table, name: &str, is_deferrable: bool, is_deferred: bool) -> SqlResult<()> {
+pub(super) fn set_deferrable(
+    table: &mut Table,
+    name: &str,
+    is_deferrable: bool,
+    is_deferred: bool,
+) -> SqlResult<()> {
     let oid = target_constraint(table, name)?;
     let Some(key) = table.foreign_keys.iter_mut().find(|key| key.oid == oid) else {
-        return Err(constraint_error(state::WRONG_OBJECT_TYPE, table, name, "is not a foreign key constraint"));
+        return Err(constraint_error(
+            state::WRONG_OBJECT_TYPE,
+            table,
+            name,
+            "is not a foreign key constraint",
+        ));
     };
     (key.is_deferrable, key.is_deferred) = (is_deferrable, is_deferred);
     Ok(())

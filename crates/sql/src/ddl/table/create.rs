@@ -12,8 +12,18 @@ use super::parameters::{self, Subject};
 use crate::ddl::Ddl;
 
 impl Ddl<'_> {
-    pub(in crate::ddl) async fn create_table(&mut self, create: &ast::CreateTable) -> SqlResult<&'static str> {
-        let ast::CreateTable { name, persistence, if_not_exists, elements, options, unsupported } = create;
+    pub(in crate::ddl) async fn create_table(
+        &mut self,
+        create: &ast::CreateTable,
+    ) -> SqlResult<&'static str> {
+        let ast::CreateTable {
+            name,
+            persistence,
+            if_not_exists,
+            elements,
+            options,
+            unsupported,
+        } = create;
         if let Some(clause) = unsupported {
             let feature = match *clause {
                 "INHERITS" => "inheritance for table",
@@ -22,15 +32,29 @@ impl Ddl<'_> {
             };
             return Err(SqlError::unsupported(format!("{feature} \"{}\"", name.name)));
         }
-        if let Some(table) = self.new_table(name, *persistence, *if_not_exists, options).await? {
+        if let Some(table) = self
+            .new_table(name, *persistence, *if_not_exists, options)
+            .await?
+        {
             self.define_table(table, elements).await?;
         }
         Ok("CREATE TABLE")
     }
 
     /// The descriptor of a new table, without columns. `None` if IF NOT EXISTS skips it.
-    pub(super) async fn new_table(&mut self, name: &QualifiedName, persistence: Persistence, if_not_exists: bool, options: &TableOptions) -> SqlResult<Option<Table>> {
-        let TableOptions { access_method, parameters, on_commit, tablespace } = options;
+    pub(super) async fn new_table(
+        &mut self,
+        name: &QualifiedName,
+        persistence: Persistence,
+        if_not_exists: bool,
+        options: &TableOptions,
+    ) -> SqlResult<Option<Table>> {
+        let TableOptions {
+            access_method,
+            parameters,
+            on_commit,
+            tablespace,
+        } = options;
         let (schema, name, is_temporary) = self.placed(name, persistence == Persistence::Temporary).await?;
         if is_temporary && persistence == Persistence::Unlogged {
             let what = "only temporary relations may be created in temporary schemas";
@@ -58,7 +82,8 @@ impl Ddl<'_> {
         table.is_unlogged = persistence == Persistence::Unlogged;
         table.deletes_rows_on_commit = *on_commit == Some(OnCommit::DeleteRows);
         if is_temporary {
-            self.temporary.push((table.oid, *on_commit == Some(OnCommit::Drop)));
+            self.temporary
+                .push((table.oid, *on_commit == Some(OnCommit::Drop)));
         }
         Ok(Some(table))
     }
@@ -68,12 +93,22 @@ impl Ddl<'_> {
         let mut constraints = Constraints::default();
         for element in elements {
             match element {
-                TableElement::Column(column) => expressions.push(self.define_column(&mut table, column, &mut constraints).await?),
+                TableElement::Column(column) => {
+                    expressions.push(self.define_column(&mut table, column, &mut constraints).await?)
+                }
                 TableElement::Constraint(constraint) => constraints.push(constraint)?,
-                TableElement::Like { table: source, including } => sources.push(self.copy_columns(&mut table, source, *including).await?),
+                TableElement::Like {
+                    table: source,
+                    including,
+                } => sources.push(self.copy_columns(&mut table, source, *including).await?),
             }
         }
-        let Constraints { keys, adopted, checks, foreign_keys } = constraints;
+        let Constraints {
+            keys,
+            adopted,
+            checks,
+            foreign_keys,
+        } = constraints;
         if let Some((attributes, ..)) = adopted.first() {
             let what = "cannot use an existing index in CREATE TABLE";
             return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, attributes.location));
@@ -87,7 +122,8 @@ impl Ddl<'_> {
         // Without rows, NOT VALID constraints are valid.
         for (mut attributes, condition, no_inherit) in checks {
             attributes.not_valid = false;
-            self.add_check(&mut table, attributes, condition, no_inherit).await?;
+            self.add_check(&mut table, attributes, condition, no_inherit)
+                .await?;
         }
         for source in &sources {
             self.copy_checks(&mut table, source).await?;
@@ -100,7 +136,9 @@ impl Ddl<'_> {
         for index in indexes {
             let original = index.oid;
             let oid = self.attach_index(&mut table, index).await?;
-            sources.iter().for_each(|source| source.copy_comments(&mut table, original, oid));
+            sources
+                .iter()
+                .for_each(|source| source.copy_comments(&mut table, original, oid));
         }
         for (mut attributes, key) in foreign_keys {
             attributes.not_valid = false;

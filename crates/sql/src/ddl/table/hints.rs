@@ -17,8 +17,13 @@ const MAX_STATISTICS_TARGET: i32 = 10_000;
 pub(super) fn check_tablespace(name: Option<&Ident>) -> SqlResult<()> {
     match name.map(|name| name.value.as_str()) {
         None | Some("pg_default") => Ok(()),
-        Some("pg_global") => Err(invalid("only shared relations can be placed in pg_global tablespace")),
-        Some(name) => Err(SqlError::new(state::UNDEFINED_OBJECT, format!("tablespace \"{name}\" does not exist"))),
+        Some("pg_global") => Err(invalid(
+            "only shared relations can be placed in pg_global tablespace",
+        )),
+        Some(name) => Err(SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("tablespace \"{name}\" does not exist"),
+        )),
     }
 }
 
@@ -34,7 +39,10 @@ pub(super) fn check_table_method(name: Option<&Ident>) -> SqlResult<()> {
 }
 
 pub(super) fn no_method(name: &str) -> SqlError {
-    SqlError::new(state::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"))
+    SqlError::new(
+        state::UNDEFINED_OBJECT,
+        format!("access method \"{name}\" does not exist"),
+    )
 }
 
 impl Ddl<'_> {
@@ -43,7 +51,9 @@ impl Ddl<'_> {
             return Err(invalid(format!("statistics target {target} is too low")));
         }
         if target > MAX_STATISTICS_TARGET {
-            self.warn(invalid(format!("lowering statistics target to {MAX_STATISTICS_TARGET}")));
+            self.warn(invalid(format!(
+                "lowering statistics target to {MAX_STATISTICS_TARGET}"
+            )));
         }
         Ok((target >= 0).then_some(target.min(MAX_STATISTICS_TARGET)))
     }
@@ -85,23 +95,37 @@ impl Ddl<'_> {
         let name = &table.name;
         let refuse = |what: String| Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
         if self.catalog.is_temporary_schema(table.schema) {
-            return refuse(format!("cannot change logged status of table \"{name}\" because it is temporary"));
+            return refuse(format!(
+                "cannot change logged status of table \"{name}\" because it is temporary"
+            ));
         }
         if table.is_unlogged != is_logged {
             return Ok(());
         }
-        let refers = |from: &Table, to: &Table| from.oid != to.oid && from.foreign_keys.iter().any(|key| key.to == to.oid);
+        let refers = |from: &Table, to: &Table| {
+            from.oid != to.oid && from.foreign_keys.iter().any(|key| key.to == to.oid)
+        };
         let obstacle = self.catalog.tables().find(|other| match is_logged {
             true => other.is_unlogged && refers(table, other),
             false => !other.is_unlogged && refers(other, table),
         });
         if let Some(other) = obstacle {
-            let (new, old) = if is_logged { ("logged", "unlogged") } else { ("unlogged", "logged") };
-            return refuse(format!("could not change table \"{name}\" to {new} because it references {old} table \"{}\"", other.name));
+            let (new, old) = if is_logged {
+                ("logged", "unlogged")
+            } else {
+                ("unlogged", "logged")
+            };
+            return refuse(format!(
+                "could not change table \"{name}\" to {new} because it references {old} table \"{}\"",
+                other.name
+            ));
         }
         table.is_unlogged = !is_logged;
         for sequence in self.catalog.sequences_of(table.oid).cloned().collect::<Vec<_>>() {
-            self.put(Object::Sequence(Sequence { is_unlogged: !is_logged, ..sequence }));
+            self.put(Object::Sequence(Sequence {
+                is_unlogged: !is_logged,
+                ..sequence
+            }));
         }
         Ok(())
     }
@@ -116,7 +140,10 @@ impl Ddl<'_> {
                 (_, true) => format!("invalid index \"{name}\""),
                 _ => format!("partial index \"{name}\""),
             };
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, format!("cannot cluster on {what}")));
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                format!("cannot cluster on {what}"),
+            ));
         }
         let chosen = chosen.map(|index| index.oid);
         for index in &mut table.indexes {
@@ -125,7 +152,11 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) fn set_replica_identity(&self, table: &mut Table, identity: &ReplicaIdentity) -> SqlResult<()> {
+    pub(super) fn set_replica_identity(
+        &self,
+        table: &mut Table,
+        identity: &ReplicaIdentity,
+    ) -> SqlResult<()> {
         let (letter, chosen) = match identity {
             ReplicaIdentity::Default => (None, None),
             ReplicaIdentity::Full => (Some('f'), None),
@@ -148,10 +179,14 @@ impl Ddl<'_> {
             let what = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
             return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
         };
-        table.indexes.iter().find(|index| index.oid == oid).ok_or_else(|| {
-            let what = format!("\"{name}\" is not an index for table \"{}\"", table.name);
-            SqlError::new(state::WRONG_OBJECT_TYPE, what)
-        })
+        table
+            .indexes
+            .iter()
+            .find(|index| index.oid == oid)
+            .ok_or_else(|| {
+                let what = format!("\"{name}\" is not an index for table \"{}\"", table.name);
+                SqlError::new(state::WRONG_OBJECT_TYPE, what)
+            })
     }
 }
 
@@ -159,18 +194,32 @@ impl Ddl<'_> {
 fn check_replica_identity(table: &Table, index: &Index) -> SqlResult<()> {
     let name = &index.name;
     let faults = [
-        (!index.is_declared_unique(), state::WRONG_OBJECT_TYPE, "non-unique"),
+        (
+            !index.is_declared_unique(),
+            state::WRONG_OBJECT_TYPE,
+            "non-unique",
+        ),
         (index.is_deferrable, state::FEATURE_NOT_SUPPORTED, "non-immediate"),
-        (index.column_ids().contains(&0), state::FEATURE_NOT_SUPPORTED, "expression"),
+        (
+            index.column_ids().contains(&0),
+            state::FEATURE_NOT_SUPPORTED,
+            "expression",
+        ),
         (index.predicate.is_some(), state::FEATURE_NOT_SUPPORTED, "partial"),
     ];
     if let Some((_, code, kind)) = faults.into_iter().find(|(applies, ..)| *applies) {
-        return Err(SqlError::new(code, format!("cannot use {kind} index \"{name}\" as replica identity")));
+        return Err(SqlError::new(
+            code,
+            format!("cannot use {kind} index \"{name}\" as replica identity"),
+        ));
     }
     let mut columns = index.columns.iter().filter_map(|key| table.column(key.column));
     let Some(column) = columns.find(|column| !column.not_null) else {
         return Ok(());
     };
-    let what = format!("index \"{name}\" cannot be used as replica identity because column \"{}\" is nullable", column.name);
+    let what = format!(
+        "index \"{name}\" cannot be used as replica identity because column \"{}\" is nullable",
+        column.name
+    );
     Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
 }

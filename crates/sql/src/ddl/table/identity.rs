@@ -13,14 +13,23 @@ use crate::system::expressions::dependencies;
 
 impl Ddl<'_> {
     /// Gives a column a sequence of its own as its default.
-    pub(super) async fn add_sequence(&mut self, table: &Table, column: &mut Column, options: &[SequenceOption]) -> SqlResult<()> {
+    pub(super) async fn add_sequence(
+        &mut self,
+        table: &Table,
+        column: &mut Column,
+        options: &[SequenceOption],
+    ) -> SqlResult<()> {
         self.require_create(table.schema)?;
-        let mut name = names::generate(&table.name, &column.name, "seq", &|name| self.has_relation(table, name));
+        let mut name = names::generate(&table.name, &column.name, "seq", &|name| {
+            self.has_relation(table, name)
+        });
         let (mut is_unlogged, mut ordinary) = (table.is_unlogged, Vec::new());
         for option in options {
             match option {
                 SequenceOption::SequenceName(given) => {
-                    if let Some(schema) = &given.schema && self.catalog.schema_for(schema, self.context)? != table.schema {
+                    if let Some(schema) = &given.schema
+                        && self.catalog.schema_for(schema, self.context)? != table.schema
+                    {
                         let what = "sequence must be in same schema as table it is linked to";
                         return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
                     }
@@ -32,7 +41,12 @@ impl Ddl<'_> {
                     return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
                 }
                 SequenceOption::Logged(is_logged) => is_unlogged = !is_logged,
-                SequenceOption::As(_) => return Err(SqlError::new(state::SYNTAX_ERROR, "conflicting or redundant options")),
+                SequenceOption::As(_) => {
+                    return Err(SqlError::new(
+                        state::SYNTAX_ERROR,
+                        "conflicting or redundant options",
+                    ));
+                }
                 other => ordinary.push(other.clone()),
             }
         }
@@ -45,22 +59,44 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) async fn add_identity(&mut self, table: &Table, column: &mut Column, identity: &ast::Identity) -> SqlResult<()> {
+    pub(super) async fn add_identity(
+        &mut self,
+        table: &Table,
+        column: &mut Column,
+        identity: &ast::Identity,
+    ) -> SqlResult<()> {
         let ast::Identity { always, options } = identity;
         require_integer(column.ty.oid)?;
         let obstacles = [
-            (!column.not_null, "must be declared NOT NULL before identity can be added"),
+            (
+                !column.not_null,
+                "must be declared NOT NULL before identity can be added",
+            ),
             (column.identity.is_some(), "is already an identity column"),
-            (column.default.is_some() || column.generated.is_some(), "already has a default value"),
+            (
+                column.default.is_some() || column.generated.is_some(),
+                "already has a default value",
+            ),
         ];
         if let Some((_, what)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-            return Err(column_error(state::OBJECT_NOT_IN_PREREQUISITE_STATE, table, &column.name, what));
+            return Err(column_error(
+                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                table,
+                &column.name,
+                what,
+            ));
         }
         column.identity = Some(kind(*always));
         self.add_sequence(table, column, options).await
     }
 
-    pub(super) async fn alter_identity(&mut self, table: &Table, column: &mut Column, always: Option<bool>, options: &[SequenceOption]) -> SqlResult<()> {
+    pub(super) async fn alter_identity(
+        &mut self,
+        table: &Table,
+        column: &mut Column,
+        always: Option<bool>,
+        options: &[SequenceOption],
+    ) -> SqlResult<()> {
         let sequence = self.identity_sequence(table, column)?;
         column.identity = always.map(kind).or(column.identity);
         if !options.is_empty() {
@@ -69,9 +105,14 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) async fn drop_identity(&mut self, mut table: Table, mut column: Column, if_exists: bool) -> SqlResult<()> {
+    pub(super) async fn drop_identity(
+        &mut self,
+        mut table: Table,
+        mut column: Column,
+        if_exists: bool,
+    ) -> SqlResult<()> {
         let sequence = self.identity_sequence(&table, &column);
-        // Earlier versions let DROP SEQUENCE … CASCADE leave an identity column without one.
+        // A stored identity column may have lost its sequence to DROP … CASCADE.
         if let (Err(error), None) = (&sequence, column.identity) {
             return self.fail_unless(if_exists, error.clone());
         }
@@ -86,21 +127,37 @@ impl Ddl<'_> {
     pub(super) fn identity_sequence(&self, table: &Table, column: &Column) -> SqlResult<Sequence> {
         let default = column.identity.and(column.default.as_ref());
         let used = default.map(|text| dependencies(&self.catalog, self.context, None, text, Some(column.ty)));
-        let found = used.into_iter().flatten().find_map(|(oid, _)| match &**self.catalog.object(oid)? {
-            Object::Sequence(sequence) => Some(sequence.clone()),
-            _ => None,
-        });
-        found.ok_or_else(|| column_error(state::OBJECT_NOT_IN_PREREQUISITE_STATE, table, &column.name, "is not an identity column"))
+        let found = used
+            .into_iter()
+            .flatten()
+            .find_map(|(oid, _)| match &**self.catalog.object(oid)? {
+                Object::Sequence(sequence) => Some(sequence.clone()),
+                _ => None,
+            });
+        found.ok_or_else(|| {
+            column_error(
+                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                table,
+                &column.name,
+                "is not an identity column",
+            )
+        })
     }
 }
 
 fn kind(always: bool) -> Identity {
-    if always { Identity::Always } else { Identity::ByDefault }
+    if always {
+        Identity::Always
+    } else {
+        Identity::ByDefault
+    }
 }
 
 pub(super) fn require_integer(ty: Oid) -> SqlResult<()> {
     match ty {
         Oid::INT2 | Oid::INT4 | Oid::INT8 => Ok(()),
-        _ => Err(invalid("identity column type must be smallint, integer, or bigint")),
+        _ => Err(invalid(
+            "identity column type must be smallint, integer, or bigint",
+        )),
     }
 }

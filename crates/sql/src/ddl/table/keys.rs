@@ -23,7 +23,11 @@ pub(super) fn holds_rows(index: &Index) -> bool {
 
 impl Ddl<'_> {
     /// The indexes for constraints that are declared together. Equal ones share an index.
-    pub(super) fn key_indexes(&self, table: &Table, keys: &[(Attributes<'_>, &ast::Key)]) -> SqlResult<Vec<Index>> {
+    pub(super) fn key_indexes(
+        &self,
+        table: &Table,
+        keys: &[(Attributes<'_>, &ast::Key)],
+    ) -> SqlResult<Vec<Index>> {
         let (primary, unique): (Vec<_>, Vec<_>) = keys.iter().copied().partition(|(_, key)| key.primary);
         if let Some((second, _)) = primary.get(1) {
             return Err(multiple_primary_keys(table).at(second.location.position(self.text)));
@@ -41,7 +45,14 @@ impl Ddl<'_> {
     }
 
     fn key_index(&self, table: &Table, attributes: Attributes<'_>, key: &ast::Key) -> SqlResult<Index> {
-        let ast::Key { primary, nulls_not_distinct, columns, include, parameters, tablespace } = key;
+        let ast::Key {
+            primary,
+            nulls_not_distinct,
+            columns,
+            include,
+            parameters,
+            tablespace,
+        } = key;
         self.require_create(table.schema)?;
         let find = |name: &Ident| {
             indexed_column(table, &name.value, "named in key does not exist")
@@ -101,21 +112,36 @@ impl Ddl<'_> {
     pub(super) async fn add_hidden_key(&mut self, table: &mut Table) -> SqlResult<()> {
         let id = table.next_column;
         table.next_column += 1;
-        table.columns.push(Column { is_hidden: true, ..Column::new(id, HIDDEN_KEY.to_owned(), Oid::UUID.into()) });
+        table.columns.push(Column {
+            is_hidden: true,
+            ..Column::new(id, HIDDEN_KEY.to_owned(), Oid::UUID.into())
+        });
         let name = format!("{} {HIDDEN_KEY}", table.name);
-        let mut index = Index::new(self.oid().await?, name, next_index_id(table), vec![IndexColumn::new(id)]);
+        let mut index = Index::new(
+            self.oid().await?,
+            name,
+            next_index_id(table),
+            vec![IndexColumn::new(id)],
+        );
         index.is_unique = true;
         table.indexes.insert(0, index);
         Ok(())
     }
 
     /// ADD CONSTRAINT … USING INDEX. The rows stay where they are, also for a primary key.
-    pub(super) async fn adopt_index(&mut self, table: &mut Table, attributes: Attributes<'_>, name: &str, is_primary: bool) -> SqlResult<()> {
+    pub(super) async fn adopt_index(
+        &mut self,
+        table: &mut Table,
+        attributes: Attributes<'_>,
+        name: &str,
+        is_primary: bool,
+    ) -> SqlResult<()> {
         let found = self.adoptable(table, name);
         let mut index = found.map_err(|error| error.at(attributes.location.position(self.text)))?;
         if let Some(new) = attributes.name.filter(|new| *new != name) {
             self.require_unused_name(table, new)?;
-            let what = format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{name}\" to \"{new}\"");
+            let what =
+                format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{name}\" to \"{new}\"");
             self.notice(SqlError::new("00000", what));
             new.clone_into(&mut index.name);
         }
@@ -125,8 +151,14 @@ impl Ddl<'_> {
         require_unused_constraint(table, &index.name)?;
         make_constraint(&mut index, attributes, is_primary);
         if index.is_deferrable {
-            if self.catalog.references_to(table.oid).any(|(_, key)| index.is_over(&key.to_columns)) {
-                return Err(SqlError::unsupported("a deferrable constraint on an index that a foreign key uses"));
+            if self
+                .catalog
+                .references_to(table.oid)
+                .any(|(_, key)| index.is_over(&key.to_columns))
+            {
+                return Err(SqlError::unsupported(
+                    "a deferrable constraint on an index that a foreign key uses",
+                ));
             }
             // Its entries have another form, so they are built anew.
             self.delete_index(table, index.id).await?;
@@ -142,15 +174,28 @@ impl Ddl<'_> {
     /// The index with this name, if it is what a constraint would have created.
     fn adoptable(&self, table: &Table, name: &str) -> SqlResult<Index> {
         let Some(oid) = self.catalog.relation_in(table.schema, name) else {
-            return Err(SqlError::new(state::UNDEFINED_OBJECT, format!("index \"{name}\" does not exist")));
+            return Err(SqlError::new(
+                state::UNDEFINED_OBJECT,
+                format!("index \"{name}\" does not exist"),
+            ));
         };
         if self.catalog.object(oid).is_some() {
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{name}\" is not an index")));
+            return Err(SqlError::new(
+                state::WRONG_OBJECT_TYPE,
+                format!("\"{name}\" is not an index"),
+            ));
         }
-        let not_ready = |what: &str| Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("index \"{name}\" {what}")));
+        let not_ready = |what: &str| {
+            Err(SqlError::new(
+                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("index \"{name}\" {what}"),
+            ))
+        };
         let index = match table.indexes.iter().find(|index| index.oid == oid) {
             None => return not_ready(&format!("does not belong to table \"{}\"", table.name)),
-            Some(index) if index.is_constraint => return not_ready("is already associated with a constraint"),
+            Some(index) if index.is_constraint => {
+                return not_ready("is already associated with a constraint");
+            }
             Some(index) if index.is_building => return not_ready("is not valid"),
             Some(index) => index,
         };
@@ -160,8 +205,15 @@ impl Ddl<'_> {
             format!("index \"{name}\" contains expressions")
         } else if index.predicate.is_some() {
             format!("\"{name}\" is a partial index")
-        } else if let Some(position) = index.columns.iter().position(|key| *key != IndexColumn::new(key.column)) {
-            format!("index \"{name}\" column number {} does not have default sorting behavior", position + 1)
+        } else if let Some(position) = index
+            .columns
+            .iter()
+            .position(|key| *key != IndexColumn::new(key.column))
+        {
+            format!(
+                "index \"{name}\" column number {} does not have default sorting behavior",
+                position + 1
+            )
         } else {
             return Ok(index.clone());
         };
@@ -212,6 +264,9 @@ fn remove_hidden_key(table: &mut Table) {
 }
 
 fn multiple_primary_keys(table: &Table) -> SqlError {
-    let what = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
+    let what = format!(
+        "multiple primary keys for table \"{}\" are not allowed",
+        table.name
+    );
     SqlError::new(state::INVALID_TABLE_DEFINITION, what)
 }

@@ -167,7 +167,7 @@ impl Ddl<'_> {
         Ok(table)
     }
 
-    /// Earlier versions stored such defaults. A copy would run with the privileges of its new owner.
+    /// A stored default may have one. Its copy would run with the privileges of the new owner.
     fn refuse_default_with_subquery(&self, source: &Table, column: &Column) -> SqlResult<()> {
         let mut has_subquery = false;
         let default = self.binder().checking(Checks::Names).default(source, column)?;

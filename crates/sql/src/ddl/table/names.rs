@@ -1,5 +1,5 @@
-//! The names of indexes, constraints and sequences. Migration tools rely on the generated ones being
-//! those of PostgreSQL.
+//! The names of indexes, constraints and sequences. Migration tools rely on the generated ones
+//! being those of PostgreSQL.
 
 use meridian_sql_ir::catalog::{Index, Table};
 use meridian_sql_types::error::state;
@@ -17,25 +17,38 @@ impl Ddl<'_> {
 
     fn has_constraint(&self, table: &Table, name: &str) -> bool {
         let others = self.catalog.tables().filter(|other| other.schema == table.schema);
-        others.chain([table]).any(|table| table.constraint_named(name).is_some())
+        others
+            .chain([table])
+            .any(|table| table.constraint_named(name).is_some())
     }
 
     /// Refuses the name of a relation in the schema of this table.
     pub(super) fn require_unused_name(&self, table: &Table, name: &str) -> SqlResult<()> {
         match self.has_relation(table, name) {
-            true => Err(SqlError::new(state::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))),
+            true => Err(SqlError::new(
+                state::DUPLICATE_TABLE,
+                format!("relation \"{name}\" already exists"),
+            )),
             false => Ok(()),
         }
     }
 
     /// The name of a new CHECK constraint or foreign key.
-    pub(super) fn name_constraint(&self, table: &Table, given: Option<&str>, columns: &[u32], label: &str) -> SqlResult<String> {
+    pub(super) fn name_constraint(
+        &self,
+        table: &Table,
+        given: Option<&str>,
+        columns: &[u32],
+        label: &str,
+    ) -> SqlResult<String> {
         if let Some(name) = given {
             require_unused_constraint(table, name)?;
             return Ok(name.to_owned());
         }
         let columns: Vec<_> = columns.iter().map(|id| column_name(table, *id)).collect();
-        Ok(generate(&table.name, &columns.join("_"), label, &|name| self.has_constraint(table, name)))
+        Ok(generate(&table.name, &columns.join("_"), label, &|name| {
+            self.has_constraint(table, name)
+        }))
     }
 
     /// The name of a new index that was given none.
@@ -71,19 +84,30 @@ impl Ddl<'_> {
 }
 
 fn column_name(table: &Table, id: u32) -> String {
-    table.column(id).map(|column| column.name.clone()).unwrap_or_default()
+    table
+        .column(id)
+        .map(|column| column.name.clone())
+        .unwrap_or_default()
 }
 
 pub(super) fn require_unused_constraint(table: &Table, name: &str) -> SqlResult<()> {
     if table.constraint_named(name).is_none() {
         return Ok(());
     }
-    let what = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+    let what = format!(
+        "constraint \"{name}\" for relation \"{}\" already exists",
+        table.name
+    );
     Err(SqlError::new(state::DUPLICATE_OBJECT, what))
 }
 
 /// `relation_columns_label`, with a number after it if that is taken.
-pub(super) fn generate(relation: &str, columns: &str, label: &str, is_taken: &dyn Fn(&str) -> bool) -> String {
+pub(super) fn generate(
+    relation: &str,
+    columns: &str,
+    label: &str,
+    is_taken: &dyn Fn(&str) -> bool,
+) -> String {
     let (mut name, mut number) = (joined(relation, columns, label), 0);
     while is_taken(&name) {
         number += 1;
@@ -95,7 +119,9 @@ pub(super) fn generate(relation: &str, columns: &str, label: &str, is_taken: &dy
 /// If the name is too long, each of the first two parts may keep half of the room.
 fn joined(relation: &str, columns: &str, label: &str) -> String {
     let room = MAX_NAME - label.len() - 1 - usize::from(!columns.is_empty());
-    let for_columns = columns.len().min(room.saturating_sub(relation.len()).max(room / 2));
+    let for_columns = columns
+        .len()
+        .min(room.saturating_sub(relation.len()).max(room / 2));
     let relation = truncated(relation, room - for_columns);
     match columns {
         "" => format!("{relation}_{label}"),
@@ -104,5 +130,8 @@ fn joined(relation: &str, columns: &str, label: &str) -> String {
 }
 
 fn truncated(name: &str, length: usize) -> &str {
-    (0..=length).rev().find_map(|end| name.get(..end)).unwrap_or_default()
+    (0..=length)
+        .rev()
+        .find_map(|end| name.get(..end))
+        .unwrap_or_default()
 }

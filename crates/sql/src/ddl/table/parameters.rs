@@ -9,10 +9,21 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 /// What has parameters.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Subject { Table, Toast, Column, Btree, Hash }
+pub(super) enum Subject {
+    Table,
+    Toast,
+    Column,
+    Btree,
+    Hash,
+}
 
 /// The values that a parameter can have.
-enum Domain { Boolean, BooleanOrAuto, Integer(i32, i32), Real(f64, f64) }
+enum Domain {
+    Boolean,
+    BooleanOrAuto,
+    Integer(i32, i32),
+    Real(f64, f64),
+}
 
 impl Subject {
     pub(super) fn of(index: &Index) -> Self {
@@ -37,7 +48,9 @@ impl Subject {
                 "vacuum_threshold" => Domain::Integer(0, i32::MAX),
                 "vacuum_insert_threshold" => Domain::Integer(-1, i32::MAX),
                 "vacuum_cost_limit" => Domain::Integer(1, 10_000),
-                "vacuum_cost_delay" | "vacuum_scale_factor" | "vacuum_insert_scale_factor" => Domain::Real(0.0, 100.0),
+                "vacuum_cost_delay" | "vacuum_scale_factor" | "vacuum_insert_scale_factor" => {
+                    Domain::Real(0.0, 100.0)
+                }
                 "freeze_min_age" | "multixact_freeze_min_age" => Domain::Integer(0, 1_000_000_000),
                 "freeze_table_age" | "multixact_freeze_table_age" => Domain::Integer(0, 2_000_000_000),
                 "freeze_max_age" => Domain::Integer(100_000, 2_000_000_000),
@@ -63,22 +76,31 @@ impl Domain {
         if (min..=max).contains(&number) {
             return Ok(());
         }
-        Err(invalid(format!("value {value} out of bounds for option \"{name}\""))
-            .detail(format!("Valid values are between \"{min}\" and \"{max}\".")))
+        Err(
+            invalid(format!("value {value} out of bounds for option \"{name}\""))
+                .detail(format!("Valid values are between \"{min}\" and \"{max}\".")),
+        )
     }
 }
 
 /// WITH (…) and SET (…).
 pub(super) fn set(stored: &mut StorageParameters, subject: Subject, given: &[Parameter]) -> SqlResult<()> {
     let mut new = StorageParameters::new();
-    for Parameter { namespace, name, value } in given {
+    for Parameter {
+        namespace,
+        name,
+        value,
+    } in given
+    {
         let name = &name.value;
         let subject = match namespace.as_deref() {
             None => subject,
             Some("toast") if subject == Subject::Table => Subject::Toast,
             Some(other) => return Err(invalid(format!("unrecognized parameter namespace \"{other}\""))),
         };
-        let domain = subject.domain(name).ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
+        let domain = subject
+            .domain(name)
+            .ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
         let value = value.as_ref().map_or_else(|| "true".to_owned(), Value::text);
         domain.check(name, &value)?;
         let key = qualified(namespace.as_deref(), name);
@@ -94,9 +116,17 @@ pub(super) fn set(stored: &mut StorageParameters, subject: Subject, given: &[Par
 
 /// RESET (…). As in PostgreSQL, an unknown name is no error.
 pub(super) fn reset(stored: &mut StorageParameters, given: &[Parameter]) -> SqlResult<()> {
-    for Parameter { namespace, name, value } in given {
+    for Parameter {
+        namespace,
+        name,
+        value,
+    } in given
+    {
         if value.is_some() {
-            return Err(SqlError::new(state::SYNTAX_ERROR, "RESET must not include values for parameters"));
+            return Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "RESET must not include values for parameters",
+            ));
         }
         let key = qualified(namespace.as_deref(), &name.value);
         stored.retain(|(known, _)| *known != key);

@@ -18,7 +18,11 @@ use crate::ddl::Ddl;
 
 impl Ddl<'_> {
     pub(in crate::ddl) async fn reindex(&mut self, reindex: &ast::Reindex) -> SqlResult<&'static str> {
-        let ast::Reindex { target, name, options } = reindex;
+        let ast::Reindex {
+            target,
+            name,
+            options,
+        } = reindex;
         let (is_concurrent, is_verbose) = self.reindex_options(options)?;
         let standalone = match target {
             _ if is_concurrent => Some("CONCURRENTLY"),
@@ -31,9 +35,13 @@ impl Ddl<'_> {
             let what = format!("REINDEX {form} cannot run inside a transaction block");
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
-        let is_system_table = *target == ReindexTarget::Table && matches!(self.binder().existing_relation(name), Ok(Found::System(_)));
+        let is_system_table = *target == ReindexTarget::Table
+            && matches!(self.binder().existing_relation(name), Ok(Found::System(_)));
         if is_concurrent && (is_system_table || *target == ReindexTarget::System) {
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "cannot reindex system catalogs concurrently"));
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "cannot reindex system catalogs concurrently",
+            ));
         }
         // System relations are computed, and have no indexes.
         if is_system_table && self.context.roles.is_superuser(&self.context.user) {
@@ -64,8 +72,15 @@ impl Ddl<'_> {
     }
 
     /// The tables, and the index if it is only one.
-    fn reindex_targets(&self, target: ReindexTarget, name: &QualifiedName) -> SqlResult<(Vec<Table>, Option<Oid>)> {
-        let all = self.catalog.tables().filter(|table| !self.catalog.is_of_other_session(table.schema, self.context));
+    fn reindex_targets(
+        &self,
+        target: ReindexTarget,
+        name: &QualifiedName,
+    ) -> SqlResult<(Vec<Table>, Option<Oid>)> {
+        let all = self
+            .catalog
+            .tables()
+            .filter(|table| !self.catalog.is_of_other_session(table.schema, self.context));
         let tables = match target {
             ReindexTarget::Index => {
                 let (table, index) = self.owned_index(name)?;
@@ -84,10 +99,15 @@ impl Ddl<'_> {
             }
             ReindexTarget::Database | ReindexTarget::System => {
                 if name.name != self.context.database {
-                    return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "can only reindex the currently open database"));
+                    return Err(SqlError::new(
+                        state::FEATURE_NOT_SUPPORTED,
+                        "can only reindex the currently open database",
+                    ));
                 }
                 Protected::database(&self.catalog.database).require_owner(self.context)?;
-                all.filter(|_| target == ReindexTarget::Database).cloned().collect()
+                all.filter(|_| target == ReindexTarget::Database)
+                    .cloned()
+                    .collect()
             }
         };
         Ok((tables, None))
@@ -96,13 +116,18 @@ impl Ddl<'_> {
     /// Builds one index of a table anew, or all.
     async fn rebuild(&mut self, old: Table, only: Option<Oid>, is_verbose: bool) -> SqlResult<()> {
         let is_replaced = |id: u32| old.indexes.iter().any(|index| index.replaces == Some(id));
-        let is_wanted = |index: &&Index| only.is_none_or(|only| index.oid == only) && !index.is_building && !is_replaced(index.id);
+        let is_wanted = |index: &&Index| {
+            only.is_none_or(|only| index.oid == only) && !index.is_building && !is_replaced(index.id)
+        };
         let wanted: Vec<_> = old.indexes.iter().skip(1).filter(is_wanted).collect();
         if wanted.is_empty() {
             return Ok(());
         }
         for index in wanted.iter().filter(|_| is_verbose) {
-            self.notice(SqlError::new("00000", format!("rebuilding index \"{}\"", index.name)));
+            self.notice(SqlError::new(
+                "00000",
+                format!("rebuilding index \"{}\"", index.name),
+            ));
         }
         let mut table = old.clone();
         if self.may_build {

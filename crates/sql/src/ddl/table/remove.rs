@@ -10,14 +10,29 @@ use crate::ddl::Ddl;
 use crate::ddl::drop::Target;
 
 impl Ddl<'_> {
-    pub(super) async fn drop_column(&mut self, table: &Table, name: &str, if_exists: bool, cascade: bool) -> SqlResult<()> {
+    pub(super) async fn drop_column(
+        &mut self,
+        table: &Table,
+        name: &str,
+        if_exists: bool,
+        cascade: bool,
+    ) -> SqlResult<()> {
         match target_column(table, name, "drop") {
-            Ok(column) => self.drop_all(&[Target::Column(table.oid, column.id)], cascade).await,
+            Ok(column) => {
+                self.drop_all(&[Target::Column(table.oid, column.id)], cascade)
+                    .await
+            }
             Err(error) => self.fail_unless(if_exists && error.code == state::UNDEFINED_COLUMN, error),
         }
     }
 
-    pub(super) async fn drop_constraint(&mut self, table: &Table, name: &str, if_exists: bool, cascade: bool) -> SqlResult<()> {
+    pub(super) async fn drop_constraint(
+        &mut self,
+        table: &Table,
+        name: &str,
+        if_exists: bool,
+        cascade: bool,
+    ) -> SqlResult<()> {
         let oid = match target_constraint(table, name) {
             Ok(oid) => oid,
             Err(error) => return self.fail_unless(if_exists, error),
@@ -27,7 +42,8 @@ impl Ddl<'_> {
         {
             self.refuse_pending_checks(parent, "ALTER TABLE")?;
         }
-        self.drop_all(&[Target::Constraint(table.oid, oid)], cascade).await
+        self.drop_all(&[Target::Constraint(table.oid, oid)], cascade)
+            .await
     }
 
     /// Removes a column on which nothing depends any more. Readers skip its stored values.
@@ -40,7 +56,11 @@ impl Ddl<'_> {
 
     /// Removes an index on which nothing depends any more.
     pub(in crate::ddl) async fn remove_index(&mut self, oid: Oid) -> SqlResult<()> {
-        let Some((old, id)) = self.catalog.index(oid).map(|(table, index)| (table.clone(), index.id)) else {
+        let Some((old, id)) = self
+            .catalog
+            .index(oid)
+            .map(|(table, index)| (table.clone(), index.id))
+        else {
             return Ok(());
         };
         let mut table = old.clone();

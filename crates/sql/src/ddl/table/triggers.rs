@@ -13,13 +13,21 @@ use crate::ddl::Ddl;
 
 impl Ddl<'_> {
     /// ENABLE and DISABLE TRIGGER, which `pg_dump --disable-triggers` puts around a table's rows.
-    pub(super) fn switch_triggers(&self, table: &mut Table, triggers: &Triggers, firing: Firing) -> SqlResult<()> {
+    pub(super) fn switch_triggers(
+        &self,
+        table: &mut Table,
+        triggers: &Triggers,
+        firing: Firing,
+    ) -> SqlResult<()> {
         match triggers {
             Triggers::All => {}
             // Users cannot create any.
             Triggers::User => return Ok(()),
             Triggers::Named(name) => {
-                let what = format!("trigger \"{}\" for table \"{}\" does not exist", name.value, table.name);
+                let what = format!(
+                    "trigger \"{}\" for table \"{}\" does not exist",
+                    name.value, table.name
+                );
                 return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
             }
         }
@@ -28,8 +36,12 @@ impl Ddl<'_> {
         if let Some(key) = keys.first()
             && !self.context.roles.is_superuser(&self.context.user)
         {
-            let what = format!("permission denied: the triggers of \"{}\" are system triggers", key.name);
-            return Err(refusal(self.context, what).hint("Administrators of the cluster may switch off foreign keys."));
+            let what = format!(
+                "permission denied: the triggers of \"{}\" are system triggers",
+                key.name
+            );
+            return Err(refusal(self.context, what)
+                .hint("Administrators of the cluster may switch off foreign keys."));
         }
         // The grammar has REPLICA and ALWAYS only for named triggers.
         let disabled = keys.iter().filter(|_| firing == Firing::Disable);
@@ -39,13 +51,23 @@ impl Ddl<'_> {
 
     /// Refuses to change a table while deferred checks of its rows are waiting.
     pub(in crate::ddl) fn refuse_pending_checks(&self, table: &Table, command: &str) -> SqlResult<()> {
-        let pending = self.run.transaction.deferred.lock().unwrap_or_else(PoisonError::into_inner);
+        let pending = self
+            .run
+            .transaction
+            .deferred
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         // PostgreSQL has no trigger event for a unique key unless it has found a duplicate.
-        let mut pending = pending.iter().filter(|check| !matches!(check, PendingCheck::Unique { .. }));
+        let mut pending = pending
+            .iter()
+            .filter(|check| !matches!(check, PendingCheck::Unique { .. }));
         if pending.all(|check| check.changed_table(&self.catalog) != Some(table.oid)) {
             return Ok(());
         }
-        let what = format!("cannot {command} \"{}\" because it has pending trigger events", table.name);
+        let what = format!(
+            "cannot {command} \"{}\" because it has pending trigger events",
+            table.name
+        );
         Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Run SET CONSTRAINTS ALL IMMEDIATE first."))
     }
 }

@@ -27,23 +27,40 @@ pub(super) struct Retyped {
 
 impl Ddl<'_> {
     /// Checks the constraints that are new or newly valid, or whose columns have changed.
-    pub(super) async fn validate_constraints(&self, old: &Table, table: &Table, retyped: &Retyped) -> SqlResult<()> {
+    pub(super) async fn validate_constraints(
+        &self,
+        old: &Table,
+        table: &Table,
+        retyped: &Retyped,
+    ) -> SqlResult<()> {
         for check in table.checks.iter().filter(|check| !check.is_unchecked) {
-            let was_valid = old.checks.iter().any(|known| known.oid == check.oid && !known.is_unchecked);
-            let is_retyped = retyped.columns.iter().any(|id| self.columns_read(table, &check.condition).contains(id));
+            let was_valid = old
+                .checks
+                .iter()
+                .any(|known| known.oid == check.oid && !known.is_unchecked);
+            let is_retyped = retyped
+                .columns
+                .iter()
+                .any(|id| self.columns_read(table, &check.condition).contains(id));
             if is_retyped || !was_valid {
                 let for_update = is_retyped || !self.is_committed(old, check.oid).await?;
                 self.validate_check(table, check, for_update).await?;
             }
         }
         let is_all_null = |id: &u32| {
-            *id >= old.next_column && table.storage == old.storage && table.column(*id).is_some_and(|column| column.missing.is_none())
+            *id >= old.next_column
+                && table.storage == old.storage
+                && table.column(*id).is_some_and(|column| column.missing.is_none())
         };
         for (child, key) in self.keys_involving(table.oid) {
             if key.is_unchecked {
                 continue;
             }
-            let was_valid = child.oid != table.oid || old.foreign_keys.iter().any(|known| known.oid == key.oid && !known.is_unchecked);
+            let was_valid = child.oid != table.oid
+                || old
+                    .foreign_keys
+                    .iter()
+                    .any(|known| known.oid == key.oid && !known.is_unchecked);
             if involves(child, key, table.oid, &retyped.with_new_values) {
                 self.validate_references(child, key, true).await?;
             } else if !was_valid && !key.columns.iter().all(is_all_null) {
@@ -70,8 +87,12 @@ impl Ddl<'_> {
 
     /// The foreign keys from and to a table.
     fn keys_involving(&self, table: Oid) -> Vec<(&Table, &ForeignKey)> {
-        let all = self.catalog.tables().flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
-        all.filter(|(child, key)| child.oid == table || key.to == table).collect()
+        let all = self
+            .catalog
+            .tables()
+            .flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
+        all.filter(|(child, key)| child.oid == table || key.to == table)
+            .collect()
     }
 
     /// Whether other transactions know a constraint already. This one may have added it.
@@ -80,10 +101,21 @@ impl Ddl<'_> {
         if !has_it(old) {
             return Ok(false);
         }
-        let txn = self.run.session.store.begin(Begin { read_only: true, ..Begin::default() }).await?;
+        let txn = self
+            .run
+            .session
+            .store
+            .begin(Begin {
+                read_only: true,
+                ..Begin::default()
+            })
+            .await?;
         let found = txn.get(vec![keys::descriptor(old.oid)], false).await?;
         txn.rollback().await;
-        let object = found.into_iter().flatten().find_map(|bytes| serde_json::from_slice::<Object>(&bytes).ok());
+        let object = found
+            .into_iter()
+            .flatten()
+            .find_map(|bytes| serde_json::from_slice::<Object>(&bytes).ok());
         Ok(object.as_ref().and_then(Object::as_table).is_some_and(has_it))
     }
 
@@ -93,7 +125,12 @@ impl Ddl<'_> {
             Some(before) => before.not_null || self.checks_exclude_null(old, column.id),
             None => column.missing.is_some(),
         };
-        if table.columns.iter().filter(|column| column.not_null).all(is_known) {
+        if table
+            .columns
+            .iter()
+            .filter(|column| column.not_null)
+            .all(is_known)
+        {
             return Ok(());
         }
         let env = self.env();
@@ -110,7 +147,8 @@ impl Ddl<'_> {
     /// Whether a valid CHECK constraint has the conjunct `column IS NOT NULL`.
     fn checks_exclude_null(&self, table: &Table, column: u32) -> bool {
         let valid = table.checks.iter().filter(|check| !check.is_unchecked);
-        let conditions = valid.filter_map(|check| self.binder().stored_expression(&check.condition, table).ok());
+        let conditions =
+            valid.filter_map(|check| self.binder().stored_expression(&check.condition, table).ok());
         conditions.flat_map(Expr::conjuncts).any(|conjunct| {
             if let Kind::Not(test) = &conjunct.kind
                 && let Kind::IsNull(value) = &test.kind
@@ -140,8 +178,12 @@ impl Ddl<'_> {
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
                 if condition.eval(&row, &env)?.as_bool() == Some(false) {
-                    let what = format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
-                    return Err(SqlError::new(state::CHECK_VIOLATION, what).names(constraint_names(table, name, &env)));
+                    let what = format!(
+                        "check constraint \"{name}\" of relation \"{}\" is violated by some row",
+                        table.name
+                    );
+                    return Err(SqlError::new(state::CHECK_VIOLATION, what)
+                        .names(constraint_names(table, name, &env)));
                 }
             }
         }
@@ -168,7 +210,10 @@ impl Ddl<'_> {
                 }
             }
             locks_rows = locks_rows && self.run.transaction.locks.admit_parents(wanted.len());
-            let orphan = self.run.first_orphan((table, parent), key, &wanted, locks_rows, self.context).await?;
+            let orphan = self
+                .run
+                .first_orphan((table, parent), key, &wanted, locks_rows, self.context)
+                .await?;
             if let Some(row) = orphan.and_then(|position| referring.get(position)) {
                 let check = PendingCheck::Parent {
                     table: table.oid,
@@ -194,13 +239,25 @@ fn involves(child: &Table, key: &ForeignKey, table: Oid, columns: &BTreeSet<u32>
 }
 
 fn project(table: &Table, row: &Row, columns: &[u32]) -> Row {
-    columns.iter().filter_map(|id| row.get(table.position(*id)?).cloned()).collect()
+    columns
+        .iter()
+        .filter_map(|id| row.get(table.position(*id)?).cloned())
+        .collect()
 }
 
 /// The error for an existing row with NULL in a NOT NULL column.
 pub(super) fn null_violation(table: &Table, row: &Row, env: &Env) -> Option<SqlError> {
-    let (column, _) = table.columns.iter().zip(row).find(|(column, value)| column.not_null && value.is_null())?;
-    let error = column_error(state::NOT_NULL_VIOLATION, table, &column.name, "contains null values");
+    let (column, _) = table
+        .columns
+        .iter()
+        .zip(row)
+        .find(|(column, value)| column.not_null && value.is_null())?;
+    let error = column_error(
+        state::NOT_NULL_VIOLATION,
+        table,
+        &column.name,
+        "contains null values",
+    );
     Some(error.names(ErrorNames {
         schema: Some(env.catalog.schema_name(table.schema).to_owned()),
         table: Some(table.name.clone()),

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use meridian_sql_parser::ast::{self, Constraint, ConstraintKind, Ddl, TableAction};
-use meridian_sql_types::error::state;
 use meridian_sql_ir::privileges::refusal;
+use meridian_sql_parser::ast::{self, ConstraintKind, Ddl, TableAction};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::super::client::EngineSession;
@@ -20,18 +20,16 @@ impl EngineSession {
         let adds_index = match ddl(statement) {
             Some(Ddl::CreateIndex(_) | Ddl::Reindex(_)) => true,
             // A job cannot tell duplicates in the index of a deferrable constraint.
-            Some(Ddl::AlterTable(alter)) => matches!(
-                alter.actions.as_slice(),
-                [TableAction::AddConstraint(Constraint { kind: ConstraintKind::Key(key), deferrable: false, .. })] if !key.primary
-            ),
+            Some(Ddl::AlterTable(alter)) => match alter.actions.as_slice() {
+                [TableAction::AddConstraint(added)] => {
+                    !added.deferrable && matches!(&added.kind, ConstraintKind::Key(key) if !key.primary)
+                }
+                _ => false,
+            },
             _ => false,
         };
         let is_first = self.open.as_ref().is_none_or(|open| open.steps.is_empty());
-        adds_index
-            && !self.is_in_block()
-            && is_first
-            && self.portals.is_empty()
-            
+        adds_index && !self.is_in_block() && is_first && self.portals.is_empty()
     }
 
     /// Commits the descriptors of indexes, and builds them.

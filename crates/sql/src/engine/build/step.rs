@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
-use meridian_sql_types::error::state;
 use meridian_sql_executor::{decode, entry, not_unique, rest_of_key};
+use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::super::Engine;
@@ -75,7 +75,13 @@ impl Engine {
     }
 
     /// Adds the entries of the next rows. After the last one, readers get the index.
-    async fn add_next(&self, open: &TransactionState, table: &Table, job: &mut Job, limit: u64) -> SqlResult<()> {
+    async fn add_next(
+        &self,
+        open: &TransactionState,
+        table: &Table,
+        job: &mut Job,
+        limit: u64,
+    ) -> SqlResult<()> {
         let txn = &*open.txn;
         // Like writers: the commit fails if the descriptor is no longer this one.
         txn.get(vec![keys::table_version(table.storage)], true).await?;

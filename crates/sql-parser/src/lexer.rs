@@ -53,7 +53,8 @@ impl Token<'_> {
 
     /// The token as it was written.
     pub fn source<'t>(&self, text: &'t str) -> &'t str {
-        text.get(self.start as usize..self.end as usize).unwrap_or_default()
+        text.get(self.start as usize..self.end as usize)
+            .unwrap_or_default()
     }
 }
 
@@ -95,17 +96,31 @@ fn is_operator(byte: u8) -> bool {
 }
 
 fn is_nonstandard_operator(byte: u8) -> bool {
-    matches!(byte, b'~' | b'!' | b'@' | b'#' | b'%' | b'^' | b'&' | b'|' | b'`' | b'?')
+    matches!(
+        byte,
+        b'~' | b'!' | b'@' | b'#' | b'%' | b'^' | b'&' | b'|' | b'`' | b'?'
+    )
 }
 
 impl<'a> Lexer<'a> {
     pub fn new(text: &'a str, options: Options) -> Self {
-        Self { text, start: 0, offset: 0, signs_end: 0, options, notices: Vec::new(), is_legacy: false }
+        Self {
+            text,
+            start: 0,
+            offset: 0,
+            signs_end: 0,
+            options,
+            notices: Vec::new(),
+            is_legacy: false,
+        }
     }
 
     /// A lexer for [`crate::legacy`].
     pub fn legacy(text: &'a str) -> Self {
-        Self { is_legacy: true, ..Self::new(text, Options::default()) }
+        Self {
+            is_legacy: true,
+            ..Self::new(text, Options::default())
+        }
     }
 
     /// Reads up to the end or the first invalid token. Fails only if the text is too long.
@@ -120,7 +135,14 @@ impl<'a> Lexer<'a> {
             }
             limits::check_tokens(list.len())?;
         };
-        Ok(Tokens { text: self.text, list, last, error, notices: self.notices, is_legacy: self.is_legacy })
+        Ok(Tokens {
+            text: self.text,
+            list,
+            last,
+            error,
+            notices: self.notices,
+            is_legacy: self.is_legacy,
+        })
     }
 
     /// Reads the next token.
@@ -171,11 +193,21 @@ impl<'a> Lexer<'a> {
     }
 
     fn valued(&self, kind: Kind, value: Cow<'a, str>) -> Token<'a> {
-        Token { kind, symbol: "", value, start: self.start as u32, end: self.offset as u32, opens_query: false }
+        Token {
+            kind,
+            symbol: "",
+            value,
+            start: self.start as u32,
+            end: self.offset as u32,
+            opens_query: false,
+        }
     }
 
     fn symbol(&self, kind: Kind, symbol: &'a str) -> Token<'a> {
-        Token { symbol, ..self.valued(kind, symbol.into()) }
+        Token {
+            symbol,
+            ..self.valued(kind, symbol.into())
+        }
     }
 
     fn error_at(&self, offset: usize, code: &'static str, message: &str) -> SqlError {
@@ -247,7 +279,8 @@ impl<'a> Lexer<'a> {
             let short = short.unwrap_or_default().to_owned();
             if self.notices.len() < MAX_NOTICES {
                 let message = format!("identifier \"{name}\" will be truncated to \"{short}\"");
-                self.notices.push((self.start, SqlError::new(state::NAME_TOO_LONG, message)));
+                self.notices
+                    .push((self.start, SqlError::new(state::NAME_TOO_LONG, message)));
             }
             name = short.into();
         }
@@ -323,7 +356,9 @@ impl<'a> Lexer<'a> {
             "=>" => self.symbol(Kind::Punctuation, "=>"),
             "!=" => self.symbol(Kind::Operator, "<>"),
             "==" if self.is_legacy => self.symbol(Kind::Operator, "="),
-            name if name.len() > MAX_NAME_BYTES => return Err(self.error_since(self.start, "operator too long")),
+            name if name.len() > MAX_NAME_BYTES => {
+                return Err(self.error_since(self.start, "operator too long"));
+            }
             name => self.symbol(Kind::Operator, name),
         })
     }

@@ -48,7 +48,11 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { standard_conforming_strings: true, backslash_quote: true, escape_string_warning: true }
+        Self {
+            standard_conforming_strings: true,
+            backslash_quote: true,
+            escape_string_warning: true,
+        }
     }
 }
 
@@ -78,5 +82,8 @@ pub fn parse_type_name(text: &str) -> SqlResult<ast::TypeName> {
 }
 
 fn fragment(text: &str, max_depth: usize) -> SqlResult<Parser<'_>> {
-    Ok(Parser::new(Lexer::new(text, Options::default()).tokenize()?, max_depth))
+    Ok(Parser::new(
+        Lexer::new(text, Options::default()).tokenize()?,
+        max_depth,
+    ))
 }

@@ -26,14 +26,19 @@ fn too_long(message: String) -> SqlError {
 
 pub(crate) fn check_text(text: &str) -> SqlResult<()> {
     if text.len() > MAX_TEXT {
-        return Err(too_long(format!("the text of a statement may have at most {} MiB", MAX_TEXT >> 20)));
+        return Err(too_long(format!(
+            "the text of a statement may have at most {} MiB",
+            MAX_TEXT >> 20
+        )));
     }
     Ok(())
 }
 
 pub(crate) fn check_tokens(count: usize) -> SqlResult<()> {
     if count > MAX_TOKENS {
-        return Err(too_long(format!("a statement may have at most {MAX_TOKENS} words, numbers and symbols")));
+        return Err(too_long(format!(
+            "a statement may have at most {MAX_TOKENS} words, numbers and symbols"
+        )));
     }
     Ok(())
 }
@@ -49,8 +54,9 @@ pub(crate) fn check_operands(count: usize) -> SqlResult<()> {
 }
 
 pub(crate) fn too_deep() -> SqlError {
-    SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply")
-        .hint(format!("At most {MAX_DEPTH} levels of operators and parentheses are possible."))
+    SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply").hint(format!(
+        "At most {MAX_DEPTH} levels of operators and parentheses are possible."
+    ))
 }
 
 /// An upper bound for the number of tokens in a text, by which memory is reserved before parsing.
@@ -66,13 +72,23 @@ pub fn count_tokens(text: &str) -> SqlResult<usize> {
     }
     check_text(text)?;
     let count = |standard_conforming_strings| {
-        let mut lexer = Lexer::new(text, Options { standard_conforming_strings, ..Options::default() });
+        let mut lexer = Lexer::new(
+            text,
+            Options {
+                standard_conforming_strings,
+                ..Options::default()
+            },
+        );
         let tokens = std::iter::from_fn(|| lexer.token().ok().filter(|token| token.kind != Kind::End));
         tokens.take(MAX_TOKENS + 1).count()
     };
     // The settings of the session decide where such a string ends.
     let standard = count(true);
-    let escaped = if text.contains("\\'") { count(false) } else { standard };
+    let escaped = if text.contains("\\'") {
+        count(false)
+    } else {
+        standard
+    };
     check_tokens(standard.min(escaped))?;
     Ok(standard.max(escaped))
 }

@@ -70,7 +70,17 @@ fn mark_queries(tokens: &mut [Token<'_>]) {
                 };
                 let after = closing.pop().map_or(")", |end| symbol(end + 1));
                 stays_query = opens_query
-                    && matches!(after, ")" | "union" | "intersect" | "except" | "order" | "limit" | "offset" | "fetch" | "for");
+                    && matches!(
+                        after,
+                        ")" | "union"
+                            | "intersect"
+                            | "except"
+                            | "order"
+                            | "limit"
+                            | "offset"
+                            | "fetch"
+                            | "for"
+                    );
                 tokens[index].opens_query = opens_query;
             }
             _ => {}
@@ -81,7 +91,15 @@ fn mark_queries(tokens: &mut [Token<'_>]) {
 impl<'a> Parser<'a> {
     pub fn new(mut tokens: Tokens<'a>, max_depth: usize) -> Self {
         mark_queries(&mut tokens.list);
-        Self { tokens, index: 0, furthest: 0, depth: 0, deepest: 0, max_depth, unsupported: None }
+        Self {
+            tokens,
+            index: 0,
+            furthest: 0,
+            depth: 0,
+            deepest: 0,
+            max_depth,
+            unsupported: None,
+        }
     }
 
     pub fn statements(mut self) -> SqlResult<Vec<Parsed>> {
@@ -97,9 +115,16 @@ impl<'a> Parser<'a> {
                 statement = unsupported::feature(feature);
             }
             let source = start.0 as usize..self.previous_end();
-            let notices = self.tokens.notices.extract_if(.., |(offset, _)| *offset < source.end);
+            let notices = self
+                .tokens
+                .notices
+                .extract_if(.., |(offset, _)| *offset < source.end);
             let notices = notices.map(|(_, notice)| notice).collect();
-            statements.push(Parsed { statement, source, notices });
+            statements.push(Parsed {
+                statement,
+                source,
+                notices,
+            });
         }
         Ok(statements)
     }
@@ -108,7 +133,8 @@ impl<'a> Parser<'a> {
     pub fn whole<T>(mut self, rule: Rule<'a, T>) -> SqlResult<T> {
         let node = rule(&mut self)?;
         self.require(self.token(0).kind == Kind::End)?;
-        self.unsupported.map_or(Ok(node), |feature| Err(SqlError::unsupported(feature)))
+        self.unsupported
+            .map_or(Ok(node), |feature| Err(SqlError::unsupported(feature)))
     }
 
     fn is_legacy(&self) -> bool {
@@ -117,7 +143,10 @@ impl<'a> Parser<'a> {
 
     #[inline]
     fn token(&self, ahead: usize) -> &Token<'a> {
-        self.tokens.list.get(self.index + ahead).unwrap_or(&self.tokens.last)
+        self.tokens
+            .list
+            .get(self.index + ahead)
+            .unwrap_or(&self.tokens.last)
     }
 
     /// The symbol of a coming token.
@@ -131,12 +160,18 @@ impl<'a> Parser<'a> {
     }
 
     fn previous_end(&self) -> usize {
-        self.tokens.list.get(self.index.wrapping_sub(1)).map_or(0, |token| token.end as usize)
+        self.tokens
+            .list
+            .get(self.index.wrapping_sub(1))
+            .map_or(0, |token| token.end as usize)
     }
 
     /// The text from a location to the last token that was taken.
     fn text_since(&self, start: Location) -> &'a str {
-        self.tokens.text.get(start.0 as usize..self.previous_end()).unwrap_or_default()
+        self.tokens
+            .text
+            .get(start.0 as usize..self.previous_end())
+            .unwrap_or_default()
     }
 
     /// Takes the next token, and returns its symbol.
@@ -148,7 +183,11 @@ impl<'a> Parser<'a> {
 
     /// Takes the next token, and returns its value.
     fn take_value(&mut self) -> String {
-        let value = self.tokens.list.get_mut(self.index).map(|token| std::mem::take(&mut token.value));
+        let value = self
+            .tokens
+            .list
+            .get_mut(self.index)
+            .map(|token| std::mem::take(&mut token.value));
         self.index += 1;
         value.unwrap_or_default().into_owned()
     }
@@ -237,12 +276,20 @@ impl<'a> Parser<'a> {
 
     /// `[phrase rule [, …]]`
     fn list_after<T>(&mut self, phrase: &str, rule: Rule<'a, T>) -> SqlResult<Vec<T>> {
-        if self.eat_phrase(phrase) { self.list(rule) } else { Ok(Vec::new()) }
+        if self.eat_phrase(phrase) {
+            self.list(rule)
+        } else {
+            Ok(Vec::new())
+        }
     }
 
     /// `[rule [, …]] closing`
     fn list_until<T>(&mut self, closing: &str, rule: Rule<'a, T>) -> SqlResult<Vec<T>> {
-        let items = if self.at(closing) { Vec::new() } else { self.list(rule)? };
+        let items = if self.at(closing) {
+            Vec::new()
+        } else {
+            self.list(rule)?
+        };
         self.expect(closing)?;
         Ok(items)
     }
@@ -265,12 +312,20 @@ impl<'a> Parser<'a> {
 
     /// `[( rule [, …] )]`
     fn optional_tuple<T>(&mut self, rule: Rule<'a, T>) -> SqlResult<Vec<T>> {
-        if self.at("(") { self.tuple(rule) } else { Ok(Vec::new()) }
+        if self.at("(") {
+            self.tuple(rule)
+        } else {
+            Ok(Vec::new())
+        }
     }
 
     /// `[phrase ( rule [, …] )]`
     fn tuple_after<T>(&mut self, phrase: &str, rule: Rule<'a, T>) -> SqlResult<Vec<T>> {
-        if self.eat_phrase(phrase) { self.tuple(rule) } else { Ok(Vec::new()) }
+        if self.eat_phrase(phrase) {
+            self.tuple(rule)
+        } else {
+            Ok(Vec::new())
+        }
     }
 
     /// Parses a child of the current node. Every cycle of rules passes through here.

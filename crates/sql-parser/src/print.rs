@@ -52,12 +52,20 @@ impl<T: Display> Display for List<'_, T> {
 }
 
 fn list<'a, T>(before: &'a str, items: &'a [T], after: &'a str) -> List<'a, T> {
-    List { before, items, separator: ", ", after }
+    List {
+        before,
+        items,
+        separator: ", ",
+        after,
+    }
 }
 
 /// Items without anything between them.
 fn run<T>(items: &[T]) -> List<'_, T> {
-    List { separator: "", ..list("", items, "") }
+    List {
+        separator: "",
+        ..list("", items, "")
+    }
 }
 
 fn clause<'a, T>(before: &'a str, item: &'a Option<T>) -> List<'a, T> {
@@ -88,9 +96,17 @@ display!(QualifiedName, |name, f| {
     put!(f, prefix, quote_identifier(&name.name))
 });
 
-display!(Relation, |Relation { name, only }, f| put!(f, flag(*only, "ONLY "), name));
+display!(Relation, |Relation { name, only }, f| put!(
+    f,
+    flag(*only, "ONLY "),
+    name
+));
 
-display!(Alias, |Alias { name, columns }, f| put!(f, name, list(" (", columns, ")")));
+display!(Alias, |Alias { name, columns }, f| put!(
+    f,
+    name,
+    list(" (", columns, ")")
+));
 
 display!(IntervalField, |field, f| f.write_str(match field {
     IntervalField::Year => "YEAR",
@@ -109,5 +125,8 @@ display!(TypeName, |type_name, f| {
         None => put!(f, type_name.name)?,
     }
     put!(f, list("(", &type_name.modifiers, ")"))?;
-    type_name.array_bounds.iter().try_for_each(|bound| put!(f, "[", clause("", bound), "]"))
+    type_name
+        .array_bounds
+        .iter()
+        .try_for_each(|bound| put!(f, "[", clause("", bound), "]"))
 });

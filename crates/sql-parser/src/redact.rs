@@ -42,7 +42,11 @@ pub fn redact_with(text: &str, options: Options) -> String {
         end = token.end;
         let is_constant = matches!(token.kind, Kind::String | Kind::BitString | Kind::Number)
             || matches!(token.symbol, "true" | "false");
-        shown += if hidden.is_some() && is_constant { "?" } else { token.source(text) };
+        shown += if hidden.is_some() && is_constant {
+            "?"
+        } else {
+            token.source(text)
+        };
         if shown.len() > MAX_BYTES {
             let end = (0..=MAX_BYTES).rfind(|end| shown.is_char_boundary(*end));
             shown.truncate(end.unwrap_or(0));

@@ -98,7 +98,7 @@ class Expressions:
         """A predicate, mostly of a form that planners treat specially."""
         dice = self.dice
         if dice.chance(0.25):
-            connective = dice.pick(" AND ", " OR ")
+            connective = dice.pick(" AND ", " OR ", " OR ")
             return typed("bool", "(", self.condition(scope), connective, self.condition(scope), ")")
         if self._subquery and dice.chance(0.25) and (subquery := self._subquery("bool", scope)):
             return typed("bool", subquery)

@@ -1,5 +1,6 @@
 """Random queries."""
 
+import re
 from dataclasses import dataclass
 from itertools import count
 
@@ -7,6 +8,9 @@ from . import vocabulary
 from .expressions import Dice, Expressions
 from .schema import Column, Relation, Scope, Value
 from .tree import Node, Sql, Statement, commas, optional, sequence, some_of, typed
+
+# PostgreSQL 15 turns these into subqueries with a limit, which wrongly inherit WITH TIES.
+EXTREMES = re.compile(r"(min|max|bool_and|bool_or)\(")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +44,7 @@ class Queries:
         self._plain = Expressions(dice)
         self._relations = list(relations)
         self._budget = budget
+        self._wants_many_rows = False
         self._aliases = (f"x{number}" for number in count(1))
 
     def _spend(self, probability: float) -> bool:
@@ -49,6 +54,8 @@ class Queries:
 
     def statement(self) -> Statement:
         dice = self.dice
+        if dice.chance(0.03):
+            self._budget, self._wants_many_rows = 1, True
         parameters = () if dice.chance(0.1) else None
         if dice.chance(0.2):
             source = self._joins([])
@@ -78,8 +85,9 @@ class Queries:
         self._relations = visible
         order: Sql = ""
         if is_ordered or limit or dice.chance(0.1):
-            rows = dice.pick(0, 1, 2, 3, 5)
-            cut = dice.pick(f" LIMIT {rows}", f" FETCH FIRST {rows} ROWS WITH TIES")
+            rows = dice.pick(0, 1, 1, 2, 2, 3, 5, 8, 300)
+            has_ties = dice.chance(0.3) and not EXTREMES.search(str(body.sql))
+            cut = f" FETCH FIRST {rows} ROWS WITH TIES" if has_ties else f" LIMIT {rows}"
             keys = self._plain.total_order(body.named("").scope())
             order = sequence(
                 " ORDER BY ",
@@ -138,7 +146,7 @@ class Queries:
             )
             where: Sql = optional(" WHERE ", correlation, more)
         else:
-            where = self.where(scope + outer)
+            where = self.where(scope + outer, 0.4)
         grouping: Sql = ""
         if dice.chance(0.3):
             grouping, scope = self._grouping(source)
@@ -233,6 +241,11 @@ class Queries:
         relation, alias = self.dice.choice(self._relations), next(self._aliases)
         is_table = relation.name.startswith("t")
         self._budget -= not is_table
+        if is_table and self._wants_many_rows and self.dice.chance(0.7):
+            # More than an executor takes in one batch.
+            self._wants_many_rows = False
+            sql = f"({relation.name} CROSS JOIN generate_series(1, 70) n) {alias}"
+            return Source(sql, [*relation.scope(alias), Value(f"{alias}.n", "int")])
         return Source(f"{relation.name} {alias}", relation.scope(alias), is_table)
 
     def _derived(self, outer: Scope, prefix: str) -> Source:

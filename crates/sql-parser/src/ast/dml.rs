@@ -1,6 +1,8 @@
 //! `INSERT`, `UPDATE` and `DELETE`.
 
-use super::{Expr, FromItem, Ident, Indirection, Location, Parameter, QualifiedName, Query, Relation, SelectItem, With};
+use super::{
+    Expr, FromItem, Ident, Indirection, Location, Parameter, QualifiedName, Query, Relation, SelectItem, With,
+};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Insert {
@@ -16,7 +18,10 @@ pub struct Insert {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Overriding { SystemValue, UserValue }
+pub enum Overriding {
+    SystemValue,
+    UserValue,
+}
 
 /// A column, or a part of it, that gets a value.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,14 +39,20 @@ pub struct OnConflict {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum ConflictTarget {
-    Index { elements: Vec<IndexElement>, predicate: Option<Expr> },
+    Index {
+        elements: Vec<IndexElement>,
+        predicate: Option<Expr>,
+    },
     Constraint(Ident),
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum ConflictAction {
     Nothing,
-    Update { assignments: Vec<Assignment>, filter: Option<Expr> },
+    Update {
+        assignments: Vec<Assignment>,
+        filter: Option<Expr>,
+    },
 }
 
 /// A key of an index, in `CREATE INDEX` or `ON CONFLICT`.
@@ -56,7 +67,10 @@ pub struct IndexElement {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum IndexKey { Column(Ident), Expr(Expr) }
+pub enum IndexKey {
+    Column(Ident),
+    Expr(Expr),
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Assignment {

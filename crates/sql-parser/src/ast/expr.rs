@@ -21,28 +21,70 @@ pub enum ExprKind {
     /// `DEFAULT`, which the grammar allows wherever an expression may stand.
     Default,
     /// `a[1][2:3]`, `(a).f`, `(a).*`
-    Indirection { base: Box<Expr>, path: Vec<Indirection> },
+    Indirection {
+        base: Box<Expr>,
+        path: Vec<Indirection>,
+    },
     /// A prefix operator. A minus before a number is part of the literal instead.
-    Unary { operator: Operator, operand: Box<Expr> },
+    Unary {
+        operator: Operator,
+        operand: Box<Expr>,
+    },
     /// Also `[NOT] LIKE`, `ILIKE` and `SIMILAR TO`, as `~~`, `!~~`, `~~*`, `!~~*`, `~` and `!~`.
     /// With `ESCAPE` the pattern is a call of `pg_catalog.like_escape`, and that of `SIMILAR TO`
     /// always is a call of `pg_catalog.similar_to_escape`.
-    Binary { left: Box<Expr>, operator: Operator, right: Box<Expr> },
+    Binary {
+        left: Box<Expr>,
+        operator: Operator,
+        right: Box<Expr>,
+    },
     /// Two operands or more.
     And(Vec<Expr>),
     /// Two operands or more.
     Or(Vec<Expr>),
     Not(Box<Expr>),
     /// `IS [NOT] NULL`, `TRUE`, `FALSE` or `UNKNOWN`
-    Is { operand: Box<Expr>, negated: bool, test: IsTest },
-    IsDistinct { left: Box<Expr>, negated: bool, right: Box<Expr> },
-    Between { operand: Box<Expr>, negated: bool, symmetric: bool, low: Box<Expr>, high: Box<Expr> },
-    InList { operand: Box<Expr>, negated: bool, list: Vec<Expr> },
-    InSubquery { operand: Box<Expr>, negated: bool, query: Box<Query> },
+    Is {
+        operand: Box<Expr>,
+        negated: bool,
+        test: IsTest,
+    },
+    IsDistinct {
+        left: Box<Expr>,
+        negated: bool,
+        right: Box<Expr>,
+    },
+    Between {
+        operand: Box<Expr>,
+        negated: bool,
+        symmetric: bool,
+        low: Box<Expr>,
+        high: Box<Expr>,
+    },
+    InList {
+        operand: Box<Expr>,
+        negated: bool,
+        list: Vec<Expr>,
+    },
+    InSubquery {
+        operand: Box<Expr>,
+        negated: bool,
+        query: Box<Query>,
+    },
     /// `left operator ANY (array)`
-    QuantifiedArray { left: Box<Expr>, operator: Operator, quantifier: Quantifier, array: Box<Expr> },
+    QuantifiedArray {
+        left: Box<Expr>,
+        operator: Operator,
+        quantifier: Quantifier,
+        array: Box<Expr>,
+    },
     /// `left operator ANY (query)`
-    QuantifiedSubquery { left: Box<Expr>, operator: Operator, quantifier: Quantifier, query: Box<Query> },
+    QuantifiedSubquery {
+        left: Box<Expr>,
+        operator: Operator,
+        quantifier: Quantifier,
+        query: Box<Query>,
+    },
     Exists(Box<Query>),
     Subquery(Box<Query>),
     /// `ARRAY(query)`
@@ -50,11 +92,24 @@ pub enum ExprKind {
     /// `ARRAY[…]`, and the `[…]` within it.
     Array(Vec<Expr>),
     /// `ROW(a, b)`, which is explicit, or `(a, b)`.
-    Row { fields: Vec<Expr>, explicit: bool },
+    Row {
+        fields: Vec<Expr>,
+        explicit: bool,
+    },
     /// `CAST(a AS t)`, `a::t` and `t 'literal'`
-    Cast { operand: Box<Expr>, type_name: Box<TypeName> },
-    Collate { operand: Box<Expr>, collation: Box<QualifiedName> },
-    Case { operand: Option<Box<Expr>>, branches: Vec<When>, otherwise: Option<Box<Expr>> },
+    Cast {
+        operand: Box<Expr>,
+        type_name: Box<TypeName>,
+    },
+    Collate {
+        operand: Box<Expr>,
+        collation: Box<QualifiedName>,
+    },
+    Case {
+        operand: Option<Box<Expr>>,
+        branches: Vec<When>,
+        otherwise: Option<Box<Expr>>,
+    },
     Call(Box<Call>),
     Coalesce(Vec<Expr>),
     Greatest(Vec<Expr>),
@@ -62,15 +117,24 @@ pub enum ExprKind {
     NullIf(Box<Expr>, Box<Expr>),
     Grouping(Vec<Expr>),
     /// `CURRENT_USER`, `CURRENT_TIME(3)` and the like.
-    ValueFunction { function: ValueFunction, precision: Option<i32> },
+    ValueFunction {
+        function: ValueFunction,
+        precision: Option<i32>,
+    },
     /// A well-formed expression of a feature that Meridian lacks, such as `XMLELEMENT(…)`.
-    Unsupported { feature: &'static str, text: String },
+    Unsupported {
+        feature: &'static str,
+        text: String,
+    },
 }
 
 impl Expr {
     /// An expression that comes from no text.
     pub fn new(kind: ExprKind) -> Self {
-        Self { kind, location: Location::NONE }
+        Self {
+            kind,
+            location: Location::NONE,
+        }
     }
 
     /// The location of the leftmost token, where errors about the whole expression point.
@@ -121,7 +185,10 @@ pub struct Operator {
 
 impl Operator {
     pub fn new(name: impl Into<String>) -> Self {
-        Self { schema: None, name: name.into() }
+        Self {
+            schema: None,
+            name: name.into(),
+        }
     }
 }
 
@@ -131,14 +198,25 @@ pub enum Indirection {
     /// `.*`, which is always the last step.
     Star,
     Index(Expr),
-    Slice { lower: Option<Expr>, upper: Option<Expr> },
+    Slice {
+        lower: Option<Expr>,
+        upper: Option<Expr>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IsTest { Null, True, False, Unknown }
+pub enum IsTest {
+    Null,
+    True,
+    False,
+    Unknown,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Quantifier { Any, All }
+pub enum Quantifier {
+    Any,
+    All,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct When {
@@ -148,8 +226,17 @@ pub struct When {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueFunction {
-    CurrentDate, CurrentTime, CurrentTimestamp, LocalTime, LocalTimestamp,
-    CurrentRole, CurrentUser, SessionUser, User, CurrentCatalog, CurrentSchema,
+    CurrentDate,
+    CurrentTime,
+    CurrentTimestamp,
+    LocalTime,
+    LocalTimestamp,
+    CurrentRole,
+    CurrentUser,
+    SessionUser,
+    User,
+    CurrentCatalog,
+    CurrentSchema,
 }
 
 impl ValueFunction {
@@ -208,9 +295,18 @@ impl Call {
     pub fn new(name: QualifiedName, arguments: Vec<Expr>) -> Self {
         Self {
             name,
-            arguments: arguments.into_iter().map(|value| Argument { name: None, value }).collect(),
-            star: false, distinct: false, variadic: false, order_by: Vec::new(), within_group: false,
-            filter: None, over: None, sql_syntax: false,
+            arguments: arguments
+                .into_iter()
+                .map(|value| Argument { name: None, value })
+                .collect(),
+            star: false,
+            distinct: false,
+            variadic: false,
+            order_by: Vec::new(),
+            within_group: false,
+            filter: None,
+            over: None,
+            sql_syntax: false,
         }
     }
 }
@@ -230,7 +326,11 @@ pub struct OrderBy {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum SortDirection { Ascending, Descending, Using(Operator) }
+pub enum SortDirection {
+    Ascending,
+    Descending,
+    Using(Operator),
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Over {
@@ -261,10 +361,25 @@ pub struct Frame {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FrameUnits { Rows, Range, Groups }
+pub enum FrameUnits {
+    Rows,
+    Range,
+    Groups,
+}
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum FrameBound { UnboundedPreceding, Preceding(Expr), CurrentRow, Following(Expr), UnboundedFollowing }
+pub enum FrameBound {
+    UnboundedPreceding,
+    Preceding(Expr),
+    CurrentRow,
+    Following(Expr),
+    UnboundedFollowing,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FrameExclusion { NoOthers, CurrentRow, Group, Ties }
+pub enum FrameExclusion {
+    NoOthers,
+    CurrentRow,
+    Group,
+    Ties,
+}

@@ -39,7 +39,10 @@ pub struct Ident {
 
 impl Ident {
     pub fn new(value: impl Into<String>) -> Self {
-        Self { value: value.into(), location: Location::NONE }
+        Self {
+            value: value.into(),
+            location: Location::NONE,
+        }
     }
 }
 
@@ -54,7 +57,12 @@ pub struct QualifiedName {
 
 impl QualifiedName {
     pub fn new(schema: Option<&str>, name: impl Into<String>) -> Self {
-        Self { database: None, schema: schema.map(str::to_owned), name: name.into(), location: Location::NONE }
+        Self {
+            database: None,
+            schema: schema.map(str::to_owned),
+            name: name.into(),
+            location: Location::NONE,
+        }
     }
 
     /// The parts joined by dots and without quotes, as messages show them.
@@ -94,9 +102,22 @@ pub struct TypeName {
 
 impl TypeName {
     pub fn new(name: QualifiedName) -> Self {
-        Self { name, modifiers: Vec::new(), interval_fields: None, array_bounds: Vec::new(), setof: false }
+        Self {
+            name,
+            modifiers: Vec::new(),
+            interval_fields: None,
+            array_bounds: Vec::new(),
+            setof: false,
+        }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum IntervalField { Year, Month, Day, Hour, Minute, Second }
+pub enum IntervalField {
+    Year,
+    Month,
+    Day,
+    Hour,
+    Minute,
+    Second,
+}

@@ -4,7 +4,16 @@ use super::*;
 
 /// The kinds of objects that Meridian has. Schemas, databases and extensions have plain names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ObjectKind { Table, Index, View, Sequence, Type, Schema, Database, Extension }
+pub enum ObjectKind {
+    Table,
+    Index,
+    View,
+    Sequence,
+    Type,
+    Schema,
+    Database,
+    Extension,
+}
 
 impl ObjectKind {
     /// The keyword in lower case.
@@ -92,12 +101,22 @@ pub struct AlterEnum {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum EnumAction {
-    AddValue { label: String, if_not_exists: bool, position: Option<EnumPosition> },
-    RenameValue { from: String, to: String },
+    AddValue {
+        label: String,
+        if_not_exists: bool,
+        position: Option<EnumPosition>,
+    },
+    RenameValue {
+        from: String,
+        to: String,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum EnumPosition { Before(String), After(String) }
+pub enum EnumPosition {
+    Before(String),
+    After(String),
+}
 
 /// `CREATE SCHEMA`, with a name, an owner or both.
 #[derive(Debug, Clone, PartialEq)]
@@ -158,7 +177,11 @@ pub struct AlterObject {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum ObjectAction { Rename(Ident), SetSchema(Ident), Owner(Role) }
+pub enum ObjectAction {
+    Rename(Ident),
+    SetSchema(Ident),
+    Owner(Role),
+}
 
 /// `DROP` of anything but a database. The name of the array type `t[]` is `_t`.
 #[derive(Debug, Clone, PartialEq)]
@@ -212,7 +235,10 @@ pub struct Privilege {
 #[derive(Debug, Clone, PartialEq)]
 pub enum GrantTarget {
     /// Tables, sequences, types, schemas or databases.
-    Objects { kind: ObjectKind, names: Vec<QualifiedName> },
+    Objects {
+        kind: ObjectKind,
+        names: Vec<QualifiedName>,
+    },
     /// `ALL {TABLES | SEQUENCES | FUNCTIONS} IN SCHEMA`
     AllInSchemas { class: ObjectClass, schemas: Vec<Ident> },
 }

@@ -1,6 +1,9 @@
 //! Queries.
 
-use super::{Alias, Delete, Expr, Ident, Insert, Location, OrderBy, Persistence, QualifiedName, Relation, TypeName, Update, Window};
+use super::{
+    Alias, Delete, Expr, Ident, Insert, Location, OrderBy, Persistence, QualifiedName, Relation, TypeName,
+    Update, Window,
+};
 
 /// A query. Clauses within and around parentheses are merged: `(SELECT … ORDER BY a) LIMIT 1` is
 /// one node.
@@ -21,7 +24,16 @@ pub struct Query {
 impl Query {
     /// A query without further clauses.
     pub fn new(body: QueryBody) -> Self {
-        Self { with: None, body, order_by: Vec::new(), limit: None, with_ties: false, offset: None, locking: Vec::new(), location: Location::NONE }
+        Self {
+            with: None,
+            body,
+            order_by: Vec::new(),
+            limit: None,
+            with_ties: false,
+            offset: None,
+            locking: Vec::new(),
+            location: Location::NONE,
+        }
     }
 }
 
@@ -31,11 +43,19 @@ pub enum QueryBody {
     Select(Box<Select>),
     Values(Vec<Vec<Expr>>),
     /// Two operands or more, possibly thousands, which associate to the left.
-    SetOperation { operator: SetOperator, all: bool, operands: Vec<Query> },
+    SetOperation {
+        operator: SetOperator,
+        all: bool,
+        operands: Vec<Query>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SetOperator { Union, Intersect, Except }
+pub enum SetOperator {
+    Union,
+    Intersect,
+    Except,
+}
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Select {
@@ -55,7 +75,10 @@ pub struct Select {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Distinct { Rows, On(Vec<Expr>) }
+pub enum Distinct {
+    Rows,
+    On(Vec<Expr>),
+}
 
 /// An item of a select list or of `RETURNING`. `*` and `t.*` are `ExprKind::Star`.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,9 +112,17 @@ pub struct NamedWindow {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FromItem {
-    Table { relation: Relation, alias: Option<Alias>, sample: Option<Box<TableSample>> },
+    Table {
+        relation: Relation,
+        alias: Option<Alias>,
+        sample: Option<Box<TableSample>>,
+    },
     /// The alias is optional, as it is from PostgreSQL 16 on.
-    Subquery { lateral: bool, query: Box<Query>, alias: Option<Alias> },
+    Subquery {
+        lateral: bool,
+        query: Box<Query>,
+        alias: Option<Alias>,
+    },
     Function(Box<FromFunction>),
     Join(Box<Join>),
 }
@@ -142,7 +173,12 @@ pub struct Join {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JoinKind { Inner, Left, Right, Full }
+pub enum JoinKind {
+    Inner,
+    Left,
+    Right,
+    Full,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum JoinCondition {
@@ -150,7 +186,10 @@ pub enum JoinCondition {
     Cross,
     Natural,
     On(Expr),
-    Using { columns: Vec<Ident>, alias: Option<Ident> },
+    Using {
+        columns: Vec<Ident>,
+        alias: Option<Ident>,
+    },
 }
 
 /// `FOR UPDATE OF … NOWAIT` and the like.
@@ -162,10 +201,19 @@ pub struct Locking {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LockStrength { KeyShare, Share, NoKeyUpdate, Update }
+pub enum LockStrength {
+    KeyShare,
+    Share,
+    NoKeyUpdate,
+    Update,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LockWait { Wait, SkipLocked, NoWait }
+pub enum LockWait {
+    Wait,
+    SkipLocked,
+    NoWait,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct With {

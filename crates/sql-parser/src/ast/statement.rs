@@ -10,13 +10,19 @@ pub enum Statement {
     DropDatabase(Box<DropDatabase>),
     Transaction(Transaction),
     /// `SET [LOCAL | SESSION] …`
-    Set { local: bool, setting: Setting },
+    Set {
+        local: bool,
+        setting: Setting,
+    },
     /// `RESET name`, or `RESET ALL` without one. Names are as in [`Setting::Variable`].
     Reset(Option<String>),
     /// `SHOW name`, or `SHOW ALL` without one.
     Show(Option<String>),
     /// There are no names for `ALL`.
-    SetConstraints { names: Vec<QualifiedName>, deferred: bool },
+    SetConstraints {
+        names: Vec<QualifiedName>,
+        deferred: bool,
+    },
     Explain(Box<Explain>),
     Copy(Box<CopyStatement>),
     Prepare(Box<Prepare>),
@@ -25,7 +31,11 @@ pub enum Statement {
     Deallocate(Option<Ident>),
     Declare(Box<Declare>),
     /// `FETCH` or `MOVE`
-    Fetch { cursor: Ident, direction: Direction, is_move: bool },
+    Fetch {
+        cursor: Ident,
+        direction: Direction,
+        is_move: bool,
+    },
     /// There is no name for `ALL`.
     Close(Option<Ident>),
     Discard(Discard),
@@ -57,7 +67,10 @@ pub enum Ddl {
     AlterEnum(AlterEnum),
     AlterDatabase(AlterDatabase),
     /// `ALTER EXTENSION name UPDATE [TO version]`
-    UpdateExtension { name: Ident, version: Option<String> },
+    UpdateExtension {
+        name: Ident,
+        version: Option<String>,
+    },
     Drop(DropObjects),
     Truncate(Truncate),
     Comment(Comment),
@@ -65,8 +78,14 @@ pub enum Ddl {
     /// `GRANT` or `REVOKE`
     Grant(Grant),
     AlterDefaultPrivileges(AlterDefaultPrivileges),
-    DropOwned { roles: Vec<Role>, cascade: bool },
-    ReassignOwned { roles: Vec<Role>, to: Role },
+    DropOwned {
+        roles: Vec<Role>,
+        cascade: bool,
+    },
+    ReassignOwned {
+        roles: Vec<Role>,
+        to: Role,
+    },
 }
 
 /// A well-formed statement of a feature that Meridian lacks. [`Unsupported::outcome`] says what

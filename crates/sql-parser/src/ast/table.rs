@@ -3,7 +3,11 @@
 use super::*;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Persistence { Permanent, Unlogged, Temporary }
+pub enum Persistence {
+    Permanent,
+    Unlogged,
+    Temporary,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct CreateTable {
@@ -28,7 +32,11 @@ pub struct TableOptions {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OnCommit { PreserveRows, DeleteRows, Drop }
+pub enum OnCommit {
+    PreserveRows,
+    DeleteRows,
+    Drop,
+}
 
 /// `CREATE TABLE … AS` or `SELECT … INTO`
 #[derive(Debug, Clone, PartialEq)]
@@ -43,20 +51,33 @@ pub struct CreateTableAs {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum TableSource { Query(Box<Query>), Execute(Execute) }
+pub enum TableSource {
+    Query(Box<Query>),
+    Execute(Execute),
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum TableElement {
     Column(ColumnDefinition),
     Constraint(Constraint),
-    Like { table: QualifiedName, including: LikeOptions },
+    Like {
+        table: QualifiedName,
+        including: LikeOptions,
+    },
 }
 
 /// What `LIKE` copies, after all `INCLUDING` and `EXCLUDING` clauses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LikeOptions {
-    pub comments: bool, pub compression: bool, pub constraints: bool, pub defaults: bool, pub generated: bool,
-    pub identity: bool, pub indexes: bool, pub statistics: bool, pub storage: bool,
+    pub comments: bool,
+    pub compression: bool,
+    pub constraints: bool,
+    pub defaults: bool,
+    pub generated: bool,
+    pub identity: bool,
+    pub indexes: bool,
+    pub statistics: bool,
+    pub storage: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -102,11 +123,17 @@ pub struct Constraint {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum ConstraintKind {
-    Check { expr: Expr, no_inherit: bool },
+    Check {
+        expr: Expr,
+        no_inherit: bool,
+    },
     /// `PRIMARY KEY` or `UNIQUE`
     Key(Key),
     /// `{PRIMARY KEY | UNIQUE} USING INDEX index`
-    KeyUsingIndex { primary: bool, index: Ident },
+    KeyUsingIndex {
+        primary: bool,
+        index: Ident,
+    },
     ForeignKey(ForeignKey),
     /// `EXCLUDE …`, which Meridian lacks.
     Exclusion,
@@ -135,7 +162,13 @@ pub struct ForeignKey {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReferentialAction { NoAction, Restrict, Cascade, SetNull, SetDefault }
+pub enum ReferentialAction {
+    NoAction,
+    Restrict,
+    Cascade,
+    SetNull,
+    SetDefault,
+}
 
 /// `ALTER {TABLE | INDEX | VIEW | SEQUENCE}` with actions. The grammar allows every action for each
 /// kind. `RENAME TO`, `SET SCHEMA` and a lone `OWNER TO` are an [`AlterObject`].
@@ -151,19 +184,46 @@ pub struct AlterTable {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum TableAction {
-    AddColumn { column: ColumnDefinition, if_not_exists: bool },
-    DropColumn { name: Ident, if_exists: bool, cascade: bool },
-    AlterColumn { name: Ident, action: ColumnAction },
+    AddColumn {
+        column: ColumnDefinition,
+        if_not_exists: bool,
+    },
+    DropColumn {
+        name: Ident,
+        if_exists: bool,
+        cascade: bool,
+    },
+    AlterColumn {
+        name: Ident,
+        action: ColumnAction,
+    },
     /// `ALTER COLUMN number SET STATISTICS target`, which is for indexes.
-    SetStatisticsByNumber { number: i32, target: i32 },
+    SetStatisticsByNumber {
+        number: i32,
+        target: i32,
+    },
     /// Always the only action.
-    RenameColumn { from: Ident, to: Ident },
+    RenameColumn {
+        from: Ident,
+        to: Ident,
+    },
     AddConstraint(Constraint),
-    AlterConstraint { name: Ident, deferrable: bool, initially_deferred: bool },
+    AlterConstraint {
+        name: Ident,
+        deferrable: bool,
+        initially_deferred: bool,
+    },
     ValidateConstraint(Ident),
-    DropConstraint { name: Ident, if_exists: bool, cascade: bool },
+    DropConstraint {
+        name: Ident,
+        if_exists: bool,
+        cascade: bool,
+    },
     /// Always the only action.
-    RenameConstraint { from: Ident, to: Ident },
+    RenameConstraint {
+        from: Ident,
+        to: Ident,
+    },
     Owner(Role),
     /// `CLUSTER ON index`, or `SET WITHOUT CLUSTER` without one.
     ClusterOn(Option<Ident>),
@@ -175,8 +235,14 @@ pub enum TableAction {
     SetParameters(Vec<Parameter>),
     ResetParameters(Vec<Parameter>),
     ReplicaIdentity(ReplicaIdentity),
-    Trigger { firing: Firing, triggers: Triggers },
-    Rule { firing: Firing, name: Ident },
+    Trigger {
+        firing: Firing,
+        triggers: Triggers,
+    },
+    Rule {
+        firing: Firing,
+        name: Ident,
+    },
     /// `{ENABLE | DISABLE} ROW LEVEL SECURITY`
     RowSecurity(bool),
     /// `[NO] FORCE ROW LEVEL SECURITY`
@@ -187,16 +253,27 @@ pub enum TableAction {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum ColumnAction {
-    SetType { type_name: TypeName, collation: Option<QualifiedName>, using: Option<Expr> },
+    SetType {
+        type_name: TypeName,
+        collation: Option<QualifiedName>,
+        using: Option<Expr>,
+    },
     SetDefault(Expr),
     DropDefault,
     SetNotNull,
     DropNotNull,
-    DropExpression { if_exists: bool },
+    DropExpression {
+        if_exists: bool,
+    },
     AddIdentity(Identity),
     /// Any of `SET GENERATED …`, `SET sequence_option` and `RESTART`.
-    AlterIdentity { always: Option<bool>, options: Vec<SequenceOption> },
-    DropIdentity { if_exists: bool },
+    AlterIdentity {
+        always: Option<bool>,
+        options: Vec<SequenceOption>,
+    },
+    DropIdentity {
+        if_exists: bool,
+    },
     SetStatistics(i32),
     SetParameters(Vec<Parameter>),
     ResetParameters(Vec<Parameter>),
@@ -205,13 +282,27 @@ pub enum ColumnAction {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum ReplicaIdentity { Default, Full, Nothing, Index(Ident) }
+pub enum ReplicaIdentity {
+    Default,
+    Full,
+    Nothing,
+    Index(Ident),
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Firing { Enable, EnableReplica, EnableAlways, Disable }
+pub enum Firing {
+    Enable,
+    EnableReplica,
+    EnableAlways,
+    Disable,
+}
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Triggers { All, User, Named(Ident) }
+pub enum Triggers {
+    All,
+    User,
+    Named(Ident),
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct CreateIndex {
@@ -241,7 +332,13 @@ pub struct Reindex {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReindexTarget { Index, Table, Schema, Database, System }
+pub enum ReindexTarget {
+    Index,
+    Table,
+    Schema,
+    Database,
+    System,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Truncate {

@@ -9,11 +9,19 @@ impl Unsupported {
     /// The command tag and a notice if `IF EXISTS` lets the statement do nothing, and otherwise its
     /// error.
     pub fn outcome(&self) -> SqlResult<(String, SqlError)> {
-        let Some(UnsupportedObject { kind, name, table, if_exists }) = &self.object else {
+        let Some(UnsupportedObject {
+            kind,
+            name,
+            table,
+            if_exists,
+        }) = &self.object
+        else {
             return Err(SqlError::unsupported(&self.tag));
         };
         let (code, name) = match *kind {
-            "function" | "procedure" | "routine" | "aggregate" | "operator" => (state::UNDEFINED_FUNCTION, name.clone()),
+            "function" | "procedure" | "routine" | "aggregate" | "operator" => {
+                (state::UNDEFINED_FUNCTION, name.clone())
+            }
             "cast" => (state::UNDEFINED_OBJECT, name.clone()),
             "materialized view" | "foreign table" => (state::UNDEFINED_TABLE, format!("\"{name}\"")),
             _ => (state::UNDEFINED_OBJECT, format!("\"{name}\"")),
@@ -35,6 +43,9 @@ impl Unsupported {
         if !if_exists {
             return Err(SqlError::new(code, message));
         }
-        Ok((self.tag.clone(), SqlError::new("00000", format!("{message}, skipping"))))
+        Ok((
+            self.tag.clone(),
+            SqlError::new("00000", format!("{message}, skipping")),
+        ))
     }
 }

@@ -31,7 +31,10 @@ impl Parameter {
 
     /// The value of an option that needs one.
     pub fn text(&self) -> SqlResult<String> {
-        self.value.as_ref().map(Value::text).ok_or_else(|| self.requires("a parameter"))
+        self.value
+            .as_ref()
+            .map(Value::text)
+            .ok_or_else(|| self.requires("a parameter"))
     }
 
     /// The value of an option that needs an integer.
@@ -43,7 +46,10 @@ impl Parameter {
     }
 
     fn requires(&self, what: &str) -> SqlError {
-        SqlError::new(state::SYNTAX_ERROR, format!("{} requires {what}", self.name.value))
+        SqlError::new(
+            state::SYNTAX_ERROR,
+            format!("{} requires {what}", self.name.value),
+        )
     }
 }
 
@@ -78,7 +84,10 @@ pub enum Setting {
     /// There are no values for `DEFAULT`. The forms with keywords have the names `timezone`,
     /// `search_path` (`SCHEMA`), `client_encoding` (`NAMES`), `role`, `session_authorization`,
     /// `xmloption`, and in `SHOW` and `RESET` also `transaction_isolation`.
-    Variable { name: String, values: Vec<Value> },
+    Variable {
+        name: String,
+        values: Vec<Value>,
+    },
     /// `name FROM CURRENT`
     FromCurrent(String),
     /// `TIME ZONE INTERVAL '…' [fields]`, as a cast of the string.
@@ -92,19 +101,35 @@ pub enum Setting {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Transaction {
     /// `BEGIN`, or `START TRANSACTION`, which has its own tag.
-    Begin { is_start: bool, modes: Vec<TransactionMode> },
-    Commit { chain: bool },
-    Rollback { chain: bool },
+    Begin {
+        is_start: bool,
+        modes: Vec<TransactionMode>,
+    },
+    Commit {
+        chain: bool,
+    },
+    Rollback {
+        chain: bool,
+    },
     Savepoint(Ident),
     Release(Ident),
     RollbackTo(Ident),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TransactionMode { Isolation(IsolationLevel), ReadOnly(bool), Deferrable(bool) }
+pub enum TransactionMode {
+    Isolation(IsolationLevel),
+    ReadOnly(bool),
+    Deferrable(bool),
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IsolationLevel { ReadUncommitted, ReadCommitted, RepeatableRead, Serializable }
+pub enum IsolationLevel {
+    ReadUncommitted,
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Explain {
@@ -127,7 +152,10 @@ pub struct CopyStatement {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum CopySource {
-    Table { name: QualifiedName, columns: Vec<Ident> },
+    Table {
+        name: QualifiedName,
+        columns: Vec<Ident>,
+    },
     /// Only with `TO`.
     Query(Dml),
 }
@@ -178,7 +206,12 @@ pub enum Direction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Discard { All, Plans, Sequences, Temporary }
+pub enum Discard {
+    All,
+    Plans,
+    Sequences,
+    Temporary,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Lock {
@@ -189,7 +222,14 @@ pub struct Lock {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LockMode {
-    AccessShare, RowShare, RowExclusive, ShareUpdateExclusive, Share, ShareRowExclusive, Exclusive, AccessExclusive,
+    AccessShare,
+    RowShare,
+    RowExclusive,
+    ShareUpdateExclusive,
+    Share,
+    ShareRowExclusive,
+    Exclusive,
+    AccessExclusive,
 }
 
 #[derive(Debug, Clone, PartialEq)]

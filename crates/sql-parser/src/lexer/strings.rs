@@ -11,8 +11,13 @@ const BAD_PAIR: &str = "invalid Unicode surrogate pair";
 
 /// The value and the length of the digits at the beginning, of which at most `limit` are read.
 fn digits(bytes: &[u8], radix: u32, limit: usize) -> (u32, usize) {
-    let digits = bytes.iter().take(limit).map_while(|byte| char::from(*byte).to_digit(radix));
-    digits.fold((0, 0), |(value, length), digit| (value * radix + digit, length + 1))
+    let digits = bytes
+        .iter()
+        .take(limit)
+        .map_while(|byte| char::from(*byte).to_digit(radix));
+    digits.fold((0, 0), |(value, length), digit| {
+        (value * radix + digit, length + 1)
+    })
 }
 
 /// The bytes of a string with escapes.
@@ -34,20 +39,29 @@ impl Unescaped {
             }
             (None, _) => code,
         };
-        let character = char::from_u32(code).filter(|_| code != 0).ok_or("invalid Unicode escape value")?;
+        let character = char::from_u32(code)
+            .filter(|_| code != 0)
+            .ok_or("invalid Unicode escape value")?;
         self.bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
         Ok(())
     }
 
     fn finish(self) -> SqlResult<String> {
         let valid = self.bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        let rest = self.bytes.get(valid.find('\0').unwrap_or(valid.len())..).unwrap_or_default();
+        let rest = self
+            .bytes
+            .get(valid.find('\0').unwrap_or(valid.len())..)
+            .unwrap_or_default();
         let length = match rest.first().map(|byte| byte.leading_ones()) {
             None => return Ok(valid.to_owned()),
             Some(length @ 2..=4) => length as usize,
             Some(_) => 1,
         };
-        let shown: Vec<String> = rest.iter().take(length).map(|byte| format!("0x{byte:02x}")).collect();
+        let shown: Vec<String> = rest
+            .iter()
+            .take(length)
+            .map(|byte| format!("0x{byte:02x}"))
+            .collect();
         let message = format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" "));
         Err(SqlError::new(state::CHARACTER_NOT_IN_REPERTOIRE, message))
     }
@@ -59,7 +73,8 @@ impl<'a> Lexer<'a> {
         let has_prefix = !self.rest().starts_with(b"'");
         self.offset += usize::from(has_prefix);
         let value = if has_prefix || !self.options.standard_conforming_strings {
-            self.escaped(!has_prefix && self.options.escape_string_warning)?.into()
+            self.escaped(!has_prefix && self.options.escape_string_warning)?
+                .into()
         } else {
             self.quoted(b'\'', true, "quoted string")?
         };
@@ -90,7 +105,10 @@ impl<'a> Lexer<'a> {
         loop {
             self.offset += 1;
             let start = self.offset;
-            let length = self.text.get(start..).and_then(|rest| rest.find(char::from(quote)));
+            let length = self
+                .text
+                .get(start..)
+                .and_then(|rest| rest.find(char::from(quote)));
             self.offset += length.ok_or_else(|| self.unterminated(what))?;
             value += self.since(start);
             self.offset += 1;
@@ -169,10 +187,13 @@ impl<'a> Lexer<'a> {
                 let length = if letter == b'u' { 4 } else { 8 };
                 let code = self.take_digits(16, length);
                 if self.offset < start + 2 + length {
-                    let error = self.error_at(start, state::INVALID_ESCAPE_SEQUENCE, "invalid Unicode escape");
+                    let error =
+                        self.error_at(start, state::INVALID_ESCAPE_SEQUENCE, "invalid Unicode escape");
                     return Err(error.hint("Write \\uXXXX or \\UXXXXXXXX."));
                 }
-                return value.push_code_point(code).map_err(|what| self.error_since(start, what));
+                return value
+                    .push_code_point(code)
+                    .map_err(|what| self.error_since(start, what));
             }
             b'\'' if !self.options.backslash_quote => {
                 let message = "unsafe use of \\' in a string literal";
@@ -199,7 +220,8 @@ impl<'a> Lexer<'a> {
         };
         let message = format!("nonstandard use of {what} in a string literal");
         let warning = self.error_at(self.start, state::NONSTANDARD_USE_OF_ESCAPE_CHARACTER, &message);
-        self.notices.push((self.start, warning.hint("Write a string with escapes as E'…'.")));
+        self.notices
+            .push((self.start, warning.hint("Write a string with escapes as E'…'.")));
     }
 
     /// `$tag$…$tag$`
@@ -212,7 +234,10 @@ impl<'a> Lexer<'a> {
         }
         self.offset += 1;
         let delimiter = self.since(self.start);
-        let parts = self.text.get(self.offset..).and_then(|rest| rest.split_once(delimiter));
+        let parts = self
+            .text
+            .get(self.offset..)
+            .and_then(|rest| rest.split_once(delimiter));
         let (value, _) = parts.ok_or_else(|| self.unterminated("dollar-quoted string"))?;
         self.offset += value.len() + delimiter.len();
         Ok(self.valued(Kind::String, value.into()))
@@ -235,7 +260,11 @@ impl<'a> Lexer<'a> {
         let escape = self.escape_character()?;
         self.start = start;
         let value = self.unescape_unicode(written.as_bytes(), escape)?.into();
-        Ok(if is_name { self.identifier(value) } else { self.valued(Kind::String, value) })
+        Ok(if is_name {
+            self.identifier(value)
+        } else {
+            self.valued(Kind::String, value)
+        })
     }
 
     /// `[UESCAPE 'c']`
@@ -253,7 +282,8 @@ impl<'a> Lexer<'a> {
             [b'u' | b'U', ..] => self.word(),
             _ => self.token()?,
         };
-        let is_possible = |byte: &u8| !byte.is_ascii_hexdigit() && !byte.is_ascii_whitespace() && !b"+'\"".contains(byte);
+        let is_possible =
+            |byte: &u8| !byte.is_ascii_hexdigit() && !byte.is_ascii_whitespace() && !b"+'\"".contains(byte);
         match (token.kind, token.value.as_bytes()) {
             (Kind::String, [byte]) if is_possible(byte) => Ok(*byte),
             (Kind::String, _) => Err(self.error_since(self.start, "invalid Unicode escape character")),

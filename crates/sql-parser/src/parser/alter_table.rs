@@ -1,13 +1,13 @@
 //! `ALTER` of tables, indexes, views and sequences.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
 
 use super::Parser;
-use crate::ast::*;
 use super::constraints::GENERATED;
 use super::statement::ddl;
 use super::unsupported::feature;
+use crate::ast::*;
 
 impl Parser<'_> {
     pub(super) fn alter_relation(&mut self, kind: ObjectKind) -> SqlResult<Statement> {
@@ -17,28 +17,54 @@ impl Parser<'_> {
             return Ok(feature("ALL IN TABLESPACE"));
         }
         // A table may be called `async`.
-        let is_async = is_table && self.at_plain_word("async") && self.peek(1) != "."
-            && (2..10).take_while(|ahead| !matches!(self.peek(*ahead), ";" | ",")).any(|ahead| self.peek(ahead) == "validate");
+        let is_async = is_table
+            && self.at_plain_word("async")
+            && self.peek(1) != "."
+            && (2..10)
+                .take_while(|ahead| !matches!(self.peek(*ahead), ";" | ","))
+                .any(|ahead| self.peek(ahead) == "validate");
         if is_async {
             self.advance();
         }
         let if_exists = self.eat_phrase("if exists");
-        let relation = if is_table { self.relation()? } else { Relation { name: self.qualified_name()?, only: false } };
+        let relation = if is_table {
+            self.relation()?
+        } else {
+            Relation {
+                name: self.qualified_name()?,
+                only: false,
+            }
+        };
         let is_list = self.at("owner") && self.peek(3) == ",";
         let actions = if is_async {
             self.expect("validate constraint")?;
             vec![TableAction::ValidateConstraint(self.name()?)]
         } else if !is_list && let Some(action) = self.object_action(kind)? {
-            return Ok(ddl(Ddl::AlterObject(AlterObject { kind, name: relation.name, if_exists, action })));
-        } else if kind == ObjectKind::Sequence && !matches!(self.peek(0), "set" | "reset" | "owner" | "alter" | "add" | "drop" | ";") {
+            return Ok(ddl(Ddl::AlterObject(AlterObject {
+                kind,
+                name: relation.name,
+                if_exists,
+                action,
+            })));
+        } else if kind == ObjectKind::Sequence && self.at_sequence_option() {
             let options = self.sequence_options()?;
-            return Ok(ddl(Ddl::AlterSequence(AlterSequence { name: relation.name, if_exists, options })));
+            return Ok(ddl(Ddl::AlterSequence(AlterSequence {
+                name: relation.name,
+                if_exists,
+                options,
+            })));
         } else if let Some(action) = self.lone_action(kind)? {
             vec![action]
         } else {
             self.list(Self::table_action)?
         };
-        Ok(ddl(Ddl::AlterTable(AlterTable { kind, relation, if_exists, is_async, actions })))
+        Ok(ddl(Ddl::AlterTable(AlterTable {
+            kind,
+            relation,
+            if_exists,
+            is_async,
+            actions,
+        })))
     }
 
     /// An action that cannot be part of a list.
@@ -49,7 +75,11 @@ impl Parser<'_> {
             let from = self.name()?;
             self.expect("to")?;
             let to = self.name()?;
-            if is_constraint { TableAction::RenameConstraint { from, to } } else { TableAction::RenameColumn { from, to } }
+            if is_constraint {
+                TableAction::RenameConstraint { from, to }
+            } else {
+                TableAction::RenameColumn { from, to }
+            }
         } else if (is_table || is_index) && self.eat_phrase("attach partition") {
             self.qualified_name()?;
             self.when(is_table, Self::partition_bounds)?;
@@ -58,7 +88,9 @@ impl Parser<'_> {
             self.qualified_name()?;
             self.eat_any(&["concurrently", "finalize"]);
             TableAction::Unsupported("DETACH PARTITION")
-        } else if is_index && (self.eat_phrase("depends on extension") || self.eat_phrase("no depends on extension")) {
+        } else if is_index
+            && (self.eat_phrase("depends on extension") || self.eat_phrase("no depends on extension"))
+        {
             self.name()?;
             TableAction::Unsupported("DEPENDS ON EXTENSION")
         } else {
@@ -72,16 +104,31 @@ impl Parser<'_> {
                 return self.table_constraint().map(TableAction::AddConstraint);
             }
             self.eat("column");
-            TableAction::AddColumn { if_not_exists: self.eat_phrase("if not exists"), column: self.column_definition()? }
+            TableAction::AddColumn {
+                if_not_exists: self.eat_phrase("if not exists"),
+                column: self.column_definition()?,
+            }
         } else if self.eat_phrase("drop constraint") {
-            TableAction::DropConstraint { if_exists: self.eat_phrase("if exists"), name: self.name()?, cascade: self.cascade() }
+            TableAction::DropConstraint {
+                if_exists: self.eat_phrase("if exists"),
+                name: self.name()?,
+                cascade: self.cascade(),
+            }
         } else if self.eat("drop") {
             self.eat("column");
-            TableAction::DropColumn { if_exists: self.eat_phrase("if exists"), name: self.name()?, cascade: self.cascade() }
+            TableAction::DropColumn {
+                if_exists: self.eat_phrase("if exists"),
+                name: self.name()?,
+                cascade: self.cascade(),
+            }
         } else if let Some(name) = self.after("alter constraint", Self::name)? {
             let attributes = self.attributes(false)?;
             attributes.allow_only("FOREIGN KEY", &["DEFERRABLE"])?;
-            TableAction::AlterConstraint { name, deferrable: attributes.is_deferrable(), initially_deferred: attributes.is_initially_deferred() }
+            TableAction::AlterConstraint {
+                name,
+                deferrable: attributes.is_deferrable(),
+                initially_deferred: attributes.is_initially_deferred(),
+            }
         } else if self.eat("alter") {
             self.alter_column()?
         } else if self.eat_phrase("validate constraint") {
@@ -96,7 +143,11 @@ impl Parser<'_> {
             TableAction::ResetParameters(self.tuple(Self::storage_parameter)?)
         } else if self.eat_phrase("replica identity") {
             TableAction::ReplicaIdentity(self.replica_identity()?)
-        } else if let Some(feature) = self.choice(&[("inherit", "INHERIT"), ("no inherit", "NO INHERIT"), ("of", "ALTER TABLE OF")]) {
+        } else if let Some(feature) = self.choice(&[
+            ("inherit", "INHERIT"),
+            ("no inherit", "NO INHERIT"),
+            ("of", "ALTER TABLE OF"),
+        ]) {
             self.qualified_name()?;
             TableAction::Unsupported(feature)
         } else if self.eat_phrase("not of") {
@@ -144,8 +195,10 @@ impl Parser<'_> {
             return Ok(TableAction::ForceRowSecurity(is_forced));
         }
         let firing = self.expect_choice(&[
-            ("enable always", Firing::EnableAlways), ("enable replica", Firing::EnableReplica),
-            ("enable", Firing::Enable), ("disable", Firing::Disable),
+            ("enable always", Firing::EnableAlways),
+            ("enable replica", Firing::EnableReplica),
+            ("enable", Firing::Enable),
+            ("disable", Firing::Disable),
         ])?;
         let is_plain = matches!(firing, Firing::Enable | Firing::Disable);
         if is_plain && self.eat_phrase("row level security") {
@@ -181,7 +234,10 @@ impl Parser<'_> {
         if self.after("options", Self::skip_parentheses)?.is_some() {
             return Ok(TableAction::Unsupported("OPTIONS of a foreign table"));
         }
-        Ok(TableAction::AlterColumn { name, action: self.column_action()? })
+        Ok(TableAction::AlterColumn {
+            name,
+            action: self.column_action()?,
+        })
     }
 
     fn column_action(&mut self) -> SqlResult<ColumnAction> {
@@ -200,9 +256,13 @@ impl Parser<'_> {
         } else if self.eat_phrase("drop not null") {
             ColumnAction::DropNotNull
         } else if self.eat_phrase("drop expression") {
-            ColumnAction::DropExpression { if_exists: self.eat_phrase("if exists") }
+            ColumnAction::DropExpression {
+                if_exists: self.eat_phrase("if exists"),
+            }
         } else if self.eat_phrase("drop identity") {
-            ColumnAction::DropIdentity { if_exists: self.eat_phrase("if exists") }
+            ColumnAction::DropIdentity {
+                if_exists: self.eat_phrase("if exists"),
+            }
         } else if self.eat("add") {
             let always = self.expect_choice(GENERATED)?;
             ColumnAction::AddIdentity(self.identity(always)?)

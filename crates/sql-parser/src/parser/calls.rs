@@ -3,10 +3,10 @@
 use meridian_sql_types::SqlResult;
 
 use super::Parser;
-use crate::ast::*;
-use crate::lexer::Kind;
 use super::names::built_in;
 use super::primary::{cast, literal};
+use crate::ast::*;
+use crate::lexer::Kind;
 
 pub(super) fn built_in_call(name: &str, arguments: Vec<Expr>, location: Location) -> Box<Call> {
     Box::new(Call::new(built_in(name, location), arguments))
@@ -50,7 +50,10 @@ impl Parser<'_> {
         if name.is_some() {
             self.advance();
         }
-        Ok(Argument { name, value: self.expr()? })
+        Ok(Argument {
+            name,
+            value: self.expr()?,
+        })
     }
 
     /// `[WITHIN GROUP (…)] [FILTER (…)] [OVER …]`
@@ -60,8 +63,14 @@ impl Parser<'_> {
             self.expect("group ( order by")?;
             let order_by = self.list(Self::sort_key)?;
             self.expect(")")?;
-            let conflicts = [(!call.order_by.is_empty(), "multiple ORDER BY clauses"), (call.distinct, "DISTINCT"), (call.variadic, "VARIADIC")];
-            if let Some((_, what)) = conflicts.iter().find(|(is_present, _)| *is_present) && !self.is_legacy() {
+            let conflicts = [
+                (!call.order_by.is_empty(), "multiple ORDER BY clauses"),
+                (call.distinct, "DISTINCT"),
+                (call.variadic, "VARIADIC"),
+            ];
+            if let Some((_, what)) = conflicts.iter().find(|(is_present, _)| *is_present)
+                && !self.is_legacy()
+            {
                 return Err(self.syntax_error(location, &format!("cannot use {what} with WITHIN GROUP")));
             }
             (call.order_by, call.within_group) = (order_by, true);
@@ -72,7 +81,11 @@ impl Parser<'_> {
             self.expect(")")?;
         }
         if self.eat("over") {
-            call.over = Some(if self.at("(") { Over::Window(Box::new(self.window()?)) } else { Over::Named(self.name()?) });
+            call.over = Some(if self.at("(") {
+                Over::Window(Box::new(self.window()?))
+            } else {
+                Over::Named(self.name()?)
+            });
         }
         Ok(())
     }
@@ -87,12 +100,19 @@ impl Parser<'_> {
         while self.peek(ahead) == "." {
             ahead += 2;
         }
-        let is_call = if self.is_name(0) { self.peek(ahead) == "(" } else { self.at_function_name() };
+        let is_call = if self.is_name(0) {
+            self.peek(ahead) == "("
+        } else {
+            self.at_function_name()
+        };
         if !is_call {
             return Ok(None);
         }
         let name = self.function_name()?;
-        Ok(Some(Expr { kind: ExprKind::Call(self.call(name)?), location }))
+        Ok(Some(Expr {
+            kind: ExprKind::Call(self.call(name)?),
+            location,
+        }))
     }
 
     /// A function that has a syntax of its own, if one comes next.
@@ -100,10 +120,18 @@ impl Parser<'_> {
         let location = self.location();
         let rule: fn(&mut Self, Location) -> SqlResult<ExprKind> = match (self.peek(0), self.peek(1)) {
             ("", _) => return Ok(None),
-            ("cast", _) => |parser, _| parser.expr_as_type().map(|(operand, type_name)| cast(operand, type_name)),
+            ("cast", _) => |parser, _| {
+                parser
+                    .expr_as_type()
+                    .map(|(operand, type_name)| cast(operand, type_name))
+            },
             ("treat", "(") => |parser, location| {
                 let (operand, type_name) = parser.expr_as_type()?;
-                Ok(ExprKind::Call(built_in_call(&type_name.name.name, vec![operand], location)))
+                Ok(ExprKind::Call(built_in_call(
+                    &type_name.name.name,
+                    vec![operand],
+                    location,
+                )))
             },
             ("coalesce", "(") => |parser, _| parser.list(Self::expr).map(ExprKind::Coalesce),
             ("greatest", "(") => |parser, _| parser.list(Self::expr).map(ExprKind::Greatest),
@@ -126,7 +154,10 @@ impl Parser<'_> {
             (name, "(") if name.starts_with("xml") && name != "xml" => {
                 self.advance();
                 self.skip_parentheses()?;
-                return Ok(Some(ExprKind::Unsupported { feature: "XML", text: self.text_since(location).to_owned() }));
+                return Ok(Some(ExprKind::Unsupported {
+                    feature: "XML",
+                    text: self.text_since(location).to_owned(),
+                }));
             }
             ("current_schema", "(") => return Ok(None),
             _ => return self.value_function(),
@@ -141,14 +172,30 @@ impl Parser<'_> {
     fn value_function(&mut self) -> SqlResult<Option<ExprKind>> {
         use ValueFunction::*;
         let timed = [CurrentTime, CurrentTimestamp, LocalTime, LocalTimestamp];
-        let others = [CurrentDate, CurrentRole, CurrentUser, SessionUser, User, CurrentCatalog, CurrentSchema];
-        let Some(function) = timed.into_iter().chain(others).find(|function| self.eat(function.name())) else {
+        let others = [
+            CurrentDate,
+            CurrentRole,
+            CurrentUser,
+            SessionUser,
+            User,
+            CurrentCatalog,
+            CurrentSchema,
+        ];
+        let Some(function) = timed
+            .into_iter()
+            .chain(others)
+            .find(|function| self.eat(function.name()))
+        else {
             return Ok(None);
         };
         if self.is_legacy() {
             self.eat_phrase("( )");
         }
-        let precision = if timed.contains(&function) { self.precision()? } else { None };
+        let precision = if timed.contains(&function) {
+            self.precision()?
+        } else {
+            None
+        };
         Ok(Some(ExprKind::ValueFunction { function, precision }))
     }
 
@@ -160,7 +207,10 @@ impl Parser<'_> {
 
     fn extract(&mut self, location: Location) -> SqlResult<ExprKind> {
         let is_field = matches!(self.token(0).kind, Kind::Identifier | Kind::String)
-            || matches!(self.peek(0), "year" | "month" | "day" | "hour" | "minute" | "second");
+            || matches!(
+                self.peek(0),
+                "year" | "month" | "day" | "hour" | "minute" | "second"
+            );
         let field = self.word(is_field)?;
         self.expect("from")?;
         let field = literal(Literal::String(field.value), field.location);
@@ -169,7 +219,10 @@ impl Parser<'_> {
 
     pub(super) fn normal_form(&mut self) -> SqlResult<Expr> {
         let form = self.word(matches!(self.peek(0), "nfc" | "nfd" | "nfkc" | "nfkd"))?;
-        Ok(literal(Literal::String(form.value.to_ascii_uppercase()), form.location))
+        Ok(literal(
+            Literal::String(form.value.to_ascii_uppercase()),
+            form.location,
+        ))
     }
 
     fn normalize(&mut self, location: Location) -> SqlResult<ExprKind> {
@@ -184,7 +237,11 @@ impl Parser<'_> {
             return self.ordinary_call("position", Some(needle), location);
         }
         self.expect("in")?;
-        Ok(keyword_call("position", vec![self.restricted_expr()?, needle], location))
+        Ok(keyword_call(
+            "position",
+            vec![self.restricted_expr()?, needle],
+            location,
+        ))
     }
 
     /// The first argument of a function that can be called with keywords or with commas.
@@ -194,8 +251,18 @@ impl Parser<'_> {
 
     /// The form of such a function with commas.
     fn ordinary_call(&mut self, name: &str, first: Option<Expr>, location: Location) -> SqlResult<ExprKind> {
-        let has_more = if first.is_some() { self.eat(",") } else { !self.at(")") };
-        let mut call = Call::new(QualifiedName { location, ..QualifiedName::new(None, name) }, Vec::from_iter(first));
+        let has_more = if first.is_some() {
+            self.eat(",")
+        } else {
+            !self.at(")")
+        };
+        let mut call = Call::new(
+            QualifiedName {
+                location,
+                ..QualifiedName::new(None, name)
+            },
+            Vec::from_iter(first),
+        );
         if has_more {
             call.arguments.extend(self.list(Self::argument)?);
         }
@@ -231,7 +298,13 @@ impl Parser<'_> {
         } else {
             // The cast keeps the length from being taken for a pattern.
             let kind = cast(second, TypeName::new(built_in("int4", keyword_location)));
-            arguments.extend([literal(Literal::Integer(1), self.location()), Expr { kind, location: keyword_location }]);
+            arguments.extend([
+                literal(Literal::Integer(1), self.location()),
+                Expr {
+                    kind,
+                    location: keyword_location,
+                },
+            ]);
         }
         Ok(keyword_call("substring", arguments, location))
     }

@@ -26,15 +26,32 @@ impl Attributes {
 
     /// Refuses the clauses that a kind of constraint cannot have.
     pub(super) fn allow_only(&self, kind: &str, allowed: &[&str]) -> SqlResult<()> {
-        let given = [("DEFERRABLE", self.is_deferrable()), ("NOT VALID", self.not_valid), ("NO INHERIT", self.no_inherit)];
-        match given.iter().find(|(clause, is_given)| *is_given && !allowed.contains(clause)) {
-            Some((clause, _)) => Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, format!("{kind} constraints cannot be marked {clause}"))),
+        let given = [
+            ("DEFERRABLE", self.is_deferrable()),
+            ("NOT VALID", self.not_valid),
+            ("NO INHERIT", self.no_inherit),
+        ];
+        match given
+            .iter()
+            .find(|(clause, is_given)| *is_given && !allowed.contains(clause))
+        {
+            Some((clause, _)) => Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                format!("{kind} constraints cannot be marked {clause}"),
+            )),
             None => Ok(()),
         }
     }
 
     fn constraint(&self, name: Option<Ident>, kind: ConstraintKind, location: Location) -> Constraint {
-        Constraint { name, kind, deferrable: self.is_deferrable(), initially_deferred: self.is_initially_deferred(), not_valid: self.not_valid, location }
+        Constraint {
+            name,
+            kind,
+            deferrable: self.is_deferrable(),
+            initially_deferred: self.is_initially_deferred(),
+            not_valid: self.not_valid,
+            location,
+        }
     }
 }
 
@@ -58,7 +75,11 @@ impl Parser<'_> {
         loop {
             self.column_collation(&mut column)?;
             let location = self.location();
-            if self.choice(DEFERRABLE).or_else(|| self.choice(INITIALLY)).is_some() {
+            if self
+                .choice(DEFERRABLE)
+                .or_else(|| self.choice(INITIALLY))
+                .is_some()
+            {
                 let clause = self.text_since(location).to_uppercase();
                 return Err(self.syntax_error(location, &format!("misplaced {clause} clause")));
             }
@@ -71,7 +92,9 @@ impl Parser<'_> {
                     ConstraintKind::Check { .. } => Attributes::default(),
                     _ => self.attributes(true)?,
                 };
-                column.constraints.push(attributes.constraint(name, kind, location));
+                column
+                    .constraints
+                    .push(attributes.constraint(name, kind, location));
             } else {
                 self.require(name.is_none())?;
                 return Ok(column);
@@ -109,7 +132,10 @@ impl Parser<'_> {
             let expr = self.enclosed(Self::expr)?;
             self.expect("stored")?;
             if !always {
-                return Err(self.syntax_error(second, "for a generated column, GENERATED ALWAYS must be specified"));
+                return Err(self.syntax_error(
+                    second,
+                    "for a generated column, GENERATED ALWAYS must be specified",
+                ));
             }
             ColumnProperty::Generated(expr)
         } else {
@@ -131,7 +157,10 @@ impl Parser<'_> {
 
     fn column_constraint(&mut self, column: &Ident) -> SqlResult<Option<ConstraintKind>> {
         Ok(Some(if self.eat("check") {
-            ConstraintKind::Check { expr: self.enclosed(Self::expr)?, no_inherit: self.eat_phrase("no inherit") }
+            ConstraintKind::Check {
+                expr: self.enclosed(Self::expr)?,
+                no_inherit: self.eat_phrase("no inherit"),
+            }
         } else if self.at("references") {
             self.references(vec![column.clone()])?
         } else if matches!(self.peek(0), "primary" | "unique") {
@@ -142,7 +171,10 @@ impl Parser<'_> {
     }
 
     pub(super) fn at_table_constraint(&self) -> bool {
-        matches!((self.peek(0), self.peek(1)), ("constraint" | "check" | "unique" | "primary" | "foreign", _) | ("exclude", "(" | "using"))
+        matches!(
+            (self.peek(0), self.peek(1)),
+            ("constraint" | "check" | "unique" | "primary" | "foreign", _) | ("exclude", "(" | "using")
+        )
     }
 
     pub(super) fn table_constraint(&mut self) -> SqlResult<Constraint> {
@@ -150,14 +182,29 @@ impl Parser<'_> {
         let name = self.after("constraint", Self::name)?;
         let (title, allowed, mut kind): (_, &[_], _) = if self.eat("check") {
             let expr = self.enclosed(Self::expr)?;
-            ("CHECK", &["NOT VALID", "NO INHERIT"], ConstraintKind::Check { expr, no_inherit: false })
+            (
+                "CHECK",
+                &["NOT VALID", "NO INHERIT"],
+                ConstraintKind::Check {
+                    expr,
+                    no_inherit: false,
+                },
+            )
         } else if self.eat_phrase("foreign key") {
             let columns = self.tuple(Self::name)?;
-            ("FOREIGN KEY", &["DEFERRABLE", "NOT VALID"], self.references(columns)?)
+            (
+                "FOREIGN KEY",
+                &["DEFERRABLE", "NOT VALID"],
+                self.references(columns)?,
+            )
         } else if self.eat("exclude") {
             ("EXCLUDE", &["DEFERRABLE"], self.exclusion()?)
         } else {
-            let title = if self.at("unique") { "UNIQUE" } else { "PRIMARY KEY" };
+            let title = if self.at("unique") {
+                "UNIQUE"
+            } else {
+                "PRIMARY KEY"
+            };
             (title, &["DEFERRABLE"], self.key(None)?)
         };
         let attributes = self.attributes(false)?;
@@ -173,9 +220,17 @@ impl Parser<'_> {
         loop {
             let location = self.location();
             let (value, previous, clauses) = if let Some(value) = self.choice(DEFERRABLE) {
-                (value, attributes.deferrable.replace(value), "DEFERRABLE/NOT DEFERRABLE")
+                (
+                    value,
+                    attributes.deferrable.replace(value),
+                    "DEFERRABLE/NOT DEFERRABLE",
+                )
             } else if let Some(value) = self.choice(INITIALLY) {
-                (value, attributes.initially_deferred.replace(value), "INITIALLY IMMEDIATE/DEFERRED")
+                (
+                    value,
+                    attributes.initially_deferred.replace(value),
+                    "INITIALLY IMMEDIATE/DEFERRED",
+                )
             } else if !is_of_column && self.eat_phrase("not valid") {
                 attributes.not_valid = true;
                 continue;
@@ -189,7 +244,10 @@ impl Parser<'_> {
                 return Err(self.syntax_error(location, &format!("multiple {clauses} clauses not allowed")));
             }
             if attributes.is_initially_deferred() && attributes.deferrable == Some(false) {
-                return Err(self.syntax_error(location, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
+                return Err(self.syntax_error(
+                    location,
+                    "constraint declared INITIALLY DEFERRED must be DEFERRABLE",
+                ));
             }
             if previous == Some(!value) {
                 return Err(self.syntax_error(location, "conflicting constraint properties"));
@@ -201,7 +259,10 @@ impl Parser<'_> {
     fn key(&mut self, column: Option<&Ident>) -> SqlResult<ConstraintKind> {
         let primary = self.expect_choice(&[("primary key", true), ("unique", false)])?;
         if column.is_none() && self.eat_phrase("using index") {
-            return Ok(ConstraintKind::KeyUsingIndex { primary, index: self.name()? });
+            return Ok(ConstraintKind::KeyUsingIndex {
+                primary,
+                index: self.name()?,
+            });
         }
         let nulls_not_distinct = !primary && self.nulls_not_distinct();
         let (columns, include) = match column {
@@ -209,7 +270,10 @@ impl Parser<'_> {
             None => (self.tuple(Self::name)?, self.tuple_after("include", Self::name)?),
         };
         Ok(ConstraintKind::Key(Key {
-            primary, nulls_not_distinct, columns, include,
+            primary,
+            nulls_not_distinct,
+            columns,
+            include,
             parameters: self.storage_parameters()?,
             tablespace: self.after("using index tablespace", Self::name)?,
         }))
@@ -220,7 +284,11 @@ impl Parser<'_> {
         self.tuple(|parser| {
             parser.index_element()?;
             parser.expect("with")?;
-            if parser.at_operator() { parser.operator() } else { parser.operator_name() }
+            if parser.at_operator() {
+                parser.operator()
+            } else {
+                parser.operator_name()
+            }
         })?;
         self.tuple_after("include", Self::name)?;
         self.storage_parameters()?;
@@ -245,20 +313,41 @@ impl Parser<'_> {
         let [(on_update, on_update_columns), (on_delete, on_delete_columns)] =
             [on_update, on_delete].map(|action| action.unwrap_or((ReferentialAction::NoAction, Vec::new())));
         if !on_update_columns.is_empty() {
-            let value = if on_update == ReferentialAction::SetNull { "NULL" } else { "DEFAULT" };
+            let value = if on_update == ReferentialAction::SetNull {
+                "NULL"
+            } else {
+                "DEFAULT"
+            };
             let message = format!("a column list with SET {value} is only supported for ON DELETE actions");
             return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message));
         }
-        Ok(ConstraintKind::ForeignKey(ForeignKey { columns, table, referenced_columns, match_full, on_update, on_delete, on_delete_columns }))
+        Ok(ConstraintKind::ForeignKey(ForeignKey {
+            columns,
+            table,
+            referenced_columns,
+            match_full,
+            on_update,
+            on_delete,
+            on_delete_columns,
+        }))
     }
 
     fn referential_action(&mut self) -> SqlResult<(ReferentialAction, Vec<Ident>)> {
         let takes_columns = self.at("set");
         let action = self.expect_choice(&[
-            ("no action", ReferentialAction::NoAction), ("restrict", ReferentialAction::Restrict),
-            ("cascade", ReferentialAction::Cascade), ("set null", ReferentialAction::SetNull),
+            ("no action", ReferentialAction::NoAction),
+            ("restrict", ReferentialAction::Restrict),
+            ("cascade", ReferentialAction::Cascade),
+            ("set null", ReferentialAction::SetNull),
             ("set default", ReferentialAction::SetDefault),
         ])?;
-        Ok((action, if takes_columns { self.optional_tuple(Self::name)? } else { Vec::new() }))
+        Ok((
+            action,
+            if takes_columns {
+                self.optional_tuple(Self::name)?
+            } else {
+                Vec::new()
+            },
+        ))
     }
 }

@@ -3,8 +3,8 @@
 use meridian_sql_types::SqlResult;
 
 use super::Parser;
-use crate::ast::*;
 use super::options::option;
+use crate::ast::*;
 
 impl Parser<'_> {
     pub(super) fn copy(&mut self) -> SqlResult<Statement> {
@@ -12,7 +12,10 @@ impl Parser<'_> {
         let is_table = !self.at("(");
         let mut options = Vec::from_iter(self.when(self.at("binary"), Self::old_copy_option)?);
         let source = if is_table {
-            CopySource::Table { name: self.qualified_name()?, columns: self.optional_tuple(Self::name)? }
+            CopySource::Table {
+                name: self.qualified_name()?,
+                columns: self.optional_tuple(Self::name)?,
+            }
         } else {
             CopySource::Query(self.enclosed(Self::dml)?)
         };
@@ -43,7 +46,13 @@ impl Parser<'_> {
             return Err(self.syntax_error(self.location(), "WHERE clause not allowed with COPY TO"));
         }
         let filter = self.after("where", Self::expr)?;
-        Ok(Statement::Copy(Box::new(CopyStatement { source, is_from, endpoint, options, filter })))
+        Ok(Statement::Copy(Box::new(CopyStatement {
+            source,
+            is_from,
+            endpoint,
+            options,
+            filter,
+        })))
     }
 
     fn copy_option(&mut self) -> SqlResult<Parameter> {
@@ -57,7 +66,11 @@ impl Parser<'_> {
             _ if self.eat("*") => Some(Value::Star),
             _ => Some(self.value()?),
         };
-        Ok(Parameter { namespace: None, name, value })
+        Ok(Parameter {
+            namespace: None,
+            name,
+            value,
+        })
     }
 
     fn old_copy_option(&mut self) -> SqlResult<Parameter> {
@@ -73,8 +86,15 @@ impl Parser<'_> {
             }
             _ if self.eat_phrase("force quote *") => ("force_quote", Some(Value::Star)),
             _ => {
-                let name = self.expect_choice(&[("force quote", "force_quote"), ("force not null", "force_not_null"), ("force null", "force_null")])?;
-                (name, Some(Value::List(self.list(|parser| Ok(parser.name()?.value))?)))
+                let name = self.expect_choice(&[
+                    ("force quote", "force_quote"),
+                    ("force not null", "force_not_null"),
+                    ("force null", "force_null"),
+                ])?;
+                (
+                    name,
+                    Some(Value::List(self.list(|parser| Ok(parser.name()?.value))?)),
+                )
             }
         };
         Ok(option(name, value, location))

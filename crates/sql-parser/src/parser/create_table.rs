@@ -30,7 +30,14 @@ impl Parser<'_> {
             unsupported = unsupported.or(Some("PARTITION BY"));
         }
         let options = self.table_options()?;
-        Ok(Ddl::CreateTable(CreateTable { name, persistence, if_not_exists, elements, options, unsupported }))
+        Ok(Ddl::CreateTable(CreateTable {
+            name,
+            persistence,
+            if_not_exists,
+            elements,
+            options,
+            unsupported,
+        }))
     }
 
     /// Checks the syntax only.
@@ -47,19 +54,40 @@ impl Parser<'_> {
         self.tuple(Self::expr).map(drop)
     }
 
-    fn create_table_as(&mut self, name: QualifiedName, persistence: Persistence, if_not_exists: bool) -> SqlResult<Ddl> {
+    fn create_table_as(
+        &mut self,
+        name: QualifiedName,
+        persistence: Persistence,
+        if_not_exists: bool,
+    ) -> SqlResult<Ddl> {
         let columns = self.optional_tuple(Self::name)?;
         let options = self.table_options()?;
         self.expect("as")?;
-        let source = if self.at("execute") { TableSource::Execute(self.execute()?) } else { TableSource::Query(Box::new(self.query()?)) };
+        let source = if self.at("execute") {
+            TableSource::Execute(self.execute()?)
+        } else {
+            TableSource::Query(Box::new(self.query()?))
+        };
         let with_data = self.eat_phrase("with data") || !self.eat_phrase("with no data");
-        Ok(Ddl::CreateTableAs(CreateTableAs { name, persistence, if_not_exists, columns, options, source, with_data }))
+        Ok(Ddl::CreateTableAs(CreateTableAs {
+            name,
+            persistence,
+            if_not_exists,
+            columns,
+            options,
+            source,
+            with_data,
+        }))
     }
 
     fn table_options(&mut self) -> SqlResult<TableOptions> {
         Ok(TableOptions {
             access_method: self.after("using", Self::name)?,
-            parameters: if self.eat_phrase("without oids") { Vec::new() } else { self.storage_parameters()? },
+            parameters: if self.eat_phrase("without oids") {
+                Vec::new()
+            } else {
+                self.storage_parameters()?
+            },
             on_commit: self.choice(&[
                 ("on commit drop", OnCommit::Drop),
                 ("on commit delete rows", OnCommit::DeleteRows),
@@ -71,7 +99,10 @@ impl Parser<'_> {
 
     fn table_element(&mut self) -> SqlResult<TableElement> {
         Ok(if self.eat("like") {
-            TableElement::Like { table: self.qualified_name()?, including: self.like_options()? }
+            TableElement::Like {
+                table: self.qualified_name()?,
+                including: self.like_options()?,
+            }
         } else if self.at_table_constraint() {
             TableElement::Constraint(self.table_constraint()?)
         } else {
@@ -83,10 +114,15 @@ impl Parser<'_> {
         let mut options = LikeOptions::default();
         while let Some(is_included) = self.choice(&[("including", true), ("excluding", false)]) {
             let flags = [
-                ("comments", &mut options.comments), ("compression", &mut options.compression),
-                ("constraints", &mut options.constraints), ("defaults", &mut options.defaults),
-                ("generated", &mut options.generated), ("identity", &mut options.identity),
-                ("indexes", &mut options.indexes), ("statistics", &mut options.statistics), ("storage", &mut options.storage),
+                ("comments", &mut options.comments),
+                ("compression", &mut options.compression),
+                ("constraints", &mut options.constraints),
+                ("defaults", &mut options.defaults),
+                ("generated", &mut options.generated),
+                ("identity", &mut options.identity),
+                ("indexes", &mut options.indexes),
+                ("statistics", &mut options.statistics),
+                ("storage", &mut options.storage),
             ];
             let is_meant = |name: &str| self.at(name) || self.at("all");
             self.require(flags.iter().any(|(name, _)| is_meant(name)))?;
@@ -110,7 +146,11 @@ impl Parser<'_> {
         let name = self.when(if_not_exists || !self.at("on"), Self::name)?;
         self.expect("on")?;
         Ok(Ddl::CreateIndex(CreateIndex {
-            name, unique, concurrently, is_async, if_not_exists,
+            name,
+            unique,
+            concurrently,
+            is_async,
+            if_not_exists,
             table: self.relation()?,
             access_method: self.after("using", Self::name)?,
             elements: self.tuple(Self::index_element)?,
@@ -138,6 +178,13 @@ impl Parser<'_> {
             Some(_) => self.optional_tuple(Self::storage_parameter)?,
             None => Vec::new(),
         };
-        Ok(IndexElement { key, collation, operator_class, operator_class_parameters, descending: self.descending(), nulls_first: self.nulls_first() })
+        Ok(IndexElement {
+            key,
+            collation,
+            operator_class,
+            operator_class_parameters,
+            descending: self.descending(),
+            nulls_first: self.nulls_first(),
+        })
     }
 }

@@ -16,7 +16,9 @@ impl Parser<'_> {
                 self.merge()?;
                 // The whole statement is replaced, so any node can stand here.
                 self.unsupported = Some("MERGE");
-                return Ok(Dml::Query(Box::new(Query::new(QueryBody::Select(Box::default())))));
+                return Ok(Dml::Query(Box::new(Query::new(
+                    QueryBody::Select(Box::default()),
+                ))));
             }
             _ => return Ok(Dml::Query(Box::new(self.query_after(with)?))),
         };
@@ -37,7 +39,11 @@ impl Parser<'_> {
             with,
             table,
             alias,
-            columns: if has_columns { self.optional_tuple(Self::target)? } else { Vec::new() },
+            columns: if has_columns {
+                self.optional_tuple(Self::target)?
+            } else {
+                Vec::new()
+            },
             overriding: if has_source { self.overriding() } else { None },
             source: self.when(has_source, Self::query)?.map(Box::new),
             on_conflict: self.when(self.at("on"), Self::on_conflict)?,
@@ -46,28 +52,45 @@ impl Parser<'_> {
     }
 
     fn overriding(&mut self) -> Option<Overriding> {
-        self.choice(&[("overriding system value", Overriding::SystemValue), ("overriding user value", Overriding::UserValue)])
+        self.choice(&[
+            ("overriding system value", Overriding::SystemValue),
+            ("overriding user value", Overriding::UserValue),
+        ])
     }
 
     fn target(&mut self) -> SqlResult<Target> {
-        Ok(Target { column: self.name()?, path: self.indirection()? })
+        Ok(Target {
+            column: self.name()?,
+            path: self.indirection()?,
+        })
     }
 
     fn on_conflict(&mut self) -> SqlResult<Box<OnConflict>> {
         let location = self.location();
         self.expect("on conflict")?;
         let target = if self.at("(") {
-            Some(ConflictTarget::Index { elements: self.tuple(Self::index_element)?, predicate: self.after("where", Self::expr)? })
+            Some(ConflictTarget::Index {
+                elements: self.tuple(Self::index_element)?,
+                predicate: self.after("where", Self::expr)?,
+            })
         } else {
-            self.after("on constraint", Self::name)?.map(ConflictTarget::Constraint)
+            self.after("on constraint", Self::name)?
+                .map(ConflictTarget::Constraint)
         };
         let action = if self.eat_phrase("do nothing") {
             ConflictAction::Nothing
         } else {
             self.expect("do update")?;
-            ConflictAction::Update { assignments: self.assignments()?, filter: self.after("where", Self::expr)? }
+            ConflictAction::Update {
+                assignments: self.assignments()?,
+                filter: self.after("where", Self::expr)?,
+            }
         };
-        Ok(Box::new(OnConflict { target, action, location }))
+        Ok(Box::new(OnConflict {
+            target,
+            action,
+            location,
+        }))
     }
 
     fn assignments(&mut self) -> SqlResult<Vec<Assignment>> {
@@ -76,11 +99,17 @@ impl Parser<'_> {
             if parser.at("(") {
                 let targets = parser.tuple(Self::target)?;
                 parser.expect("=")?;
-                return Ok(Assignment::Multiple { targets, source: parser.expr()? });
+                return Ok(Assignment::Multiple {
+                    targets,
+                    source: parser.expr()?,
+                });
             }
             let target = parser.target()?;
             parser.expect("=")?;
-            Ok(Assignment::Single { target, value: parser.expr()? })
+            Ok(Assignment::Single {
+                target,
+                value: parser.expr()?,
+            })
         })
     }
 
@@ -91,8 +120,13 @@ impl Parser<'_> {
 
     fn row_filter(&mut self) -> SqlResult<Expr> {
         let location = self.location();
-        let Some(cursor) = self.after("current of", Self::name)? else { return self.expr() };
-        let kind = ExprKind::Unsupported { feature: "WHERE CURRENT OF", text: format!("CURRENT OF {cursor}") };
+        let Some(cursor) = self.after("current of", Self::name)? else {
+            return self.expr();
+        };
+        let kind = ExprKind::Unsupported {
+            feature: "WHERE CURRENT OF",
+            text: format!("CURRENT OF {cursor}"),
+        };
         Ok(Expr { kind, location })
     }
 
@@ -134,7 +168,13 @@ impl Parser<'_> {
         while let Some(is_matched) = self.choice(&[("when matched", true), ("when not matched", false)]) {
             self.after("and", Self::expr)?;
             self.expect("then")?;
-            if self.eat_phrase("do nothing") || self.eat_phrase(if is_matched { "delete" } else { "insert default values" }) {
+            if self.eat_phrase("do nothing")
+                || self.eat_phrase(if is_matched {
+                    "delete"
+                } else {
+                    "insert default values"
+                })
+            {
                 continue;
             }
             if is_matched {

@@ -3,21 +3,32 @@
 use meridian_sql_types::SqlResult;
 
 use super::Parser;
+use super::calls::{built_in_call, keyword_call};
+use super::primary::{cast, number};
 use crate::ast::*;
 use crate::lexer::Kind;
 use crate::limits;
-use super::calls::{built_in_call, keyword_call};
-use super::primary::{cast, number};
 
 /// From the loosest binding to the tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Precedence {
-    Lowest, Or, And, Not, Is, Comparison,
+    Lowest,
+    Or,
+    And,
+    Not,
+    Is,
+    Comparison,
     /// `BETWEEN`, `IN`, `LIKE`, `ILIKE` and `SIMILAR`
     Pattern,
     /// Every operator that has no level of its own.
     Other,
-    Sum, Product, Power, TimeZone, Collate, Sign, Cast,
+    Sum,
+    Product,
+    Power,
+    TimeZone,
+    Collate,
+    Sign,
+    Cast,
 }
 
 /// Which operators an expression can have outside of parentheses.
@@ -79,7 +90,9 @@ impl Parser<'_> {
     fn next_precedence(&self, operators: Operators) -> Precedence {
         let symbol = self.peek(0);
         match self.token(0).kind {
-            Kind::Operator if self.is_legacy() && symbol.trim_start_matches('!').starts_with('~') => Precedence::Comparison,
+            Kind::Operator if self.is_legacy() && symbol.trim_start_matches('!').starts_with('~') => {
+                Precedence::Comparison
+            }
             Kind::Operator => symbol_precedence(symbol),
             Kind::Punctuation if symbol == "::" => Precedence::Cast,
             Kind::Keyword(_) => match symbol {
@@ -92,7 +105,9 @@ impl Parser<'_> {
                 "isnull" | "notnull" => Precedence::Is,
                 "between" | "in" | "like" | "ilike" => Precedence::Pattern,
                 "similar" if self.peek(1) == "to" => Precedence::Pattern,
-                "not" if matches!(self.peek(1), "between" | "in" | "like" | "ilike" | "similar") => Precedence::Pattern,
+                "not" if matches!(self.peek(1), "between" | "in" | "like" | "ilike" | "similar") => {
+                    Precedence::Pattern
+                }
                 "at" => Precedence::TimeZone,
                 "collate" => Precedence::Collate,
                 _ => Precedence::Lowest,
@@ -119,15 +134,28 @@ impl Parser<'_> {
                 ("-", ExprKind::Literal(Literal::Integer(value))) => negated_number(&value.to_string()),
                 ("-", ExprKind::Literal(Literal::Numeric(digits))) => negated_number(digits),
                 ("+", _) if self.is_legacy() => return Ok(operand),
-                _ => ExprKind::Unary { operator, operand: Box::new(operand) },
+                _ => ExprKind::Unary {
+                    operator,
+                    operand: Box::new(operand),
+                },
             }
         } else if is_full && self.eat("not") {
-            ExprKind::Not(Box::new(self.expr_above(Precedence::Not, operators)?))
+            let is_operand = self.is_legacy() && self.at("exists");
+            let floor = if is_operand {
+                Precedence::Cast
+            } else {
+                Precedence::Not
+            };
+            ExprKind::Not(Box::new(self.expr_above(floor, operators)?))
         } else if is_full && !self.is_legacy() && self.eat("default") {
             ExprKind::Default
         } else {
             let operand = self.primary()?;
-            return if is_full && self.at("overlaps") { self.overlaps(operand) } else { Ok(operand) };
+            return if is_full && self.at("overlaps") {
+                self.overlaps(operand)
+            } else {
+                Ok(operand)
+            };
         };
         Ok(Expr { kind, location })
     }
@@ -158,7 +186,10 @@ impl Parser<'_> {
         if name.database.is_some() {
             self.unsupported = Some("an operator with the name of a database");
         }
-        Ok(Operator { schema: name.schema.filter(|_| !self.is_legacy()), name: name.name })
+        Ok(Operator {
+            schema: name.schema.filter(|_| !self.is_legacy()),
+            name: name.name,
+        })
     }
 
     fn infix(&mut self, left: Expr, precedence: Precedence, operators: Operators) -> SqlResult<Expr> {
@@ -170,7 +201,11 @@ impl Parser<'_> {
             Precedence::Pattern if !self.at("operator") => self.predicate(Box::new(left))?,
             Precedence::TimeZone => {
                 self.expect("at time zone")?;
-                keyword_call("timezone", vec![self.expr_above(precedence, operators)?, left], location)
+                keyword_call(
+                    "timezone",
+                    vec![self.expr_above(precedence, operators)?, left],
+                    location,
+                )
             }
             Precedence::Collate => {
                 self.advance();
@@ -178,7 +213,10 @@ impl Parser<'_> {
                 if self.is_legacy() {
                     return Ok(left);
                 }
-                ExprKind::Collate { operand: Box::new(left), collation }
+                ExprKind::Collate {
+                    operand: Box::new(left),
+                    collation,
+                }
             }
             Precedence::Cast => {
                 self.advance();
@@ -189,7 +227,11 @@ impl Parser<'_> {
                 if operators == Operators::All && self.at_quantifier() {
                     self.quantified(left, operator)?
                 } else {
-                    ExprKind::Binary { left, operator, right: self.right_operand(precedence, operators)? }
+                    ExprKind::Binary {
+                        left,
+                        operator,
+                        right: self.right_operand(precedence, operators)?,
+                    }
                 }
             }
         };
@@ -199,7 +241,11 @@ impl Parser<'_> {
     /// The last operand of an operator. Comparisons do not associate: `a < b < c` is an error.
     fn right_operand(&mut self, precedence: Precedence, operators: Operators) -> SqlResult<Box<Expr>> {
         let operand = self.expr_above(precedence, operators)?;
-        self.require(precedence > Precedence::Pattern || self.next_precedence(operators) != precedence || self.is_legacy())?;
+        self.require(
+            precedence > Precedence::Pattern
+                || self.next_precedence(operators) != precedence
+                || self.is_legacy(),
+        )?;
         Ok(Box::new(operand))
     }
 
@@ -208,13 +254,20 @@ impl Parser<'_> {
         let symbol = self.advance();
         let mut operands = match (left.kind, symbol) {
             (ExprKind::And(operands), "and") | (ExprKind::Or(operands), "or") => operands,
-            (kind, _) => vec![Expr { kind, location: left.location }],
+            (kind, _) => vec![Expr {
+                kind,
+                location: left.location,
+            }],
         };
         loop {
             operands.push(self.expr_above(precedence, Operators::All)?);
             limits::check_operands(operands.len())?;
             if !self.at(symbol) || self.at_operator_as_label() {
-                return Ok(if symbol == "and" { ExprKind::And(operands) } else { ExprKind::Or(operands) });
+                return Ok(if symbol == "and" {
+                    ExprKind::And(operands)
+                } else {
+                    ExprKind::Or(operands)
+                });
             }
             self.advance();
         }
@@ -224,28 +277,49 @@ impl Parser<'_> {
         let location = self.location();
         let first = self.advance();
         if first != "is" {
-            return Ok(ExprKind::Is { operand: Box::new(operand), negated: first == "notnull", test: IsTest::Null });
+            return Ok(ExprKind::Is {
+                operand: Box::new(operand),
+                negated: first == "notnull",
+                test: IsTest::Null,
+            });
         }
         let negated = self.eat("not");
         if self.eat_phrase("distinct from") {
             let right = self.right_operand(Precedence::Is, operators)?;
-            return Ok(ExprKind::IsDistinct { left: Box::new(operand), negated, right });
+            return Ok(ExprKind::IsDistinct {
+                left: Box::new(operand),
+                negated,
+                right,
+            });
         }
         if self.eat("document") {
             let text = format!("({operand} IS {}DOCUMENT)", if negated { "NOT " } else { "" });
             return Ok(ExprKind::Unsupported { feature: "XML", text });
         }
         self.require(operators == Operators::All)?;
-        let tests = [("null", IsTest::Null), ("true", IsTest::True), ("false", IsTest::False), ("unknown", IsTest::Unknown)];
+        let tests = [
+            ("null", IsTest::Null),
+            ("true", IsTest::True),
+            ("false", IsTest::False),
+            ("unknown", IsTest::Unknown),
+        ];
         if let Some(test) = self.choice(&tests) {
-            return Ok(ExprKind::Is { operand: Box::new(operand), negated, test });
+            return Ok(ExprKind::Is {
+                operand: Box::new(operand),
+                negated,
+                test,
+            });
         }
         let mut arguments = vec![operand];
         arguments.extend(self.when(!self.at("normalized"), Self::normal_form)?);
         let last = self.location();
         self.expect("normalized")?;
         let kind = keyword_call("is_normalized", arguments, location);
-        Ok(if negated { ExprKind::Not(Box::new(Expr { kind, location: last })) } else { kind })
+        Ok(if negated {
+            ExprKind::Not(Box::new(Expr { kind, location: last }))
+        } else {
+            kind
+        })
     }
 
     /// `[NOT] BETWEEN`, `IN`, `LIKE`, `ILIKE` or `SIMILAR TO`
@@ -260,10 +334,24 @@ impl Parser<'_> {
                 });
                 self.expect("and")?;
                 let high = self.right_operand(Precedence::Pattern, Operators::All)?;
-                ExprKind::Between { operand, negated, symmetric, low, high }
+                ExprKind::Between {
+                    operand,
+                    negated,
+                    symmetric,
+                    low,
+                    high,
+                }
             }
-            "in" if self.token(0).opens_query => ExprKind::InSubquery { operand, negated, query: self.subquery()? },
-            "in" => ExprKind::InList { operand, negated, list: self.tuple(Self::expr)? },
+            "in" if self.token(0).opens_query => ExprKind::InSubquery {
+                operand,
+                negated,
+                query: self.subquery()?,
+            },
+            "in" => ExprKind::InList {
+                operand,
+                negated,
+                list: self.tuple(Self::expr)?,
+            },
             "like" => self.pattern_match(operand, negated, "~~")?,
             "ilike" => self.pattern_match(operand, negated, "~~*")?,
             _ => self.pattern_match(operand, negated, "~")?,
@@ -271,7 +359,11 @@ impl Parser<'_> {
     }
 
     fn pattern_match(&mut self, left: Box<Expr>, negated: bool, symbol: &str) -> SqlResult<ExprKind> {
-        let operator = Operator::new(if negated { format!("!{symbol}") } else { symbol.to_owned() });
+        let operator = Operator::new(if negated {
+            format!("!{symbol}")
+        } else {
+            symbol.to_owned()
+        });
         let mut conversion = None;
         if symbol == "~" {
             conversion = Some(("similar_to_escape", self.location()));
@@ -291,7 +383,11 @@ impl Parser<'_> {
             let kind = ExprKind::Call(built_in_call(function, arguments, location));
             right = Box::new(Expr { kind, location });
         }
-        Ok(ExprKind::Binary { left, operator, right })
+        Ok(ExprKind::Binary {
+            left,
+            operator,
+            right,
+        })
     }
 
     fn at_quantifier(&self) -> bool {
@@ -299,11 +395,25 @@ impl Parser<'_> {
     }
 
     fn quantified(&mut self, left: Box<Expr>, operator: Operator) -> SqlResult<ExprKind> {
-        let quantifier = if self.advance() == "all" { Quantifier::All } else { Quantifier::Any };
-        Ok(if self.token(0).opens_query {
-            ExprKind::QuantifiedSubquery { left, operator, quantifier, query: self.subquery()? }
+        let quantifier = if self.advance() == "all" {
+            Quantifier::All
         } else {
-            ExprKind::QuantifiedArray { left, operator, quantifier, array: self.enclosed(Self::boxed_expr)? }
+            Quantifier::Any
+        };
+        Ok(if self.token(0).opens_query {
+            ExprKind::QuantifiedSubquery {
+                left,
+                operator,
+                quantifier,
+                query: self.subquery()?,
+            }
+        } else {
+            ExprKind::QuantifiedArray {
+                left,
+                operator,
+                quantifier,
+                array: self.enclosed(Self::boxed_expr)?,
+            }
         })
     }
 
@@ -314,7 +424,10 @@ impl Parser<'_> {
         self.require(self.at("(") || self.at("row"))?;
         let right = self.primary()?;
         arguments.extend(self.period(right, "right")?);
-        Ok(Expr { kind: keyword_call("overlaps", arguments, location), location })
+        Ok(Expr {
+            kind: keyword_call("overlaps", arguments, location),
+            location,
+        })
     }
 
     fn period(&self, row: Expr, side: &str) -> SqlResult<Vec<Expr>> {

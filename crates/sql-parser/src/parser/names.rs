@@ -1,8 +1,8 @@
 //! Names and simple constants. The class of a keyword decides which names it can be.
 
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::Category;
-use meridian_sql_types::SqlResult;
 
 use super::Parser;
 use crate::ast::*;
@@ -13,14 +13,19 @@ impl Parser<'_> {
     pub(super) fn is_name(&self, ahead: usize) -> bool {
         match self.token(ahead).kind {
             Kind::Identifier | Kind::Keyword(Category::ColumnName) => true,
-            Kind::Keyword(Category::Unreserved) => self.peek(ahead) != "nulls" || !matches!(self.peek(ahead + 1), "first" | "last"),
+            Kind::Keyword(Category::Unreserved) => {
+                self.peek(ahead) != "nulls" || !matches!(self.peek(ahead + 1), "first" | "last")
+            }
             _ => false,
         }
     }
 
     /// Whether the next token can name a function, an argument or a type.
     pub(super) fn at_function_name(&self) -> bool {
-        matches!(self.token(0).kind, Kind::Identifier | Kind::Keyword(Category::Unreserved | Category::TypeFunctionName))
+        matches!(
+            self.token(0).kind,
+            Kind::Identifier | Kind::Keyword(Category::Unreserved | Category::TypeFunctionName)
+        )
     }
 
     pub(super) fn at_non_reserved(&self) -> bool {
@@ -35,7 +40,10 @@ impl Parser<'_> {
     /// Takes the next token as a name if it is allowed to be one.
     pub(super) fn word(&mut self, is_allowed: bool) -> SqlResult<Ident> {
         self.require(is_allowed || self.is_legacy() && (self.token(0).is_word() || self.at_string()))?;
-        Ok(Ident { location: self.location(), value: self.take_value() })
+        Ok(Ident {
+            location: self.location(),
+            value: self.take_value(),
+        })
     }
 
     pub(super) fn name(&mut self) -> SqlResult<Ident> {
@@ -71,7 +79,10 @@ impl Parser<'_> {
 
     pub(super) fn qualify(&self, mut parts: Vec<String>, location: Location) -> SqlResult<QualifiedName> {
         if parts.len() > 3 && !self.is_legacy() {
-            let message = format!("improper qualified name (too many dotted names): {}", parts.join("."));
+            let message = format!(
+                "improper qualified name (too many dotted names): {}",
+                parts.join(".")
+            );
             return Err(self.syntax_error(location, &message));
         }
         Ok(QualifiedName {
@@ -122,7 +133,11 @@ impl Parser<'_> {
 
     pub(super) fn relation(&mut self) -> SqlResult<Relation> {
         let only = self.eat("only");
-        let name = if only && self.at("(") { self.enclosed(Self::qualified_name)? } else { self.qualified_name()? };
+        let name = if only && self.at("(") {
+            self.enclosed(Self::qualified_name)?
+        } else {
+            self.qualified_name()?
+        };
         if !only {
             self.eat("*");
         }
@@ -139,7 +154,11 @@ impl Parser<'_> {
         let name = self.word(self.at_non_reserved())?;
         match name.value.as_str() {
             "public" => Ok(Role::Public),
-            "none" => Err(self.error(name.location, state::RESERVED_NAME, "role name \"none\" is reserved")),
+            "none" => Err(self.error(
+                name.location,
+                state::RESERVED_NAME,
+                "role name \"none\" is reserved",
+            )),
             _ => Ok(Role::Named(name)),
         }
     }
@@ -183,5 +202,8 @@ impl Parser<'_> {
 
 /// A name in `pg_catalog`.
 pub(super) fn built_in(name: &str, location: Location) -> QualifiedName {
-    QualifiedName { location, ..QualifiedName::new(Some("pg_catalog"), name) }
+    QualifiedName {
+        location,
+        ..QualifiedName::new(Some("pg_catalog"), name)
+    }
 }

@@ -4,11 +4,11 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
-use crate::ast::*;
 use super::options::option;
 use super::query::select_from;
 use super::statement::ddl;
 use super::unsupported::{about, feature};
+use crate::ast::*;
 
 impl Parser<'_> {
     pub(super) fn create_view(&mut self, or_replace: bool, persistence: Persistence) -> SqlResult<Ddl> {
@@ -23,17 +23,32 @@ impl Parser<'_> {
         let mut query = Box::new(self.query()?);
         let location = self.location();
         if self.eat("with") {
-            let scope = if !self.eat("cascaded") && self.eat("local") { "local" } else { "cascaded" };
+            let scope = if !self.eat("cascaded") && self.eat("local") {
+                "local"
+            } else {
+                "cascaded"
+            };
             self.expect("check option")?;
             if is_recursive {
                 return Err(SqlError::unsupported("WITH CHECK OPTION on a recursive view"));
             }
-            parameters.push(option("check_option", Some(Value::String(scope.to_owned())), location));
+            parameters.push(option(
+                "check_option",
+                Some(Value::String(scope.to_owned())),
+                location,
+            ));
         }
         if is_recursive {
             query = recursive_view(&name, &columns, query, as_location);
         }
-        Ok(Ddl::CreateView(CreateView { name, or_replace, persistence, columns, parameters, query }))
+        Ok(Ddl::CreateView(CreateView {
+            name,
+            or_replace,
+            persistence,
+            columns,
+            parameters,
+            query,
+        }))
     }
 
     pub(super) fn create_sequence(&mut self, persistence: Persistence) -> SqlResult<Ddl> {
@@ -76,19 +91,32 @@ impl Parser<'_> {
             match self.nested(1, Self::statement)? {
                 Statement::Ddl(element) if is_schema_element(&element) => elements.push(*element),
                 Statement::Unsupported(_) => self.unsupported = Some("this element of CREATE SCHEMA"),
-                _ => return Err(self.syntax_error(location, "this statement cannot be part of CREATE SCHEMA")),
+                _ => {
+                    return Err(self.syntax_error(location, "this statement cannot be part of CREATE SCHEMA"));
+                }
             }
             if if_not_exists {
                 let message = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
                 return Err(self.error(location, state::FEATURE_NOT_SUPPORTED, message));
             }
         }
-        Ok(Ddl::CreateSchema(CreateSchema { name, if_not_exists, authorization, elements }))
+        Ok(Ddl::CreateSchema(CreateSchema {
+            name,
+            if_not_exists,
+            authorization,
+            elements,
+        }))
     }
 
     pub(super) fn create_extension(&mut self) -> SqlResult<Ddl> {
         self.expect("extension")?;
-        let mut create = CreateExtension { if_not_exists: self.eat_phrase("if not exists"), name: self.name()?, schema: None, version: None, cascade: false };
+        let mut create = CreateExtension {
+            if_not_exists: self.eat_phrase("if not exists"),
+            name: self.name()?,
+            schema: None,
+            version: None,
+            cascade: false,
+        };
         self.eat("with");
         loop {
             let location = self.location();
@@ -107,12 +135,17 @@ impl Parser<'_> {
 
     pub(super) fn create_database(&mut self) -> SqlResult<Statement> {
         self.expect("database")?;
-        Ok(Statement::CreateDatabase(Box::new(CreateDatabase { name: self.name()?, options: self.database_options()? })))
+        Ok(Statement::CreateDatabase(Box::new(CreateDatabase {
+            name: self.name()?,
+            options: self.database_options()?,
+        })))
     }
 
     fn object_kind(&mut self) -> Option<ObjectKind> {
         use ObjectKind::*;
-        [Table, Index, View, Sequence, Type, Schema, Database, Extension].into_iter().find(|kind| self.eat(kind.name()))
+        [Table, Index, View, Sequence, Type, Schema, Database, Extension]
+            .into_iter()
+            .find(|kind| self.eat(kind.name()))
     }
 
     /// The rule for the names of a kind of objects.
@@ -142,21 +175,37 @@ impl Parser<'_> {
         if self.eat_phrase("default privileges") {
             return self.default_privileges().map(ddl);
         }
-        let Some(kind) = self.object_kind() else { return self.alter_unsupported() };
+        let Some(kind) = self.object_kind() else {
+            return self.alter_unsupported();
+        };
         if let ObjectKind::Table | ObjectKind::Index | ObjectKind::View | ObjectKind::Sequence = kind {
             return self.alter_relation(kind);
         }
         let name = Self::name_rule(kind)(self)?;
         if let Some(action) = self.object_action(kind)? {
-            return Ok(ddl(Ddl::AlterObject(AlterObject { kind, name, if_exists: false, action })));
+            return Ok(ddl(Ddl::AlterObject(AlterObject {
+                kind,
+                name,
+                if_exists: false,
+                action,
+            })));
         }
         if kind == ObjectKind::Type {
             return self.alter_type(name);
         }
-        let name = Ident { value: name.name, location: name.location };
+        let name = Ident {
+            value: name.name,
+            location: name.location,
+        };
         match kind {
-            ObjectKind::Database => Ok(ddl(Ddl::AlterDatabase(AlterDatabase { name, action: self.database_action()? }))),
-            ObjectKind::Extension if self.eat("update") => Ok(ddl(Ddl::UpdateExtension { name, version: self.after("to", Self::word_or_string)? })),
+            ObjectKind::Database => Ok(ddl(Ddl::AlterDatabase(AlterDatabase {
+                name,
+                action: self.database_action()?,
+            }))),
+            ObjectKind::Extension if self.eat("update") => Ok(ddl(Ddl::UpdateExtension {
+                name,
+                version: self.after("to", Self::word_or_string)?,
+            })),
             ObjectKind::Extension if self.eat_any(&["add", "drop"]) => {
                 self.skip_statement()?;
                 Ok(feature("changing the members of an extension"))
@@ -166,7 +215,10 @@ impl Parser<'_> {
     }
 
     pub(super) fn object_action(&mut self, kind: ObjectKind) -> SqlResult<Option<ObjectAction>> {
-        let can_move = !matches!(kind, ObjectKind::Index | ObjectKind::Schema | ObjectKind::Database);
+        let can_move = !matches!(
+            kind,
+            ObjectKind::Index | ObjectKind::Schema | ObjectKind::Database
+        );
         if can_move && self.eat_phrase("set schema") {
             Ok(Some(ObjectAction::SetSchema(self.name()?)))
         } else if kind == ObjectKind::Extension {
@@ -190,7 +242,10 @@ impl Parser<'_> {
             }
         } else if let Some(from) = self.after("rename value", Self::string)? {
             self.expect("to")?;
-            EnumAction::RenameValue { from, to: self.string()? }
+            EnumAction::RenameValue {
+                from,
+                to: self.string()?,
+            }
         } else if self.after("set", Self::skip_parentheses)?.is_some() {
             return Ok(feature("ALTER TYPE for a base type"));
         } else {
@@ -204,7 +259,11 @@ impl Parser<'_> {
 
     fn database_action(&mut self) -> SqlResult<DatabaseAction> {
         Ok(if let Some(name) = self.after("set tablespace", Self::name)? {
-            DatabaseAction::Options(vec![option("tablespace", Some(Value::String(name.value)), name.location)])
+            DatabaseAction::Options(vec![option(
+                "tablespace",
+                Some(Value::String(name.value)),
+                name.location,
+            )])
         } else if self.eat("set") {
             DatabaseAction::Set(self.setting()?)
         } else if self.at("reset") {
@@ -219,9 +278,14 @@ impl Parser<'_> {
     pub(super) fn drop_statement(&mut self) -> SqlResult<Statement> {
         self.expect("drop")?;
         if self.eat_phrase("owned by") {
-            return Ok(ddl(Ddl::DropOwned { roles: self.list(Self::role)?, cascade: self.cascade() }));
+            return Ok(ddl(Ddl::DropOwned {
+                roles: self.list(Self::role)?,
+                cascade: self.cascade(),
+            }));
         }
-        let Some(kind) = self.object_kind() else { return self.drop_unsupported() };
+        let Some(kind) = self.object_kind() else {
+            return self.drop_unsupported();
+        };
         let concurrently = kind == ObjectKind::Index && self.eat("concurrently");
         let if_exists = self.eat_phrase("if exists");
         if kind == ObjectKind::Database {
@@ -230,10 +294,20 @@ impl Parser<'_> {
             if force {
                 self.tuple(|parser| parser.expect("force"))?;
             }
-            return Ok(Statement::DropDatabase(Box::new(DropDatabase { name, if_exists, force })));
+            return Ok(Statement::DropDatabase(Box::new(DropDatabase {
+                name,
+                if_exists,
+                force,
+            })));
         }
         let names = self.list(Self::target_rule(kind))?;
-        Ok(ddl(Ddl::Drop(DropObjects { kind, names, if_exists, concurrently, cascade: self.cascade() })))
+        Ok(ddl(Ddl::Drop(DropObjects {
+            kind,
+            names,
+            if_exists,
+            concurrently,
+            cascade: self.cascade(),
+        })))
     }
 
     pub(super) fn comment(&mut self) -> SqlResult<Statement> {
@@ -246,13 +320,22 @@ impl Parser<'_> {
             if self.at("domain") && self.is_name(1) {
                 return self.comment_on_unsupported();
             }
-            CommentTarget::Constraint { table: self.qualified_name()?, name }
+            CommentTarget::Constraint {
+                table: self.qualified_name()?,
+                name,
+            }
         } else if let Some(kind) = self.object_kind() {
-            CommentTarget::Object { kind, name: Self::target_rule(kind)(self)? }
+            CommentTarget::Object {
+                kind,
+                name: Self::target_rule(kind)(self)?,
+            }
         } else {
             return self.comment_on_unsupported();
         };
-        Ok(ddl(Ddl::Comment(Comment { target, text: self.comment_text()? })))
+        Ok(ddl(Ddl::Comment(Comment {
+            target,
+            text: self.comment_text()?,
+        })))
     }
 
     pub(super) fn comment_text(&mut self) -> SqlResult<Option<String>> {
@@ -263,16 +346,45 @@ impl Parser<'_> {
 }
 
 fn is_schema_element(statement: &Ddl) -> bool {
-    matches!(statement, Ddl::CreateTable(_) | Ddl::CreateIndex(_) | Ddl::CreateSequence(_) | Ddl::CreateView(_) | Ddl::Grant(_))
+    matches!(
+        statement,
+        Ddl::CreateTable(_)
+            | Ddl::CreateIndex(_)
+            | Ddl::CreateSequence(_)
+            | Ddl::CreateView(_)
+            | Ddl::Grant(_)
+    )
 }
 
 /// `WITH RECURSIVE view (columns) AS (query) SELECT columns FROM view`
-fn recursive_view(view: &QualifiedName, columns: &[Ident], query: Box<Query>, location: Location) -> Box<Query> {
-    let cte = Cte { name: Ident::new(&view.name), columns: columns.to_vec(), materialized: None, body: Dml::Query(query), search: None, cycle: None };
-    let items = columns.iter().map(|column| Expr { kind: ExprKind::Column(vec![column.value.clone()]), location: column.location });
-    let name = QualifiedName { location: view.location, ..QualifiedName::new(None, &view.name) };
+fn recursive_view(
+    view: &QualifiedName,
+    columns: &[Ident],
+    query: Box<Query>,
+    location: Location,
+) -> Box<Query> {
+    let cte = Cte {
+        name: Ident::new(&view.name),
+        columns: columns.to_vec(),
+        materialized: None,
+        body: Dml::Query(query),
+        search: None,
+        cycle: None,
+    };
+    let items = columns.iter().map(|column| Expr {
+        kind: ExprKind::Column(vec![column.value.clone()]),
+        location: column.location,
+    });
+    let name = QualifiedName {
+        location: view.location,
+        ..QualifiedName::new(None, &view.name)
+    };
     Box::new(Query {
-        with: Some(With { recursive: true, ctes: vec![cte], location }),
+        with: Some(With {
+            recursive: true,
+            ctes: vec![cte],
+            location,
+        }),
         location,
         ..Query::new(select_from(items.collect(), Relation { name, only: false }))
     })

@@ -8,7 +8,14 @@ use crate::ast::*;
 use crate::lexer::Kind;
 
 pub(super) fn option(name: &str, value: Option<Value>, location: Location) -> Parameter {
-    Parameter { namespace: None, name: Ident { value: name.to_owned(), location }, value }
+    Parameter {
+        namespace: None,
+        name: Ident {
+            value: name.to_owned(),
+            location,
+        },
+        value,
+    }
 }
 
 impl Parser<'_> {
@@ -45,7 +52,11 @@ impl Parser<'_> {
             }
             parser.value()
         })?;
-        Ok(Parameter { namespace, name, value })
+        Ok(Parameter {
+            namespace,
+            name,
+            value,
+        })
     }
 
     /// `[WITH ( parameters )]`
@@ -66,12 +77,16 @@ impl Parser<'_> {
                 Ok(option(&name, value, location))
             });
         }
-        Ok(keywords.iter().filter_map(|keyword| self.keyword_option(keyword)).collect())
+        Ok(keywords
+            .iter()
+            .filter_map(|keyword| self.keyword_option(keyword))
+            .collect())
     }
 
     pub(super) fn keyword_option(&mut self, keyword: &str) -> Option<Parameter> {
         let location = self.location();
-        (self.eat(keyword) || keyword == "analyze" && self.eat("analyse")).then(|| option(keyword, None, location))
+        (self.eat(keyword) || keyword == "analyze" && self.eat("analyse"))
+            .then(|| option(keyword, None, location))
     }
 
     pub(super) fn database_options(&mut self) -> SqlResult<Vec<Parameter>> {
@@ -80,8 +95,15 @@ impl Parser<'_> {
         while !self.at(";") {
             let location = self.location();
             let is_name = self.token(0).kind == Kind::Identifier
-                || matches!(self.peek(0), "encoding" | "location" | "owner" | "tablespace" | "template");
-            let name = if self.eat_phrase("connection limit") { "connection_limit".to_owned() } else { self.word(is_name)?.value };
+                || matches!(
+                    self.peek(0),
+                    "encoding" | "location" | "owner" | "tablespace" | "template"
+                );
+            let name = if self.eat_phrase("connection limit") {
+                "connection_limit".to_owned()
+            } else {
+                self.word(is_name)?.value
+            };
             self.eat("=");
             let is_default = self.eat("default");
             options.push(option(&name, self.when(!is_default, Self::value)?, location));
@@ -89,9 +111,18 @@ impl Parser<'_> {
         Ok(options)
     }
 
+    pub(super) fn at_sequence_option(&self) -> bool {
+        match self.peek(0) {
+            "as" | "increment" | "start" | "restart" | "cache" | "minvalue" | "maxvalue" | "cycle" => true,
+            "owned" | "sequence" | "logged" | "unlogged" => true,
+            "no" => !matches!(self.peek(1), "force" | "inherit"),
+            _ => false,
+        }
+    }
+
     pub(super) fn sequence_options(&mut self) -> SqlResult<Vec<SequenceOption>> {
         let mut options = Vec::new();
-        while !matches!(self.peek(0), ";" | ")" | "create" | "grant") {
+        while self.at_sequence_option() {
             self.add_sequence_option(&mut options)?;
         }
         Ok(options)
@@ -101,7 +132,10 @@ impl Parser<'_> {
         let location = self.location();
         let option = self.sequence_option()?;
         let kind = std::mem::discriminant(&option);
-        self.refuse_repeated(options.iter().any(|other| std::mem::discriminant(other) == kind), location)?;
+        self.refuse_repeated(
+            options.iter().any(|other| std::mem::discriminant(other) == kind),
+            location,
+        )?;
         options.push(option);
         Ok(())
     }

@@ -7,15 +7,23 @@ use crate::ast::*;
 use crate::lexer::Kind;
 
 pub(super) fn literal(value: Literal, location: Location) -> Expr {
-    Expr { kind: ExprKind::Literal(value), location }
+    Expr {
+        kind: ExprKind::Literal(value),
+        location,
+    }
 }
 
 pub(super) fn number(digits: &str) -> Literal {
-    digits.parse().map_or_else(|_| Literal::Numeric(digits.to_owned()), Literal::Integer)
+    digits
+        .parse()
+        .map_or_else(|_| Literal::Numeric(digits.to_owned()), Literal::Integer)
 }
 
 pub(super) fn cast(operand: Expr, type_name: TypeName) -> ExprKind {
-    ExprKind::Cast { operand: Box::new(operand), type_name: Box::new(type_name) }
+    ExprKind::Cast {
+        operand: Box::new(operand),
+        type_name: Box::new(type_name),
+    }
 }
 
 impl Parser<'_> {
@@ -43,12 +51,19 @@ impl Parser<'_> {
             _ if self.is_legacy() && self.at("[") => self.array()?.kind,
             _ => match <[Expr; 1]>::try_from(self.tuple(Self::expr)?) {
                 Ok([inner]) => return self.with_indirection(inner),
-                Err(fields) => ExprKind::Row { fields, explicit: false },
+                Err(fields) => ExprKind::Row {
+                    fields,
+                    explicit: false,
+                },
             },
         };
         takes_indirection |= matches!(kind, ExprKind::Column(_));
         let expr = Expr { kind, location };
-        if takes_indirection { self.with_indirection(expr) } else { Ok(expr) }
+        if takes_indirection {
+            self.with_indirection(expr)
+        } else {
+            Ok(expr)
+        }
     }
 
     fn keyword_operand(&mut self) -> SqlResult<ExprKind> {
@@ -63,7 +78,10 @@ impl Parser<'_> {
             ("grouping", "(") => |parser| parser.tuple(Self::expr).map(ExprKind::Grouping),
             ("row", "(") => |parser| {
                 parser.advance();
-                Ok(ExprKind::Row { fields: parser.list_until(")", Self::expr)?, explicit: true })
+                Ok(ExprKind::Row {
+                    fields: parser.list_until(")", Self::expr)?,
+                    explicit: true,
+                })
             },
             _ if self.at_typed_literal() => return self.typed_literal(),
             _ => return self.special_function()?.map_or_else(|| self.named(), Ok),
@@ -123,11 +141,23 @@ impl Parser<'_> {
         }
         let mut call = self.call(name)?;
         if self.at_string() {
-            let is_plain = !call.distinct && !call.variadic && call.order_by.is_empty()
+            let is_plain = !call.distinct
+                && !call.variadic
+                && call.order_by.is_empty()
                 && call.arguments.iter().all(|argument| argument.name.is_none());
             self.require(is_plain && !call.arguments.is_empty())?;
-            let modifiers = call.arguments.into_iter().map(|argument| argument.value).collect();
-            return Ok(cast(self.string_literal()?, TypeName { modifiers, ..TypeName::new(call.name) }));
+            let modifiers = call
+                .arguments
+                .into_iter()
+                .map(|argument| argument.value)
+                .collect();
+            return Ok(cast(
+                self.string_literal()?,
+                TypeName {
+                    modifiers,
+                    ..TypeName::new(call.name)
+                },
+            ));
         }
         self.call_clauses(&mut call)?;
         Ok(ExprKind::Call(call))
@@ -140,7 +170,13 @@ impl Parser<'_> {
         let location = self.location();
         let path = self.indirection()?;
         self.deepen(path.len())?;
-        Ok(Expr { kind: ExprKind::Indirection { base: Box::new(base), path }, location })
+        Ok(Expr {
+            kind: ExprKind::Indirection {
+                base: Box::new(base),
+                path,
+            },
+            location,
+        })
     }
 
     /// Any subscripts and fields.
@@ -156,7 +192,10 @@ impl Parser<'_> {
                 let lower = self.when(!self.at(":"), Self::expr)?;
                 path.push(match (lower, self.eat(":")) {
                     (Some(index), false) => Indirection::Index(index),
-                    (lower, _) => Indirection::Slice { lower, upper: self.when(!self.at("]"), Self::expr)? },
+                    (lower, _) => Indirection::Slice {
+                        lower,
+                        upper: self.when(!self.at("]"), Self::expr)?,
+                    },
                 });
                 self.expect("]")?;
             } else {
@@ -174,7 +213,10 @@ impl Parser<'_> {
         } else {
             self.list_until("]", Self::expr)?
         };
-        Ok(Expr { kind: ExprKind::Array(elements), location })
+        Ok(Expr {
+            kind: ExprKind::Array(elements),
+            location,
+        })
     }
 
     fn case(&mut self) -> SqlResult<ExprKind> {
@@ -183,10 +225,17 @@ impl Parser<'_> {
         let mut branches = Vec::new();
         while let Some(condition) = self.after("when", Self::expr)? {
             self.expect("then")?;
-            branches.push(When { condition, result: self.expr()? });
+            branches.push(When {
+                condition,
+                result: self.expr()?,
+            });
         }
         let otherwise = self.after("else", Self::boxed_expr)?;
         self.expect("end")?;
-        Ok(ExprKind::Case { operand, branches, otherwise })
+        Ok(ExprKind::Case {
+            operand,
+            branches,
+            otherwise,
+        })
     }
 }

@@ -3,13 +3,22 @@
 use meridian_sql_types::SqlResult;
 
 use super::Parser;
-use crate::ast::*;
 use super::statement::ddl;
 use super::unsupported::feature;
+use crate::ast::*;
 
 /// The kinds of objects for which Meridian has no privileges.
 const UNSUPPORTED: [&str; 10] = [
-    "function", "procedure", "routine", "domain", "language", "large object", "parameter", "tablespace", "foreign data wrapper", "foreign server",
+    "function",
+    "procedure",
+    "routine",
+    "domain",
+    "language",
+    "large object",
+    "parameter",
+    "tablespace",
+    "foreign data wrapper",
+    "foreign server",
 ];
 
 impl Parser<'_> {
@@ -39,26 +48,46 @@ impl Parser<'_> {
         self.grantees(&mut change)?;
         let granted_by = self.after("granted by", Self::role)?;
         change.cascade = !change.is_grant && self.cascade();
-        Ok(ddl(Ddl::Grant(Grant { change, target, granted_by })))
+        Ok(ddl(Ddl::Grant(Grant {
+            change,
+            target,
+            granted_by,
+        })))
     }
 
     fn grant_target(&mut self, has_kind: bool) -> SqlResult<GrantTarget> {
         use ObjectKind::*;
         if self.eat("all") {
             self.require(!self.at("types") && !self.at("schemas"))?;
-            let class = if self.eat("procedures") { ObjectClass::Functions } else { self.object_class()? };
+            let class = if self.eat("procedures") {
+                ObjectClass::Functions
+            } else {
+                self.object_class()?
+            };
             self.expect("in schema")?;
-            return Ok(GrantTarget::AllInSchemas { class, schemas: self.list(Self::name)? });
+            return Ok(GrantTarget::AllInSchemas {
+                class,
+                schemas: self.list(Self::name)?,
+            });
         }
         let mut kinds = [Table, Sequence, Type, Schema, Database].into_iter();
-        let kind = kinds.find(|kind| has_kind && self.eat(kind.name())).unwrap_or(Table);
-        Ok(GrantTarget::Objects { kind, names: self.list(Self::name_rule(kind))? })
+        let kind = kinds
+            .find(|kind| has_kind && self.eat(kind.name()))
+            .unwrap_or(Table);
+        Ok(GrantTarget::Objects {
+            kind,
+            names: self.list(Self::name_rule(kind))?,
+        })
     }
 
     fn object_class(&mut self) -> SqlResult<ObjectClass> {
         self.expect_choice(&[
-            ("tables", ObjectClass::Tables), ("sequences", ObjectClass::Sequences), ("functions", ObjectClass::Functions),
-            ("routines", ObjectClass::Functions), ("types", ObjectClass::Types), ("schemas", ObjectClass::Schemas),
+            ("tables", ObjectClass::Tables),
+            ("sequences", ObjectClass::Sequences),
+            ("functions", ObjectClass::Functions),
+            ("routines", ObjectClass::Functions),
+            ("types", ObjectClass::Types),
+            ("schemas", ObjectClass::Schemas),
         ])
     }
 
@@ -68,11 +97,20 @@ impl Parser<'_> {
         let grant_option = !is_grant && self.eat_phrase("grant option for");
         let privileges = if self.eat("all") {
             self.eat("privileges");
-            vec![Privilege { name: None, columns: self.optional_tuple(Self::name)? }]
+            vec![Privilege {
+                name: None,
+                columns: self.optional_tuple(Self::name)?,
+            }]
         } else {
             self.list(Self::privilege)?
         };
-        Ok(PrivilegeChange { is_grant, privileges, grantees: Vec::new(), grant_option, cascade: false })
+        Ok(PrivilegeChange {
+            is_grant,
+            privileges,
+            grantees: Vec::new(),
+            grant_option,
+            cascade: false,
+        })
     }
 
     fn privilege(&mut self) -> SqlResult<Privilege> {
@@ -81,7 +119,10 @@ impl Parser<'_> {
         } else {
             self.word(self.is_name(0) || matches!(self.peek(0), "select" | "references" | "create"))?
         };
-        Ok(Privilege { name: Some(name), columns: self.optional_tuple(Self::name)? })
+        Ok(Privilege {
+            name: Some(name),
+            columns: self.optional_tuple(Self::name)?,
+        })
     }
 
     fn grantees(&mut self, change: &mut PrivilegeChange) -> SqlResult<()> {
@@ -113,13 +154,21 @@ impl Parser<'_> {
         let class = self.object_class()?;
         self.grantees(&mut change)?;
         change.cascade = !change.is_grant && self.cascade();
-        Ok(Ddl::AlterDefaultPrivileges(AlterDefaultPrivileges { roles, schemas, class, change }))
+        Ok(Ddl::AlterDefaultPrivileges(AlterDefaultPrivileges {
+            roles,
+            schemas,
+            class,
+            change,
+        }))
     }
 
     pub(super) fn reassign_owned(&mut self) -> SqlResult<Ddl> {
         self.expect("reassign owned by")?;
         let roles = self.list(Self::role)?;
         self.expect("to")?;
-        Ok(Ddl::ReassignOwned { roles, to: self.role()? })
+        Ok(Ddl::ReassignOwned {
+            roles,
+            to: self.role()?,
+        })
     }
 }

@@ -3,15 +3,22 @@
 use meridian_sql_types::SqlResult;
 
 use super::Parser;
+use super::primary::{literal, number};
 use crate::ast::*;
 use crate::limits;
-use super::primary::{literal, number};
 
 /// `SELECT items FROM relation`
 pub(super) fn select_from(items: Vec<Expr>, relation: Relation) -> QueryBody {
     QueryBody::Select(Box::new(Select {
-        items: items.into_iter().map(|expr| SelectItem { expr, alias: None }).collect(),
-        from: vec![FromItem::Table { relation, alias: None, sample: None }],
+        items: items
+            .into_iter()
+            .map(|expr| SelectItem { expr, alias: None })
+            .collect(),
+        from: vec![FromItem::Table {
+            relation,
+            alias: None,
+            sample: None,
+        }],
         ..Select::default()
     }))
 }
@@ -65,7 +72,14 @@ impl Parser<'_> {
                 })?);
                 limits::check_operands(operands.len())?;
             }
-            left = Query { location, ..Query::new(QueryBody::SetOperation { operator, all, operands }) };
+            left = Query {
+                location,
+                ..Query::new(QueryBody::SetOperation {
+                    operator,
+                    all,
+                    operands,
+                })
+            };
         }
     }
 
@@ -81,21 +95,38 @@ impl Parser<'_> {
                 parser.tuple(Self::expr)
             })?)
         } else if self.eat("table") {
-            select_from(vec![Expr { kind: ExprKind::Star(Vec::new()), location }], self.relation()?)
+            select_from(
+                vec![Expr {
+                    kind: ExprKind::Star(Vec::new()),
+                    location,
+                }],
+                self.relation()?,
+            )
         } else {
             let query = self.enclosed(Self::query)?;
             // Legacy definitions apply the clauses within parentheses before those around them.
             let is_limited = query.limit.is_some() || query.offset.is_some();
             let has_more = matches!(self.peek(0), "order" | "limit" | "offset" | "fetch");
-            return Ok(if self.is_legacy() && is_limited && has_more { crate::legacy::derived_table(query, self.location()) } else { query });
+            return Ok(if self.is_legacy() && is_limited && has_more {
+                crate::legacy::derived_table(query, self.location())
+            } else {
+                query
+            });
         };
-        Ok(Query { location, ..Query::new(body) })
+        Ok(Query {
+            location,
+            ..Query::new(body)
+        })
     }
 
     fn select(&mut self) -> SqlResult<Box<Select>> {
         let mut select = Box::<Select>::default();
         if !self.eat("all") && self.eat("distinct") {
-            select.distinct = Some(if self.eat("on") { Distinct::On(self.tuple(Self::expr)?) } else { Distinct::Rows });
+            select.distinct = Some(if self.eat("on") {
+                Distinct::On(self.tuple(Self::expr)?)
+            } else {
+                Distinct::Rows
+            });
         }
         if select.distinct.is_some() || !self.ends_select_list(0) {
             select.items = self.list(Self::select_item)?;
@@ -103,9 +134,16 @@ impl Parser<'_> {
         if self.eat("into") {
             // The table itself may be called `temp`.
             let has_prefix = self.is_name(1) || self.peek(1) == "table";
-            let persistence = if has_prefix { self.persistence() } else { Persistence::Permanent };
+            let persistence = if has_prefix {
+                self.persistence()
+            } else {
+                Persistence::Permanent
+            };
             self.eat("table");
-            select.into = Some(Box::new(SelectInto { name: self.qualified_name()?, persistence }));
+            select.into = Some(Box::new(SelectInto {
+                name: self.qualified_name()?,
+                persistence,
+            }));
         }
         select.from = self.list_after("from", Self::table_reference)?;
         select.filter = self.after("where", Self::expr)?;
@@ -130,7 +168,8 @@ impl Parser<'_> {
 
     /// Whether the next token can name an output column without `AS`.
     pub(super) fn at_bare_label(&self) -> bool {
-        self.token(0).is_word() && meridian_sql_types::keywords::lookup(self.peek(0)).is_none_or(|keyword| keyword.is_bare_label)
+        self.token(0).is_word()
+            && meridian_sql_types::keywords::lookup(self.peek(0)).is_none_or(|keyword| keyword.is_bare_label)
     }
 
     pub(super) fn select_item(&mut self) -> SqlResult<SelectItem> {
@@ -139,11 +178,20 @@ impl Parser<'_> {
             if self.is_legacy() {
                 self.after("as", Self::label)?;
             }
-            return Ok(SelectItem { expr: Expr { kind: ExprKind::Star(Vec::new()), location }, alias: None });
+            return Ok(SelectItem {
+                expr: Expr {
+                    kind: ExprKind::Star(Vec::new()),
+                    location,
+                },
+                alias: None,
+            });
         }
         let expr = self.expr()?;
         let has_alias = self.eat("as") || !self.at("from") && self.at_bare_label();
-        Ok(SelectItem { expr, alias: self.when(has_alias, Self::label)? })
+        Ok(SelectItem {
+            expr,
+            alias: self.when(has_alias, Self::label)?,
+        })
     }
 
     fn grouping_element(&mut self) -> SqlResult<GroupingElement> {
@@ -154,7 +202,9 @@ impl Parser<'_> {
         } else if self.peek(1) == "(" && self.eat("cube") {
             GroupingElement::Cube(self.tuple(Self::expr)?)
         } else if self.eat_phrase("grouping sets") {
-            GroupingElement::Sets(self.nested(limits::QUERY_LEVELS, |parser| parser.tuple(Self::grouping_element))?)
+            GroupingElement::Sets(self.nested(limits::QUERY_LEVELS, |parser| {
+                parser.tuple(Self::grouping_element)
+            })?)
         } else {
             GroupingElement::Expr(self.expr()?)
         })
@@ -183,10 +233,20 @@ impl Parser<'_> {
         }
         if query.with_ties && !self.is_legacy() {
             if query.order_by.is_empty() {
-                return Err(self.syntax_error(Location::NONE, "WITH TIES cannot be specified without ORDER BY clause"));
+                return Err(self.syntax_error(
+                    Location::NONE,
+                    "WITH TIES cannot be specified without ORDER BY clause",
+                ));
             }
-            if query.locking.iter().any(|locking| locking.wait == LockWait::SkipLocked) {
-                return Err(self.syntax_error(Location::NONE, "SKIP LOCKED and WITH TIES options cannot be used together"));
+            if query
+                .locking
+                .iter()
+                .any(|locking| locking.wait == LockWait::SkipLocked)
+            {
+                return Err(self.syntax_error(
+                    Location::NONE,
+                    "SKIP LOCKED and WITH TIES options cannot be used together",
+                ));
             }
         }
         Ok(())
@@ -208,13 +268,19 @@ impl Parser<'_> {
         } else if self.eat("limit") {
             let count = self.expr()?;
             if self.at(",") {
-                return Err(self.syntax_error(location, "LIMIT #,# syntax is not supported").hint("Write LIMIT count OFFSET start."));
+                return Err(self
+                    .syntax_error(location, "LIMIT #,# syntax is not supported")
+                    .hint("Write LIMIT count OFFSET start."));
             }
             count
         } else if self.eat("fetch") {
             self.expect_any(&["first", "next"])?;
             let is_one = matches!(self.peek(0), "row" | "rows") && matches!(self.peek(1), "only" | "with");
-            let count = if is_one { literal(Literal::Integer(1), location) } else { self.row_count()? };
+            let count = if is_one {
+                literal(Literal::Integer(1), location)
+            } else {
+                self.row_count()?
+            };
             self.expect_any(&["row", "rows"])?;
             query.with_ties = self.expect_choice(&[("only", false), ("with ties", true)])?;
             count
@@ -238,7 +304,9 @@ impl Parser<'_> {
     }
 
     fn offset(&mut self, query: &mut Query) -> SqlResult<bool> {
-        let Some(count) = self.after("offset", Self::boxed_expr)? else { return Ok(false) };
+        let Some(count) = self.after("offset", Self::boxed_expr)? else {
+            return Ok(false);
+        };
         self.eat_any(&["row", "rows"]);
         if query.offset.is_some() {
             self.repeated_clause(query, "OFFSET", count.start())?;
@@ -254,12 +322,21 @@ impl Parser<'_> {
         }
         while self.eat("for") {
             let strength = self.expect_choice(&[
-                ("update", LockStrength::Update), ("no key update", LockStrength::NoKeyUpdate),
-                ("share", LockStrength::Share), ("key share", LockStrength::KeyShare),
+                ("update", LockStrength::Update),
+                ("no key update", LockStrength::NoKeyUpdate),
+                ("share", LockStrength::Share),
+                ("key share", LockStrength::KeyShare),
             ])?;
             let of = self.list_after("of", Self::qualified_name)?;
-            let wait = self.choice(&[("nowait", LockWait::NoWait), ("skip locked", LockWait::SkipLocked)]);
-            query.locking.push(Locking { strength, of, wait: wait.unwrap_or(LockWait::Wait) });
+            let wait = self.choice(&[
+                ("nowait", LockWait::NoWait),
+                ("skip locked", LockWait::SkipLocked),
+            ]);
+            query.locking.push(Locking {
+                strength,
+                of,
+                wait: wait.unwrap_or(LockWait::Wait),
+            });
         }
         Ok(is_present)
     }
@@ -271,7 +348,11 @@ impl Parser<'_> {
         }
         let recursive = !matches!(self.peek(1), "as" | "(") && self.eat("recursive");
         let ctes = self.nested(limits::QUERY_LEVELS, |parser| parser.list(Self::cte))?;
-        Ok(Some(With { recursive, ctes, location }))
+        Ok(Some(With {
+            recursive,
+            ctes,
+            location,
+        }))
     }
 
     fn cte(&mut self) -> SqlResult<Cte> {
@@ -292,7 +373,11 @@ impl Parser<'_> {
         let breadth_first = self.expect_choice(&[("depth first by", false), ("breadth first by", true)])?;
         let columns = self.list(Self::name)?;
         self.expect("set")?;
-        Ok(Search { breadth_first, columns, sequence_column: self.name()? })
+        Ok(Search {
+            breadth_first,
+            columns,
+            sequence_column: self.name()?,
+        })
     }
 
     fn cycle(&mut self) -> SqlResult<Box<Cycle>> {
@@ -305,7 +390,12 @@ impl Parser<'_> {
             mark_values = Some((marked, self.constant()?));
         }
         self.expect("using")?;
-        Ok(Box::new(Cycle { columns, mark_column, mark_values, path_column: self.name()? }))
+        Ok(Box::new(Cycle {
+            columns,
+            mark_column,
+            mark_values,
+            path_column: self.name()?,
+        }))
     }
 
     /// A literal, with or without a type.

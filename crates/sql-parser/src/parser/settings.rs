@@ -4,21 +4,28 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
+use super::unsupported::feature;
 use crate::ast::*;
 use crate::lexer::Kind;
-use super::unsupported::feature;
 
 impl Parser<'_> {
     pub(super) fn set(&mut self) -> SqlResult<Statement> {
         self.expect("set")?;
         if !self.at_variable() && self.eat("constraints") {
-            let names = if self.eat("all") { Vec::new() } else { self.list(Self::qualified_name)? };
+            let names = if self.eat("all") {
+                Vec::new()
+            } else {
+                self.list(Self::qualified_name)?
+            };
             let deferred = self.expect_choice(&[("deferred", true), ("immediate", false)])?;
             return Ok(Statement::SetConstraints { names, deferred });
         }
         let has_scope = !self.at_variable() && !matches!(self.peek(1), "authorization" | "characteristics");
         let local = has_scope && !self.eat("session") && self.eat("local");
-        Ok(Statement::Set { local, setting: self.setting()? })
+        Ok(Statement::Set {
+            local,
+            setting: self.setting()?,
+        })
     }
 
     /// Whether the next word names a variable, even if it is a keyword of `SET`.
@@ -36,7 +43,9 @@ impl Parser<'_> {
     }
 
     pub(super) fn setting(&mut self) -> SqlResult<Setting> {
-        if !self.at_variable() && let Some(setting) = self.keyword_setting()? {
+        if !self.at_variable()
+            && let Some(setting) = self.keyword_setting()?
+        {
             return Ok(setting);
         }
         let name = self.variable_name()?;
@@ -44,7 +53,11 @@ impl Parser<'_> {
             return Ok(Setting::FromCurrent(name));
         }
         self.expect_any(&["to", "="])?;
-        let values = if self.eat("default") { Vec::new() } else { self.list(Self::value)? };
+        let values = if self.eat("default") {
+            Vec::new()
+        } else {
+            self.list(Self::value)?
+        };
         Ok(Setting::Variable { name, values })
     }
 
@@ -58,7 +71,10 @@ impl Parser<'_> {
         } else if self.eat_phrase("time zone") {
             return self.time_zone().map(Some);
         } else if self.after("catalog", Self::string)?.is_some() {
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, "current database cannot be changed"));
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "current database cannot be changed",
+            ));
         } else if self.eat("schema") {
             ("search_path", Some(self.string()?))
         } else if self.eat("names") {
@@ -68,13 +84,22 @@ impl Parser<'_> {
             ("role", Some(self.word_or_string()?))
         } else if self.eat_phrase("session authorization") {
             let has_value = !self.eat("default");
-            ("session_authorization", self.when(has_value, Self::word_or_string)?)
+            (
+                "session_authorization",
+                self.when(has_value, Self::word_or_string)?,
+            )
         } else if self.eat_phrase("xml option") {
-            ("xmloption", Some(self.word(self.at("document") || self.at("content"))?.value))
+            (
+                "xmloption",
+                Some(self.word(self.at("document") || self.at("content"))?.value),
+            )
         } else {
             return Ok(None);
         };
-        Ok(Some(Setting::Variable { name: name.to_owned(), values: Vec::from_iter(value.map(Value::String)) }))
+        Ok(Some(Setting::Variable {
+            name: name.to_owned(),
+            values: Vec::from_iter(value.map(Value::String)),
+        }))
     }
 
     fn time_zone(&mut self) -> SqlResult<Setting> {
@@ -94,7 +119,10 @@ impl Parser<'_> {
             self.require(!matches!(self.token(0).kind, Kind::Keyword(_)))?;
             values.push(self.value()?);
         }
-        Ok(Setting::Variable { name: "timezone".to_owned(), values })
+        Ok(Setting::Variable {
+            name: "timezone".to_owned(),
+            values,
+        })
     }
 
     /// `SHOW` or `RESET`
@@ -122,8 +150,10 @@ impl Parser<'_> {
                 ("isolation level read committed", Isolation(ReadCommitted)),
                 ("isolation level repeatable read", Isolation(RepeatableRead)),
                 ("isolation level serializable", Isolation(Serializable)),
-                ("read only", ReadOnly(true)), ("read write", ReadOnly(false)),
-                ("deferrable", Deferrable(true)), ("not deferrable", Deferrable(false)),
+                ("read only", ReadOnly(true)),
+                ("read write", ReadOnly(false)),
+                ("deferrable", Deferrable(true)),
+                ("not deferrable", Deferrable(false)),
             ])?);
         }
         Ok(modes)
@@ -142,7 +172,9 @@ impl Parser<'_> {
         Ok(Statement::Transaction(match verb {
             "begin" | "start" => Transaction::Begin {
                 is_start: verb == "start",
-                modes: self.when(!self.at(";"), Self::transaction_modes)?.unwrap_or_default(),
+                modes: self
+                    .when(!self.at(";"), Self::transaction_modes)?
+                    .unwrap_or_default(),
             },
             "savepoint" => Transaction::Savepoint(self.name()?),
             "release" => Transaction::Release(self.savepoint()?),

@@ -12,8 +12,12 @@ pub(super) fn ddl(statement: Ddl) -> Statement {
 impl Parser<'_> {
     pub(super) fn statement(&mut self) -> SqlResult<Statement> {
         match self.peek(0) {
-            "select" | "insert" | "update" | "delete" | "with" | "values" | "table" | "(" | "merge" => self.dml_statement(),
-            "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint" | "release" => self.transaction(),
+            "select" | "insert" | "update" | "delete" | "with" | "values" | "table" | "(" | "merge" => {
+                self.dml_statement()
+            }
+            "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint" | "release" => {
+                self.transaction()
+            }
             "set" => self.set(),
             "reset" => self.setting_or_all("reset").map(Statement::Reset),
             "show" => self.setting_or_all("show").map(Statement::Show),
@@ -32,7 +36,10 @@ impl Parser<'_> {
             "deallocate" => self.deallocate(),
             "declare" => self.declare(),
             "fetch" | "move" => self.fetch(),
-            "close" => self.expect("close").and_then(|()| self.name_or_all()).map(Statement::Close),
+            "close" => self
+                .expect("close")
+                .and_then(|()| self.name_or_all())
+                .map(Statement::Close),
             "discard" => self.discard(),
             "lock" => self.lock(),
             "vacuum" | "analyze" | "analyse" => self.vacuum(),
@@ -94,12 +101,17 @@ impl Parser<'_> {
             return Persistence::Unlogged;
         }
         let location = self.location();
-        let has_scope = matches!(self.peek(1), "temp" | "temporary") && matches!(self.peek(0), "local" | "global");
+        let has_scope =
+            matches!(self.peek(1), "temp" | "temporary") && matches!(self.peek(0), "local" | "global");
         if has_scope && self.advance() == "global" {
             let warning = SqlError::new("01000", "GLOBAL is deprecated in temporary table creation");
             self.tokens.notices.push((location.0 as usize, warning));
         }
-        if self.eat_any(&["temp", "temporary"]) { Persistence::Temporary } else { Persistence::Permanent }
+        if self.eat_any(&["temp", "temporary"]) {
+            Persistence::Temporary
+        } else {
+            Persistence::Permanent
+        }
     }
 }
 

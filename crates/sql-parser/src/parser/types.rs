@@ -1,16 +1,20 @@
 //! Names of types.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
 
 use super::Parser;
-use crate::ast::*;
 use super::names::built_in;
 use super::primary::literal;
+use crate::ast::*;
 
 const FIELDS: [(&str, IntervalField); 6] = [
-    ("year", IntervalField::Year), ("month", IntervalField::Month), ("day", IntervalField::Day),
-    ("hour", IntervalField::Hour), ("minute", IntervalField::Minute), ("second", IntervalField::Second),
+    ("year", IntervalField::Year),
+    ("month", IntervalField::Month),
+    ("day", IntervalField::Day),
+    ("hour", IntervalField::Hour),
+    ("minute", IntervalField::Minute),
+    ("second", IntervalField::Second),
 ];
 
 impl Parser<'_> {
@@ -22,7 +26,10 @@ impl Parser<'_> {
         } else {
             let first = self.word(self.at_function_name())?;
             let name = self.qualified_from(first)?;
-            let mut type_name = TypeName { modifiers: self.optional_tuple(Self::expr)?, ..TypeName::new(name) };
+            let mut type_name = TypeName {
+                modifiers: self.optional_tuple(Self::expr)?,
+                ..TypeName::new(name)
+            };
             if self.is_legacy() {
                 crate::legacy::translate_type(&mut type_name);
             }
@@ -41,7 +48,9 @@ impl Parser<'_> {
             return Ok(type_name);
         }
         while self.eat("[") {
-            type_name.array_bounds.push(self.when(!self.at("]"), Self::integer)?);
+            type_name
+                .array_bounds
+                .push(self.when(!self.at("]"), Self::integer)?);
             self.expect("]")?;
         }
         Ok(type_name)
@@ -50,8 +59,9 @@ impl Parser<'_> {
     /// Whether a type comes next that is spelled with keywords.
     pub(super) fn at_standard_type(&self) -> bool {
         match self.peek(0) {
-            "int" | "integer" | "smallint" | "bigint" | "real" | "float" | "decimal" | "dec" | "numeric" | "boolean"
-            | "bit" | "character" | "char" | "varchar" | "national" | "nchar" | "time" | "timestamp" | "interval" => true,
+            "int" | "integer" | "smallint" | "bigint" | "real" | "float" | "decimal" | "dec" | "numeric"
+            | "boolean" | "bit" | "character" | "char" | "varchar" | "national" | "nchar" | "time"
+            | "timestamp" | "interval" => true,
             "double" => self.peek(1) == "precision",
             _ => false,
         }
@@ -74,7 +84,13 @@ impl Parser<'_> {
             "decimal" | "dec" => "numeric",
             "boolean" => "bool",
             "bit" if self.eat("varying") => "varbit",
-            "character" | "char" | "national" | "nchar" => if self.eat("varying") { "varchar" } else { "bpchar" },
+            "character" | "char" | "national" | "nchar" => {
+                if self.eat("varying") {
+                    "varchar"
+                } else {
+                    "bpchar"
+                }
+            }
             same => same,
         };
         let mut modifiers = match name {
@@ -87,16 +103,26 @@ impl Parser<'_> {
         if matches!(name, "bit" | "bpchar") && has_default_length && modifiers.is_empty() {
             modifiers.push(literal(Literal::Integer(1), Location::NONE));
         }
-        if matches!(name, "time" | "timestamp") && !self.eat_phrase("without time zone") && self.peek(1) == "time" && self.eat("with") {
+        if matches!(name, "time" | "timestamp")
+            && !self.eat_phrase("without time zone")
+            && self.peek(1) == "time"
+            && self.eat("with")
+        {
             self.expect("time zone")?;
             name = if name == "time" { "timetz" } else { "timestamptz" };
         }
-        Ok(TypeName { modifiers, ..TypeName::new(built_in(name, location)) })
+        Ok(TypeName {
+            modifiers,
+            ..TypeName::new(built_in(name, location))
+        })
     }
 
     fn integer_modifier(&mut self) -> SqlResult<Vec<Expr>> {
         let location = Location(self.token(1).start);
-        Ok(Vec::from_iter(self.precision()?.map(|value| literal(Literal::Integer(value.into()), location))))
+        Ok(Vec::from_iter(
+            self.precision()?
+                .map(|value| literal(Literal::Integer(value.into()), location)),
+        ))
     }
 
     fn float_type(&mut self) -> SqlResult<&'static str> {
@@ -115,13 +141,19 @@ impl Parser<'_> {
         if !type_name.modifiers.is_empty() {
             return Ok(());
         }
-        let Some(first) = self.choice(&FIELDS) else { return Ok(()) };
+        let Some(first) = self.choice(&FIELDS) else {
+            return Ok(());
+        };
         let later = match first {
             IntervalField::Year => &FIELDS[1..2],
             IntervalField::Month => &[],
             _ => &FIELDS[first as usize + 1..],
         };
-        let last = if !later.is_empty() && self.eat("to") { self.expect_choice(later)? } else { first };
+        let last = if !later.is_empty() && self.eat("to") {
+            self.expect_choice(later)?
+        } else {
+            first
+        };
         if last == IntervalField::Second {
             type_name.modifiers = self.integer_modifier()?;
         }

@@ -4,9 +4,9 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
+use super::unsupported::feature;
 use crate::ast::*;
 use crate::lexer::Kind;
-use super::unsupported::feature;
 
 impl Parser<'_> {
     pub(super) fn explain(&mut self) -> SqlResult<Statement> {
@@ -36,12 +36,19 @@ impl Parser<'_> {
         let name = self.name()?;
         let types = self.optional_tuple(Self::type_name)?;
         self.expect("as")?;
-        Ok(Statement::Prepare(Box::new(Prepare { name, types, statement: self.dml_statement()? })))
+        Ok(Statement::Prepare(Box::new(Prepare {
+            name,
+            types,
+            statement: self.dml_statement()?,
+        })))
     }
 
     pub(super) fn execute(&mut self) -> SqlResult<Execute> {
         self.expect("execute")?;
-        Ok(Execute { name: self.name()?, arguments: self.optional_tuple(Self::expr)? })
+        Ok(Execute {
+            name: self.name()?,
+            arguments: self.optional_tuple(Self::expr)?,
+        })
     }
 
     pub(super) fn deallocate(&mut self) -> SqlResult<Statement> {
@@ -60,31 +67,57 @@ impl Parser<'_> {
         while let Some(option) = options.into_iter().find(|option| self.eat_phrase(option)) {
             given.push(option);
         }
-        let [binary, scroll, no_scroll, asensitive, insensitive] = options.map(|option| given.contains(&option));
+        let [binary, scroll, no_scroll, asensitive, insensitive] =
+            options.map(|option| given.contains(&option));
         self.expect("cursor")?;
         let hold = !self.eat_phrase("without hold") && self.eat_phrase("with hold");
         self.expect("for")?;
         let query = Box::new(self.query()?);
-        let conflicts = [(scroll && no_scroll, "SCROLL and NO SCROLL"), (asensitive && insensitive, "ASENSITIVE and INSENSITIVE")];
+        let conflicts = [
+            (scroll && no_scroll, "SCROLL and NO SCROLL"),
+            (asensitive && insensitive, "ASENSITIVE and INSENSITIVE"),
+        ];
         if let Some((_, both)) = conflicts.iter().find(|(is_given, _)| *is_given) {
-            return Err(SqlError::new(state::INVALID_CURSOR_DEFINITION, format!("cannot specify both {both}")));
+            return Err(SqlError::new(
+                state::INVALID_CURSOR_DEFINITION,
+                format!("cannot specify both {both}"),
+            ));
         }
         let scroll = (scroll || no_scroll).then_some(scroll);
-        Ok(Statement::Declare(Box::new(Declare { name, binary, insensitive, scroll, hold, query })))
+        Ok(Statement::Declare(Box::new(Declare {
+            name,
+            binary,
+            insensitive,
+            scroll,
+            hold,
+            query,
+        })))
     }
 
     pub(super) fn fetch(&mut self) -> SqlResult<Statement> {
         let is_move = self.advance() == "move";
         // A cursor may have the name of a direction.
-        let direction = if self.is_name(0) && self.peek(1) == ";" { Direction::By(1) } else { self.direction()? };
+        let direction = if self.is_name(0) && self.peek(1) == ";" {
+            Direction::By(1)
+        } else {
+            self.direction()?
+        };
         self.eat_any(&["from", "in"]);
-        Ok(Statement::Fetch { cursor: self.name()?, direction, is_move })
+        Ok(Statement::Fetch {
+            cursor: self.name()?,
+            direction,
+            is_move,
+        })
     }
 
     fn direction(&mut self) -> SqlResult<Direction> {
         let fixed = self.choice(&[
-            ("next", Direction::By(1)), ("prior", Direction::By(-1)), ("first", Direction::Absolute(1)),
-            ("last", Direction::Absolute(-1)), ("all", Direction::AllForward), ("forward all", Direction::AllForward),
+            ("next", Direction::By(1)),
+            ("prior", Direction::By(-1)),
+            ("first", Direction::Absolute(1)),
+            ("last", Direction::Absolute(-1)),
+            ("all", Direction::AllForward),
+            ("forward all", Direction::AllForward),
             ("backward all", Direction::AllBackward),
         ]);
         Ok(match fixed {
@@ -102,8 +135,11 @@ impl Parser<'_> {
     pub(super) fn discard(&mut self) -> SqlResult<Statement> {
         self.expect("discard")?;
         Ok(Statement::Discard(self.expect_choice(&[
-            ("all", Discard::All), ("plans", Discard::Plans), ("sequences", Discard::Sequences),
-            ("temp", Discard::Temporary), ("temporary", Discard::Temporary),
+            ("all", Discard::All),
+            ("plans", Discard::Plans),
+            ("sequences", Discard::Sequences),
+            ("temp", Discard::Temporary),
+            ("temporary", Discard::Temporary),
         ])?))
     }
 
@@ -112,12 +148,20 @@ impl Parser<'_> {
         self.eat("table");
         let tables = self.list(Self::relation)?;
         let mode = self.choice(&[
-            ("in access share mode", LockMode::AccessShare), ("in row share mode", LockMode::RowShare),
-            ("in row exclusive mode", LockMode::RowExclusive), ("in share update exclusive mode", LockMode::ShareUpdateExclusive),
-            ("in share mode", LockMode::Share), ("in share row exclusive mode", LockMode::ShareRowExclusive),
-            ("in exclusive mode", LockMode::Exclusive), ("in access exclusive mode", LockMode::AccessExclusive),
+            ("in access share mode", LockMode::AccessShare),
+            ("in row share mode", LockMode::RowShare),
+            ("in row exclusive mode", LockMode::RowExclusive),
+            ("in share update exclusive mode", LockMode::ShareUpdateExclusive),
+            ("in share mode", LockMode::Share),
+            ("in share row exclusive mode", LockMode::ShareRowExclusive),
+            ("in exclusive mode", LockMode::Exclusive),
+            ("in access exclusive mode", LockMode::AccessExclusive),
         ]);
-        Ok(Statement::Lock(Box::new(Lock { tables, mode: mode.unwrap_or(LockMode::AccessExclusive), nowait: self.eat("nowait") })))
+        Ok(Statement::Lock(Box::new(Lock {
+            tables,
+            mode: mode.unwrap_or(LockMode::AccessExclusive),
+            nowait: self.eat("nowait"),
+        })))
     }
 
     pub(super) fn truncate(&mut self) -> SqlResult<Ddl> {
@@ -132,12 +176,21 @@ impl Parser<'_> {
 
     pub(super) fn vacuum(&mut self) -> SqlResult<Statement> {
         let is_vacuum = self.advance() == "vacuum";
-        let options = self.utility_options(if is_vacuum { &["full", "freeze", "verbose", "analyze"] } else { &["verbose"] })?;
+        let options = self.utility_options(if is_vacuum {
+            &["full", "freeze", "verbose", "analyze"]
+        } else {
+            &["verbose"]
+        })?;
         let mut tables = Vec::new();
         if !self.at(";") {
-            tables = self.list(|parser| Ok((parser.qualified_name()?, parser.optional_tuple(Self::name)?)))?;
+            tables =
+                self.list(|parser| Ok((parser.qualified_name()?, parser.optional_tuple(Self::name)?)))?;
         }
-        Ok(Statement::Vacuum(Box::new(Vacuum { is_vacuum, options, tables })))
+        Ok(Statement::Vacuum(Box::new(Vacuum {
+            is_vacuum,
+            options,
+            tables,
+        })))
     }
 
     pub(super) fn cluster(&mut self) -> SqlResult<Statement> {
@@ -152,21 +205,32 @@ impl Parser<'_> {
             table = self.when(has_list || !self.at(";"), Self::qualified_name)?;
             index = self.after("using", Self::name)?;
         }
-        Ok(Statement::Cluster(Box::new(Cluster { options, table, index })))
+        Ok(Statement::Cluster(Box::new(Cluster {
+            options,
+            table,
+            index,
+        })))
     }
 
     pub(super) fn reindex(&mut self) -> SqlResult<Ddl> {
         self.expect("reindex")?;
         let mut options = self.utility_options(&[])?;
         let target = self.expect_choice(&[
-            ("index", ReindexTarget::Index), ("table", ReindexTarget::Table), ("schema", ReindexTarget::Schema),
-            ("database", ReindexTarget::Database), ("system", ReindexTarget::System),
+            ("index", ReindexTarget::Index),
+            ("table", ReindexTarget::Table),
+            ("schema", ReindexTarget::Schema),
+            ("database", ReindexTarget::Database),
+            ("system", ReindexTarget::System),
         ])?;
         options.extend(self.keyword_option("concurrently"));
         let name = match target {
             ReindexTarget::Index | ReindexTarget::Table => self.qualified_name()?,
             _ => self.plain_name()?,
         };
-        Ok(Ddl::Reindex(Reindex { target, name, options }))
+        Ok(Ddl::Reindex(Reindex {
+            target,
+            name,
+            options,
+        }))
     }
 }

@@ -1,7 +1,7 @@
 //! Sort keys, windows and their frames.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
 
 use super::Parser;
 use crate::ast::*;
@@ -18,7 +18,11 @@ impl Parser<'_> {
             Some(false) => Some(SortDirection::Ascending),
             None => self.after("using", Self::operator)?.map(SortDirection::Using),
         };
-        Ok(OrderBy { expr, direction, nulls_first: self.nulls_first() })
+        Ok(OrderBy {
+            expr,
+            direction,
+            nulls_first: self.nulls_first(),
+        })
     }
 
     pub(super) fn descending(&mut self) -> Option<bool> {
@@ -32,7 +36,10 @@ impl Parser<'_> {
     pub(super) fn named_window(&mut self) -> SqlResult<NamedWindow> {
         let name = self.name()?;
         self.expect("as")?;
-        Ok(NamedWindow { name, window: self.window()? })
+        Ok(NamedWindow {
+            name,
+            window: self.window()?,
+        })
     }
 
     pub(super) fn window(&mut self) -> SqlResult<Window> {
@@ -54,8 +61,14 @@ impl Parser<'_> {
     }
 
     fn frame(&mut self) -> SqlResult<Option<Frame>> {
-        let units = [("rows", FrameUnits::Rows), ("range", FrameUnits::Range), ("groups", FrameUnits::Groups)];
-        let Some(units) = self.choice(&units) else { return Ok(None) };
+        let units = [
+            ("rows", FrameUnits::Rows),
+            ("range", FrameUnits::Range),
+            ("groups", FrameUnits::Groups),
+        ];
+        let Some(units) = self.choice(&units) else {
+            return Ok(None);
+        };
         let has_end = self.eat("between");
         let mut location = self.location();
         let start = self.frame_bound()?;
@@ -66,7 +79,9 @@ impl Parser<'_> {
             }
         }
         let end = self.when(has_end, Self::frame_bound)?;
-        if let Some(message) = misordered(&start, end.as_ref()) && !self.is_legacy() {
+        if let Some(message) = misordered(&start, end.as_ref())
+            && !self.is_legacy()
+        {
             return Err(self.error(location, state::WINDOWING_ERROR, message));
         }
         let exclusion = self.choice(&[
@@ -75,7 +90,12 @@ impl Parser<'_> {
             ("exclude ties", FrameExclusion::Ties),
             ("exclude no others", FrameExclusion::NoOthers),
         ]);
-        Ok(Some(Frame { units, start, end, exclusion: exclusion.unwrap_or(FrameExclusion::NoOthers) }))
+        Ok(Some(Frame {
+            units,
+            start,
+            end,
+            exclusion: exclusion.unwrap_or(FrameExclusion::NoOthers),
+        }))
     }
 
     fn frame_bound(&mut self) -> SqlResult<FrameBound> {
@@ -103,7 +123,9 @@ fn misordered(start: &FrameBound, end: Option<&FrameBound>) -> Option<&'static s
         (_, Some(UnboundedPreceding)) => "frame end cannot be UNBOUNDED PRECEDING",
         (Following(_), None) => "frame starting from following row cannot end with current row",
         (CurrentRow, Some(Preceding(_))) => "frame starting from current row cannot have preceding rows",
-        (Following(_), Some(Preceding(_) | CurrentRow)) => "frame starting from following row cannot have preceding rows",
+        (Following(_), Some(Preceding(_) | CurrentRow)) => {
+            "frame starting from following row cannot have preceding rows"
+        }
         _ => return None,
     })
 }

@@ -30,13 +30,19 @@ display!(Insert, |insert, f| {
 
 display!(OnConflict, |conflict, f| {
     match &conflict.target {
-        Some(ConflictTarget::Index { elements, predicate }) => put!(f, list(" (", elements, ")"), clause(" WHERE ", predicate))?,
+        Some(ConflictTarget::Index { elements, predicate }) => {
+            put!(f, list(" (", elements, ")"), clause(" WHERE ", predicate))?
+        }
         Some(ConflictTarget::Constraint(name)) => put!(f, " ON CONSTRAINT ", name)?,
         None => {}
     }
     match &conflict.action {
         ConflictAction::Nothing => put!(f, " DO NOTHING"),
-        ConflictAction::Update { assignments, filter } => put!(f, list(" DO UPDATE SET ", assignments, ""), clause(" WHERE ", filter)),
+        ConflictAction::Update { assignments, filter } => put!(
+            f,
+            list(" DO UPDATE SET ", assignments, ""),
+            clause(" WHERE ", filter)
+        ),
     }
 });
 
@@ -70,13 +76,29 @@ display!(Assignment, |assignment, f| match assignment {
 
 display!(Update, |update, f| {
     put!(f, clause("", &update.with), "UPDATE ", update.table)?;
-    put!(f, clause(" AS ", &update.alias), list(" SET ", &update.assignments, ""))?;
-    put!(f, list(" FROM ", &update.from, ""), clause(" WHERE ", &update.filter))?;
+    put!(
+        f,
+        clause(" AS ", &update.alias),
+        list(" SET ", &update.assignments, "")
+    )?;
+    put!(
+        f,
+        list(" FROM ", &update.from, ""),
+        clause(" WHERE ", &update.filter)
+    )?;
     put!(f, list(" RETURNING ", &update.returning, ""))
 });
 
 display!(Delete, |delete, f| {
     put!(f, clause("", &delete.with), "DELETE FROM ", delete.table)?;
-    put!(f, clause(" AS ", &delete.alias), list(" USING ", &delete.using, ""))?;
-    put!(f, clause(" WHERE ", &delete.filter), list(" RETURNING ", &delete.returning, ""))
+    put!(
+        f,
+        clause(" AS ", &delete.alias),
+        list(" USING ", &delete.using, "")
+    )?;
+    put!(
+        f,
+        clause(" WHERE ", &delete.filter),
+        list(" RETURNING ", &delete.returning, "")
+    )
 });

@@ -36,20 +36,65 @@ fn write_expr(f: &mut Formatter<'_>, kind: &ExprKind) -> Result {
         E::Default => put!(f, "DEFAULT"),
         E::Indirection { base, path } => put!(f, "(", base, ")", run(path)),
         E::Unary { operator, operand } => put!(f, operator, " ", Operand(operand)),
-        E::Binary { left, operator, right } => put!(f, Operand(left), " ", operator, " ", Operand(right)),
+        E::Binary {
+            left,
+            operator,
+            right,
+        } => put!(f, Operand(left), " ", operator, " ", Operand(right)),
         E::And(operands) => write_chain(f, operands, " AND "),
         E::Or(operands) => write_chain(f, operands, " OR "),
         E::Not(operand) => put!(f, "NOT ", Operand(operand)),
-        E::Is { operand, negated, test } => put!(f, Operand(operand), " IS", not(negated), " ", test),
-        E::IsDistinct { left, negated, right } => put!(f, Operand(left), " IS", not(negated), " DISTINCT FROM ", Operand(right)),
-        E::Between { operand, negated, symmetric, low, high } => {
+        E::Is {
+            operand,
+            negated,
+            test,
+        } => put!(f, Operand(operand), " IS", not(negated), " ", test),
+        E::IsDistinct { left, negated, right } => put!(
+            f,
+            Operand(left),
+            " IS",
+            not(negated),
+            " DISTINCT FROM ",
+            Operand(right)
+        ),
+        E::Between {
+            operand,
+            negated,
+            symmetric,
+            low,
+            high,
+        } => {
             put!(f, Operand(operand), not(negated), " BETWEEN ")?;
-            put!(f, flag(*symmetric, "SYMMETRIC "), Operand(low), " AND ", Operand(high))
+            put!(
+                f,
+                flag(*symmetric, "SYMMETRIC "),
+                Operand(low),
+                " AND ",
+                Operand(high)
+            )
         }
-        E::InList { operand, negated, list: items } => put!(f, Operand(operand), not(negated), list(" IN (", items, ")")),
-        E::InSubquery { operand, negated, query } => put!(f, Operand(operand), not(negated), " IN (", query, ")"),
-        E::QuantifiedArray { left, operator, quantifier, array } => put!(f, Operand(left), " ", operator, " ", quantifier, " (", array, ")"),
-        E::QuantifiedSubquery { left, operator, quantifier, query } => put!(f, Operand(left), " ", operator, " ", quantifier, " (", query, ")"),
+        E::InList {
+            operand,
+            negated,
+            list: items,
+        } => put!(f, Operand(operand), not(negated), list(" IN (", items, ")")),
+        E::InSubquery {
+            operand,
+            negated,
+            query,
+        } => put!(f, Operand(operand), not(negated), " IN (", query, ")"),
+        E::QuantifiedArray {
+            left,
+            operator,
+            quantifier,
+            array,
+        } => put!(f, Operand(left), " ", operator, " ", quantifier, " (", array, ")"),
+        E::QuantifiedSubquery {
+            left,
+            operator,
+            quantifier,
+            query,
+        } => put!(f, Operand(left), " ", operator, " ", quantifier, " (", query, ")"),
         E::Exists(query) => put!(f, "EXISTS (", query, ")"),
         E::Subquery(query) => put!(f, "(", query, ")"),
         E::ArraySubquery(query) => put!(f, "ARRAY(", query, ")"),
@@ -57,7 +102,11 @@ fn write_expr(f: &mut Formatter<'_>, kind: &ExprKind) -> Result {
         E::Row { fields, explicit } => put!(f, flag(*explicit, "ROW"), "(", list("", fields, ""), ")"),
         E::Cast { operand, type_name } => put!(f, "CAST(", operand, " AS ", type_name, ")"),
         E::Collate { operand, collation } => put!(f, Operand(operand), " COLLATE ", collation),
-        E::Case { operand, branches, otherwise } => {
+        E::Case {
+            operand,
+            branches,
+            otherwise,
+        } => {
             put!(f, "CASE", clause(" ", operand), run(branches))?;
             put!(f, clause(" ELSE ", otherwise), " END")
         }
@@ -68,24 +117,38 @@ fn write_expr(f: &mut Formatter<'_>, kind: &ExprKind) -> Result {
         E::Least(arguments) => put!(f, list("LEAST(", arguments, ")")),
         E::NullIf(left, right) => put!(f, "NULLIF(", left, ", ", right, ")"),
         E::Grouping(arguments) => put!(f, list("GROUPING(", arguments, ")")),
-        E::ValueFunction { function, precision } => put!(f, function.name(), list("(", precision.as_slice(), ")")),
+        E::ValueFunction { function, precision } => {
+            put!(f, function.name(), list("(", precision.as_slice(), ")"))
+        }
         E::Unsupported { text, .. } => put!(f, text),
     }
 }
 
 fn write_chain(f: &mut Formatter<'_>, operands: &[Expr], separator: &str) -> Result {
     let operands: Vec<_> = operands.iter().map(Operand).collect();
-    put!(f, List { separator, ..list("", &operands, "") })
+    put!(
+        f,
+        List {
+            separator,
+            ..list("", &operands, "")
+        }
+    )
 }
 
 fn write_keyword_call(f: &mut Formatter<'_>, call: &Call) -> Result {
-    let arguments: Vec<_> = call.arguments.iter().map(|argument| Operand(&argument.value)).collect();
+    let arguments: Vec<_> = call
+        .arguments
+        .iter()
+        .map(|argument| Operand(&argument.value))
+        .collect();
     let form = |before, form: &[Operand<'_>]| list(before, form, "").to_string().replace('\'', "");
     match (call.name.name.as_str(), arguments.as_slice()) {
         ("extract", [field, a]) => put!(f, "EXTRACT(", field, " FROM ", a, ")"),
         ("position", [a, b]) => put!(f, "POSITION(", b, " IN ", a, ")"),
         ("substring", [a, b, c @ ..]) => put!(f, "SUBSTRING(", a, " FROM ", b, list(" FOR ", c, ""), ")"),
-        ("overlay", [a, b, c, d @ ..]) => write!(f, "OVERLAY({a} PLACING {b} FROM {c}{})", list(" FOR ", d, "")),
+        ("overlay", [a, b, c, d @ ..]) => {
+            write!(f, "OVERLAY({a} PLACING {b} FROM {c}{})", list(" FOR ", d, ""))
+        }
         ("btrim", all) => put!(f, list("TRIM(BOTH FROM ", all, ")")),
         ("ltrim", all) => put!(f, list("TRIM(LEADING FROM ", all, ")")),
         ("rtrim", all) => put!(f, list("TRIM(TRAILING FROM ", all, ")")),
@@ -99,11 +162,21 @@ fn write_keyword_call(f: &mut Formatter<'_>, call: &Call) -> Result {
 }
 
 display!(Call, |call, f| {
-    put!(f, call.name, "(", flag(call.star, "*"), flag(call.distinct, "DISTINCT "))?;
+    put!(
+        f,
+        call.name,
+        "(",
+        flag(call.star, "*"),
+        flag(call.distinct, "DISTINCT ")
+    )?;
     if let Some((last, others)) = call.arguments.split_last() {
         put!(f, list("", others, ", "), flag(call.variadic, "VARIADIC "), last)?;
     }
-    let order = if call.within_group { ") WITHIN GROUP (ORDER BY " } else { " ORDER BY " };
+    let order = if call.within_group {
+        ") WITHIN GROUP (ORDER BY "
+    } else {
+        " ORDER BY "
+    };
     put!(f, list(order, &call.order_by, ""), ")")?;
     put!(f, list(" FILTER (WHERE ", call.filter.as_slice(), ")"))?;
     match &call.over {
@@ -113,7 +186,11 @@ display!(Call, |call, f| {
     }
 });
 
-display!(Argument, |Argument { name, value }, f| put!(f, list("", name.as_slice(), " => "), value));
+display!(Argument, |Argument { name, value }, f| put!(
+    f,
+    list("", name.as_slice(), " => "),
+    value
+));
 
 display!(Literal, |literal, f| match literal {
     Literal::Null => put!(f, "NULL"),
@@ -151,7 +228,9 @@ display!(Quantifier, |quantifier, f| f.write_str(match quantifier {
     Quantifier::All => "ALL",
 }));
 
-display!(When, |When { condition, result }, f| put!(f, " WHEN ", condition, " THEN ", result));
+display!(When, |When { condition, result }, f| put!(
+    f, " WHEN ", condition, " THEN ", result
+));
 
 display!(OrderBy, |key, f| {
     match &key.direction {
@@ -164,8 +243,18 @@ display!(OrderBy, |key, f| {
 });
 
 display!(Window, |window, f| {
-    put!(f, "(", clause("", &window.base), list(" PARTITION BY ", &window.partition_by, ""))?;
-    put!(f, list(" ORDER BY ", &window.order_by, ""), clause(" ", &window.frame), ")")
+    put!(
+        f,
+        "(",
+        clause("", &window.base),
+        list(" PARTITION BY ", &window.partition_by, "")
+    )?;
+    put!(
+        f,
+        list(" ORDER BY ", &window.order_by, ""),
+        clause(" ", &window.frame),
+        ")"
+    )
 });
 
 display!(Frame, |frame, f| {
@@ -174,7 +263,12 @@ display!(Frame, |frame, f| {
         FrameUnits::Range => "RANGE ",
         FrameUnits::Groups => "GROUPS ",
     })?;
-    put!(f, flag(frame.end.is_some(), "BETWEEN "), frame.start, clause(" AND ", &frame.end))?;
+    put!(
+        f,
+        flag(frame.end.is_some(), "BETWEEN "),
+        frame.start,
+        clause(" AND ", &frame.end)
+    )?;
     f.write_str(match frame.exclusion {
         FrameExclusion::NoOthers => "",
         FrameExclusion::CurrentRow => " EXCLUDE CURRENT ROW",

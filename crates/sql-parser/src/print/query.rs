@@ -23,14 +23,24 @@ display!(QueryBody, |body, f| match body {
         let rows: Vec<_> = rows.iter().map(|row| list("(", row, ")")).collect();
         put!(f, list("VALUES ", &rows, ""))
     }
-    QueryBody::SetOperation { operator, all, operands } => {
+    QueryBody::SetOperation {
+        operator,
+        all,
+        operands,
+    } => {
         let keyword = match operator {
             SetOperator::Union => "UNION",
             SetOperator::Intersect => "INTERSECT",
             SetOperator::Except => "EXCEPT",
         };
         let separator = &format!(") {keyword}{} (", flag(*all, " ALL"));
-        put!(f, List { separator, ..list("(", operands, ")") })
+        put!(
+            f,
+            List {
+                separator,
+                ..list("(", operands, ")")
+            }
+        )
     }
 });
 
@@ -41,13 +51,29 @@ display!(Select, |select, f| {
         Some(Distinct::On(keys)) => put!(f, list("SELECT DISTINCT ON (", keys, ")"))?,
     }
     put!(f, list(" ", &select.items, ""), clause(" INTO ", &select.into))?;
-    put!(f, list(" FROM ", &select.from, ""), clause(" WHERE ", &select.filter))?;
-    let group_by = if select.group_distinct { " GROUP BY DISTINCT " } else { " GROUP BY " };
-    put!(f, list(group_by, &select.group_by, ""), clause(" HAVING ", &select.having))?;
+    put!(
+        f,
+        list(" FROM ", &select.from, ""),
+        clause(" WHERE ", &select.filter)
+    )?;
+    let group_by = if select.group_distinct {
+        " GROUP BY DISTINCT "
+    } else {
+        " GROUP BY "
+    };
+    put!(
+        f,
+        list(group_by, &select.group_by, ""),
+        clause(" HAVING ", &select.having)
+    )?;
     put!(f, list(" WINDOW ", &select.windows, ""))
 });
 
-display!(SelectItem, |SelectItem { expr, alias }, f| put!(f, expr, clause(" AS ", alias)));
+display!(SelectItem, |SelectItem { expr, alias }, f| put!(
+    f,
+    expr,
+    clause(" AS ", alias)
+));
 
 display!(SelectInto, |into, f| match into.persistence {
     Persistence::Permanent => put!(f, into.name),
@@ -63,11 +89,33 @@ display!(GroupingElement, |element, f| match element {
     GroupingElement::Sets(sets) => put!(f, list("GROUPING SETS (", sets, ")")),
 });
 
-display!(NamedWindow, |NamedWindow { name, window }, f| put!(f, name, " AS ", window));
+display!(NamedWindow, |NamedWindow { name, window }, f| put!(
+    f, name, " AS ", window
+));
 
 display!(FromItem, |item, f| match item {
-    FromItem::Table { relation, alias, sample } => put!(f, relation, clause(" AS ", alias), clause(" TABLESAMPLE ", sample)),
-    FromItem::Subquery { lateral, query, alias } => put!(f, flag(*lateral, "LATERAL "), "(", query, ")", clause(" AS ", alias)),
+    FromItem::Table {
+        relation,
+        alias,
+        sample,
+    } => put!(
+        f,
+        relation,
+        clause(" AS ", alias),
+        clause(" TABLESAMPLE ", sample)
+    ),
+    FromItem::Subquery {
+        lateral,
+        query,
+        alias,
+    } => put!(
+        f,
+        flag(*lateral, "LATERAL "),
+        "(",
+        query,
+        ")",
+        clause(" AS ", alias)
+    ),
     FromItem::Function(function) => put!(f, function),
     FromItem::Join(join) => with_stack(|| put!(f, "(", join, ")", clause(" AS ", &join.alias))),
 });
@@ -78,16 +126,34 @@ display!(TableSample, |sample, f| {
 });
 
 display!(FromFunction, |item, f| {
-    put!(f, flag(item.lateral, "LATERAL "), flag(item.rows_from, "ROWS FROM ("))?;
+    put!(
+        f,
+        flag(item.lateral, "LATERAL "),
+        flag(item.rows_from, "ROWS FROM (")
+    )?;
     put!(f, list("", &item.functions, flag(item.rows_from, ")")))?;
-    put!(f, flag(item.with_ordinality, " WITH ORDINALITY"), clause(" AS ", &item.alias))?;
+    put!(
+        f,
+        flag(item.with_ordinality, " WITH ORDINALITY"),
+        clause(" AS ", &item.alias)
+    )?;
     let before = if item.alias.is_some() { " (" } else { " AS (" };
     put!(f, list(before, &item.definitions, ")"))
 });
 
-display!(TableFunction, |function, f| put!(f, function.call, list(" AS (", &function.definitions, ")")));
+display!(TableFunction, |function, f| put!(
+    f,
+    function.call,
+    list(" AS (", &function.definitions, ")")
+));
 
-display!(TypedColumn, |column, f| put!(f, column.name, " ", column.type_name, clause(" COLLATE ", &column.collation)));
+display!(TypedColumn, |column, f| put!(
+    f,
+    column.name,
+    " ",
+    column.type_name,
+    clause(" COLLATE ", &column.collation)
+));
 
 display!(Join, |join, f| {
     let (left, right) = (&join.left, &join.right);
@@ -101,7 +167,14 @@ display!(Join, |join, f| {
         JoinCondition::Cross => put!(f, left, " CROSS", kind, right),
         JoinCondition::Natural => put!(f, left, " NATURAL", kind, right),
         JoinCondition::On(condition) => put!(f, left, kind, right, " ON ", condition),
-        JoinCondition::Using { columns, alias } => put!(f, left, kind, right, list(" USING (", columns, ")"), clause(" AS ", alias)),
+        JoinCondition::Using { columns, alias } => put!(
+            f,
+            left,
+            kind,
+            right,
+            list(" USING (", columns, ")"),
+            clause(" AS ", alias)
+        ),
     }
 });
 
@@ -120,15 +193,28 @@ display!(Locking, |locking, f| {
     put!(f, " FOR ", strength, list(" OF ", &locking.of, ""), wait)
 });
 
-display!(With, |with, f| put!(f, "WITH ", flag(with.recursive, "RECURSIVE "), list("", &with.ctes, " ")));
+display!(With, |with, f| put!(
+    f,
+    "WITH ",
+    flag(with.recursive, "RECURSIVE "),
+    list("", &with.ctes, " ")
+));
 
 display!(Cte, |cte, f| {
     put!(f, cte.name, list(" (", &cte.columns, ")"), " AS ")?;
     put!(f, either(cte.materialized, "MATERIALIZED ", "NOT MATERIALIZED "))?;
     with_stack(|| put!(f, "(", cte.body, ")"))?;
     if let Some(search) = &cte.search {
-        put!(f, " SEARCH ", if search.breadth_first { "BREADTH" } else { "DEPTH" })?;
-        put!(f, list(" FIRST BY ", &search.columns, " SET "), search.sequence_column)?;
+        put!(
+            f,
+            " SEARCH ",
+            if search.breadth_first { "BREADTH" } else { "DEPTH" }
+        )?;
+        put!(
+            f,
+            list(" FIRST BY ", &search.columns, " SET "),
+            search.sequence_column
+        )?;
     }
     let Some(cycle) = &cte.cycle else { return Ok(()) };
     put!(f, list(" CYCLE ", &cycle.columns, " SET "), cycle.mark_column)?;

@@ -16,6 +16,11 @@ fn expressions_keep_their_meaning() {
             "CASE WHEN case THEN end END",
             r#"case when "case" then "end" end"#,
         ),
+        ("NOT EXISTS (SELECT) IS NULL", "(not exists (select)) is null"),
+        ("pg_catalog.coalesce(SUBSTR(a, 1))", "coalesce(substr(a, 1))"),
+        ("INTERVAL '1' DAY (2)", "interval '1' day"),
+        ("a > 1 AND QUALIFY", "a > 1 and qualify"),
+        ("string_agg(a || SEPARATOR, b)", "string_agg(a || separator, b)"),
         ("Ärger", "ärger"),
         ("f(a)[1]", "(f(a))[1]"),
         ("a::INT(11)::DOUBLE", "a::int::float8"),
@@ -45,6 +50,10 @@ fn expressions_keep_their_meaning() {
 #[test]
 fn queries_keep_their_meaning() {
     for (stored, meaning) in [
+        (
+            "SELECT 1 FROM a user JOIN b USING(b.c)",
+            r#"select 1 from a "user" join b using (c)"#,
+        ),
         (
             "SELECT * FROM a LEFT JOIN b",
             "select * from a left join b on true",

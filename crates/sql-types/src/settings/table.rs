@@ -182,6 +182,8 @@ pub static SETTINGS: &[Setting] = &[
     switch("quote_all_identifiers", "off"),
     real("random_page_cost", "4", 0.0, f64::MAX).hint(),
     real("recursive_worktable_factor", "10", 0.001, 1_000_000.0).hint(),
+    // pg_dump would set it if `pg_settings` listed it.
+    text("restrict_nonsystem_relation_kind", "").default_only().hidden(),
     text("role", "none").hidden(),
     switch("row_security", "on").hint(),
     text("search_path", "\"$user\", public").list(List::Identifiers),

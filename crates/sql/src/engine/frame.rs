@@ -1,7 +1,7 @@
 //! The frame of a statement: all that it needs to run, and to run other statements inside itself.
 //!
 //! A frame does not borrow its session. The user and the settings are those of its context, and the
-//! transaction is that of its run. A nested frame shares the transaction, the memory account and the
+//! transaction is that of its run. A nested frame shares the transaction, the memory and the
 //! log of sequence calls, so a replay of the outermost statement repeats the nested ones too.
 
 use std::sync::Arc;

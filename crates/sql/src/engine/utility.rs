@@ -202,7 +202,7 @@ impl EngineSession {
         Ok("SET CONSTRAINTS")
     }
 
-    /// All constraints with a name in the first schema that has one, and whether each is deferrable.
+    /// The constraints of a name in the first schema that has one, and whether each is deferrable.
     fn constraints_named(&self, catalog: &Catalog, name: &ast::QualifiedName) -> SqlResult<Vec<(Oid, bool)>> {
         if name
             .database
@@ -259,7 +259,7 @@ impl EngineSession {
                 && open.loaded.is_empty()
                 && open.savepoints.is_empty()
         };
-        // The job may take longer than a transaction may, and later statements should see its index.
+        // The job may outlast a transaction, and later statements should see its index.
         if let Some(unused) = self.open.take_if(is_unused) {
             unused.txn.rollback().await;
         }
@@ -323,6 +323,11 @@ pub(super) fn job_argument(call: &ast::Call) -> SqlResult<&ast::Expr> {
         {
             Ok(value)
         }
+        _ if !crate::system::builtins().functions.named(&name.name).is_empty() => Err(SqlError::new(
+            state::WRONG_OBJECT_TYPE,
+            format!("{} is not a procedure", name.dotted()),
+        )
+        .hint("Call a function with SELECT.")),
         _ => Err(SqlError::new(
             state::UNDEFINED_FUNCTION,
             format!("procedure {} does not exist", name.dotted()),

@@ -86,7 +86,8 @@ impl Binder<'_> {
             mut others,
         }) = using
         {
-            if using_alias.is_some() {
+            // An alias of the whole join hides that of USING.
+            if using_alias.is_some() && alias.is_none() {
                 scope.append(self.join_alias(Range::new("", merged.clone()).named(using_alias))?)?;
             }
             scope.entries.retain(|entry| !entry.range.name.is_empty());

@@ -315,12 +315,11 @@ impl Binder<'_> {
                 .hint(LATERAL_HINT),
             });
         }
-        if index < self.outer.len() && inputs.iter().any(|input| self.reads_cte_within(index, input)) {
-            return Err(self.error_at(
-                state::FEATURE_NOT_SUPPORTED,
-                "outer-level aggregate cannot use a nested CTE",
-                location,
-            ));
+        if let Some(cte) = self.nested_cte_in(inputs, index) {
+            let what = "outer-level aggregate cannot use a nested CTE";
+            return Err(self
+                .error_at(state::FEATURE_NOT_SUPPORTED, what, location)
+                .detail(format!("CTE \"{cte}\" is below the aggregate's semantic level.")));
         }
         let level = self.level_at(index);
         while level

@@ -202,9 +202,20 @@ impl Binder<'_> {
         match untyped_value(&mut query.plan, column) {
             Some(literal) => *literal = self.coerce(literal.take(), to, CastContext::Implicit)?,
             None => {
-                let value = self.coerce(value_of(column), to, CastContext::Implicit)?;
-                column.id = self.column_for(&value)?;
-                query.plan = query.plan.take().project(vec![(column.id, value)]);
+                let context = if self.is_lenient() {
+                    CastContext::Explicit
+                } else {
+                    CastContext::Implicit
+                };
+                let value = self.coerce(value_of(column), to, context)?;
+                let uncast = std::mem::replace(&mut column.id, self.column_for(&value)?);
+                match &mut query.plan {
+                    // The casts of all columns share one operator.
+                    Plan::Project(_, casts) if casts.iter().all(|(id, _)| *id != uncast) => {
+                        casts.push((column.id, value))
+                    }
+                    plan => *plan = plan.take().project(vec![(column.id, value)]),
+                }
             }
         }
         column.ty = to;

@@ -31,14 +31,8 @@ impl Binder<'_> {
         operands: &[ast::Query],
     ) -> SqlResult<Query> {
         let mut inputs: Vec<Query> = Vec::with_capacity(operands.len());
-        let mut bound = operands
-            .iter()
-            .map(|written| self.set_operand(written))
-            .collect::<SqlResult<Vec<_>>>()?;
-        if self.is_lenient() {
-            self.type_leading_literals(&mut bound)?;
-        }
-        for (written, mut right) in operands.iter().zip(bound) {
+        for written in operands {
+            let mut right = self.set_operand(written)?;
             if let Some(left) = inputs.first() {
                 let types = self.set_types(operator, all, left, &right, written)?;
                 if left
@@ -56,19 +50,6 @@ impl Binder<'_> {
             inputs.push(right);
         }
         self.combined(operator, all, inputs)
-    }
-
-    /// Stored queries may rely on literals getting their type from any later operand.
-    fn type_leading_literals(&mut self, operands: &mut [Query]) -> SqlResult<()> {
-        for position in 0..operands.first().map_or(0, |first| first.columns.len()) {
-            let mut types = operands
-                .iter()
-                .filter_map(|operand| Some(operand.columns.get(position)?.ty.oid));
-            if let Some(ty) = types.find(|ty| *ty != Oid::UNKNOWN) {
-                self.convert(&mut operands[0], position, ty.into())?;
-            }
-        }
-        Ok(())
     }
 
     pub(crate) fn set_operand(&mut self, written: &ast::Query) -> SqlResult<Query> {
@@ -96,7 +77,15 @@ impl Binder<'_> {
         let mut types = Vec::with_capacity(left.columns.len());
         for (position, (left, right)) in left.columns.iter().zip(&right.columns).enumerate() {
             let at = |error| self.at(error, column_location(written, position));
-            let ty = self.column_type(&[left.ty, right.ty], name).map_err(at)?;
+            let ty = match (
+                self.column_type(&[left.ty, right.ty], name),
+                left.ty.oid,
+                right.ty.oid,
+            ) {
+                // In stored queries, literals take the other type even where they have become text.
+                (Err(_), Oid::TEXT, other) | (Err(_), other, Oid::TEXT) if self.is_lenient() => other.into(),
+                (common, _, _) => common.map_err(at)?,
+            };
             if operator != SetOperator::Union || !all {
                 self.require_equality(ty).map_err(at)?;
             }

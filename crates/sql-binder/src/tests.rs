@@ -4,7 +4,7 @@ mod patterns;
 
 use std::sync::{Arc, LazyLock};
 
-use meridian_sql_ir::catalog::{Catalog, Column, Index, IndexColumn, Object, PUBLIC, Table};
+use meridian_sql_ir::catalog::{Catalog, Column, Index, IndexColumn, Object, PUBLIC, Table, View};
 use meridian_sql_ir::function::Registry;
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_ir::system::Builtins;
@@ -21,6 +21,10 @@ static BUILTINS: LazyLock<Builtins> = LazyLock::new(|| {
 
 /// Binds a statement over `item (id bigint PRIMARY KEY, name text)`, and types its parameters.
 fn bind(text: &str) -> SqlResult<(Query, Vec<Oid>)> {
+    bind_with(text, Vec::new())
+}
+
+fn bind_with(text: &str, mut objects: Vec<Object>) -> SqlResult<(Query, Vec<Oid>)> {
     let mut table = Table::new(Oid(20_000), PUBLIC, "item".to_owned(), "meridian".to_owned());
     table.columns = vec![
         Column::new(1, "id".to_owned(), Oid::INT8.into()),
@@ -32,13 +36,35 @@ fn bind(text: &str) -> SqlResult<(Query, Vec<Oid>)> {
         is_constraint: true,
         ..key
     }];
-    let (catalog, context) = (Catalog::new(1, [Object::Table(table)]), Arc::default());
+    objects.push(Object::Table(table));
+    let (catalog, context) = (Catalog::new(1, objects), Arc::default());
     let Statement::Dml(statement) = meridian_sql_parser::parse(text)?.remove(0).statement else {
         panic!("{text} has no plan")
     };
     let params = vec![Oid::UNKNOWN; text.matches('$').count()];
     let mut binder = Binder::new(&BUILTINS, &catalog, &context, &[PUBLIC], text, params);
     Ok((binder.statement(&statement)?, binder.params))
+}
+
+/// The view `v<number>` in the first stored format, with a `bigint` for each of these columns.
+fn view(number: u32, columns: &[&str], query: &str) -> Object {
+    let columns = columns
+        .iter()
+        .zip(1..)
+        .map(|(name, id)| Column::new(id, (*name).to_owned(), Oid::INT8.into()));
+    Object::View(View {
+        oid: Oid(30_000 + number),
+        schema: PUBLIC,
+        name: format!("v{number}"),
+        owner: "meridian".to_owned(),
+        columns: columns.collect(),
+        query: query.to_owned(),
+        search_path: vec![PUBLIC],
+        uses: Vec::new(),
+        options: Vec::new(),
+        acl: Default::default(),
+        comment: None,
+    })
 }
 
 /// The operators from the top of a plan along its first inputs.
@@ -108,6 +134,14 @@ fn long_set_operations_stay_shallow() {
 }
 
 #[test]
+fn the_casts_of_an_operand_share_an_operator() {
+    assert_eq!(
+        operators("SELECT 1, 2, 3 UNION SELECT id, id, id FROM item"),
+        "Set Project Project Values"
+    );
+}
+
+#[test]
 fn parameters_get_the_types_of_their_destinations() {
     for text in [
         "INSERT INTO item VALUES ($1, $2)",
@@ -142,4 +176,35 @@ fn errors_point_at_their_causes() {
             .find_map(|(found, position)| (found == '^').then_some(position));
         assert_eq!((error.code, error.position), (code, position), "{marked}");
     }
+}
+
+#[test]
+fn stored_views_are_exempt_from_newer_checks() {
+    for query in [
+        "SELECT NULL UNION SELECT NULL UNION SELECT id FROM item",
+        "SELECT id FROM item UNION SELECT DISTINCT '2'",
+        "SELECT count(*) FROM item GROUP BY 'x', to_json(name)",
+        "SELECT id + (SELECT max(id)) FROM item",
+        "SELECT id + length(name) FROM (SELECT * FROM item) AS s GROUP BY id",
+        "SELECT a.id FROM item AS a LEFT JOIN item AS b ON false FOR UPDATE",
+        "WITH RECURSIVE w AS (SELECT id FROM item UNION SELECT w.id FROM w, w AS x) SELECT * FROM w",
+    ] {
+        assert!(bind(query).is_err(), "{query}");
+        let (stored, _) = bind_with("TABLE v0", vec![view(0, &["n"], query)]).unwrap();
+        assert_eq!(stored.columns[0].ty.oid, Oid::INT8, "{query}");
+    }
+}
+
+#[test]
+fn columns_of_written_views_cannot_grow_without_bounds() {
+    let mut views = vec![view(0, &["id", "n"], "SELECT id, id FROM item")];
+    views.extend((0..40).map(|below| {
+        view(
+            below + 1,
+            &["id", "n"],
+            &format!("SELECT id, n + n FROM v{below}"),
+        )
+    }));
+    assert!(bind_with("DELETE FROM v5", views.clone()).is_ok());
+    assert_eq!(bind_with("DELETE FROM v40", views).unwrap_err().code, "54001");
 }

@@ -43,6 +43,20 @@ pub(crate) fn with_ctes(ctes: Vec<Cte>, mut query: Query) -> Query {
     query
 }
 
+/// Whether a subquery in an expression reads this WITH query.
+fn reads(expr: &Expr, cte: CteId) -> bool {
+    let mut found = false;
+    expr.walk(&mut |part| {
+        if let Kind::Subquery(subquery) = &part.kind {
+            subquery
+                .query
+                .plan
+                .visit(&mut |plan| found |= matches!(plan, Plan::Cte(id, _) if *id == cte));
+        }
+    });
+    found
+}
+
 impl Binder<'_> {
     /// Binds the WITH queries of this level, each after those that it uses.
     pub(crate) fn with_clause(&mut self, with: Option<&ast::With>) -> SqlResult<Vec<Cte>> {
@@ -192,25 +206,18 @@ impl Binder<'_> {
         )))
     }
 
-    /// Whether an expression reads a WITH query of a level that is nested in this one.
-    pub(crate) fn reads_cte_within(&self, level: usize, expr: &Expr) -> bool {
-        let nested = self
+    /// A WITH query that the expressions read, and that a level within this one defines.
+    pub(crate) fn nested_cte_in(&self, exprs: &[&Expr], level: usize) -> Option<&str> {
+        let mut nested = self
             .outer
             .iter()
             .chain([&self.level])
             .skip(level + 1)
             .flat_map(|level| &level.ctes);
-        let ids: Vec<CteId> = nested.filter_map(|cte| Some(cte.rows.as_ref()?.id)).collect();
-        let mut found = false;
-        expr.walk(&mut |part| {
-            if let Kind::Subquery(subquery) = &part.kind {
-                subquery
-                    .query
-                    .plan
-                    .visit(&mut |plan| found |= matches!(plan, Plan::Cte(id, _) if ids.contains(id)));
-            }
-        });
-        found
+        let is_read = |rows: &Rows| exprs.iter().any(|expr| reads(expr, rows.id));
+        nested
+            .find(|cte| cte.rows.as_ref().is_some_and(is_read))
+            .map(|cte| cte.name.as_str())
     }
 
     /// Explains an unknown relation whose name is that of a later WITH query.

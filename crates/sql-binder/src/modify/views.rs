@@ -2,8 +2,9 @@
 
 use meridian_sql_ir::catalog::{Object, View};
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::logical::ColumnId;
+use meridian_sql_ir::logical::{ColumnId, visit_deep};
 use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::scope::{Range, is_column};
@@ -11,6 +12,9 @@ use crate::{Binder, Clause, Found};
 
 /// A value, or the reason why a view or its column cannot be written.
 type Updatable<T> = Result<T, &'static str>;
+
+/// Columns are substituted for their names, so views over views can grow exponentially.
+const MAX_COLUMN_NODES: usize = 10_000;
 
 const NOT_SINGLE: &str =
     "Views that do not select from a single table or view are not automatically updatable.";
@@ -109,6 +113,21 @@ impl<'q> Simple<'q> {
             order_by,
         })
     }
+}
+
+fn check_size(view: &View, column: &Expr) -> SqlResult<()> {
+    let mut nodes = 0;
+    visit_deep(column, &mut |_| nodes += 1);
+    if nodes > MAX_COLUMN_NODES {
+        let what = format!(
+            "the columns of view \"{}\" are too complex to write through it",
+            view.name
+        );
+        return Err(
+            SqlError::new(state::STATEMENT_TOO_COMPLEX, what).hint("Change the table of the view instead.")
+        );
+    }
+    Ok(())
 }
 
 fn first_obstacle(obstacles: &[(bool, &'static str)]) -> Updatable<()> {
@@ -251,6 +270,7 @@ impl Binder<'_> {
             let simple = Simple::of(query).map_err(SqlError::internal)?;
             binder.in_level(|binder| {
                 let values = binder.view_values(view, &simple, base)?;
+                values.iter().try_for_each(|value| check_size(view, value))?;
                 Ok((Range::of_view(view, values), binder.where_clause(simple.filter)?))
             })
         })

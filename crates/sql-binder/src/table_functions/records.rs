@@ -68,11 +68,10 @@ impl Binder<'_> {
         if let Some(elements) = elements {
             call = self.function(elements, vec![call])?;
         }
-        let object = Expr::call(
-            &OBJECT,
-            vec![self.add_call(call, all)?, text_constant(name)],
-            json,
-        );
+        let mut object = self.add_call(call, all)?;
+        if !self.is_lenient() {
+            object = Expr::call(&OBJECT, vec![object, text_constant(name)], json);
+        }
         for (definition, ty) in definitions.iter().zip(self.defined_types(definitions)?) {
             let value = self.json_field(object.clone(), &definition.name.value, ty)?;
             self.add_field(definition, value, all)?;
@@ -99,6 +98,9 @@ impl Binder<'_> {
             );
         } else if is_json(ty.oid) {
             value = Expr::call(&UNLESS_NULL, vec![value], json);
+        }
+        if self.is_lenient() {
+            return self.coerce(value, ty, CastContext::Explicit);
         }
         // An explicit cast to the length would cut a value that is too long.
         let value = self.coerce(value, ty.oid.into(), CastContext::Explicit)?;

@@ -259,7 +259,8 @@ impl Binder<'_> {
         }
         let [arg] = args else { return Ok(None) };
         let given = arg.ty.oid;
-        if given == Oid::RECORD {
+        // `name(t)` looks too much like a field to be a cast.
+        if given == Oid::RECORD && !self.is_lenient() {
             let has_function = overloads
                 .iter()
                 .any(|found| found.args.len() == 1 && self.instance(found.args, &[given]).is_some());

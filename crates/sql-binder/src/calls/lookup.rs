@@ -34,10 +34,11 @@ impl Arguments<'_> {
     }
 
     /// For each value the parameter that takes it; `None` if the function has other parameters.
-    fn parameters(&self, function: &Descriptor) -> Option<Vec<usize>> {
+    fn parameters(&self, function: &Descriptor, is_lenient: bool) -> Option<Vec<usize>> {
         let (count, declared) = (self.values.len(), function.args.len());
         if function.is_variadic && !self.is_variadic {
-            let fits = self.names.is_empty() && count >= declared;
+            // Legacy definitions may pass no variadic argument at all.
+            let fits = self.names.is_empty() && count + usize::from(is_lenient) >= declared;
             return fits.then(|| {
                 (0..count)
                     .map(|index| index.min(declared.saturating_sub(1)))
@@ -112,7 +113,7 @@ impl Binder<'_> {
             args: declared,
         } = chosen.map_err(|why| self.no_function(name, &args, why))?;
         let instance = self.instance(&declared, &given).unwrap_or_default();
-        let parameters = args.parameters(function).unwrap_or_default();
+        let parameters = args.parameters(function, self.is_lenient()).unwrap_or_default();
         let mut values = Vec::new();
         for ((value, declared), parameter) in args.values.into_iter().zip(declared.iter()).zip(&parameters) {
             let mut value = match *declared {
@@ -153,7 +154,7 @@ impl Binder<'_> {
     fn candidates(&self, overloads: &[&'static Descriptor], args: &Arguments<'_>) -> Vec<Candidate> {
         let mut candidates: Vec<Candidate> = Vec::new();
         for &function in overloads {
-            let Some(parameters) = args.parameters(function) else {
+            let Some(parameters) = args.parameters(function, self.is_lenient()) else {
                 continue;
             };
             let mut types: Vec<Oid> = parameters

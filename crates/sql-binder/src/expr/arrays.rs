@@ -4,7 +4,8 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{SqlError, SqlResult, Type};
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
 use crate::Binder;
 
@@ -36,6 +37,11 @@ impl Binder<'_> {
             let (values, ty) = self.unify(values, "ARRAY")?;
             return Ok(Expr::new(Kind::Array(values), self.with_dimension(ty)?));
         };
+        // Legacy definitions can have an empty `oidvector`, which the constructor refuses.
+        if values.is_empty() && self.is_lenient() {
+            let empty = Array::new(self.element_of(target.oid).unwrap_or_default(), Vec::new());
+            return Ok(Expr::constant(Datum::Array(empty.into()), target));
+        }
         let is_nested = values.iter().any(|(value, _)| self.is_true_array(value.ty.oid));
         let oid = self
             .element_of(target.oid)

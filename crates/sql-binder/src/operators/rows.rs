@@ -73,7 +73,7 @@ impl Binder<'_> {
         // `~<~` and its kin order strings by their bytes.
         let comparison = Comparison::of_symbol(symbol.trim_matches('~'));
         match (tests.len(), comparison) {
-            (0, _) => Err(SqlError::new(
+            (0, _) if !self.is_lenient() => Err(SqlError::new(
                 state::FEATURE_NOT_SUPPORTED,
                 "cannot compare rows of zero length",
             )),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::value::{Array, Inet, Numeric};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 /// The most bytes that one value may have, as in PostgreSQL.
 pub const MAX_BYTES: usize = 1 << 30;

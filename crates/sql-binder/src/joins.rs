@@ -86,8 +86,10 @@ impl Binder<'_> {
             mut others,
         }) = using
         {
-            // An alias of the whole join hides that of USING.
-            if using_alias.is_some() && alias.is_none() {
+            // An alias of the whole join hides that of USING. In stored queries, so does a table.
+            let is_taken =
+                |name: &ast::Ident| self.is_lenient() && scope.ranges().any(|range| range.name == name.value);
+            if using_alias.is_some_and(|name| !is_taken(name)) && alias.is_none() {
                 scope.append(self.join_alias(Range::new("", merged.clone()).named(using_alias))?)?;
             }
             scope.entries.retain(|entry| !entry.range.name.is_empty());

@@ -185,6 +185,7 @@ fn stored_views_are_exempt_from_newer_checks() {
         "SELECT id FROM item UNION SELECT DISTINCT '2'",
         "SELECT count(*) FROM item GROUP BY 'x', to_json(name)",
         "SELECT id + (SELECT max(id)) FROM item",
+        "SELECT a.id FROM item AS a JOIN item AS b USING (name) AS a",
         "SELECT id + length(name) FROM (SELECT * FROM item) AS s GROUP BY id",
         "SELECT a.id FROM item AS a LEFT JOIN item AS b ON false FOR UPDATE",
         "WITH RECURSIVE w AS (SELECT id FROM item UNION SELECT w.id FROM w, w AS x) SELECT * FROM w",

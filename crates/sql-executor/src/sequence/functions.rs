@@ -194,12 +194,12 @@ fn require_either(sequence: &Sequence, first: Privilege, second: Privilege, env:
     }
 }
 
-/// Whether the sequence is that of an identity column which the user may write.
+/// Whether the sequence is that of an identity column. The binder has checked that the column may
+/// be written, which through a view is up to the privileges of its owner.
 fn fills_identity(sequence: &Sequence, env: &Env) -> bool {
     sequence.owned_by.is_some_and(|(table, id)| {
         let column = env.catalog.table(table).and_then(|table| table.column(id));
         column.is_some_and(|column| column.identity.is_some())
-            && (may(table, Insert, env) || may(table, Update, env))
     })
 }
 

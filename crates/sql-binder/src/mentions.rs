@@ -8,9 +8,11 @@ use std::sync::{Arc, PoisonError};
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind, FromItem, JoinCondition, JoinKind, Location};
+use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, Oid, Type};
 
 use crate::Binder;
+use crate::definitions::styles::with_default_styles;
 use crate::resolve::Resolved;
 use crate::scope::{Range, Scope, ScopeColumn};
 
@@ -30,7 +32,7 @@ pub(crate) struct Mentions {
     /// The names of the fields for which `(value).*` stands.
     fields: HashMap<ExprKey, Vec<String>>,
     /// String literals by the address of their text. Holding the text keeps the address unique.
-    untyped: HashMap<usize, (Arc<str>, u32)>,
+    untyped: HashMap<usize, Untyped>,
     literals: HashMap<u32, Expr>,
     types: HashMap<u32, Type>,
     items: HashMap<(u32, bool), Item>,
@@ -41,6 +43,13 @@ pub(crate) struct Mentions {
     pub(crate) whole_rows: BTreeSet<usize>,
     /// The primary keys that GROUP BY relies on.
     pub(crate) keys: BTreeSet<Oid>,
+}
+
+/// A string literal. As the operand of BETWEEN or IN, it can be read as several types.
+struct Untyped {
+    text: Arc<str>,
+    location: u32,
+    readings: Vec<Expr>,
 }
 
 /// What a name in an expression refers to.
@@ -276,9 +285,14 @@ impl Binder<'_> {
                 return;
             }
             if let (ExprKind::Literal(_), Kind::Const(Datum::Text(text))) = (&written.kind, &bound.kind) {
-                mentions
-                    .untyped
-                    .insert(Arc::as_ptr(text).addr(), (text.clone(), written.location.0));
+                mentions.untyped.insert(
+                    Arc::as_ptr(text).addr(),
+                    Untyped {
+                        text: text.clone(),
+                        location: written.location.0,
+                        readings: Vec::new(),
+                    },
+                );
             }
             if let Some(reference) = self.reference_of(written) {
                 if let Reference::Row(range) = reference {
@@ -364,10 +378,39 @@ impl Binder<'_> {
             {
                 value = input;
             }
-            if let Some((_, location)) = mentions.untyped.get(&Arc::as_ptr(text).addr()) {
-                mentions.literals.insert(*location, value.clone());
-            }
+            let Some(literal) = mentions.untyped.get_mut(&Arc::as_ptr(text).addr()) else {
+                return;
+            };
+            literal.readings.retain(|other| other.ty.oid != value.ty.oid);
+            literal.readings.push(value.clone());
+            let value = match literal.readings.len() {
+                1 => value.clone(),
+                _ => Expr::constant(Datum::Text(self.common_text(literal)), Oid::UNKNOWN),
+            };
+            mentions.literals.insert(literal.location, value);
         });
+    }
+
+    /// A text from which every type of a literal reads the value that it has read now.
+    fn common_text(&self, literal: &Untyped) -> Arc<str> {
+        const MOMENTS: [Oid; 3] = [Oid::TIMESTAMPTZ, Oid::TIMESTAMP, Oid::DATE];
+        let is_moment = literal
+            .readings
+            .iter()
+            .all(|value| MOMENTS.contains(&value.ty.oid));
+        let fullest = MOMENTS
+            .iter()
+            .find_map(|oid| literal.readings.iter().find(|value| value.ty.oid == *oid));
+        let Some(Expr {
+            kind: Kind::Const(value),
+            ty,
+        }) = fullest.filter(|_| is_moment && !self.is_stored())
+        else {
+            return literal.text.clone();
+        };
+        let mut written = String::new();
+        text::write(value, *ty, &with_default_styles(self.context), &mut written);
+        written.into()
     }
 
     pub(crate) fn mention_type(&self, written: &ast::TypeName, ty: Type) {

@@ -42,7 +42,14 @@ const SCHEMA: &str = "
     SELECT nextval('s');
 ";
 
-/// What is read of it, also through its indexes.
+/// The types that came after the first fixtures, in rows and in keys.
+const NEW_TYPES: &str = "
+    CREATE TABLE device (id int PRIMARY KEY, address macaddr UNIQUE, others macaddr[]);
+    INSERT INTO device VALUES (1, '00:1b:ff:00:00:07', '{02:00:00:00:00:01}'), (2, NULL, NULL);
+    CREATE VIEW v_device AS SELECT * FROM device WHERE address = '001b.ff00.0007';
+";
+
+/// What is read of [`SCHEMA`], also through its indexes.
 const QUERIES: &[&str] = &[
     "SELECT * FROM t ORDER BY id",
     "SELECT txt FROM t WHERE b AND n > 0 ORDER BY n DESC",
@@ -233,6 +240,7 @@ async fn definitions_of_version_2_keep_their_meaning() {
             &std::fs::read_to_string("tests/formats/definitions.sql").unwrap(),
         )
         .await;
+        rows(&cluster, NEW_TYPES).await;
         write_fixture("definitions-2", &cluster, view_rows(&cluster).await).await;
     }
     check_definitions("definitions-2").await;

@@ -31,7 +31,7 @@ static CAST: Descriptor = Descriptor::pure(
 .internal();
 
 /// The session with the default values of these settings.
-pub(super) fn with_default_styles(context: &Context) -> Cow<'_, Context> {
+pub(crate) fn with_default_styles(context: &Context) -> Cow<'_, Context> {
     let (date_style, interval_style) = (DateStyle::default(), IntervalStyle::default());
     match context.date_style == date_style && context.interval_style == interval_style && context.array_nulls
     {

@@ -38,16 +38,13 @@ impl<'a> Deparser<'a> {
             let name = name
                 .as_ref()
                 .map_or_else(String::new, |name| format!("{} => ", self.quoted(&name.value)));
-            let star = when(!self.is_stored() && self.is_whole_row(value), ".*");
+
             let value = if has_path && texts.len() == 1 {
                 self.json_path(value)
             } else {
                 self.coerced(value, ty)
             };
-            texts.push(format!(
-                "{variadic}{name}{}{star}",
-                self.names.style.delimited(value)
-            ));
+            texts.push(format!("{variadic}{name}{}", self.names.style.delimited(value)));
         }
         if !*variadic && let Some(first) = self.variadic_start(expr).filter(|first| *first < texts.len()) {
             let rest = texts.split_off(first);

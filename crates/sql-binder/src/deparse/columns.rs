@@ -23,7 +23,9 @@ impl Deparser<'_> {
             }
             Some(Reference::Row(range)) => {
                 self.referenced.push(range);
-                self.quoted(self.range_name(range))
+                // In a query no column has this name, and earlier releases read it better without a star.
+                let is_bare = self.is_stored() && self.range_names.contains_key(&range);
+                self.quoted(self.range_name(range)) + super::when(!is_bare, ".*")
             }
             Some(Reference::System(range)) => {
                 self.system_columns.extend(parts.last().cloned());
@@ -138,13 +140,22 @@ impl Deparser<'_> {
         Some(names.iter().map(field).collect())
     }
 
+    /// An expression where a star would be expanded.
+    pub(super) fn unexpanded(&mut self, expr: &ast::Expr) -> Fragment {
+        let mut value = self.expr(expr);
+        if self.is_whole_row(expr) {
+            value.text.truncate(value.text.trim_end_matches(".*").len());
+        }
+        value
+    }
+
     /// The fields of ROW or of a row of VALUES.
     pub(super) fn expanded_list(&mut self, exprs: &[ast::Expr]) -> Vec<Fragment> {
         let mut values = Vec::new();
         for expr in exprs {
             match self.expanded(expr) {
                 Some(columns) => values.extend(columns.into_iter().map(|column| column.value)),
-                None => values.push(self.expr(expr)),
+                None => values.push(self.unexpanded(expr)),
             }
         }
         values

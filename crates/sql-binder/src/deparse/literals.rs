@@ -8,6 +8,9 @@ use super::Deparser;
 use super::precedence::{Class, Fragment};
 use crate::definitions::styles::has_style;
 
+/// Finding implicit casts takes quadratic time, so those of longer lists are not shown.
+pub(super) const MAX_OPERANDS: usize = 300;
+
 fn value_of(expr: &Expr) -> Option<&Datum> {
     match &expr.kind {
         Kind::Const(value) => Some(value),
@@ -27,9 +30,7 @@ impl Deparser<'_> {
 
     /// A literal. `ty`: the type to show it with, if not its own.
     pub(super) fn literal(&mut self, expr: &ast::Expr, literal: &Literal, ty: Option<Type>) -> Fragment {
-        let ty = ty
-            .or_else(|| Some(self.type_of(expr)?.oid.into()))
-            .unwrap_or(Oid::UNKNOWN.into());
+        let ty = ty.or_else(|| self.type_of(expr)).unwrap_or(Oid::UNKNOWN.into());
         let shown = if self.is_stored() { Oid::UNKNOWN.into() } else { ty };
         let number = match literal {
             Literal::Null => return self.names.constant(None, shown),
@@ -76,7 +77,11 @@ impl Deparser<'_> {
             // Version 1 reads them anew in every statement, and may say 'now'.
             true if self.is_legacy => !self.is_stored() && written.contains(|c: char| c.is_ascii_digit()),
             true => true,
-            false => !self.is_stored() || matches!(value, Datum::Array(_) | Datum::Enum(_) | Datum::Oid(_)),
+            false => {
+                oid == Oid::UNKNOWN
+                    || !self.is_stored()
+                    || matches!(value, Datum::Array(_) | Datum::Enum(_) | Datum::Oid(_))
+            }
         };
         let text = is_rewritten.then(|| self.names.value_text(value, oid)).flatten();
         text.unwrap_or_else(|| written.to_owned())
@@ -189,6 +194,7 @@ impl Deparser<'_> {
             ExprKind::Literal(literal @ Literal::String(_)) if ty.is_text() || ty == Oid::UNKNOWN => {
                 self.literal(expr, literal, Some(ty.into()))
             }
+            _ if from == Some(Oid::UNKNOWN) => self.expr(expr),
             _ => {
                 let operand = self.expr(expr);
                 self.names.style.cast(operand, &self.names.type_name(ty))
@@ -207,7 +213,7 @@ impl Deparser<'_> {
         let mut pending = self
             .mentions
             .operation(parent)
-            .filter(|_| !self.is_stored())
+            .filter(|_| !self.is_stored() && operands.len() <= MAX_OPERANDS)
             .map_or_else(Vec::new, Expr::children);
         while let Some(part) = pending.pop() {
             match &part.kind {

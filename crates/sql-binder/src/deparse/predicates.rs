@@ -4,6 +4,7 @@ use meridian_sql_ir::expr::Kind;
 use meridian_sql_parser::ast::{self, ExprKind, IsTest, Literal};
 use meridian_sql_types::Oid;
 
+use super::literals::MAX_OPERANDS;
 use super::precedence::{Class, Fragment, OPERAND};
 use super::{Deparser, when};
 
@@ -160,6 +161,7 @@ impl Deparser<'_> {
                 *ty != Oid::RECORD && (ty.array().is_some() || self.names.catalog.enum_type(*ty).is_some());
             has_arrays
                 && constants.len() > 1
+                && list.len() < MAX_OPERANDS
                 && !self.is_stored()
                 && types
                     .iter()
@@ -173,7 +175,11 @@ impl Deparser<'_> {
         };
         let mut singles = self.sides(expr, &[&singles[..], &[operand]].concat());
         let [value] = fixed(singles.pop().into_iter().collect());
-        if self.is_stored() || is_row(operand) || value.text.len() > MAX_REPEATED {
+        if self.is_stored()
+            || is_row(operand)
+            || list.len() >= MAX_OPERANDS
+            || value.text.len() > MAX_REPEATED
+        {
             singles.extend(
                 constants
                     .iter()

@@ -119,7 +119,11 @@ impl Deparser<'_> {
         }
         let is_untyped = expr.kind == ExprKind::Literal(Literal::Null) && !naming.are_combined;
         vec![Output {
-            value: self.coerced(expr, is_untyped.then_some(Oid::TEXT)),
+            value: if is_untyped {
+                self.coerced(expr, Some(Oid::TEXT))
+            } else {
+                self.unexpanded(expr)
+            },
             name,
             column: None,
         }]
@@ -138,6 +142,7 @@ impl Deparser<'_> {
     pub(super) fn sort_key(&mut self, key: &ast::Expr, outputs: &[Output]) -> String {
         match output_of(key, outputs) {
             Some(_) if self.is_stored() => key.to_string(),
+            None if self.is_whole_row(key) => self.unexpanded(key).text + ".*",
             Some((number, output)) => self.output_key(number, output, outputs),
             None => self.input_key(key),
         }

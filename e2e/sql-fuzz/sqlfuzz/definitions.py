@@ -52,9 +52,9 @@ class Definitions:
         dice = self._dice
         made = [self._column(initial) for initial in "cu" + "c" * dice.randrange(4)]
         table = Relation(self._name("t"), (Column("id", "int"), *(column for column, _ in made)))
-        elements: list[Sql] = [
-            "id int " + dice.pick("PRIMARY KEY", "PRIMARY KEY", "NOT NULL UNIQUE")
-        ]
+        composite = f"UNIQUE, PRIMARY KEY ({table.columns[1].name}, id)"
+        key = dice.choices(["PRIMARY KEY", "NOT NULL UNIQUE", composite], [5, 2, 1])[0]
+        elements: list[Sql] = [f"id int {key}"]
         elements += [sql for _, sql in made]
         # With two foreign keys, the outcome could depend on the order of their actions.
         if others and dice.chance(0.3):

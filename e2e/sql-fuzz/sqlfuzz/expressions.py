@@ -70,7 +70,7 @@ class Expressions:
         ):
             return typed(type_, subquery)
         if depth > 0 and dice.chance(0.85 if type_ == "bool" else 0.5):
-            if dice.chance(0.2) or type_ == "mood":
+            if dice.chance(0.2) or type_ not in vocabulary.OPERATIONS:
                 return typed(type_, self.fill(vocabulary.CONDITIONALS, scope, depth - 1, type_))
             return typed(type_, self.fill(vocabulary.OPERATIONS[type_], scope, depth - 1))
         values = [value.sql for value in scope if value.type == type_]
@@ -175,10 +175,12 @@ class Expressions:
         dice = self.dice
         if dice.chance(0.5):
             type_ = self._aggregate_type(scope)
+            # FILTER cannot refer to the aggregates of a grouped query.
+            columns = [value for value in scope if "(" not in str(value.sql)]
             templates = [call.replace("{distinct}", "") for call in vocabulary.AGGREGATES[type_]]
             call = sequence(
                 self.fill(templates, scope),
-                dice.maybe(0.2, " FILTER (WHERE ", self.condition(scope), ")"),
+                dice.maybe(0.2, " FILTER (WHERE ", self.condition(columns), ")"),
             )
         elif not is_positional:
             type_, call = "bigint", sequence(dice.pick("rank()", "dense_rank()"))

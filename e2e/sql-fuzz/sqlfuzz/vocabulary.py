@@ -10,7 +10,7 @@ def _split(text: str) -> list[str]:
 
 
 # Few values, so that they often meet. A numeric always has two decimals, and a float8 is a small
-# multiple of 1/4, so that sums are exact in any order.
+# multiple of 1/4, so that sums are exact in any order. An interval has neither days nor months.
 CONSTANTS = {
     "int": _split("0; 1; 1; 2; 2; 3; 4; 5; 7; -1; -2; 100"),
     "bigint": _split("0; 1; 2; 3; -1; 5000000000; -5000000000"),
@@ -23,8 +23,11 @@ CONSTANTS = {
     "int[]": _split("{}; {1}; {1,2}; {2,1}; {1,2,3}; {1,NULL}; {NULL}; {3,3}"),
     "jsonb": _split('null; 1; "a"; true; [1, 2]; ["a"]; {}; {"a": 1}; {"a": {"b": 2}, "b": null}'),
     "mood": _split("sad; ok; glad"),
+    "timestamptz": _split("2024-02-29; 2024-02-29 13:30+01; 2024-03-31 01:00Z; 1969-12-31 23:00"),
+    "interval": _split("00:00; 00:30; 01:00; -01:00; 25:00; 00:00:01.5"),
+    "bytea": _split(r"\x; \x00; \x0000; \x0001; \x61; \xff; \xff00"),
 }
-WEIGHTED_TYPES = [*CONSTANTS, *["int"] * 6, *["text"] * 3]
+WEIGHTED_TYPES = [*CONSTANTS, *["int"] * 7, *["text"] * 4]
 DECLARATIONS = {
     "int": ["int", "int", "smallint"],
     "numeric": ["numeric", "numeric(14, 2)"],
@@ -116,7 +119,11 @@ OPERATIONS = {
     "jsonb": _split("""
         ({jsonb} -> {text}); ({jsonb} -> {signed}); ({jsonb} || {jsonb})
         jsonb_strip_nulls({jsonb}); ({jsonb} #> ARRAY['a', {text}])"""),
-    "mood": CONDITIONALS,
+    "timestamptz": _split("({timestamp} AT TIME ZONE {zone}); to_timestamp({int})"),
+    "interval": _split("""
+        ({interval} {plus} {interval}); (- {interval}); make_interval(mins => {int})
+        ({timestamp}::time - {timestamp}::time)"""),
+    "bytea": _split("({bytea} || {bytea}); substr({bytea}, {signed}, {small}); sha256({bytea})"),
 }
 
 # What is stored must stay small, however often it is updated.
@@ -125,6 +132,7 @@ BOUNDED = {
     "bigint": "{bigint} % 9000000000",
     "numeric": "{numeric} % 1000",
     "text": "left({text}, 8)",
+    "bytea": "substr({bytea}, 1, 8)",
 }
 
 # Only for the outermost select list: equal results can look different.
@@ -135,6 +143,7 @@ OUTPUTS = _split("""
     extract(epoch FROM {timestamp}); to_char({timestamp}, 'Dy DD Mon YYYY HH12:MI'); to_jsonb({T})
     to_char({numeric}, '990.9'); ROW({T}, {text}); ARRAY[{text}, {text}]; {text}::char(3)
     concat({T}, {int}); concat_ws({text}, {T}, {T}); format('%s %L', {T}, {T}); {text} || {int}
+    {timestamptz} {cmp} {date}; {timestamptz} AT TIME ZONE {zone}; {timestamptz} + {interval}
     json_build_object('k', {T}); string_to_array({text}, {text}); pg_typeof({T})::text
     array_to_string({int[]}, ',', '*'); unnest({int[]}); generate_series(1, {int} % 3)""")
 
@@ -155,7 +164,7 @@ AGGREGATES = {
     "bool": _split("bool_and({bool}); bool_or({bool})"),
 } | {
     type_: [f"min({{{type_}}})", f"max({{{type_}}})"]
-    for type_ in ["text", "date", "timestamp", "int[]", "mood"]
+    for type_ in ["text", "date", "timestamp", "timestamptz", "interval", "int[]", "mood"]
 }
 STATISTICS = _split("avg({distinct}{int}); avg({numeric}); stddev_pop({int}); sum({bigint} % 100)")
 

@@ -287,7 +287,7 @@ impl Binder<'_> {
             ty,
             is_variadic,
         } = call;
-        let function = self.ascii_variant(function.name, &args)?.unwrap_or(function);
+        let function = self.collated_variant(function, &args)?;
         Ok(match is_variadic {
             true => Expr::new(Kind::VariadicCall { function, args }, ty),
             false => Expr::call(function, args, ty),

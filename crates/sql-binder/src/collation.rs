@@ -4,8 +4,8 @@
 //! for equality. Where order matters, the binder substitutes sort keys for the strings.
 
 mod keys;
-
-use std::sync::LazyLock;
+mod padding;
+mod variants;
 
 use meridian_sql_functions::collation as functions;
 use meridian_sql_ir::catalog::PG_CATALOG;
@@ -21,12 +21,6 @@ use crate::expr::{Properties, cast_node, text_constant};
 use keys::RECORDS;
 
 static SORT_KEY: Descriptor = Descriptor::of_function(&functions::SORT_KEY);
-static ASCII_ONLY: LazyLock<Vec<Descriptor>> = LazyLock::new(|| {
-    functions::ASCII_ONLY
-        .iter()
-        .map(Descriptor::of_function)
-        .collect()
-});
 
 /// The collation of an expression, and how firmly it has it. Later variants prevail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -199,11 +193,13 @@ impl Binder<'_> {
         if let Derivation::Indeterminate(a, b) = properties.collation {
             return Err(implicit_mismatch(a, b));
         }
+        let value = self.unpadded_fields(value);
         if value.ty.oid == Oid::RECORD {
             return Ok(record_key(value, &self.field_collations(&properties)));
         }
         Ok(match self.sort_collation(std::slice::from_ref(&value))? {
             Some(collation) => sort_key(value, collation),
+            None if value.ty.oid.element() == Some(Oid::BPCHAR) => unpadded(value),
             None => value,
         })
     }
@@ -220,22 +216,6 @@ impl Binder<'_> {
         collations
             .filter(|(_, collation)| !collation.is_bytewise())
             .collect()
-    }
-
-    /// The variant of a case-mapping function for ASCII, if the collation of the inputs needs it.
-    pub(crate) fn ascii_variant(
-        &self,
-        name: &str,
-        inputs: &[Expr],
-    ) -> SqlResult<Option<&'static Descriptor>> {
-        let Some(variant) = ASCII_ONLY.iter().find(|variant| variant.name == name) else {
-            return Ok(None);
-        };
-        let is_ascii_only = match self.input_collation(inputs, &format!("{name}() function"))? {
-            Collation::DEFAULT => self.catalog.database.has_ascii_ctype(),
-            collation => collation.is_ascii_only(),
-        };
-        Ok(is_ascii_only.then_some(variant))
     }
 }
 

@@ -14,6 +14,7 @@ use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind, IsTest, Location, Quantifier};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 pub(crate) use properties::{Field, Properties};
@@ -21,9 +22,16 @@ pub(crate) use properties::{Field, Properties};
 use crate::records::has_no_null;
 use crate::{BOOL, Binder};
 
+/// The operators of which programs write long chains.
+const CHAINING: [&str; 7] = ["+", "-", "*", "/", "||", "&", "|"];
+/// Dropping a tree cannot grow the stack, so this many levels must fit what [`with_stack`] leaves.
+const MAX_CHAINED: usize = 1_000;
+
 /// What the binder remembers about the expressions of a statement.
 #[derive(Default)]
 pub(crate) struct State {
+    /// How many of the enclosing nodes are links of chains.
+    chained: usize,
     /// Where each string literal stands, for the errors of reading it once its type is known.
     literals: Vec<(Arc<str>, Location)>,
     /// The properties of those columns that have more than an implicit collation.
@@ -50,10 +58,26 @@ impl Binder<'_> {
         expr: &ast::Expr,
         bind: &mut dyn FnMut(&mut Self) -> SqlResult<Expr>,
     ) -> SqlResult<Expr> {
-        let bound = self.nested(bind).map_err(|error| self.at(error, expr.location))?;
+        let bound = if self.extends_chain(expr) {
+            self.exprs.chained += 1;
+            let bound = with_stack(|| bind(self));
+            self.exprs.chained -= 1;
+            bound
+        } else {
+            self.nested(bind)
+        };
+        let bound = bound.map_err(|error| self.at(error, expr.location))?;
         self.check_collations(&bound)?;
         self.mention_expression(expr, &bound);
         Ok(bound)
+    }
+
+    /// Whether a node is exempt from the limit on nesting. Those of a definition are not, because a
+    /// copy of each subtree is kept for printing it.
+    fn extends_chain(&self, expr: &ast::Expr) -> bool {
+        self.definitions.mentions.is_none()
+            && self.exprs.chained < MAX_CHAINED
+            && matches!(&expr.kind, ExprKind::Binary { operator, .. } if CHAINING.contains(&operator.name.as_str()))
     }
 
     pub(crate) fn exprs(&mut self, exprs: &[ast::Expr]) -> SqlResult<Vec<Expr>> {

@@ -1,5 +1,6 @@
 //! Operators on single values.
 
+mod datetimes;
 mod lists;
 mod records;
 mod rows;
@@ -91,14 +92,17 @@ impl Binder<'_> {
 
     /// Resolves an operator, and converts its operands with regard to their types and collations.
     fn binary_operands(&mut self, symbol: &str, left: Expr, right: Expr) -> SqlResult<(Resolved, [Expr; 2])> {
-        let operator = self.find_operator(symbol, &[left.ty.oid, right.ty.oid])?;
+        let mut operator = self.find_operator(symbol, &[left.ty.oid, right.ty.oid])?;
         let mut operands = [
-            self.implicitly(left, operator.left)?,
-            self.implicitly(right, operator.right)?,
+            self.operand_as(operator.function, left, operator.left)?,
+            self.operand_as(operator.function, right, operator.right)?,
         ];
         // The operators of arrays do not know the type of the elements that they compare.
         if operator.function.args == [Oid::ANYARRAY; 2] && !self.is_lenient() {
             operands = operands.map(unpadded);
+        }
+        if operator.result == Oid::BOOL {
+            operands = self.unpadded_records(operands);
         }
         if let Some(comparison) = operator.function.comparison {
             if let Some(collation) = self
@@ -115,19 +119,13 @@ impl Binder<'_> {
             if operator.function.args.contains(&Oid::ANYARRAY) {
                 self.require_element_operator(operator.left, comparison)?;
             }
-        } else if matches!(symbol, "~~*" | "!~~*")
-            && let Some(lower) = self.ascii_variant("lower", &operands)?
-        {
-            let like = self.find_operator(symbol.trim_end_matches('*'), &[Oid::TEXT; 2])?;
-            return Ok((
-                like,
-                operands.map(|operand| Expr::call(lower, vec![operand], Oid::TEXT)),
-            ));
         } else if operator.function.args.contains(&Oid::ANYNONARRAY) {
             // `||` with something that is no string is as volatile as the cast to text.
             let [left, right] =
                 operands.map(|operand| self.coerce(operand, Oid::TEXT.into(), CastContext::Explicit));
             return Ok((self.find_operator(symbol, &[Oid::TEXT; 2])?, [left?, right?]));
+        } else {
+            operator.function = self.collated_variant(operator.function, &operands)?;
         }
         Ok((operator, operands))
     }

@@ -7,15 +7,15 @@ use super::arrays::upper;
 use super::strings::size;
 use super::{Function, Operator, Volatility};
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::order::compare;
+use meridian_sql_types::types::order::{compare, compare_char};
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, types};
 
 /// Whether two elements count as the same here: NULL equals NULL.
-fn is_same(a: &Datum, b: &Datum) -> bool {
-    match (a.is_null(), b.is_null()) {
-        (false, false) => compare(a, b).is_eq(),
-        (a, b) => a && b,
+fn is_same(a: &Datum, b: &Datum, ty: Oid) -> bool {
+    match (a, b) {
+        (Datum::Text(a), Datum::Text(b)) if ty == Oid::BPCHAR => compare_char(a, b).is_eq(),
+        _ => compare(a, b).is_eq(),
     }
 }
 
@@ -79,7 +79,7 @@ fn positions(args: &[Datum]) -> SqlResult<Option<impl Iterator<Item = i32>>> {
             .iter()
             .enumerate()
             .map(move |(index, value)| (upper((lower, index + 1)), value))
-            .filter(move |(subscript, value)| *subscript >= from && is_same(value, wanted))
+            .filter(move |(subscript, value)| *subscript >= from && is_same(value, wanted, found.element))
             .map(|(subscript, _)| subscript),
     ))
 }
@@ -105,7 +105,7 @@ fn array_remove(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let kept: Vec<_> = found
         .values
         .iter()
-        .filter(|value| !is_same(value, unwanted))
+        .filter(|value| !is_same(value, unwanted, found.element))
         .cloned()
         .collect();
     let lower = found.dimensions.first().map_or(1, |(lower, _)| *lower);
@@ -126,7 +126,14 @@ fn array_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         return Ok(Datum::Null);
     };
     let (old, new) = (any(args, 1)?, any(args, 2)?);
-    let replace = |value: &Datum| if is_same(value, old) { new } else { value }.clone();
+    let replace = |value: &Datum| {
+        if is_same(value, old, found.element) {
+            new
+        } else {
+            value
+        }
+        .clone()
+    };
     Ok(Datum::Array(Arc::new(Array {
         element: found.element,
         dimensions: found.dimensions.clone(),

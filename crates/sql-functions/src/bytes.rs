@@ -234,6 +234,17 @@ fn convert_from(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }))
 }
 
+/// The number of characters that the bytes are in an encoding.
+fn encoded_length(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    size(
+        convert_from(context, args)?
+            .as_text()
+            .unwrap_or_default()
+            .chars()
+            .count(),
+    )
+}
+
 fn convert_to(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = text(args, 0)?;
     let bytes = match charset(text(args, 1)?, "destination")? {
@@ -388,6 +399,7 @@ pub const FUNCTIONS: &[Function] = &[
     }),
     Function::new("encode", &[BYTES, Oid::TEXT], Oid::TEXT, encode),
     Function::new("decode", &[Oid::TEXT, Oid::TEXT], BYTES, decode),
+    Function::new("length", &[BYTES, Oid::NAME], Oid::INT4, encoded_length).volatility(Volatility::Stable),
     Function::new("convert_from", &[BYTES, Oid::NAME], Oid::TEXT, convert_from)
         .volatility(Volatility::Stable),
     Function::new("convert_to", &[Oid::TEXT, Oid::NAME], BYTES, convert_to).volatility(Volatility::Stable),

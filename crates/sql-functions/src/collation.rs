@@ -1,6 +1,9 @@
 //! The functions through which the binary order of the executor follows a collation. SQL cannot
 //! call them by name.
 
+mod case;
+mod variants;
+
 use std::cell::RefCell;
 
 use icu_collator::options::CollatorOptions;
@@ -11,29 +14,11 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::Function;
 use crate::args::{any, reserve, text};
+pub use case::CaseRules;
+pub use variants::{VARIANTS, Variants};
 
 /// Bytes that sort as a text, or an array of texts, does under the named collation.
 pub static SORT_KEY: Function = Function::new("sort_key", &[Oid::ANY, Oid::TEXT], Oid::BYTEA, sort_key);
-
-/// Case mapping under the collation C.
-pub static ASCII_ONLY: &[Function] = &[
-    Function::new("lower", &[Oid::TEXT], Oid::TEXT, |_, args| {
-        Ok(Datum::text(text(args, 0)?.to_ascii_lowercase()))
-    }),
-    Function::new("upper", &[Oid::TEXT], Oid::TEXT, |_, args| {
-        Ok(Datum::text(text(args, 0)?.to_ascii_uppercase()))
-    }),
-    Function::new("initcap", &[Oid::TEXT], Oid::TEXT, |_, args| {
-        let mut is_in_word = false;
-        let mapped = text(args, 0)?.chars().map(|c| {
-            match std::mem::replace(&mut is_in_word, c.is_ascii_alphanumeric()) {
-                true => c.to_ascii_lowercase(),
-                false => c.to_ascii_uppercase(),
-            }
-        });
-        Ok(Datum::text(mapped.collect::<String>()))
-    }),
-];
 
 thread_local! {
     /// A sort asks for the same collator for each row.

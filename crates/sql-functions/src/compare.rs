@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::Operator;
-use super::args::{any, text};
+use super::args::{any, int4, text};
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -15,6 +15,14 @@ fn order(args: &[Datum]) -> SqlResult<Ordering> {
 fn padded_order(args: &[Datum]) -> SqlResult<Ordering> {
     let (a, b) = (text(args, 0)?, text(args, 1)?);
     Ok(a.trim_end_matches(' ').cmp(b.trim_end_matches(' ')))
+}
+
+/// Compares an xid with the bits of an integer.
+fn xid_order(args: &[Datum]) -> SqlResult<Ordering> {
+    Ok(compare(
+        any(args, 0)?,
+        &Datum::Oid(Oid(int4(args, 1)?.cast_unsigned())),
+    ))
 }
 
 macro_rules! comparisons {
@@ -39,6 +47,12 @@ macro_rules! comparisons {
 pub const UNORDERED: &[Operator] = &[
     comparisons!("=", XID, order, is_eq),
     comparisons!("<>", XID, order, is_ne),
+    Operator::binary("=", Oid::XID, Oid::INT4, Oid::BOOL, |_, args| {
+        Ok(Datum::Bool(xid_order(args)?.is_eq()))
+    }),
+    Operator::binary("<>", Oid::XID, Oid::INT4, Oid::BOOL, |_, args| {
+        Ok(Datum::Bool(xid_order(args)?.is_ne()))
+    }),
 ];
 
 /// The comparisons of `text_pattern_ops`, which ignore collations.

@@ -1,4 +1,6 @@
 //! Regular expressions: the operators `~` and the like, and the functions `regexp_...`.
+//!
+//! With the parameter `ASCII` they follow the collation C.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,8 +16,8 @@ use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The options in an argument. `function` is named in the error if it does not accept `g`.
-fn options(args: &[Datum], index: usize, function: Option<&str>) -> SqlResult<Options> {
-    let mut options = Options::default();
+fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&str>) -> SqlResult<Options> {
+    let mut options = Options::new(ASCII);
     if args.len() > index {
         for letter in text(args, index)?.chars() {
             if !options.set(letter)? {
@@ -66,10 +68,10 @@ fn start(args: &[Datum], index: usize) -> SqlResult<usize> {
     Ok(offset_of(value, start - 1))
 }
 
-fn matches(args: &[Datum], ignores_case: bool) -> SqlResult<bool> {
+fn matches<const ASCII: bool>(args: &[Datum], ignores_case: bool) -> SqlResult<bool> {
     let options = Options {
         ignores_case,
-        ..Options::default()
+        ..Options::new(ASCII)
     };
     Ok(compile(text(args, 1)?, options)?.is_match(text(args, 0)?))
 }
@@ -88,11 +90,11 @@ fn captured(text: &str, found: Found) -> Datum {
     Datum::Array(Arc::new(Array::new(Oid::TEXT, parts.collect())))
 }
 
-fn regexp_match(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_match<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = text(args, 0)?;
     let regex = cached(
         text(args, 1)?,
-        options(args, 2, Some("regexp_match"))?,
+        options::<ASCII>(args, 2, Some("regexp_match"))?,
         Purpose::Find,
     )?;
     Ok(regex
@@ -100,9 +102,9 @@ fn regexp_match(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         .map_or(Datum::Null, |found| captured(value, found)))
 }
 
-fn regexp_matches(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+fn regexp_matches<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let value = text(args, 0)?.to_owned();
-    let options = options(args, 2, None)?;
+    let options = options::<ASCII>(args, 2, None)?;
     let regex = cached(text(args, 1)?, options, Purpose::Find)?;
     let mut from = 0;
     let rows = std::iter::from_fn(move || {
@@ -117,8 +119,8 @@ fn regexp_matches(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
 }
 
 /// `substring(text from pattern)`: the first group, or the whole match if there are none.
-pub fn substring(value: &str, pattern: &str) -> SqlResult<Datum> {
-    let regex = cached(pattern, Options::default(), Purpose::Find)?;
+pub fn substring<const ASCII: bool>(value: &str, pattern: &str) -> SqlResult<Datum> {
+    let regex = cached(pattern, Options::new(ASCII), Purpose::Find)?;
     let place = regex
         .find(value, 0)
         .and_then(|found| found.get(usize::from(regex.groups > 0)).cloned().flatten());
@@ -191,7 +193,7 @@ fn replace(
     Ok(Datum::text(result))
 }
 
-fn regexp_replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     // The fourth argument is the options or the start.
     if matches!(args.get(3), None | Some(Datum::Text(_))) {
         let flags = args.get(3).and_then(Datum::as_text).unwrap_or_default();
@@ -203,18 +205,22 @@ fn regexp_replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 ),
             );
         }
-        let options = options(args, 3, None)?;
+        let options = options::<ASCII>(args, 3, None)?;
         return replace(context, args, options, 0, usize::from(!options.is_global));
     }
     let from = start(args, 3)?;
     let wanted = number(args, 4, "n", 1, 0)?;
-    replace(context, args, options(args, 5, None)?, from, wanted)
+    replace(context, args, options::<ASCII>(args, 5, None)?, from, wanted)
 }
 
 /// The parts between matches. Empty matches at the ends and beside other matches do not count.
-fn split(context: &Context, args: &[Datum], function: &str) -> SqlResult<Vec<Datum>> {
+fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -> SqlResult<Vec<Datum>> {
     let value = text(args, 0)?;
-    let regex = cached(text(args, 1)?, options(args, 2, Some(function))?, Purpose::Find)?;
+    let regex = cached(
+        text(args, 1)?,
+        options::<ASCII>(args, 2, Some(function))?,
+        Purpose::Find,
+    )?;
     let mut scratch = context.memory.scratch();
     let (mut parts, mut part_start, mut last_end) = (Vec::new(), 0, 0);
     for found in regex.find_all(value, 0) {
@@ -230,24 +236,24 @@ fn split(context: &Context, args: &[Datum], function: &str) -> SqlResult<Vec<Dat
     Ok(parts)
 }
 
-fn regexp_count(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_count<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let from = start(args, 2)?;
     let regex = cached(
         text(args, 1)?,
-        options(args, 3, Some("regexp_count"))?,
+        options::<ASCII>(args, 3, Some("regexp_count"))?,
         Purpose::Find,
     )?;
     size(regex.find_all(text(args, 0)?, from).count())
 }
 
 /// The match or group that `regexp_substr` and `regexp_instr` ask for.
-fn nth(args: &[Datum], flags: usize, function: &str) -> SqlResult<Option<Range<usize>>> {
+fn nth<const ASCII: bool>(args: &[Datum], flags: usize, function: &str) -> SqlResult<Option<Range<usize>>> {
     let from = start(args, 2)?;
     let wanted = number(args, 3, "n", 1, 1)?;
     let group = number(args, flags + 1, "subexpr", 0, 0)?;
     let regex = cached(
         text(args, 1)?,
-        options(args, flags, Some(function))?,
+        options::<ASCII>(args, flags, Some(function))?,
         Purpose::Find,
     )?;
     let found = regex.find_all(text(args, 0)?, from).nth(wanted - 1);
@@ -256,18 +262,18 @@ fn nth(args: &[Datum], flags: usize, function: &str) -> SqlResult<Option<Range<u
     Ok(found.and_then(|found| found.get(group).cloned().flatten()))
 }
 
-fn regexp_substr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    Ok(part(text(args, 0)?, nth(args, 4, "regexp_substr")?))
+fn regexp_substr<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    Ok(part(text(args, 0)?, nth::<ASCII>(args, 4, "regexp_substr")?))
 }
 
-fn regexp_instr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_instr<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let end = number(args, 4, "endoption", 0, 0)?;
     if end > 1 {
         return Err(invalid(format!(
             "invalid value for parameter \"endoption\": {end}"
         )));
     }
-    let Some(place) = nth(args, 5, "regexp_instr")? else {
+    let Some(place) = nth::<ASCII>(args, 5, "regexp_instr")? else {
         return Ok(Datum::Int4(0));
     };
     let offset = if end == 1 { place.end } else { place.start };
@@ -275,8 +281,8 @@ fn regexp_instr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     size(before.chars().count() + 1)
 }
 
-fn regexp_like(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let regex = compile(text(args, 1)?, options(args, 2, Some("regexp_like"))?)?;
+fn regexp_like<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let regex = compile(text(args, 1)?, options::<ASCII>(args, 2, Some("regexp_like"))?)?;
     Ok(Datum::Bool(regex.is_match(text(args, 0)?)))
 }
 
@@ -286,71 +292,84 @@ const I: Oid = Oid::INT4;
 const TEXTS: Oid = Oid(1009);
 
 /// Functions of regular expressions.
-pub const FUNCTIONS: &[Function] = &[
-    Function::new("regexp_match", &[T, T], TEXTS, regexp_match),
-    Function::new("regexp_match", &[T, T, T], TEXTS, regexp_match),
-    Function::new("regexp_like", &[T, T], Oid::BOOL, regexp_like),
-    Function::new("regexp_like", &[T, T, T], Oid::BOOL, regexp_like),
-    Function::new("regexp_count", &[T, T], I, regexp_count),
-    Function::new("regexp_count", &[T, T, I], I, regexp_count),
-    Function::new("regexp_count", &[T, T, I, T], I, regexp_count),
-    Function::new("regexp_substr", &[T, T], T, regexp_substr),
-    Function::new("regexp_substr", &[T, T, I], T, regexp_substr),
-    Function::new("regexp_substr", &[T, T, I, I], T, regexp_substr),
-    Function::new("regexp_substr", &[T, T, I, I, T], T, regexp_substr),
-    Function::new("regexp_substr", &[T, T, I, I, T, I], T, regexp_substr),
-    Function::new("regexp_instr", &[T, T], I, regexp_instr),
-    Function::new("regexp_instr", &[T, T, I], I, regexp_instr),
-    Function::new("regexp_instr", &[T, T, I, I], I, regexp_instr),
-    Function::new("regexp_instr", &[T, T, I, I, I], I, regexp_instr),
-    Function::new("regexp_instr", &[T, T, I, I, I, T], I, regexp_instr),
-    Function::new("regexp_instr", &[T, T, I, I, I, T, I], I, regexp_instr),
-    Function::new("regexp_replace", &[T, T, T], T, regexp_replace),
-    Function::new("regexp_replace", &[T, T, T, T], T, regexp_replace),
-    Function::new("regexp_replace", &[T, T, T, I], T, regexp_replace),
-    Function::new("regexp_replace", &[T, T, T, I, I], T, regexp_replace),
-    Function::new("regexp_replace", &[T, T, T, I, I, T], T, regexp_replace),
-    Function::new("regexp_split_to_array", &[T, T], TEXTS, split_to_array),
-    Function::new("regexp_split_to_array", &[T, T, T], TEXTS, split_to_array),
-    Function::new("substring", &[T, T], T, |_, args| {
-        substring(text(args, 0)?, text(args, 1)?)
-    }),
-    Function::new("substring", &[T, T, T], T, |_, args| {
-        substring(
-            text(args, 0)?,
-            &similar::translate(text(args, 1)?, Some(text(args, 2)?))?,
-        )
-    }),
-];
+pub const FUNCTIONS: &[Function] = &functions::<false>();
 
-fn split_to_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let parts = split(context, args, "regexp_split_to_array")?;
+pub(crate) const fn functions<const ASCII: bool>() -> [Function; 27] {
+    [
+        Function::new("regexp_match", &[T, T], TEXTS, regexp_match::<ASCII>),
+        Function::new("regexp_match", &[T, T, T], TEXTS, regexp_match::<ASCII>),
+        Function::new("regexp_like", &[T, T], Oid::BOOL, regexp_like::<ASCII>),
+        Function::new("regexp_like", &[T, T, T], Oid::BOOL, regexp_like::<ASCII>),
+        Function::new("regexp_count", &[T, T], I, regexp_count::<ASCII>),
+        Function::new("regexp_count", &[T, T, I], I, regexp_count::<ASCII>),
+        Function::new("regexp_count", &[T, T, I, T], I, regexp_count::<ASCII>),
+        Function::new("regexp_substr", &[T, T], T, regexp_substr::<ASCII>),
+        Function::new("regexp_substr", &[T, T, I], T, regexp_substr::<ASCII>),
+        Function::new("regexp_substr", &[T, T, I, I], T, regexp_substr::<ASCII>),
+        Function::new("regexp_substr", &[T, T, I, I, T], T, regexp_substr::<ASCII>),
+        Function::new("regexp_substr", &[T, T, I, I, T, I], T, regexp_substr::<ASCII>),
+        Function::new("regexp_instr", &[T, T], I, regexp_instr::<ASCII>),
+        Function::new("regexp_instr", &[T, T, I], I, regexp_instr::<ASCII>),
+        Function::new("regexp_instr", &[T, T, I, I], I, regexp_instr::<ASCII>),
+        Function::new("regexp_instr", &[T, T, I, I, I], I, regexp_instr::<ASCII>),
+        Function::new("regexp_instr", &[T, T, I, I, I, T], I, regexp_instr::<ASCII>),
+        Function::new("regexp_instr", &[T, T, I, I, I, T, I], I, regexp_instr::<ASCII>),
+        Function::new("regexp_replace", &[T, T, T], T, regexp_replace::<ASCII>),
+        Function::new("regexp_replace", &[T, T, T, T], T, regexp_replace::<ASCII>),
+        Function::new("regexp_replace", &[T, T, T, I], T, regexp_replace::<ASCII>),
+        Function::new("regexp_replace", &[T, T, T, I, I], T, regexp_replace::<ASCII>),
+        Function::new("regexp_replace", &[T, T, T, I, I, T], T, regexp_replace::<ASCII>),
+        Function::new("regexp_split_to_array", &[T, T], TEXTS, split_to_array::<ASCII>),
+        Function::new(
+            "regexp_split_to_array",
+            &[T, T, T],
+            TEXTS,
+            split_to_array::<ASCII>,
+        ),
+        Function::new("substring", &[T, T], T, |_, args| {
+            substring::<ASCII>(text(args, 0)?, text(args, 1)?)
+        }),
+        Function::new("substring", &[T, T, T], T, |_, args| {
+            substring::<ASCII>(
+                text(args, 0)?,
+                &similar::translate(text(args, 1)?, Some(text(args, 2)?))?,
+            )
+        }),
+    ]
+}
+
+fn split_to_array<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let parts = split::<ASCII>(context, args, "regexp_split_to_array")?;
     Ok(Datum::Array(Arc::new(Array::new(T, parts))))
 }
 
-fn split_to_table(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let parts = split(context, args, "regexp_split_to_table")?;
+fn split_to_table<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    let parts = split::<ASCII>(context, args, "regexp_split_to_table")?;
     Ok(Box::new(parts.into_iter().map(|part| Ok(vec![part]))))
 }
 
 macro_rules! sets {
     ($($name:literal $result:ident $call:ident,)*) => {
-        &[$(
-            SetFunction::new($name, &[T, T], &[("", $result)], $call),
-            SetFunction::new($name, &[T, T, T], &[("", $result)], $call),
+        [$(
+            SetFunction::new($name, &[T, T], &[("", $result)], $call::<ASCII>),
+            SetFunction::new($name, &[T, T, T], &[("", $result)], $call::<ASCII>),
         )*]
     };
 }
 
 /// Functions of regular expressions that return rows.
-pub const SETS: &[SetFunction] = sets! {
-    "regexp_matches" TEXTS regexp_matches,
-    "regexp_split_to_table" T split_to_table,
-};
+pub const SETS: &[SetFunction] = &sets::<false>();
+
+pub(crate) const fn sets<const ASCII: bool>() -> [SetFunction; 4] {
+    sets! {
+        "regexp_matches" TEXTS regexp_matches,
+        "regexp_split_to_table" T split_to_table,
+    }
+}
 
 macro_rules! operators {
     ($($symbol:literal $ignores_case:literal $expected:literal,)*) => {
-        &[$(
+        [$(
             operators!($symbol, TEXT, $ignores_case, $expected),
             operators!($symbol, NAME, $ignores_case, $expected),
             operators!($symbol, BPCHAR, $ignores_case, $expected),
@@ -358,15 +377,19 @@ macro_rules! operators {
     };
     ($symbol:literal, $type:ident, $ignores_case:literal, $expected:literal) => {
         Operator::binary($symbol, Oid::$type, Oid::TEXT, Oid::BOOL, |_, args| {
-            Ok(Datum::Bool(matches(args, $ignores_case)? == $expected))
+            Ok(Datum::Bool(matches::<ASCII>(args, $ignores_case)? == $expected))
         })
     };
 }
 
 /// Whether a text matches an expression.
-pub const OPERATORS: &[Operator] = operators! {
-    "~" false true,
-    "!~" false false,
-    "~*" true true,
-    "!~*" true false,
-};
+pub const OPERATORS: &[Operator] = &operators::<false>();
+
+pub(crate) const fn operators<const ASCII: bool>() -> [Operator; 12] {
+    operators! {
+        "~" false true,
+        "!~" false false,
+        "~*" true true,
+        "!~*" true false,
+    }
+}

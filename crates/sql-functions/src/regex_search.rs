@@ -109,7 +109,7 @@ impl Compiled {
         let bytes = if is_simple { bytes } else { bytes / (orders + 1) };
         let build = |pattern: &str| {
             RegexBuilder::new(pattern)
-                .case_insensitive(translated.options.ignores_case)
+                .case_insensitive(translated.options.ignores_case && !translated.options.is_ascii)
                 .size_limit(bytes)
                 .build()
         };

@@ -29,9 +29,40 @@ pub struct Options {
     pub is_literal: bool,
     /// Whether all matches are wanted.
     pub is_global: bool,
+    /// Whether only ASCII characters have a case and belong to classes.
+    pub is_ascii: bool,
 }
 
 impl Options {
+    /// The defaults, under the collation C or another one.
+    pub fn new(is_ascii: bool) -> Self {
+        Self {
+            is_ascii,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the translation spells out both cases, because the crate would fold all of Unicode.
+    fn folds_ascii(self) -> bool {
+        self.is_ascii && self.ignores_case
+    }
+
+    fn literal(self, character: char) -> Node {
+        match self.folds_ascii() && character.is_ascii_alphabetic() {
+            true => Node::Letter(character),
+            false => Node::Literal(character),
+        }
+    }
+
+    fn class(self, members: &str, is_negated: bool) -> String {
+        let negation = if is_negated { "^" } else { "" };
+        match members {
+            LOWER | UPPER if self.folds_ascii() => format!("[{negation}a-zA-Z]"),
+            _ if self.is_ascii && members != CONTROL => format!("[{negation}{members}&&[:ascii:]]"),
+            _ => format!("[{negation}{members}]"),
+        }
+    }
+
     /// Changes one option. Returns whether it exists.
     pub fn set(&mut self, letter: char) -> SqlResult<bool> {
         match letter {
@@ -104,7 +135,13 @@ pub fn parse(pattern: &str, options: Options) -> SqlResult<Translated> {
     }
     parser.embedded_options()?;
     let root = if parser.options.is_literal {
-        Node::Sequence(parser.rest.chars().map(Node::Literal).collect())
+        Node::Sequence(
+            parser
+                .rest
+                .chars()
+                .map(|character| parser.options.literal(character))
+                .collect(),
+        )
     } else {
         let root = parser.alternatives(0)?;
         if !parser.rest.is_empty() {
@@ -220,7 +257,8 @@ impl Parser<'_> {
 
     /// One part without its quantifier, and whether it is a place that takes none.
     fn atom(&mut self, depth: usize) -> SqlResult<(Node, bool)> {
-        let place = |place: &str| Ok((Node::Translated(place.to_owned()), true));
+        let flags = if self.options.is_ascii { "-u" } else { "" };
+        let place = |place: &str| Ok((Node::Translated(format!("(?{flags}:{place})")), true));
         let Some(first) = self.next() else {
             return Err(SqlError::internal("an expression ended early"));
         };
@@ -240,12 +278,11 @@ impl Parser<'_> {
                 return Err(invalid(BAD_OPERAND));
             }
             '\\' => match self.escape()? {
-                Escape::Character(character) => Node::Literal(character),
-                Escape::Class(class, false) => Node::Translated(format!("[{class}]")),
-                Escape::Class(class, true) => Node::Translated(format!("[^{class}]")),
+                Escape::Character(character) => self.options.literal(character),
+                Escape::Class(class, is_negated) => Node::Translated(self.options.class(class, is_negated)),
                 Escape::Place(name) => return place(name),
             },
-            literal => Node::Literal(literal),
+            literal => self.options.literal(literal),
         };
         Ok((node, false))
     }
@@ -419,23 +456,31 @@ impl Parser<'_> {
             let start = match self.bracket_item()? {
                 Escape::Character(start) => start,
                 Escape::Class(found, is_negated) => {
-                    class += if is_negated { "[^" } else { "[" };
-                    class += found;
-                    class.push(']');
+                    class += &self.options.class(found, is_negated);
                     continue;
                 }
                 Escape::Place(_) => return Err(invalid(BAD_ESCAPE)),
             };
             push_class(&mut class, start);
+            let mut range = start..=start;
             if self.rest.starts_with('-') && !self.rest.starts_with("-]") {
                 self.next();
                 match self.bracket_item()? {
                     Escape::Character(end) if end >= start => {
                         class.push('-');
                         push_class(&mut class, end);
+                        range = start..=end;
                     }
                     _ => return Err(invalid("invalid character range")),
                 }
+            }
+            if self.options.folds_ascii() {
+                let letters = ('a'..='z').zip('A'..='Z').map(<[char; 2]>::from);
+                class.extend(
+                    letters
+                        .filter(|cases| cases.iter().any(|case| range.contains(case)))
+                        .flatten(),
+                );
             }
         }
     }
@@ -465,6 +510,9 @@ impl Parser<'_> {
     }
 }
 
+const CONTROL: &str = r"\p{Cc}";
+const LOWER: &str = r"\p{Lowercase}";
+const UPPER: &str = r"\p{Uppercase}";
 const DIGIT: &str = "0-9";
 const SPACE: &str = r"\s";
 const WORD: &str = r"\p{Alphabetic}0-9_";
@@ -475,14 +523,14 @@ fn named_class(name: &str) -> SqlResult<&'static str> {
         "alpha" => r"\p{Alphabetic}",
         "ascii" => r"\x00-\x7f",
         "blank" => r" \t",
-        "cntrl" => r"\p{Cc}",
+        "cntrl" => CONTROL,
         "digit" => DIGIT,
         "graph" => r"[^\s\p{Cc}]",
-        "lower" => r"\p{Lowercase}",
+        "lower" => LOWER,
         "print" => r" [^\s\p{Cc}]",
         "punct" => r"[:punct:]\p{P}",
         "space" => SPACE,
-        "upper" => r"\p{Uppercase}",
+        "upper" => UPPER,
         "word" => WORD,
         "xdigit" => "0-9a-fA-F",
         _ => return Err(invalid("invalid character class")),

@@ -19,6 +19,8 @@ pub enum Greed {
 pub enum Node {
     /// This character.
     Literal(char),
+    /// This ASCII letter in either case.
+    Letter(char),
     /// In the syntax of the crate.
     Translated(String),
     /// A part in parentheses.
@@ -59,7 +61,7 @@ impl Node {
     /// much.
     fn greed(&self) -> Option<Greed> {
         match self {
-            Self::Literal(_) | Self::Translated(_) => None,
+            Self::Literal(_) | Self::Letter(_) | Self::Translated(_) => None,
             Self::Group { inner, .. } => inner.greed(),
             Self::Sequence(nodes) => nodes.iter().find_map(Self::greed),
             Self::Alternatives(_) => Some(Greed::Greedy),
@@ -70,7 +72,7 @@ impl Node {
     /// Whether any part wants this.
     fn has(&self, wanted: Greed) -> bool {
         match self {
-            Self::Literal(_) | Self::Translated(_) => false,
+            Self::Literal(_) | Self::Letter(_) | Self::Translated(_) => false,
             Self::Group { inner, .. } => inner.has(wanted),
             Self::Sequence(nodes) | Self::Alternatives(nodes) => nodes.iter().any(|node| node.has(wanted)),
             Self::Repeat { inner, greed, .. } => *greed == Some(wanted) || inner.has(wanted),
@@ -80,10 +82,10 @@ impl Node {
     /// The length of a literal text.
     fn literal_length(&self) -> Option<usize> {
         match self {
-            Self::Literal(_) => Some(1),
+            Self::Literal(_) | Self::Letter(_) => Some(1),
             Self::Sequence(nodes) => nodes
                 .iter()
-                .map(|node| matches!(node, Self::Literal(_)).then_some(1))
+                .map(|node| matches!(node, Self::Literal(_) | Self::Letter(_)).then_some(1))
                 .sum(),
             _ => None,
         }
@@ -92,7 +94,7 @@ impl Node {
     /// The most alternatives at one place whose order matters.
     fn orders(&self) -> usize {
         match self {
-            Self::Literal(_) | Self::Translated(_) => 1,
+            Self::Literal(_) | Self::Letter(_) | Self::Translated(_) => 1,
             Self::Group { inner, .. } | Self::Repeat { inner, .. } => inner.orders(),
             Self::Sequence(nodes) => nodes.iter().map(Self::orders).max().unwrap_or(1),
             Self::Alternatives(nodes) if nodes.iter().all(|node| node.literal_length().is_some()) => 1,
@@ -105,6 +107,9 @@ impl Node {
     fn write(&self, forced: Option<Greed>, first: usize, out: &mut String) {
         match self {
             Self::Literal(character) => *out += &regex::escape(character.encode_utf8(&mut [0; 4])),
+            Self::Letter(letter) => {
+                out.extend(['[', letter.to_ascii_lowercase(), letter.to_ascii_uppercase(), ']'])
+            }
             Self::Translated(text) => *out += text,
             Self::Group { captures, inner } => {
                 *out += if *captures { "(" } else { "(?:" };

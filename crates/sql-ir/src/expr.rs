@@ -13,6 +13,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use meridian_sql_types::collation::Collation;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, Type};
 
 pub use arrays::check_dimensions;
@@ -30,12 +31,18 @@ pub type Row = Vec<Datum>;
 pub struct ColumnId(pub u32);
 
 /// A typed expression. Equality is structural.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Expr {
     /// What it computes.
     pub kind: Kind,
     /// The type of its value.
     pub ty: Type,
+}
+
+impl Clone for Expr {
+    fn clone(&self) -> Self {
+        with_stack(|| Self::new(self.kind.clone(), self.ty))
+    }
 }
 
 /// What an expression computes.

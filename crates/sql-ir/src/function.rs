@@ -237,7 +237,8 @@ impl Descriptor {
         }
     }
 
-    fn of_operator(operator: &Operator, args: &'static [Oid]) -> Self {
+    /// Describes a built-in operator with these types of operands.
+    pub fn of_operator(operator: &Operator, args: &'static [Oid]) -> Self {
         Self {
             is_operator: true,
             // `||` takes a NULL array for an empty one.

@@ -11,7 +11,7 @@ const MAX_TEXT: usize = 16 << 20;
 /// The most words, numbers and symbols in a text.
 const MAX_TOKENS: usize = 500_000;
 /// The greatest height of a tree. Parentheses and each operator of a chain count as one level.
-pub(crate) const MAX_DEPTH: usize = 1_000;
+pub(crate) const MAX_DEPTH: usize = 1_100;
 /// Stored definitions have more parentheses and casts than their authors wrote.
 pub(crate) const MAX_STORED_DEPTH: usize = 4 * MAX_DEPTH;
 /// The levels that a query counts as, because every pass needs several frames for it.

@@ -130,7 +130,7 @@ impl Binder<'_> {
             self.array_type(operator.right)?
         };
         let mut operands = [
-            self.implicitly(left, operator.left)?,
+            self.operand_as(operator.function, left, operator.left)?,
             self.implicitly(array, array_type)?,
         ];
         if operator.function.comparison.is_some_and(Comparison::is_ordering)
@@ -141,7 +141,8 @@ impl Binder<'_> {
             operands = [sort_key(left, collation), element_keys(array, collation)];
             operator = self.find_operator(symbol, &[Oid::BYTEA; 2])?;
         }
-        let ([left, array], function) = (operands.map(Box::new), operator.function);
+        let function = self.collated_variant(operator.function, &operands)?;
+        let [left, array] = self.unpadded_records(operands).map(Box::new);
         Ok(Expr::new(
             Kind::Quantified {
                 left,

@@ -144,11 +144,7 @@ struct Evaluator<'a> {
 impl Evaluator<'_> {
     #[inline]
     fn value(&self, expr: &Expr) -> SqlResult<Datum> {
-        // Without optimization, the frames of 100 levels fill the stack of a thread.
-        match cfg!(debug_assertions) {
-            true => with_stack(|| self.compute(expr)),
-            false => self.compute(expr),
-        }
+        with_stack(|| self.compute(expr))
     }
 
     fn values(&self, exprs: &[Expr], scratch: &mut Scratch<'_>) -> SqlResult<Row> {

@@ -56,7 +56,7 @@ fn every_tree_that_is_accepted_fits_the_stack() {
         ("", "with t as (", "table t", ") delete from t"),
     ] {
         let text = |depth| format!("{start}{}{middle}{}", open.repeat(depth), close.repeat(depth));
-        let depths: Vec<usize> = (1..=1_000).collect();
+        let depths: Vec<usize> = (1..=crate::limits::MAX_DEPTH).collect();
         let deepest = depths.partition_point(|depth| code(&text(*depth)).is_none());
         assert_eq!(
             code(&text(deepest + 1)),

@@ -1,0 +1,82 @@
+//! Chooses the implementation of case mapping and pattern matching that a collation needs.
+
+use std::sync::LazyLock;
+
+use meridian_sql_functions::collation::{CaseRules, VARIANTS};
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::function::{Descriptor, FunctionId};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::{Oid, SqlResult};
+
+use crate::Binder;
+
+/// Variants share their signatures, so they need ids to be unequal. The registry's are far below.
+const FIRST_ID: u32 = 1 << 31;
+
+static DESCRIPTORS: LazyLock<Vec<(CaseRules, Descriptor)>> = LazyLock::new(|| {
+    let all = VARIANTS.iter().flat_map(|variants| {
+        let functions = variants.functions.iter().map(Descriptor::of_function);
+        let sets = variants.sets.iter().map(Descriptor::of_set);
+        let operators = variants
+            .operators
+            .iter()
+            .filter(|operator| operator.left == Some(Oid::TEXT));
+        let operators = operators.map(|operator| Descriptor::of_operator(operator, &[Oid::TEXT; 2]));
+        functions
+            .chain(sets)
+            .chain(operators)
+            .map(|variant| (variants.rules, variant))
+    });
+    all.zip((FIRST_ID..).map(FunctionId))
+        .map(|((rules, variant), id)| (rules, Descriptor { id, ..variant }))
+        .collect()
+});
+
+impl Binder<'_> {
+    /// The function itself, or its variant for the collation of the inputs.
+    pub(crate) fn collated_variant(
+        &self,
+        function: &'static Descriptor,
+        inputs: &[Expr],
+    ) -> SqlResult<&'static Descriptor> {
+        if !function.args.first().is_some_and(|ty| ty.is_collatable()) {
+            return Ok(function);
+        }
+        let mut variants = DESCRIPTORS
+            .iter()
+            .filter(|(_, variant)| {
+                variant.name == function.name && variant.args.get(1..) == function.args.get(1..)
+            })
+            .peekable();
+        if variants.peek().is_none() {
+            return Ok(function);
+        }
+        let operation = match function.name {
+            name @ ("lower" | "upper" | "initcap") => &format!("{name}() function"),
+            "~~*" | "!~~*" => "ILIKE",
+            _ => "regular expression",
+        };
+        let wanted = self.case_rules(self.input_collation(inputs, operation)?);
+        Ok(variants
+            .find(|(rules, _)| Some(*rules) == wanted)
+            .map_or(function, |(_, variant)| variant))
+    }
+
+    /// `None` for those of the built-in functions, which map one character to one.
+    fn case_rules(&self, collation: Collation) -> Option<CaseRules> {
+        let database = &self.catalog.database;
+        match collation {
+            Collation::DEFAULT if database.has_ascii_ctype() => Some(CaseRules::Ascii),
+            Collation::DEFAULT => database
+                .properties
+                .icu_locale
+                .as_deref()
+                .map(CaseRules::of_locale),
+            _ if collation.is_ascii_only() => Some(CaseRules::Ascii),
+            _ => collation
+                .locale()
+                .filter(|_| collation.is_icu())
+                .map(CaseRules::of_locale),
+        }
+    }
+}

@@ -227,3 +227,42 @@ async fn a_transaction_that_lets_a_sequence_cycle_repeats_no_value_of_others() {
     assert_eq!(b.run(next).await, "[5]");
     assert_eq!(b.run(next).await, "[1]");
 }
+
+#[tokio::test]
+async fn sessions_that_empty_their_temporary_tables_do_not_conflict() {
+    let cluster = Cluster::new();
+    let node = cluster.node().await;
+    let (a, b) = (open(&node, "owner").await, open(&node, "writer").await);
+    for session in [&a, &b] {
+        let create = "create temp table t (n int unique) on commit delete rows";
+        assert_eq!(session.run(create).await, "ok");
+    }
+    // A rollback to a savepoint rules out a replay.
+    for more in [
+        "savepoint s; rollback to s",
+        "truncate t; insert into t values (1)",
+        "",
+    ] {
+        for session in [&a, &b] {
+            assert_eq!(
+                session
+                    .run(&format!("begin; insert into t values (1); {more}"))
+                    .await,
+                "ok"
+            );
+        }
+        for session in [&a, &b] {
+            assert_eq!(session.run("commit").await, "ok", "{more}");
+            assert_eq!(session.run("table t").await, "[]");
+        }
+    }
+    // These nearly fill a transaction, and overflow it.
+    for count in [4_500, 5_500] {
+        assert_eq!(
+            a.run(&format!("insert into t select generate_series(1, {count})"))
+                .await,
+            "ok"
+        );
+        assert_eq!(a.run("table t").await, "[]");
+    }
+}

@@ -175,6 +175,9 @@ impl Engine {
         is_block: bool,
     ) -> SqlResult<()> {
         self.check_deferred(open, None, context, sequences).await?;
+        if context.temporary_schema.is_some() {
+            Box::pin(open.delete_rows_on_commit()).await?;
+        }
         if has_written {
             open.locks.check(&*open.txn, &open.locked).await?;
         }

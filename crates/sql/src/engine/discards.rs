@@ -24,11 +24,13 @@ pub(super) struct Discardable {
 
 impl TransactionState {
     /// The tables that it has dropped or emptied without reading them. If it has read one, a replay
-    /// shows whether it would treat the new rows differently.
+    /// shows whether it would treat the new rows differently. Temporary ones have no other writers.
     pub(super) fn discarded(&self) -> impl Iterator<Item = &Table> {
         changed_tables(&self.before, &self.catalog).filter(|table| {
             let now = self.catalog.table(table.oid);
-            now.is_none_or(|now| now.storage != table.storage) && !self.scope.locks.has_read(table.storage)
+            now.is_none_or(|now| now.storage != table.storage)
+                && !self.scope.locks.has_read(table.storage)
+                && !self.before.is_temporary_schema(table.schema)
         })
     }
 }

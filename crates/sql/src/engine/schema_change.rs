@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::store::{Transaction, read_range};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, Prepared, TransactionStatus};
@@ -172,6 +173,23 @@ impl TransactionState {
         Ok(done)
     }
 
+    /// ON COMMIT DELETE ROWS without a change of the catalog, which would conflict with those of
+    /// all other sessions. The transaction has written every key itself, so the deletions fit.
+    pub(super) async fn delete_rows_on_commit(&self) -> SqlResult<()> {
+        let written = lock(&self.scope.written_tables).clone();
+        for table in self.catalog.tables() {
+            if !table.deletes_rows_on_commit || !written.contains(&table.storage) {
+                continue;
+            }
+            for index in &table.indexes {
+                for (key, _) in read_range(&*self.bulk_load, keys::entries(table.storage, index.id)).await? {
+                    self.bulk_load.delete(key).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The statements for the temporary tables of this schema.
     fn on_commit_actions(&self, schema: Oid) -> String {
         let names = |tables: &[&Table]| {
@@ -189,12 +207,10 @@ impl TransactionState {
             .filter(|table| self.dropped_on_commit.contains(&table.oid))
             .collect();
         let emptied: Vec<&Table> = own().filter(|table| table.deletes_rows_on_commit).collect();
-        let may_have_rows = |table: &&Table| {
-            lock(&self.scope.written_tables).contains(&table.storage)
-                || self.shared_table(table.storage).is_none()
-        };
+        // New storage may hold a bulk load. For other tables, `delete_rows_on_commit` is enough.
+        let has_new_storage = |table: &&Table| self.shared_table(table.storage).is_none();
         let mut text = String::new();
-        if emptied.iter().any(may_have_rows) {
+        if emptied.iter().any(has_new_storage) {
             text += &format!("TRUNCATE {};", names(&emptied));
         }
         if !dropped.is_empty() {

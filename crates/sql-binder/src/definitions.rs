@@ -20,7 +20,9 @@ pub(crate) mod styles;
 use std::borrow::Cow;
 use std::sync::{Mutex, PoisonError};
 
-use meridian_sql_ir::catalog::{Catalog, DEFINITION_MARK, PUBLIC, Table, View, is_legacy_definition};
+use meridian_sql_ir::catalog::{
+    Catalog, DEFINITION_MARK, PG_CATALOG, PUBLIC, Table, View, is_legacy_definition,
+};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
@@ -223,9 +225,11 @@ impl<'a> Binder<'a> {
         view: &View,
         work: impl FnOnce(&mut Self, &ast::Query) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let search_path = match view.search_path.is_empty() && is_legacy_definition(&view.query) {
-            true => self.search_path.clone(),
-            false => Cow::Owned(view.search_path.clone()),
+        let search_path = match is_legacy_definition(&view.query) {
+            true if view.search_path.is_empty() => self.search_path.clone(),
+            true => Cow::Owned(view.search_path.clone()),
+            // Built-in types are stored without their schema, so no other may be searched first.
+            false => [PG_CATALOG].iter().chain(&view.search_path).copied().collect(),
         };
         self.in_stored(&view.query, search_path, |binder| {
             let query = match binder.is_lenient() {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::JoinKind;
 use meridian_sql_parser::ast;
@@ -187,10 +188,11 @@ impl Binder<'_> {
             merged.push(self.merged(kind, left, right)?);
             conditions.push(self.operator("=", Some(left.value.clone()), right.value.clone())?);
         }
-        let others = left
-            .star()
-            .chain(right.star())
-            .filter(|column| !names.contains(&column.name.as_str()));
+        let others = [left, right].into_iter().flat_map(|side| {
+            let used: Vec<_> = names.iter().map(|name| name_in(side, name)).collect();
+            side.star()
+                .filter(move |column| !used.contains(&column.name.as_str()))
+        });
         Ok(Using {
             condition: Expr::all(conditions),
             merged,
@@ -224,7 +226,12 @@ impl Binder<'_> {
     }
 }
 
+fn name_in<'a>(scope: &'a Scope, name: &'a str) -> &'a str {
+    stored_name(name, scope.star().map(|column| column.name.as_str()))
+}
+
 fn using_column<'s>(scope: &'s Scope, name: &str, side: &str) -> SqlResult<&'s ScopeColumn> {
+    let name = name_in(scope, name);
     let mut found = scope.star().filter(|column| column.name == name);
     match (found.next(), found.next()) {
         (Some(column), None) => Ok(column),

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::mem::{Discriminant, discriminant};
 use std::sync::{Arc, PoisonError};
 
+use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind, FromItem, JoinCondition, JoinKind, Location};
 use meridian_sql_types::types::text;
@@ -237,6 +238,7 @@ impl Mentions {
             JoinCondition::Using { columns, .. } => columns.iter().map(|name| name.value.as_str()).collect(),
         };
         let find = |side: &Item, name: &str| {
+            let name = stored_name(name, side.columns.iter().map(|column| self.column_name(*column)));
             side.columns
                 .iter()
                 .copied()
@@ -339,7 +341,8 @@ impl Binder<'_> {
         };
         let (name, qualifier) = parts.split_last()?;
         let column_of = |range: &Range| {
-            let position = range.columns.iter().position(|column| column.name == *name)?;
+            let name = stored_name(name, range.columns.iter().map(|column| column.name.as_str()));
+            let position = range.columns.iter().position(|column| column.name == name)?;
             Some(Reference::Column((range.id, position)))
         };
         if !qualifier.is_empty() {

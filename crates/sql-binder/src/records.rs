@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::visit_deep;
@@ -96,6 +97,7 @@ impl Binder<'_> {
     /// The field with this name, if the value is a record that has one.
     pub(crate) fn named_field(&self, record: &Expr, name: &str) -> Option<Expr> {
         let fields = self.fields_of(record)?;
+        let name = stored_name(name, fields.iter().map(|field| field.name.as_str()));
         let (index, found) = fields.iter().enumerate().find(|(_, field)| field.name == name)?;
         Some(field(record.clone(), index, found.ty))
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_types::error::state;
@@ -188,6 +189,7 @@ impl Binder<'_> {
 }
 
 fn column_of(range: &Arc<Range>, name: &str) -> SqlResult<Option<Resolved>> {
+    let name = stored_name(name, range.columns.iter().map(|column| column.name.as_str()));
     let mut found = range.columns.iter().filter(|column| column.name == name);
     match (found.next(), found.next()) {
         (Some(_), Some(_)) => Err(ambiguous_column(name)),

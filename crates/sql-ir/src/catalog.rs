@@ -4,39 +4,39 @@
 //! snapshot; it never changes, so statements share it without locks. Objects refer to each other by
 //! number.
 
-pub mod databases;
 mod column;
-mod definitions;
-mod protection;
 mod constraint;
+pub mod databases;
+mod definitions;
+mod enums;
 mod index;
+mod jobs;
+pub mod keys;
+mod load;
 mod object;
 pub mod operator_classes;
+pub mod owned;
+mod protection;
 mod sequence;
 mod stored;
 mod table;
 mod view;
-mod enums;
-mod jobs;
-pub mod keys;
-mod load;
-pub mod owned;
 mod view_options;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use databases::Database;
-pub use column::{Column, Identity};
+pub use column::{Column, Identity, stored_name};
 pub use constraint::{Action, Check, ForeignKey};
+pub use databases::Database;
 pub use definitions::*;
 pub use index::{Index, IndexColumn};
+pub use jobs::{Job, JobState};
+pub use load::{Loaded, is_current, load, store, touch, touch_at};
 pub use object::{EnumType, Extension, Object, Schema};
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
 pub use view::View;
-pub use jobs::{Job, JobState};
-pub use load::{Loaded, is_current, load, store, touch, touch_at};
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::TypeDescriptor;

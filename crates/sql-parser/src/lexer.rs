@@ -3,6 +3,7 @@
 mod strings;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::{self, Category};
@@ -68,6 +69,8 @@ pub(crate) struct Tokens<'a> {
     pub error: Option<SqlError>,
     /// Each with the offset of its cause.
     pub notices: Vec<(usize, SqlError)>,
+    /// The identifiers that were truncated, in full, by their offsets.
+    pub full_names: BTreeMap<usize, Cow<'a, str>>,
     pub is_legacy: bool,
 }
 
@@ -80,6 +83,7 @@ pub(crate) struct Lexer<'a> {
     signs_end: usize,
     options: Options,
     notices: Vec<(usize, SqlError)>,
+    full_names: BTreeMap<usize, Cow<'a, str>>,
     is_legacy: bool,
 }
 
@@ -111,6 +115,7 @@ impl<'a> Lexer<'a> {
             signs_end: 0,
             options,
             notices: Vec::new(),
+            full_names: BTreeMap::new(),
             is_legacy: false,
         }
     }
@@ -141,6 +146,7 @@ impl<'a> Lexer<'a> {
             last,
             error,
             notices: self.notices,
+            full_names: self.full_names,
             is_legacy: self.is_legacy,
         })
     }
@@ -282,7 +288,8 @@ impl<'a> Lexer<'a> {
                 self.notices
                     .push((self.start, SqlError::new(state::NAME_TOO_LONG, message)));
             }
-            name = short.into();
+            self.full_names
+                .insert(self.start, std::mem::replace(&mut name, short.into()));
         }
         self.valued(Kind::Identifier, name)
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::catalog::{Column, Object, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::CheckOption;
@@ -63,6 +64,7 @@ impl Target {
 
     /// The position of one of those.
     pub(super) fn position(&self, name: &str) -> SqlResult<usize> {
+        let name = stored_name(name, self.columns().iter().map(|column| column.name.as_str()));
         let found = self
             .columns()
             .iter()

@@ -1,6 +1,7 @@
 //! The descriptor of a column.
 
 use meridian_sql_types::Type;
+use meridian_sql_types::types::text::truncate_name;
 use serde::{Deserialize, Serialize};
 
 use super::StorageParameters;
@@ -62,6 +63,18 @@ pub enum Identity {
     Always,
     /// Yes.
     ByDefault,
+}
+
+/// The one of these column names that a statement means, or else `written` itself.
+///
+/// Identifiers are truncated, but views and CREATE TABLE AS of earlier versions have stored longer
+/// names. A truncated name that fits several of them means none.
+pub fn stored_name<'a>(written: &'a str, names: impl Iterator<Item = &'a str>) -> &'a str {
+    let mut fitting = names.filter(|name| truncate_name(name) == written);
+    fitting
+        .next()
+        .filter(|_| fitting.next().is_none())
+        .unwrap_or(written)
 }
 
 impl Column {

@@ -4,7 +4,7 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Check, Column, ForeignKey, Index};
+use super::{Check, Column, ForeignKey, Index, stored_name};
 use crate::acl::Acl;
 
 /// Names and values of tuning hints, in the order in which they were set.
@@ -136,6 +136,7 @@ impl Table {
 
     /// The position of the visible column with this name.
     pub fn named(&self, name: &str) -> Option<usize> {
+        let name = stored_name(name, self.visible().map(|column| column.name.as_str()));
         self.columns
             .iter()
             .position(|column| !column.is_hidden && column.name == name)

@@ -144,7 +144,20 @@ impl Parser<'_> {
         Ok(Relation { name, only })
     }
 
+    /// Undoes the truncation of the next token. Logins name users and databases in full, so a
+    /// shorter name would be that of another one.
+    pub(super) fn untruncated(&mut self) -> &mut Self {
+        if let Some(token) = self.tokens.list.get_mut(self.index)
+            && let Some((start, name)) = self.tokens.full_names.remove_entry(&(token.start as usize))
+        {
+            token.value = name;
+            self.tokens.notices.retain(|(offset, _)| *offset != start);
+        }
+        self
+    }
+
     pub(super) fn role(&mut self) -> SqlResult<Role> {
+        self.untruncated();
         if self.eat_any(&["current_user", "current_role"]) {
             return Ok(Role::CurrentUser);
         }

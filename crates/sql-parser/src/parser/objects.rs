@@ -136,7 +136,7 @@ impl Parser<'_> {
     pub(super) fn create_database(&mut self) -> SqlResult<Statement> {
         self.expect("database")?;
         Ok(Statement::CreateDatabase(Box::new(CreateDatabase {
-            name: self.name()?,
+            name: self.untruncated().name()?,
             options: self.database_options()?,
         })))
     }
@@ -151,7 +151,8 @@ impl Parser<'_> {
     /// The rule for the names of a kind of objects.
     pub(super) fn name_rule(kind: ObjectKind) -> fn(&mut Self) -> SqlResult<QualifiedName> {
         match kind {
-            ObjectKind::Schema | ObjectKind::Database | ObjectKind::Extension => Self::plain_name,
+            ObjectKind::Database => |parser| parser.untruncated().plain_name(),
+            ObjectKind::Schema | ObjectKind::Extension => Self::plain_name,
             _ => Self::qualified_name,
         }
     }
@@ -289,7 +290,7 @@ impl Parser<'_> {
         let concurrently = kind == ObjectKind::Index && self.eat("concurrently");
         let if_exists = self.eat_phrase("if exists");
         if kind == ObjectKind::Database {
-            let name = self.name()?;
+            let name = self.untruncated().name()?;
             let force = self.eat("with") || self.at("(");
             if force {
                 self.tuple(|parser| parser.expect("force"))?;

@@ -106,7 +106,11 @@ impl Parser<'_> {
             };
             self.eat("=");
             let is_default = self.eat("default");
-            options.push(option(&name, self.when(!is_default, Self::value)?, location));
+            options.push(option(
+                &name,
+                self.untruncated().when(!is_default, Self::value)?,
+                location,
+            ));
         }
         Ok(options)
     }

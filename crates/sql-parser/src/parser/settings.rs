@@ -81,12 +81,12 @@ impl Parser<'_> {
             let has_value = !self.eat("default") && self.at_string();
             ("client_encoding", self.when(has_value, Self::string)?)
         } else if self.eat("role") {
-            ("role", Some(self.word_or_string()?))
+            ("role", Some(self.untruncated().word_or_string()?))
         } else if self.eat_phrase("session authorization") {
             let has_value = !self.eat("default");
             (
                 "session_authorization",
-                self.when(has_value, Self::word_or_string)?,
+                self.untruncated().when(has_value, Self::word_or_string)?,
             )
         } else if self.eat_phrase("xml option") {
             (

@@ -225,7 +225,8 @@ impl Parser<'_> {
         options.extend(self.keyword_option("concurrently"));
         let name = match target {
             ReindexTarget::Index | ReindexTarget::Table => self.qualified_name()?,
-            _ => self.plain_name()?,
+            ReindexTarget::Schema => self.plain_name()?,
+            ReindexTarget::Database | ReindexTarget::System => self.untruncated().plain_name()?,
         };
         Ok(Ddl::Reindex(Reindex {
             target,

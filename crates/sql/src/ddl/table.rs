@@ -62,7 +62,7 @@ impl Ddl<'_> {
 }
 
 fn find_column<'t>(table: &'t Table, name: &str) -> Option<&'t Column> {
-    table.visible().find(|column| column.name == name)
+    table.columns.get(table.named(name)?)
 }
 
 /// The column that a statement wants to `verb`.

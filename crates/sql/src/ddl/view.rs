@@ -2,10 +2,12 @@
 
 use meridian_sql_binder::deparse::format_type;
 use meridian_sql_binder::{Checks, has_modifying_cte};
+use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::catalog::{Column, Object, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::ast::{self, ColumnAction, Parameter, Persistence, TableAction};
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
@@ -171,7 +173,7 @@ impl Ddl<'_> {
         }
         for (old, new) in old.iter().zip(new) {
             let name = &old.name;
-            if new.name != *name {
+            if new.name != *name && new.name != truncate_name(name) {
                 return refused(format!(
                     "cannot change name of view column \"{name}\" to \"{}\"",
                     new.name
@@ -303,6 +305,7 @@ fn reset_options(view: &mut View, parameters: &[Parameter]) -> SqlResult<()> {
 }
 
 fn column_of<'v>(view: &'v mut View, name: &str) -> SqlResult<&'v mut Column> {
+    let name = stored_name(name, view.columns.iter().map(|column| column.name.as_str())).to_owned();
     let found = view.columns.iter_mut().find(|column| column.name == name);
     found.ok_or_else(|| {
         SqlError::new(

@@ -21,7 +21,12 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new() -> Self {
-        let mut changes = Vec::from(EACH.map(|name| {
+        Self::with_users(&[])
+    }
+
+    /// The same with further users.
+    pub(crate) fn with_users(others: &[&str]) -> Self {
+        let mut changes = Vec::from_iter(EACH.iter().chain(others).map(|&name| {
             AccessChange::AddUser(NewUser {
                 name: name.to_owned(),
                 verifier: password_verifier(name),

@@ -266,3 +266,25 @@ async fn sessions_that_empty_their_temporary_tables_do_not_conflict() {
         assert_eq!(a.run("table t").await, "[]");
     }
 }
+
+#[tokio::test]
+async fn only_superusers_switch_off_foreign_keys() {
+    let cluster = Cluster::new();
+    let node = cluster.node().await;
+    let admin = open(&node, "admin").await;
+    assert_eq!(admin.run("create database shop owner owner").await, "ok");
+    let owner = open(&node, "owner").await;
+    for statement in [
+        "set session_replication_role = replica",
+        "select set_config('Session_Replication_Role', 'replica', true)",
+        "alter database shop set session_replication_role = replica",
+    ] {
+        assert_eq!(owner.run(statement).await, "42501", "{statement}");
+        assert_ne!(admin.run(statement).await, "42501", "{statement}");
+    }
+    let node = format!("{node} options='-c session_replication_role=replica'");
+    let refused = Session::open(&node, "owner", "meridian").await.err();
+    assert_eq!(refused.as_deref(), Some("42501"));
+    let admin = open(&node, "admin").await;
+    assert_eq!(admin.run("show session_replication_role").await, "[replica]");
+}

@@ -1,4 +1,4 @@
-//! Defaults and sequences as earlier versions have stored them.
+//! Names, definitions and sequences as earlier versions have stored them.
 
 use meridian_sql::catalog::keys;
 
@@ -70,6 +70,84 @@ async fn a_subquery_in_a_default_reads_as_the_owner_of_its_table() {
         ("admin", "grant select on pay to owner", "ok"),
         ("writer", "insert into t default values", "ok"),
         ("owner", "table t", "[9000]"),
+    ];
+    expect(&cluster.node().await, &steps).await;
+}
+
+#[tokio::test]
+async fn columns_with_long_names_are_found_by_their_truncated_ones() {
+    let cluster = Cluster::new();
+    let node = cluster.node().await;
+    let create = "create table t as select 1 wide; create view v as select 1 wide;
+        create table twins as select 1 wide1, 2 wide2";
+    expect(&node, &[("admin", create, "ok")]).await;
+    let long = "ä".repeat(40);
+    for relation in ["t", "v", "twins"] {
+        edit(&cluster, &node, relation, "wide", &long).await;
+    }
+    edit(&cluster, &node, "v", "/*2*/", "").await;
+    let node = cluster.node().await;
+    for (statement, verdict) in [
+        ("select @, t.@, (t).@ from t", "[1|1|1]"),
+        ("select * from t join v using (@)", "[1]"),
+        ("table t union table v order by @", "[1]"),
+        ("copy t to stdout", "ok"),
+        (
+            "create unique index on t (@); alter table t add check (@ > 0)",
+            "ok",
+        ),
+        ("insert into t (@) values (1)", "23505"),
+        ("update t set @ = 0", "23514"),
+        ("comment on column v.@ is 'kept'", "ok"),
+        (
+            "create view w as select *, t.@ as n from t join v using (@)",
+            "ok",
+        ),
+        ("create or replace view v as select 1 as @, 2 as m", "ok"),
+        ("alter table t drop @", "2BP01"),
+        ("alter table t rename @ to a; alter view v rename @ to b", "ok"),
+        ("select @, n from w", "[1|1]"),
+        ("alter table twins drop @2", "42703"),
+        ("select b from twins x (a, b)", "[2]"),
+    ] {
+        expect(&node, &[("admin", &statement.replace('@', &long), verdict)]).await;
+    }
+}
+
+#[tokio::test]
+async fn names_of_databases_and_roles_are_not_truncated() {
+    let long = "n".repeat(70);
+    let cluster = Cluster::with_users(&[&long]);
+    let node = cluster.node().await;
+    let admin = Session::open(&node, "admin", "meridian").await.unwrap();
+    for (statement, verdict) in [
+        ("create database @1", "ok"),
+        ("create database @2 owner @", "ok"),
+        ("revoke connect on database @1 from public", "ok"),
+        ("grant connect on database @1 to @x", "42704"),
+        ("grant connect on database @1 to @", "ok"),
+        ("drop database @2", "ok"),
+        ("create schema authorization @; drop schema @", "ok"),
+    ] {
+        assert_eq!(
+            admin.run(&statement.replace('@', &long)).await,
+            verdict,
+            "{statement}"
+        );
+    }
+    let user = Session::open(&node, &long, &format!("{long}1")).await.unwrap();
+    assert_eq!(user.run(&format!("set session authorization {long}")).await, "ok");
+}
+
+#[tokio::test]
+async fn a_later_type_does_not_take_the_place_of_a_built_in_one_in_a_view() {
+    let cluster = Cluster::new();
+    let create = "grant create on schema public to stranger; set search_path = public, pg_catalog;
+        create view v as select 'a'::text, 'text'::regtype::oid";
+    let steps = [
+        ("admin", create, "ok"),
+        ("stranger", "create type public.text as enum ('b')", "ok"),
+        ("admin", "table v", "[a|25]"),
     ];
     expect(&cluster.node().await, &steps).await;
 }

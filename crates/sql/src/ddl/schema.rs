@@ -6,6 +6,7 @@ use meridian_sql_ir::catalog::{Object, Schema};
 use meridian_sql_ir::privileges::{Privilege, require_member};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::Ddl;
@@ -23,7 +24,7 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
         }
         let owner = self.role_named(authorization.as_ref().unwrap_or(&ast::Role::CurrentUser))?;
-        let name = name.as_ref().map_or(&owner, |name| &name.value);
+        let name = truncate_name(name.as_ref().map_or(&owner, |name| &name.value));
         self.require_on_database(Privilege::Create)?;
         require_member(self.context, &owner)?;
         if let Err(error) = self.check_schema_name(name) {
@@ -32,7 +33,7 @@ impl Ddl<'_> {
         }
         let elements = ordered_elements(elements, name)?;
         let oid = self.oid().await?;
-        self.put(Object::Schema(Schema::new(oid, name.clone(), owner.clone())));
+        self.put(Object::Schema(Schema::new(oid, name.to_owned(), owner.clone())));
         self.store().await?;
         self.create_elements(oid, owner, &elements).await?;
         Ok("CREATE SCHEMA")

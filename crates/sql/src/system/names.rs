@@ -3,6 +3,7 @@
 use meridian_sql_binder::Binder;
 use meridian_sql_binder::Checks;
 use meridian_sql_binder::deparse::format_type;
+use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::catalog::{Catalog, Column, FIRST_OID, Object, PG_CATALOG, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::Privilege;
@@ -223,6 +224,7 @@ pub(crate) fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult
 
 /// The column of a table or view with this name.
 pub(crate) fn column<'a>(object: &'a Object, name: &str) -> SqlResult<&'a Column> {
+    let name = stored_name(name, object.columns().map(|column| column.name.as_str()));
     object
         .columns()
         .find(|column| column.name == name)

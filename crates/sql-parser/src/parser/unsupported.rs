@@ -231,7 +231,16 @@ impl Parser<'_> {
             table = Some(self.qualified_name()?.dotted());
         } else if naming == Naming::WithMethod {
             self.expect("using")?;
-            self.name()?;
+            let method = self.name()?.value;
+            // IF EXISTS does not cover the method, and none can be created.
+            if !matches!(&*method, "btree" | "hash" | "gist" | "spgist" | "gin" | "brin") {
+                return Ok(UnsupportedObject {
+                    kind: "access method",
+                    name: method,
+                    table,
+                    if_exists: false,
+                });
+            }
         }
         Ok(UnsupportedObject {
             kind,

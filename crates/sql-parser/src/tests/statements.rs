@@ -110,6 +110,10 @@ fn statements_of_missing_features_name_their_objects() {
         "another statement",
     ];
     assert_eq!(outcomes(text), expected);
+    assert_eq!(
+        outcomes("drop operator class if exists c using m"),
+        ["access method \"m\" does not exist"]
+    );
 }
 
 #[test]

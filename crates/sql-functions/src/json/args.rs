@@ -45,8 +45,8 @@ pub fn list(args: &[Datum], index: usize) -> SqlResult<Vec<Option<&str>>> {
 
 /// The steps of a path: an array of texts, or all arguments from this one. `None` if one is NULL.
 pub fn steps(args: &[Datum], index: usize) -> SqlResult<Option<Vec<&str>>> {
-    match any(args, index)? {
-        Datum::Array(_) => Ok(texts(args, index)?.into_iter().collect()),
+    match args.get(index) {
+        Some(Datum::Array(_)) => Ok(texts(args, index)?.into_iter().collect()),
         _ => Ok(args.iter().skip(index).map(Datum::as_text).collect()),
     }
 }

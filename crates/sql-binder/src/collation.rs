@@ -4,7 +4,6 @@
 //! for equality. Where order matters, the binder substitutes sort keys for the strings.
 
 mod keys;
-mod padding;
 mod variants;
 
 use meridian_sql_functions::collation as functions;
@@ -193,13 +192,11 @@ impl Binder<'_> {
         if let Derivation::Indeterminate(a, b) = properties.collation {
             return Err(implicit_mismatch(a, b));
         }
-        let value = self.unpadded_fields(value);
         if value.ty.oid == Oid::RECORD {
             return Ok(record_key(value, &self.field_collations(&properties)));
         }
         Ok(match self.sort_collation(std::slice::from_ref(&value))? {
             Some(collation) => sort_key(value, collation),
-            None if value.ty.oid.element() == Some(Oid::BPCHAR) => unpadded(value),
             None => value,
         })
     }

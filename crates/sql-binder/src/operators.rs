@@ -101,9 +101,6 @@ impl Binder<'_> {
         if operator.function.args == [Oid::ANYARRAY; 2] && !self.is_lenient() {
             operands = operands.map(unpadded);
         }
-        if operator.result == Oid::BOOL {
-            operands = self.unpadded_records(operands);
-        }
         if let Some(comparison) = operator.function.comparison {
             if let Some(collation) = self
                 .sort_collation(&operands)?

@@ -68,7 +68,15 @@ pub enum Datum {
 #[derive(Clone, Debug)]
 pub struct Record {
     pub(crate) values: Arc<[Datum]>,
+    shape: Option<Arc<Shape>>,
+}
+
+/// What the values of a record do not tell.
+#[derive(Clone, Debug, Default)]
+struct Shape {
     names: Option<Arc<[String]>>,
+    /// The positions of the fields of type `character`, in ascending order.
+    padded: Vec<usize>,
 }
 
 impl Record {
@@ -76,13 +84,43 @@ impl Record {
     pub fn named(values: Vec<Datum>, names: Arc<[String]>) -> Self {
         Self {
             values: values.into(),
-            names: Some(names),
+            shape: Some(Arc::new(Shape {
+                names: Some(names),
+                padded: Vec::new(),
+            })),
         }
     }
 
     /// The names of the fields; `None` for `ROW(…)`.
     pub fn names(&self) -> Option<&Arc<[String]>> {
-        self.names.as_ref()
+        self.shape.as_ref()?.names.as_ref()
+    }
+
+    /// Notes the types of the fields, so that comparisons ignore the padding of `character`.
+    #[must_use]
+    pub fn with_types(mut self, types: impl Iterator<Item = Oid>) -> Self {
+        for (position, _) in types.enumerate().filter(|(_, ty)| *ty == Oid::BPCHAR) {
+            Arc::make_mut(self.shape.get_or_insert_default())
+                .padded
+                .push(position);
+        }
+        self
+    }
+
+    /// A record of the same type with other values.
+    #[must_use]
+    pub fn with_values(&self, values: Vec<Datum>) -> Self {
+        Self {
+            values: values.into(),
+            shape: self.shape.clone(),
+        }
+    }
+
+    /// Whether a field is known to have the type `character`.
+    pub fn is_padded(&self, position: usize) -> bool {
+        self.shape
+            .as_ref()
+            .is_some_and(|shape| shape.padded.binary_search(&position).is_ok())
     }
 }
 
@@ -98,7 +136,7 @@ impl<T: Into<Arc<[Datum]>>> From<T> for Record {
     fn from(values: T) -> Self {
         Self {
             values: values.into(),
-            names: None,
+            shape: None,
         }
     }
 }
@@ -259,10 +297,7 @@ impl Datum {
                 dimensions: array.dimensions.clone(),
                 values: all(&array.values),
             })),
-            Self::Record(record) => Self::Record(Record {
-                values: all(&record).into(),
-                names: record.names,
-            }),
+            Self::Record(record) => Self::Record(record.with_values(all(&record))),
             _ => self,
         }
     }

@@ -48,11 +48,7 @@ impl Binder<'_> {
             false => self.aggregate_order(&call, &clauses)?,
         };
         if clauses.distinct && name == "count" {
-            call.args = call
-                .args
-                .into_iter()
-                .map(|arg| self.unpadded_fields(unpadded(arg)))
-                .collect();
+            call.args = call.args.into_iter().map(unpadded).collect();
         }
         let collation = match name {
             "min" | "max" => self.sort_collation(&call.args)?,

@@ -58,12 +58,15 @@ pub(super) static RECORD_KEY: Descriptor = Descriptor::pure(
             return Err(unexpected());
         };
         let mut fields = record.to_vec();
-        for (field, collation) in fields.iter_mut().zip(collations) {
+        for (position, (field, collation)) in fields.iter_mut().zip(collations).enumerate() {
+            if let Some(text) = field.as_text().filter(|_| record.is_padded(position)) {
+                *field = Datum::text(text.trim_end_matches(' '));
+            }
             if collation.as_text() != Some("") {
                 *field = key(context, field, collation)?;
             }
         }
-        Ok(Datum::Record(fields.into()))
+        Ok(Datum::Record(record.with_values(fields)))
     },
 )
 .variadic();

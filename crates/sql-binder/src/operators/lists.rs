@@ -142,7 +142,7 @@ impl Binder<'_> {
             operator = self.find_operator(symbol, &[Oid::BYTEA; 2])?;
         }
         let function = self.collated_variant(operator.function, &operands)?;
-        let [left, array] = self.unpadded_records(operands).map(Box::new);
+        let [left, array] = operands.map(Box::new);
         Ok(Expr::new(
             Kind::Quantified {
                 left,

@@ -90,7 +90,11 @@ fn identical(a: &Datum, b: &Datum) -> bool {
         (Datum::Json(a), Datum::Json(b)) => a == b,
         (Datum::Jsonb(a), Datum::Jsonb(b)) => a == b && same_scales(a, b),
         (Datum::Array(a), Datum::Array(b)) => a.dimensions == b.dimensions && all(&a.values, &b.values),
-        (Datum::Record(a), Datum::Record(b)) => a.names() == b.names() && all(a, b),
+        (Datum::Record(a), Datum::Record(b)) => {
+            a.names() == b.names()
+                && all(a, b)
+                && (0..a.len()).all(|position| a.is_padded(position) == b.is_padded(position))
+        }
         _ => discriminant(a) == discriminant(b) && order::compare(a, b).is_eq(),
     }
 }

@@ -97,8 +97,8 @@ impl Expr {
                 let element = elements.first().map(|element| element.ty.oid);
                 arrays::construct(values, element, self.ty.oid, env)?
             }
-            (Kind::Row(_), _) => Datum::Record(values.into()),
-            (Kind::NamedRow(_, names), _) => Datum::Record(Record::named(values, names.clone())),
+            (Kind::Row(fields), _) => typed(values.into(), fields),
+            (Kind::NamedRow(fields, names), _) => typed(Record::named(values, names.clone()), fields),
             (Kind::Quantified { function, is_all, .. }, [left, Datum::Array(array)]) => {
                 quantified(left, &array.values, function, *is_all, env)?
             }
@@ -278,6 +278,10 @@ fn call_variadic(function: &Descriptor, mut args: Vec<Datum>, result: Oid, env: 
     scratch.add(size::buffer(&array.values))?;
     args.extend_from_slice(&array.values);
     call(function, &args, result, env)
+}
+
+fn typed(record: Record, fields: &[Expr]) -> Datum {
+    Datum::Record(record.with_types(fields.iter().map(|field| field.ty.oid)))
 }
 
 fn extreme(values: Vec<Datum>, wanted: Ordering, ty: Oid) -> Datum {

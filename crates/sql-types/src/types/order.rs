@@ -39,7 +39,10 @@ pub fn compare(a: &Datum, b: &Datum) -> Ordering {
         (Datum::Jsonb(a), Datum::Jsonb(b)) => json::compare(a, b),
         (Datum::Enum(a), Datum::Enum(b)) => a.ordinal.cmp(&b.ordinal),
         (Datum::Array(a), Datum::Array(b)) => compare_arrays(a, b),
-        (Datum::Record(a), Datum::Record(b)) => compare_all(a, b).then(a.len().cmp(&b.len())),
+        (Datum::Record(a), Datum::Record(b)) => {
+            compare_all(a, b, |position| a.is_padded(position) || b.is_padded(position))
+                .then(a.len().cmp(&b.len()))
+        }
         _ => match (a.as_int(), b.as_int()) {
             (Some(a), Some(b)) => a.cmp(&b),
             // The engine does not compare different types. An order is needed all the same.
@@ -70,10 +73,14 @@ pub fn utc_time(micros: i64, zone: i32) -> i64 {
 }
 
 /// Compares the values that both lists have.
-fn compare_all(a: &[Datum], b: &[Datum]) -> Ordering {
+fn compare_all(a: &[Datum], b: &[Datum], is_padded: impl Fn(usize) -> bool) -> Ordering {
     a.iter()
         .zip(b)
-        .map(|(a, b)| compare(a, b))
+        .enumerate()
+        .map(|(position, pair)| match pair {
+            (Datum::Text(a), Datum::Text(b)) if is_padded(position) => compare_char(a, b),
+            (a, b) => compare(a, b),
+        })
         .find(|order| order.is_ne())
         .unwrap_or(Ordering::Equal)
 }
@@ -94,11 +101,13 @@ fn compare_arrays(a: &Array, b: &Array) -> Ordering {
             .map(|(lower, _)| *lower)
             .collect::<Vec<_>>()
     };
-    compare_all(&a.values, &b.values)
-        .then_with(|| a.values.len().cmp(&b.values.len()))
-        .then_with(|| a.dimensions.len().cmp(&b.dimensions.len()))
-        .then_with(|| lengths(a).cmp(&lengths(b)))
-        .then_with(|| lowers(a).cmp(&lowers(b)))
+    compare_all(&a.values, &b.values, |_| {
+        a.element == Oid::BPCHAR || b.element == Oid::BPCHAR
+    })
+    .then_with(|| a.values.len().cmp(&b.values.len()))
+    .then_with(|| a.dimensions.len().cmp(&b.dimensions.len()))
+    .then_with(|| lengths(a).cmp(&lengths(b)))
+    .then_with(|| lowers(a).cmp(&lowers(b)))
 }
 
 /// Hashes a value so that equal values have equal hashes, even integers of different sizes.
@@ -126,12 +135,20 @@ pub fn hash(value: &Datum, state: &mut impl Hasher) {
         Datum::Enum(value) => value.ordinal.hash(state),
         Datum::Array(array) => {
             array.dimensions.hash(state);
-            array.values.iter().for_each(|value| hash(value, state));
+            array.values.iter().for_each(|value| hash_part(value, state));
         }
         Datum::Record(values) => {
             state.write_usize(values.len());
-            values.iter().for_each(|value| hash(value, state));
+            values.iter().for_each(|value| hash_part(value, state));
         }
+    }
+}
+
+/// Hashes an element or a field. Any text may be equal to one of type `character` with padding.
+fn hash_part(value: &Datum, state: &mut impl Hasher) {
+    match value {
+        Datum::Text(text) => text.trim_end_matches(' ').hash(state),
+        _ => hash(value, state),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Errors about values that are not unique.
 
-use meridian_sql_ir::catalog::{Table, definition_text};
-use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::catalog::{Table, definition_text, is_legacy_definition};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::keywords::quote_identifier;
@@ -37,7 +37,7 @@ pub(super) fn key_text(table: &Table, rules: &TableRules, position: usize, row: 
         let name = table
             .column(part.column)
             .map(|column| quote_identifier(&column.name).to_string());
-        let name = name.or_else(|| Some(definition_text(part.expression.as_ref()?).to_owned()));
+        let name = name.or_else(|| Some(expression_name(part.expression.as_ref()?, expr)));
         names.push(name.unwrap_or_default());
         values.push(
             expr.eval(row, env)
@@ -58,4 +58,22 @@ pub fn shown(value: &Datum, ty: meridian_sql_types::Type, env: &Env) -> String {
         out = out.chars().take(64).chain("...".chars()).collect();
     }
     out
+}
+
+/// An index expression as CREATE INDEX writes it: in parentheses, unless it looks like a call.
+/// Legacy definitions were stored that way.
+fn expression_name(stored: &str, expr: &Expr) -> String {
+    let is_call = match &expr.kind {
+        Kind::Call { function, .. } => !function.is_operator,
+        kind => matches!(
+            kind,
+            Kind::VariadicCall { .. } | Kind::Coalesce(_) | Kind::Extreme(..)
+        ),
+    };
+    let text = definition_text(stored);
+    if is_call || is_legacy_definition(stored) {
+        text.to_owned()
+    } else {
+        format!("({text})")
+    }
 }

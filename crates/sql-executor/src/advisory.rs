@@ -22,11 +22,11 @@ use bytes::Bytes;
 
 use super::Run;
 use super::waiting::{WaitingFunction, declare, void};
-use meridian_sql_ir::expr::Env;
-use meridian_sql_types::random::Random;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
-use meridian_sql_types::error::state;
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Store};
+use meridian_sql_types::error::state;
+use meridian_sql_types::random::Random;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// How long a lock is held after it was taken or prolonged.
@@ -70,7 +70,7 @@ fn is_free(owner: &[u8], holder: Option<&Bytes>, until: Option<&Bytes>, now: i64
 
 impl SessionLocks {
     /// For a new session. `left`: where its locks go when it ends.
-pub fn new(left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
+    pub fn new(left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
         Self {
             owner: Random::default().bytes(),
             held: Mutex::default(),
@@ -263,65 +263,118 @@ pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> Sql
 }
 
 pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
-WaitingFunction { descriptor: declare("pg_advisory_lock", &[Oid::INT8], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_lock(named_lock(args), env)) },
-WaitingFunction { descriptor: declare("pg_advisory_lock", &[Oid::INT4, Oid::INT4], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_lock(named_lock(args), env)) },
-WaitingFunction { descriptor: declare("pg_advisory_xact_lock", &[Oid::INT8], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_xact_lock(named_lock(args), env)) },
-WaitingFunction { descriptor: declare("pg_advisory_xact_lock", &[Oid::INT4, Oid::INT4], Oid::VOID), call: |run, env, args| Box::pin(run.advisory_xact_lock(named_lock(args), env)) },
-WaitingFunction { descriptor: declare("pg_try_advisory_lock", &[Oid::INT8], Oid::BOOL), call: |run, _, args| Box::pin(run.try_advisory_lock(named_lock(args))) },
-WaitingFunction { descriptor: declare("pg_try_advisory_lock", &[Oid::INT4, Oid::INT4], Oid::BOOL), call: |run, _, args| Box::pin(run.try_advisory_lock(named_lock(args))) },
-WaitingFunction { descriptor: declare("pg_advisory_unlock", &[Oid::INT8], Oid::BOOL), call: |run, _, args| Box::pin(run.advisory_unlock(named_lock(args))) },
-WaitingFunction { descriptor: declare("pg_advisory_unlock", &[Oid::INT4, Oid::INT4], Oid::BOOL), call: |run, _, args| Box::pin(run.advisory_unlock(named_lock(args))) },
-WaitingFunction { descriptor: declare("pg_advisory_unlock_all", &[], Oid::VOID), call: |run, _, _| Box::pin(run.advisory_unlock_all()) },
+    WaitingFunction {
+        descriptor: declare("pg_advisory_lock", &[Oid::INT8], Oid::VOID),
+        call: |run, env, args| Box::pin(run.advisory_lock(named_lock(args), env)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_advisory_lock", &[Oid::INT4, Oid::INT4], Oid::VOID),
+        call: |run, env, args| Box::pin(run.advisory_lock(named_lock(args), env)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_advisory_xact_lock", &[Oid::INT8], Oid::VOID),
+        call: |run, env, args| Box::pin(run.advisory_xact_lock(named_lock(args), env)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_advisory_xact_lock", &[Oid::INT4, Oid::INT4], Oid::VOID),
+        call: |run, env, args| Box::pin(run.advisory_xact_lock(named_lock(args), env)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_try_advisory_lock", &[Oid::INT8], Oid::BOOL),
+        call: |run, _, args| Box::pin(run.try_advisory_lock(named_lock(args))),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_try_advisory_lock", &[Oid::INT4, Oid::INT4], Oid::BOOL),
+        call: |run, _, args| Box::pin(run.try_advisory_lock(named_lock(args))),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_advisory_unlock", &[Oid::INT8], Oid::BOOL),
+        call: |run, _, args| Box::pin(run.advisory_unlock(named_lock(args))),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_advisory_unlock", &[Oid::INT4, Oid::INT4], Oid::BOOL),
+        call: |run, _, args| Box::pin(run.advisory_unlock(named_lock(args))),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_advisory_unlock_all", &[], Oid::VOID),
+        call: |run, _, _| Box::pin(run.advisory_unlock_all()),
+    },
 ];
 
 /// The lock that one `bigint` or two `integer`s name.
 fn named_lock(args: &[Datum]) -> AdvisoryLock {
-let numbers = args.iter().filter_map(Datum::as_int);
-AdvisoryLock { has_two_parts: args.len() == 2, number: numbers.reduce(|high, low| (high << 32) | (low & 0xffff_ffff)).unwrap_or_default() }
+    let numbers = args.iter().filter_map(Datum::as_int);
+    AdvisoryLock {
+        has_two_parts: args.len() == 2,
+        number: numbers
+            .reduce(|high, low| (high << 32) | (low & 0xffff_ffff))
+            .unwrap_or_default(),
+    }
 }
 
 // A transaction that is replayed has already changed the locks of its session.
 impl Run {
-async fn take_advisory(&self, lock: AdvisoryLock) -> SqlResult<bool> {
-Ok(self.is_repeated || self.session.locks.take(&*self.session.store, lock, self.now()).await?)
-}
+    async fn take_advisory(&self, lock: AdvisoryLock) -> SqlResult<bool> {
+        Ok(self.is_repeated
+            || self
+                .session
+                .locks
+                .take(&*self.session.store, lock, self.now())
+                .await?)
+    }
 
-async fn try_advisory_lock(&self, lock: AdvisoryLock) -> SqlResult<Datum> {
-self.take_advisory(lock).await.map(Datum::Bool)
-}
+    async fn try_advisory_lock(&self, lock: AdvisoryLock) -> SqlResult<Datum> {
+        self.take_advisory(lock).await.map(Datum::Bool)
+    }
 
-async fn advisory_lock(&self, lock: AdvisoryLock, env: &Env) -> SqlResult<Datum> {
-let began = self.now();
-while !self.take_advisory(lock).await? { self.wait_for_lock(began, env).await?; }
-Ok(void())
-}
+    async fn advisory_lock(&self, lock: AdvisoryLock, env: &Env) -> SqlResult<Datum> {
+        let began = self.now();
+        while !self.take_advisory(lock).await? {
+            self.wait_for_lock(began, env).await?;
+        }
+        Ok(void())
+    }
 
-async fn advisory_xact_lock(&self, lock: AdvisoryLock, env: &Env) -> SqlResult<Datum> {
-let began = self.now();
-while !self.session.locks.is_free(&*self.session.store, lock, self.now()).await? { self.wait_for_lock(began, env).await?; }
-self.txn.get(vec![keys::advisory(lock, b'h')], true).await?;
-self.txn.delete(keys::advisory(lock, b'x')).await?;
-Ok(void())
-}
+    async fn advisory_xact_lock(&self, lock: AdvisoryLock, env: &Env) -> SqlResult<Datum> {
+        let began = self.now();
+        while !self
+            .session
+            .locks
+            .is_free(&*self.session.store, lock, self.now())
+            .await?
+        {
+            self.wait_for_lock(began, env).await?;
+        }
+        self.txn.get(vec![keys::advisory(lock, b'h')], true).await?;
+        self.txn.delete(keys::advisory(lock, b'x')).await?;
+        Ok(void())
+    }
 
-/// Waits before the next attempt, unless `lock_timeout` has passed since `began`.
-async fn wait_for_lock(&self, began: i64, env: &Env) -> SqlResult<()> {
-let timeout_ms = env.context.settings.integer("lock_timeout");
-if timeout_ms > 0 && (self.now() - began) / 1_000 >= timeout_ms {
-return Err(SqlError::new(state::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
-}
-self.session.store.sleep(WAIT_MS).await;
-Ok(())
-}
+    /// Waits before the next attempt, unless `lock_timeout` has passed since `began`.
+    async fn wait_for_lock(&self, began: i64, env: &Env) -> SqlResult<()> {
+        let timeout_ms = env.context.settings.integer("lock_timeout");
+        if timeout_ms > 0 && (self.now() - began) / 1_000 >= timeout_ms {
+            return Err(SqlError::new(
+                state::LOCK_NOT_AVAILABLE,
+                "canceling statement due to lock timeout",
+            ));
+        }
+        self.session.store.sleep(WAIT_MS).await;
+        Ok(())
+    }
 
-async fn advisory_unlock(&self, lock: AdvisoryLock) -> SqlResult<Datum> {
-Ok(Datum::Bool(self.is_repeated || self.session.locks.release(&*self.session.store, lock).await?))
-}
+    async fn advisory_unlock(&self, lock: AdvisoryLock) -> SqlResult<Datum> {
+        Ok(Datum::Bool(
+            self.is_repeated || self.session.locks.release(&*self.session.store, lock).await?,
+        ))
+    }
 
-async fn advisory_unlock_all(&self) -> SqlResult<Datum> {
-if !self.is_repeated { self.session.locks.release_all(&*self.session.store).await?; }
-Ok(void())
-}
+    async fn advisory_unlock_all(&self) -> SqlResult<Datum> {
+        if !self.is_repeated {
+            self.session.locks.release_all(&*self.session.store).await?;
+        }
+        Ok(void())
+    }
 }
 
 #[cfg(test)]

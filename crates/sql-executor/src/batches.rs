@@ -8,8 +8,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{BATCH, Output, Rows, Run, produce};
 use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_types::memory::{Held, size};
 use meridian_sql_ir::plan::Plan;
+use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
 /// A batch ends with the row that brings it to this size.
@@ -48,7 +48,9 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-pub(super) fn len(&self) -> usize { self.rows.len() }
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
 
     /// Adds a row. Returns whether the batch must be sent now.
     pub(super) fn push(&mut self, row: Row) -> SqlResult<bool> {
@@ -62,8 +64,10 @@ pub(super) fn len(&self) -> usize { self.rows.len() }
     }
 
     pub(super) async fn send(&mut self, out: &mut Output) -> SqlResult<()> {
-        if self.rows.is_empty() { return Ok(()); }
-self.held.set(std::mem::take(&mut self.bytes))?;
+        if self.rows.is_empty() {
+            return Ok(());
+        }
+        self.held.set(std::mem::take(&mut self.bytes))?;
         out.send(std::mem::take(&mut self.rows)).await;
         Ok(())
     }
@@ -78,11 +82,13 @@ self.held.set(std::mem::take(&mut self.bytes))?;
 }
 
 impl Output {
-/// Hands on all rows of a stream.
-pub(crate) async fn forward(&mut self, mut rows: Rows<'_>) -> SqlResult<()> {
-while let Some(batch) = rows.try_next().await? { self.send(batch).await; }
-Ok(())
-}
+    /// Hands on all rows of a stream.
+    pub(crate) async fn forward(&mut self, mut rows: Rows<'_>) -> SqlResult<()> {
+        while let Some(batch) = rows.try_next().await? {
+            self.send(batch).await;
+        }
+        Ok(())
+    }
 
     /// Hands on the rows that an operator has kept, and counts them no longer.
     pub async fn send_held(&mut self, rows: impl IntoIterator<Item = Row>, held: &mut Held) {
@@ -139,7 +145,7 @@ impl Run {
     }
 
     /// What `map` makes of each row, with its size. An error follows the rows before it, so a
-/// reader that is content with these never sees it.
+    /// reader that is content with these never sees it.
     pub(super) fn mapped<'a, I: Send + 'a, R: Send + 'a>(
         &self,
         mut input: Rows<'a, I>,
@@ -148,21 +154,30 @@ impl Run {
         let mut held = self.memory.hold();
         let mut rest = Vec::new().into_iter();
         let mut failure = None;
-let batches = stream::poll_fn(move |context| {
+        let batches = stream::poll_fn(move |context| {
             loop {
                 let (mut results, mut bytes) = (Vec::with_capacity(rest.len().min(BATCH)), 0_usize);
-                while bytes < BATCH_BYTES && failure.is_none() && let Some(row) = rest.next() {
-match map(row) {
-Ok(Some((result, size))) => { bytes = bytes.saturating_add(size); results.push(result); }
-Ok(None) => {}
-Err(error) => failure = Some(error),
-}}
-if !results.is_empty() {
+                while bytes < BATCH_BYTES
+                    && failure.is_none()
+                    && let Some(row) = rest.next()
+                {
+                    match map(row) {
+                        Ok(Some((result, size))) => {
+                            bytes = bytes.saturating_add(size);
+                            results.push(result);
+                        }
+                        Ok(None) => {}
+                        Err(error) => failure = Some(error),
+                    }
+                }
+                if !results.is_empty() {
                     held.set(bytes)?;
                     return Poll::Ready(Some(Ok(results)));
                 }
-                if let Some(error) = failure.take() { return Poll::Ready(Some(Err(error))); }
-match ready!(input.poll_next_unpin(context)) {
+                if let Some(error) = failure.take() {
+                    return Poll::Ready(Some(Err(error)));
+                }
+                match ready!(input.poll_next_unpin(context)) {
                     Some(batch) => rest = batch?.into_iter(),
                     None => return Poll::Ready(None),
                 }

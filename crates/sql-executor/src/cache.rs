@@ -39,9 +39,20 @@ impl ResultCache {
     }
 
     /// Keeps a result, and `held` with it.
-    pub(crate) fn insert<T: Any + Send + Sync>(&self, key: &CacheKey, env: &Env, result: T, held: Held) -> Arc<T> {
+    pub(crate) fn insert<T: Any + Send + Sync>(
+        &self,
+        key: &CacheKey,
+        env: &Env,
+        result: T,
+        held: Held,
+    ) -> Arc<T> {
         let result = Arc::new(result);
-        let entry = Entry { result: result.clone(), outer: outer(key, env).cloned(), _identity: key.identity.clone(), _held: held };
+        let entry = Entry {
+            result: result.clone(),
+            outer: outer(key, env).cloned(),
+            _identity: key.identity.clone(),
+            _held: held,
+        };
         lock(&self.0).insert(Arc::as_ptr(&key.identity).addr(), entry);
         result
     }

@@ -106,7 +106,9 @@ mod tests {
         let holders = holders
             .iter()
             .map(|(key, row)| (Bytes::from(*key), Bytes::from(*row)));
-        claims.decide(&holders.collect()).map_err(|(_, position)| position)
+        claims
+            .decide(&holders.collect())
+            .map_err(|(_, position)| position)
     }
 
     #[test]

@@ -23,7 +23,8 @@ pub(crate) fn is_volatile(expr: &Expr) -> bool {
 
 /// Whether an expression can be evaluated for a whole batch, without waiting and without effects.
 pub(crate) fn is_plain(expr: &Expr) -> bool {
-    matches!(expr.kind, Kind::Column(_) | Kind::Const(_) | Kind::Param(_)) || !(expr.can_wait() || is_volatile(expr))
+    matches!(expr.kind, Kind::Column(_) | Kind::Const(_) | Kind::Param(_))
+        || !(expr.can_wait() || is_volatile(expr))
 }
 
 /// What the leaves of an expression refer to.
@@ -37,7 +38,12 @@ pub(crate) struct Evaluator<'a> {
 
 impl Run {
     fn evaluator<'a>(&'a self, row: &'a [Datum], env: &'a Arc<Env>) -> Evaluator<'a> {
-        Evaluator { run: self, row, env, operand: &Datum::Null }
+        Evaluator {
+            run: self,
+            row,
+            env,
+            operand: &Datum::Null,
+        }
     }
 
     /// The value of a lowered expression for a row.
@@ -131,7 +137,9 @@ impl<'a> Evaluator<'a> {
             scratch.add(size::owned(&value))?;
             values.push(value);
         }
-        if let Kind::Call { function, .. } = &expr.kind && let Implementation::Waiting(index) = function.implementation {
+        if let Kind::Call { function, .. } = &expr.kind
+            && let Implementation::Waiting(index) = function.implementation
+        {
             return waiting::call(index, self.run, self.env, &values).await;
         }
         expr.apply(values, self.env)

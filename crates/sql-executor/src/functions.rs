@@ -23,7 +23,12 @@ impl Run {
         })
     }
 
-    pub(crate) fn project_set<'a>(&'a self, input: &'a Plan, scan: &'a FunctionScan, env: Arc<Env>) -> Rows<'a> {
+    pub(crate) fn project_set<'a>(
+        &'a self,
+        input: &'a Plan,
+        scan: &'a FunctionScan,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
         let is_lazy = !scan.calls.iter().all(|call| is_plain(&call.call));
         produce(move |mut out| async move {
             let (mut input, mut batch) = (self.rows(input, env.clone()), self.batch());
@@ -42,7 +47,14 @@ impl Run {
     }
 
     /// Repeats a row with each result of the functions appended.
-    async fn expand(&self, scan: &FunctionScan, input: &[Datum], env: &Arc<Env>, batch: &mut Batch, out: &mut Output) -> SqlResult<()> {
+    async fn expand(
+        &self,
+        scan: &FunctionScan,
+        input: &[Datum],
+        env: &Arc<Env>,
+        batch: &mut Batch,
+        out: &mut Output,
+    ) -> SqlResult<()> {
         let (mut running, mut held) = (Vec::new(), self.memory.hold());
         for call in &scan.calls {
             running.push((call, self.results_of(call, input, env, &mut held).await?.fuse()));
@@ -71,7 +83,13 @@ impl Run {
         Ok(())
     }
 
-    async fn results_of(&self, call: &FunctionCall, row: &[Datum], env: &Arc<Env>, held: &mut Held) -> SqlResult<Results> {
+    async fn results_of(
+        &self,
+        call: &FunctionCall,
+        row: &[Datum],
+        env: &Arc<Env>,
+        held: &mut Held,
+    ) -> SqlResult<Results> {
         let (function, args) = match &call.call.kind {
             Kind::Call { function, args } if function.returns_set() => (function, args),
             _ => {
@@ -90,8 +108,14 @@ impl Run {
         if call.is_expanded || function.columns.len() <= 1 {
             return Ok(results);
         }
-        let names: Arc<[String]> = function.columns.iter().map(|(name, _)| (*name).to_owned()).collect();
-        Ok(Box::new(results.map(move |values| Ok(vec![Datum::Record(Record::named(values?, names.clone()))]))))
+        let names: Arc<[String]> = function
+            .columns
+            .iter()
+            .map(|(name, _)| (*name).to_owned())
+            .collect();
+        Ok(Box::new(results.map(move |values| {
+            Ok(vec![Datum::Record(Record::named(values?, names.clone()))])
+        })))
     }
 }
 

@@ -11,8 +11,8 @@ use super::eval::is_plain;
 use super::sort::HashKey;
 use super::{Output, Rows, Run, pause, produce};
 use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_types::memory::{Held, size};
 use meridian_sql_ir::plan::{Join, JoinKind, TableScan};
+use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
 /// Up to this many left rows, the right rows are looked up through an index. Beyond, reading all of
@@ -33,19 +33,25 @@ impl Run {
             let mut first: Vec<Row> = Vec::new();
             let (mut held, mut batch) = (self.memory.hold(), self.batch());
             let keeps_right = matches!(join.kind, JoinKind::Right | JoinKind::Full);
-let few = if join.lookup.is_some() { LOOKUPS } else { 0 };
-while first.len() <= few && let Some(rows) = left.try_next().await? {
-held.add_rows(&rows)?;
-first.extend(rows);
-}
-match &join.lookup {
-Some(lookup) if first.len() <= few => return self.look_up(join, lookup, &first, &env, &mut out).await,
-None if first.is_empty() && !keeps_right => return Ok(()),
-_ => {}
-}
-let right = self.all_rows(&join.right, env.clone(), &mut held).await?;
-            if right.is_empty() && matches!(join.kind, JoinKind::Inner | JoinKind::Right) { return Ok(()); }
-let mut table = BuildSide::new(self, join, right, &env, &mut held)?;
+            let few = if join.lookup.is_some() { LOOKUPS } else { 0 };
+            while first.len() <= few
+                && let Some(rows) = left.try_next().await?
+            {
+                held.add_rows(&rows)?;
+                first.extend(rows);
+            }
+            match &join.lookup {
+                Some(lookup) if first.len() <= few => {
+                    return self.look_up(join, lookup, &first, &env, &mut out).await;
+                }
+                None if first.is_empty() && !keeps_right => return Ok(()),
+                _ => {}
+            }
+            let right = self.all_rows(&join.right, env.clone(), &mut held).await?;
+            if right.is_empty() && matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
+                return Ok(());
+            }
+            let mut table = BuildSide::new(self, join, right, &env, &mut held)?;
             table.probe(&first, &env, &mut batch, &mut out).await?;
             while let Some(rows) = left.try_next().await? {
                 table.probe(&rows, &env, &mut batch, &mut out).await?;
@@ -64,23 +70,34 @@ let mut table = BuildSide::new(self, join, right, &env, &mut held)?;
     }
 
     /// Finds the right rows for each left row through an index.
-async fn look_up(&self, join: &Join, lookup: &TableScan, left: &[Row], env: &Arc<Env>, out: &mut Output) -> SqlResult<()> {
-let mut lookups = Vec::new();
-for row in left {
-let found = self.scan(lookup, Arc::new(env.inside(Arc::new(row.clone()))), false);
-let (found, mut held) = (self.measured(lookup, found), self.memory.hold());
-lookups.push(async move { collect(found, &mut held).await.map(|rows| (rows, held)) });
-}
-let (mut all, mut batch) = (stream::iter(lookups).buffered(CONCURRENT), self.batch());
-for row in left {
-let Some((right, mut held)) = all.try_next().await? else { break };
-let mut table = BuildSide::new(self, join, right, env, &mut held)?;
-table.probe(std::slice::from_ref(row), env, &mut batch, out).await?;
-}
-Ok(())
-}
+    async fn look_up(
+        &self,
+        join: &Join,
+        lookup: &TableScan,
+        left: &[Row],
+        env: &Arc<Env>,
+        out: &mut Output,
+    ) -> SqlResult<()> {
+        let mut lookups = Vec::new();
+        for row in left {
+            let found = self.scan(lookup, Arc::new(env.inside(Arc::new(row.clone()))), false);
+            let (found, mut held) = (self.measured(lookup, found), self.memory.hold());
+            lookups.push(async move { collect(found, &mut held).await.map(|rows| (rows, held)) });
+        }
+        let (mut all, mut batch) = (stream::iter(lookups).buffered(CONCURRENT), self.batch());
+        for row in left {
+            let Some((right, mut held)) = all.try_next().await? else {
+                break;
+            };
+            let mut table = BuildSide::new(self, join, right, env, &mut held)?;
+            table
+                .probe(std::slice::from_ref(row), env, &mut batch, out)
+                .await?;
+        }
+        Ok(())
+    }
 
-/// Runs the right input for each left row.
+    /// Runs the right input for each left row.
     async fn lateral(&self, join: &Join, env: Arc<Env>, out: &mut Output) -> SqlResult<()> {
         let mut left = self.rows(&join.left, env.clone());
         while let Some(batch) = left.try_next().await? {
@@ -93,14 +110,19 @@ Ok(())
                     for other in batch {
                         let candidate = joined(&row, &other);
                         match &join.condition {
-Some(condition) if !self.holds(condition, &candidate, &env).await? => {}
-_ => both.push(candidate),
-}}
-is_alone &= both.is_empty();
+                            Some(condition) if !self.holds(condition, &candidate, &env).await? => {}
+                            _ => both.push(candidate),
+                        }
+                    }
+                    is_alone &= both.is_empty();
                     out.send(both).await;
                 }
                 if is_alone && join.kind == JoinKind::Left {
-                    out.send(vec![joined(&row, &vec![Datum::Null; join.right_width])]).await; } else if is_alone { pause().await; }
+                    out.send(vec![joined(&row, &vec![Datum::Null; join.right_width])])
+                        .await;
+                } else if is_alone {
+                    pause().await;
+                }
             }
         }
         Ok(())
@@ -109,7 +131,7 @@ is_alone &= both.is_empty();
 
 /// The right rows of a join, by their keys.
 struct BuildSide<'a> {
-run: &'a Run,
+    run: &'a Run,
     join: &'a Join,
     rows: Vec<Row>,
     by_key: HashMap<HashKey, Vec<usize>>,
@@ -140,7 +162,9 @@ impl<'a> BuildSide<'a> {
             }
         }
         let matched = vec![false; rows.len()];
-        Ok(Self { run, join,
+        Ok(Self {
+            run,
+            join,
             rows,
             by_key,
             matched,
@@ -149,9 +173,15 @@ impl<'a> BuildSide<'a> {
     }
 
     /// Sends the joined rows for these left rows. Notes which right rows were used.
-    async fn probe(&mut self, left: &[Row], env: &Arc<Env>, batch: &mut Batch, out: &mut Output) -> SqlResult<()> {
+    async fn probe(
+        &mut self,
+        left: &[Row],
+        env: &Arc<Env>,
+        batch: &mut Batch,
+        out: &mut Output,
+    ) -> SqlResult<()> {
         let join = self.join;
-let is_lazy = !join.condition.iter().all(is_plain);
+        let is_lazy = !join.condition.iter().all(is_plain);
         for row in left {
             // Without keys, each left row meets all right ones.
             let (all, keyed) = match join.keys.is_empty() {
@@ -164,18 +194,19 @@ let is_lazy = !join.condition.iter().all(is_plain);
             let keyed = keyed.map(Vec::as_slice).unwrap_or_default();
             let mut is_alone = true;
             for position in all.chain(keyed.iter().copied()) {
-                let (Some(other), Some(is_matched)) = (self.rows.get(position), self.matched.get_mut(position))
+                let (Some(other), Some(is_matched)) =
+                    (self.rows.get(position), self.matched.get_mut(position))
                 else {
                     continue;
                 };
                 let both = joined(row, other);
                 let holds = match &join.condition {
-None => true,
-Some(condition) if is_lazy => self.run.holds(condition, &both, env).await?,
-Some(condition) => condition.holds(&both, env)?,
-};
-if holds {
-(is_alone, *is_matched) = (false, true);
+                    None => true,
+                    Some(condition) if is_lazy => self.run.holds(condition, &both, env).await?,
+                    Some(condition) => condition.holds(&both, env)?,
+                };
+                if holds {
+                    (is_alone, *is_matched) = (false, true);
                     if batch.push(both)? || is_lazy {
                         batch.send(out).await?;
                     }

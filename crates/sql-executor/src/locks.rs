@@ -147,9 +147,11 @@ impl Run {
             self.keep_definition(&lock.table).await?;
             for row in rows {
                 let values = eval_all(&lock.key, row, env)?;
-// The row of an outer join may be missing.
+                // The row of an outer join may be missing.
                 if !values.iter().any(Datum::is_null) {
-                    self.transaction.locks.lock_row(lock.table.storage, row_key(&lock.table, &values));
+                    self.transaction
+                        .locks
+                        .lock_row(lock.table.storage, row_key(&lock.table, &values));
                 }
             }
         }

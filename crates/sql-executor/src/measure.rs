@@ -20,8 +20,8 @@ pub struct Measure {
     pub total_micros: i64,
 }
 
-/// What the operators of a running statement have done. They are known by their addresses, because a
-/// plan does not move while it runs.
+/// What the operators of a running statement have done. They are known by their addresses, because
+/// a plan does not move while it runs.
 #[derive(Debug, Default)]
 pub struct Measures(Mutex<HashMap<usize, Measure>>);
 

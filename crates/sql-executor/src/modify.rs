@@ -29,7 +29,12 @@ impl Run {
     pub(crate) fn modify<'a>(&'a self, modify: &'a Modify, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let writer = Writer::new(self, env.clone(), modify.table.clone(), modify.rules.clone()).await?;
-            let mut modifier = Modifier { modify, writer, returned: Vec::new(), held: self.memory.hold() };
+            let mut modifier = Modifier {
+                modify,
+                writer,
+                returned: Vec::new(),
+                held: self.memory.hold(),
+            };
             let rows = self.all_rows(&modify.input, env, &mut modifier.held).await?;
             let count = match &modify.operation {
                 Operation::Insert(conflict) => modifier.insert(rows, conflict.as_ref()).await?,
@@ -40,7 +45,8 @@ impl Run {
                 writer.finish().await?;
             }
             if modify.sets_tag {
-                self.affected.store(u64::try_from(count).unwrap_or(u64::MAX), Ordering::Relaxed);
+                self.affected
+                    .store(u64::try_from(count).unwrap_or(u64::MAX), Ordering::Relaxed);
             }
             out.send_held(modifier.returned, &mut modifier.held).await;
             Ok(())
@@ -52,7 +58,10 @@ impl Modifier<'_> {
     async fn insert(&mut self, rows: Vec<Row>, conflict: Option<&OnConflict>) -> SqlResult<usize> {
         let (mut rows, mut count) = (rows.into_iter(), 0);
         while rows.len() > 0 {
-            let written = self.writer.insert(rows.by_ref().take(CHUNK).collect(), conflict).await?;
+            let written = self
+                .writer
+                .insert(rows.by_ref().take(CHUNK).collect(), conflict)
+                .await?;
             count += written.len();
             for row in &written {
                 self.check_options(row).await?;
@@ -74,7 +83,8 @@ impl Modifier<'_> {
             let new = self.writer.assigned(&row, set).await?;
             self.check_options(&new).await?;
             // The new row, and later its entries.
-            self.held.add(size::owned_row(&new).saturating_add(size::written_row(&new)))?;
+            self.held
+                .add(size::owned_row(&new).saturating_add(size::written_row(&new)))?;
             changes.push((row, new));
         }
         // A subquery in SET may have started a WITH query that writes these rows.
@@ -97,7 +107,8 @@ impl Modifier<'_> {
         let mut rows = self.targets(rows)?;
         for row in &mut rows {
             if self.modify.returns_rows {
-                self.returned.push(row.iter().take(width + self.modify.others).cloned().collect());
+                self.returned
+                    .push(row.iter().take(width + self.modify.others).cloned().collect());
             }
             row.truncate(width);
         }
@@ -124,9 +135,16 @@ impl Modifier<'_> {
 
     async fn check_options(&self, row: &Row) -> SqlResult<()> {
         for check in &self.modify.check_options {
-            if !self.writer.run.holds(&check.condition, row, &self.writer.env).await? {
+            if !self
+                .writer
+                .run
+                .holds(&check.condition, row, &self.writer.env)
+                .await?
+            {
                 let message = format!("new row violates check option for view \"{}\"", check.view);
-                return Err(self.writer.failing(state::WITH_CHECK_OPTION_VIOLATION, message, row));
+                return Err(self
+                    .writer
+                    .failing(state::WITH_CHECK_OPTION_VIOLATION, message, row));
             }
         }
         Ok(())

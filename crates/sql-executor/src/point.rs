@@ -3,21 +3,23 @@
 
 use bytes::Bytes;
 
-use super::rows::decode_some;
-use super::scan::{Span, spans};
 use super::BATCH;
 use super::eval::is_plain;
-use meridian_sql_types::SqlResult;
+use super::rows::decode_some;
+use super::scan::{Span, spans};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{Operation, Plan, TableScan};
+use meridian_sql_types::SqlResult;
 
 /// The only table that a plan reads, if all of its other operators take one row after another.
 fn table(plan: &Plan) -> Option<&TableScan> {
     match plan {
         Plan::Scan(scan) if scan.bounds().all(is_plain) => Some(scan),
-Plan::Filter(input, condition) | Plan::OneTimeFilter(input, condition) if is_plain(condition) => table(input),
-Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table(input),
-_ => None,
+        Plan::Filter(input, condition) | Plan::OneTimeFilter(input, condition) if is_plain(condition) => {
+            table(input)
+        }
+        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table(input),
+        _ => None,
     }
 }
 
@@ -53,8 +55,10 @@ pub fn first_keys(plan: &Plan, env: &Env) -> Option<Vec<Bytes>> {
         Plan::Scan(_) => keys(plan, env).ok()?,
         Plan::Filter(input, _) | Plan::Project(input, _) | Plan::Lock(input, _) => first_keys(input, env),
         Plan::Join(join) => first_keys(&join.left, env),
-        Plan::Modify(modify) if !matches!(modify.operation, Operation::Insert(_)) => first_keys(&modify.input, env),
-_ => None,
+        Plan::Modify(modify) if !matches!(modify.operation, Operation::Insert(_)) => {
+            first_keys(&modify.input, env)
+        }
+        _ => None,
     }
 }
 
@@ -63,7 +67,8 @@ pub fn rows(plan: &Plan, found: Vec<Option<Bytes>>, env: &Env) -> SqlResult<Vec<
     match plan {
         Plan::Scan(scan) => {
             let rows = found.into_iter().flatten();
-            let rows = rows.map(|row| decode_some(&scan.table, &row, &env.catalog, scan.projection.as_deref()));
+            let rows =
+                rows.map(|row| decode_some(&scan.table, &row, &env.catalog, scan.projection.as_deref()));
             let rows = rows.collect::<SqlResult<Vec<Row>>>()?;
             match &scan.filter {
                 Some(filter) => keep(rows, filter, env),
@@ -71,7 +76,7 @@ pub fn rows(plan: &Plan, found: Vec<Option<Bytes>>, env: &Env) -> SqlResult<Vec<
             }
         }
         Plan::OneTimeFilter(input, condition) if condition.holds(&[], env)? => rows(input, found, env),
-Plan::Filter(input, condition) => keep(rows(input, found, env)?, condition, env),
+        Plan::Filter(input, condition) => keep(rows(input, found, env)?, condition, env),
         Plan::Project(input, exprs) => {
             let rows = rows(input, found, env)?;
             rows.iter().map(|row| eval_all(exprs, row, env)).collect()
@@ -84,7 +89,9 @@ Plan::Filter(input, condition) => keep(rows(input, found, env)?, condition, env)
 fn keep(rows: Vec<Row>, condition: &Expr, env: &Env) -> SqlResult<Vec<Row>> {
     let mut kept = Vec::with_capacity(rows.len());
     for row in rows {
-        if condition.holds(&row, env)? { kept.push(row); }
+        if condition.holds(&row, env)? {
+            kept.push(row);
+        }
     }
     Ok(kept)
 }

@@ -7,11 +7,10 @@
 
 use bytes::Bytes;
 
-
 use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Table, keys};
-use meridian_sql_types::encoding::{key, row};
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
+use meridian_sql_types::encoding::{key, row};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 /// An entry of an index.
@@ -20,9 +19,9 @@ pub struct Entry {
     /// The position of the index in the table's list.
     pub index: usize,
     /// Its key.
-pub key: Bytes,
+    pub key: Bytes,
     /// The row, or the end of the row's key.
-pub value: Bytes,
+    pub value: Bytes,
     /// Whether another row with this key would break a rule.
     pub is_unique: bool,
 }
@@ -70,7 +69,7 @@ pub(super) fn row_keys_of(table: &Table, rests: &[Bytes]) -> Vec<Bytes> {
 
 /// The error for an entry of an index without its row.
 pub(crate) fn missing_row(table: &Table) -> SqlError {
-SqlError::internal(format!("an index of {} names a row that is missing", table.name))
+    SqlError::internal(format!("an index of {} names a row that is missing", table.name))
 }
 
 /// All entries for a row.
@@ -107,7 +106,8 @@ pub fn entry(
     values: &Row,
     env: &Env,
 ) -> SqlResult<Option<Entry>> {
-    let (Some(index), Some((columns, predicate))) = (table.indexes.get(position), rules.indexes.get(position))
+    let (Some(index), Some((columns, predicate))) =
+        (table.indexes.get(position), rules.indexes.get(position))
     else {
         return Ok(None);
     };

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-
 use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
@@ -12,8 +11,8 @@ use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Memory;
 
-use crate::cte::Ctes;
 use crate::cache::ResultCache;
+use crate::cte::Ctes;
 use crate::snapshot::Snapshot;
 use crate::{
     Locks, Measures, PendingCheck, PendingSequences, PostponedChecks, SequenceCall, SequenceCalls,
@@ -93,7 +92,7 @@ pub struct Run {
     /// The checks of foreign keys at the end of COPY, while one runs.
     pub(crate) postponed: Mutex<Option<PostponedChecks>>,
     pub(crate) snapshot: Snapshot,
-pub(crate) ctes: Ctes,
+    pub(crate) ctes: Ctes,
     pub(crate) results: ResultCache,
 }
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 
-use super::batches::{Fetch, Made};
-use super::rows::{missing_row, decode_into, row_keys_of};
 pub(crate) use self::spans::{Span, spans};
+use super::batches::{Fetch, Made};
+use super::rows::{decode_into, missing_row, row_keys_of};
 use super::{Output, Rows, Run, produce};
 
 use meridian_sql_ir::expr::{Env, Expr, Row};
@@ -106,10 +106,11 @@ impl Run {
         produce(move |mut out| async move {
             let mut keys = Vec::new();
             let spans = match scan.bounds().any(Expr::can_wait) {
-true => spans(&Box::pin(self.with_constant_bounds(scan, &env)).await?, &env)?,
-false => spans(scan, &env)?,
-};
-for span in spans { match span {
+                true => spans(&Box::pin(self.with_constant_bounds(scan, &env)).await?, &env)?,
+                false => spans(scan, &env)?,
+            };
+            for span in spans {
+                match span {
                     Span::Key(key) => keys.push(key),
                     Span::Range(start, end) => {
                         self.range(scan, start, end, &env, for_update, &mut out).await?
@@ -129,20 +130,20 @@ for span in spans { match span {
     }
 
     async fn with_constant_bounds(&self, scan: &TableScan, env: &Arc<Env>) -> SqlResult<TableScan> {
-let mut scan = scan.clone();
-for bound in scan.bounds_mut() {
-*bound = Expr::constant(self.eval(bound, &[], env).await?, bound.ty);
-}
-Ok(scan)
-}
+        let mut scan = scan.clone();
+        for bound in scan.bounds_mut() {
+            *bound = Expr::constant(self.eval(bound, &[], env).await?, bound.ty);
+        }
+        Ok(scan)
+    }
 
-async fn get(&self, keys: &[Bytes], for_update: bool) -> SqlResult<Vec<Option<Bytes>>> {
-let mut values = self.txn.get(keys.to_vec(), for_update).await?;
-self.snapshot.restore_values(keys, &mut values);
-Ok(values)
-}
+    async fn get(&self, keys: &[Bytes], for_update: bool) -> SqlResult<Vec<Option<Bytes>>> {
+        let mut values = self.txn.get(keys.to_vec(), for_update).await?;
+        self.snapshot.restore_values(keys, &mut values);
+        Ok(values)
+    }
 
-/// Reads a range of an index. With LIMIT the first pages are short.
+    /// Reads a range of an index. With LIMIT the first pages are short.
     async fn range(
         &self,
         scan: &TableScan,
@@ -153,7 +154,7 @@ Ok(values)
         out: &mut Output<Bytes>,
     ) -> SqlResult<()> {
         let (mut limit, mut fetch) = (first_page(scan, env)?, Fetch::new());
-loop {
+        loop {
             let request = Scan {
                 start: start.clone(),
                 end: end.clone(),
@@ -164,22 +165,31 @@ loop {
             let mut pages = self.txn.scan(request).await?;
             let mut read = 0;
             loop {
-let mut page = pages.next().await?;
-let is_last = page.is_empty();
-if is_last && limit > 0 && read >= limit { break; }
-read += u64::try_from(page.len()).unwrap_or_default();
-// The page covers `from..to`, and `start..end` is left.
-let (from, to) = match page.last() {
-None => (start.clone(), end.clone()),
-Some((last, _)) if scan.is_reverse => (last.clone(), std::mem::replace(&mut end, last.clone())),
-Some((last, _)) => (std::mem::replace(&mut start, [&last[..], &[0]].concat().into()), start.clone()),
-};
-self.snapshot.restore_page(&mut page, &from, &to, scan.is_reverse);
-let values = page.into_iter().map(|(_, value)| value).collect();
-self.emit(scan, values, for_update, &mut fetch, out).await?;
-if is_last { return Ok(()); }
-}
-limit = limit.saturating_mul(4);
+                let mut page = pages.next().await?;
+                let is_last = page.is_empty();
+                if is_last && limit > 0 && read >= limit {
+                    break;
+                }
+                read += u64::try_from(page.len()).unwrap_or_default();
+                // The page covers `from..to`, and `start..end` is left.
+                let (from, to) = match page.last() {
+                    None => (start.clone(), end.clone()),
+                    Some((last, _)) if scan.is_reverse => {
+                        (last.clone(), std::mem::replace(&mut end, last.clone()))
+                    }
+                    Some((last, _)) => (
+                        std::mem::replace(&mut start, [&last[..], &[0]].concat().into()),
+                        start.clone(),
+                    ),
+                };
+                self.snapshot.restore_page(&mut page, &from, &to, scan.is_reverse);
+                let values = page.into_iter().map(|(_, value)| value).collect();
+                self.emit(scan, values, for_update, &mut fetch, out).await?;
+                if is_last {
+                    return Ok(());
+                }
+            }
+            limit = limit.saturating_mul(4);
         }
     }
 
@@ -192,8 +202,11 @@ limit = limit.saturating_mul(4);
         fetch: &mut Fetch,
         out: &mut Output<Bytes>,
     ) -> SqlResult<()> {
-        if values.is_empty() { return Ok(()); }
-let mut held = self.memory.hold(); if scan.index == 0 {
+        if values.is_empty() {
+            return Ok(());
+        }
+        let mut held = self.memory.hold();
+        if scan.index == 0 {
             return out.send_stored(values, &mut held).await;
         }
         let keys = row_keys_of(&scan.table, &values);
@@ -213,9 +226,13 @@ let mut held = self.memory.hold(); if scan.index == 0 {
 
 /// How many entries to ask for at first; 0: all.
 fn first_page(scan: &TableScan, env: &Env) -> SqlResult<u64> {
-let mut rows = 0_u64;
-for count in &scan.limit {
-rows = rows.saturating_add(count.eval(&[], env)?.as_int().map_or(0, i64::unsigned_abs));
-}
-Ok(if scan.limit.is_empty() { 0 } else { rows.max(FIRST_PAGE) })
+    let mut rows = 0_u64;
+    for count in &scan.limit {
+        rows = rows.saturating_add(count.eval(&[], env)?.as_int().map_or(0, i64::unsigned_abs));
+    }
+    Ok(if scan.limit.is_empty() {
+        0
+    } else {
+        rows.max(FIRST_PAGE)
+    })
 }

@@ -38,8 +38,12 @@ impl Snapshot {
 
     /// Notes the value of a key that is about to be written.
     pub(crate) fn record(&self, key: &Bytes, before: Option<&Bytes>) -> SqlResult<()> {
-        if let Some(state) = &mut *lock(&self.0) && let Entry::Vacant(entry) = state.before_images.entry(key.clone()) {
-            state.held.add(size::slot::<KeyValue>() + key.len() + before.map_or(0, Bytes::len))?;
+        if let Some(state) = &mut *lock(&self.0)
+            && let Entry::Vacant(entry) = state.before_images.entry(key.clone())
+        {
+            state
+                .held
+                .add(size::slot::<KeyValue>() + key.len() + before.map_or(0, Bytes::len))?;
             entry.insert(before.cloned());
         }
         Ok(())
@@ -47,7 +51,9 @@ impl Snapshot {
 
     /// Whether the statement has written this key.
     pub(crate) fn has_written(&self, key: &Bytes) -> bool {
-        lock(&self.0).as_ref().is_some_and(|state| state.before_images.contains_key(key))
+        lock(&self.0)
+            .as_ref()
+            .is_some_and(|state| state.before_images.contains_key(key))
     }
 
     /// Replaces the current values of keys by those from before the statement.
@@ -61,9 +67,17 @@ impl Snapshot {
     }
 
     /// The same for a page that has all current keys from `start` up to `end`.
-    pub(crate) fn restore_page(&self, page: &mut Vec<KeyValue>, start: &Bytes, end: &Bytes, is_reverse: bool) {
+    pub(crate) fn restore_page(
+        &self,
+        page: &mut Vec<KeyValue>,
+        start: &Bytes,
+        end: &Bytes,
+        is_reverse: bool,
+    ) {
         let state = lock(&self.0);
-        let Some(state) = state.as_ref().filter(|_| start < end) else { return };
+        let Some(state) = state.as_ref().filter(|_| start < end) else {
+            return;
+        };
         page.retain(|(key, _)| !state.before_images.contains_key(key));
         let written = state.before_images.range::<Bytes, _>(start..end);
         page.extend(written.filter_map(|(key, before)| Some((key.clone(), before.clone()?))));
@@ -72,7 +86,9 @@ impl Snapshot {
 
     /// Keeps the foreign keys of a writer for the end of the statement, or hands it back.
     pub(crate) fn defer<'r>(&self, writer: Writer<'r>) -> Option<Writer<'r>> {
-        let Some(state) = &mut *lock(&self.0) else { return Some(writer) };
+        let Some(state) = &mut *lock(&self.0) else {
+            return Some(writer);
+        };
         state.unfinished.push(writer.suspend());
         None
     }
@@ -81,7 +97,11 @@ impl Snapshot {
 impl Run {
     pub(crate) fn in_snapshot<'a>(&'a self, input: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
-            let state = State { before_images: BTreeMap::new(), unfinished: Vec::new(), held: self.memory.hold() };
+            let state = State {
+                before_images: BTreeMap::new(),
+                unfinished: Vec::new(),
+                held: self.memory.hold(),
+            };
             *lock(&self.snapshot.0) = Some(Box::new(state));
             out.forward(self.rows(input, env.clone())).await?;
             // Foreign keys see all writes.

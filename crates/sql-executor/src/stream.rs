@@ -63,22 +63,28 @@ where
     F: Future<Output = SqlResult<()>> + Send + 'a,
 {
     let slot = Arc::<Mutex<Vec<R>>>::default();
-    let output = Output { slot: slot.clone(), since_pause: 0 };
+    let output = Output {
+        slot: slot.clone(),
+        since_pause: 0,
+    };
     generator(Box::pin(work(output)), slot)
 }
 
 fn generator<'a, R: Send + 'a>(work: BoxFuture<'a, SqlResult<()>>, slot: Arc<Mutex<Vec<R>>>) -> Rows<'a, R> {
     let mut work = Some(work);
-    let batches = stream::poll_fn(move |context| match work.as_mut().map(|work| work.as_mut().poll(context)) {
-        None => Poll::Ready(None),
-        Some(Poll::Ready(result)) => {
-            work = None;
-            Poll::Ready(result.err().map(Err))
-        }
-        Some(Poll::Pending) => match std::mem::take(&mut *lock(&slot)) {
-            rows if rows.is_empty() => Poll::Pending,
-            rows => Poll::Ready(Some(Ok(rows))),
-        },
-    });
+    let batches =
+        stream::poll_fn(
+            move |context| match work.as_mut().map(|work| work.as_mut().poll(context)) {
+                None => Poll::Ready(None),
+                Some(Poll::Ready(result)) => {
+                    work = None;
+                    Poll::Ready(result.err().map(Err))
+                }
+                Some(Poll::Pending) => match std::mem::take(&mut *lock(&slot)) {
+                    rows if rows.is_empty() => Poll::Pending,
+                    rows => Poll::Ready(Some(Ok(rows))),
+                },
+            },
+        );
     batches.boxed()
 }

@@ -38,7 +38,15 @@ impl<'a> Evaluator<'a> {
             SubPlanKind::Any(test) => self.quantified(subplan, test, true).await,
             SubPlanKind::All(test) => self.quantified(subplan, test, false).await,
             SubPlanKind::Compare(test) => match self.single_value(subplan, ty).await? {
-                Datum::Record(row) => Evaluator { row: &row, env: &self.inside(), ..self }.value(test).await,
+                Datum::Record(row) => {
+                    Evaluator {
+                        row: &row,
+                        env: &self.inside(),
+                        ..self
+                    }
+                    .value(test)
+                    .await
+                }
                 _ => Ok(Datum::Null),
             },
             _ => self.single_value(subplan, ty).await,
@@ -75,8 +83,13 @@ impl<'a> Evaluator<'a> {
         let value = match subplan.kind {
             SubPlanKind::Exists => Datum::Bool(rows.try_next().await?.is_some()),
             SubPlanKind::Array => array(rows, ty, self.env, &mut held).await?,
-            SubPlanKind::Scalar => only_row(rows).await?.and_then(|mut row| row.pop()).unwrap_or_default(),
-            _ => only_row(rows).await?.map_or(Datum::Null, |row| Datum::Record(row.into())),
+            SubPlanKind::Scalar => only_row(rows)
+                .await?
+                .and_then(|mut row| row.pop())
+                .unwrap_or_default(),
+            _ => only_row(rows)
+                .await?
+                .map_or(Datum::Null, |row| Datum::Record(row.into())),
         };
         held.set(size::owned(&value))?;
         Ok(Arc::unwrap_or_clone(self.keep(subplan, value, held)))
@@ -87,7 +100,9 @@ impl<'a> Evaluator<'a> {
         let mut result = Some(!deciding);
         if subplan.cache.is_none() {
             let mut rows = self.start(subplan).await;
-            while result != Some(deciding) && let Some(batch) = rows.try_next().await? {
+            while result != Some(deciding)
+                && let Some(batch) = rows.try_next().await?
+            {
                 self.test_rows(&batch, test, deciding, &mut result).await?;
             }
         } else {
@@ -104,7 +119,13 @@ impl<'a> Evaluator<'a> {
         Ok(result.map_or(Datum::Null, Datum::Bool))
     }
 
-    async fn test_rows(self, rows: &[Row], test: &Expr, deciding: bool, result: &mut Option<bool>) -> SqlResult<()> {
+    async fn test_rows(
+        self,
+        rows: &[Row],
+        test: &Expr,
+        deciding: bool,
+        result: &mut Option<bool>,
+    ) -> SqlResult<()> {
         let (env, can_wait) = (&self.inside(), test.can_wait());
         for (count, row) in (1_usize..).zip(rows) {
             let value = match can_wait {
@@ -150,10 +171,16 @@ async fn array(mut rows: Rows<'_>, ty: Type, env: &Env, held: &mut Held) -> SqlR
     let has_vectors = matches!(ty.oid.element(), Some(Oid::INT2VECTOR | Oid::OIDVECTOR));
     let is_nested = !has_vectors && values.iter().any(|value| matches!(value, Datum::Array(_)));
     if is_nested && values.iter().any(Datum::is_null) {
-        return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
+        return Err(SqlError::new(
+            state::NULL_VALUE_NOT_ALLOWED,
+            "cannot accumulate null arrays",
+        ));
     }
     if is_nested && matches!(values.first(), Some(Datum::Array(first)) if first.values.is_empty()) {
-        return Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "cannot accumulate empty arrays"));
+        return Err(SqlError::new(
+            state::ARRAY_SUBSCRIPT_ERROR,
+            "cannot accumulate empty arrays",
+        ));
     }
     // A constructor nests the elements that have its own type.
     let elements = is_nested.then(|| Expr::null(ty)).into_iter().collect();
@@ -172,7 +199,11 @@ impl RowSet {
         let mut set = Self::default();
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
-                let part = if row.iter().any(Datum::is_null) { &mut set.with_nulls } else { &mut set.complete };
+                let part = if row.iter().any(Datum::is_null) {
+                    &mut set.with_nulls
+                } else {
+                    &mut set.complete
+                };
                 insert_counted(part, row, held)?;
             }
         }
@@ -184,8 +215,18 @@ impl RowSet {
         if self.complete.contains(key) {
             return Datum::Bool(true);
         }
-        let may_equal = |row: &HashKey| row.0.iter().zip(&key.0).all(|(a, b)| a.is_null() || b.is_null() || order::compare(a, b).is_eq());
-        let is_unknown = self.with_nulls.iter().any(may_equal) || (key.0.iter().any(Datum::is_null) && self.complete.iter().any(may_equal));
-        if is_unknown { Datum::Null } else { Datum::Bool(false) }
+        let may_equal = |row: &HashKey| {
+            row.0
+                .iter()
+                .zip(&key.0)
+                .all(|(a, b)| a.is_null() || b.is_null() || order::compare(a, b).is_eq())
+        };
+        let is_unknown = self.with_nulls.iter().any(may_equal)
+            || (key.0.iter().any(Datum::is_null) && self.complete.iter().any(may_equal));
+        if is_unknown {
+            Datum::Null
+        } else {
+            Datum::Bool(false)
+        }
     }
 }

@@ -27,17 +27,31 @@ pub(crate) const fn declare(name: &'static str, args: &'static [Oid], result: Oi
 }
 
 fn all() -> impl Iterator<Item = &'static WaitingFunction> {
-    [sequence::FUNCTIONS, advisory::FUNCTIONS, access::FUNCTIONS, FUNCTIONS].into_iter().flatten()
+    [
+        sequence::FUNCTIONS,
+        advisory::FUNCTIONS,
+        access::FUNCTIONS,
+        FUNCTIONS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The functions that the executor implements, for the registry.
 pub fn waiting_functions() -> Vec<Descriptor> {
     let numbered = all().enumerate();
-    numbered.map(|(index, function)| Descriptor { implementation: Implementation::Waiting(index), ..function.descriptor }).collect()
+    numbered
+        .map(|(index, function)| Descriptor {
+            implementation: Implementation::Waiting(index),
+            ..function.descriptor
+        })
+        .collect()
 }
 
 pub(crate) async fn call(index: usize, run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let function = all().nth(index).ok_or_else(|| SqlError::internal("a call of an unknown waiting function"))?;
+    let function = all()
+        .nth(index)
+        .ok_or_else(|| SqlError::internal("a call of an unknown waiting function"))?;
     match function.descriptor.is_strict && args.iter().any(Datum::is_null) {
         true => Ok(Datum::Null),
         false => (function.call)(run, env, args).await,
@@ -50,27 +64,40 @@ pub(crate) fn void() -> Datum {
 }
 
 static FUNCTIONS: &[WaitingFunction] = &[
-    WaitingFunction { descriptor: declare("pg_sleep", &[Oid::FLOAT8], Oid::VOID), call: |run, _, args| Box::pin(sleep(run, args)) },
-    WaitingFunction { descriptor: declare("pg_sleep_for", &[Oid::INTERVAL], Oid::VOID), call: |run, _, args| Box::pin(sleep(run, args)) },
-    WaitingFunction { descriptor: declare("pg_sleep_until", &[Oid::TIMESTAMPTZ], Oid::VOID), call: |run, _, args| Box::pin(sleep(run, args)) },
+    WaitingFunction {
+        descriptor: declare("pg_sleep", &[Oid::FLOAT8], Oid::VOID),
+        call: |run, _, args| Box::pin(sleep(run, args)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_sleep_for", &[Oid::INTERVAL], Oid::VOID),
+        call: |run, _, args| Box::pin(sleep(run, args)),
+    },
+    WaitingFunction {
+        descriptor: declare("pg_sleep_until", &[Oid::TIMESTAMPTZ], Oid::VOID),
+        call: |run, _, args| Box::pin(sleep(run, args)),
+    },
     WaitingFunction {
         descriptor: declare("outcome", &[Oid::TEXT], Oid::TEXT).in_schema("meridian"),
-        call: |run, _, args| Box::pin(async move {
-            Ok(Datum::text(match outcome(run, args).await? {
-                Outcome::Committed(_) => "committed",
-                Outcome::Aborted => "aborted",
-                Outcome::Forgotten => "forgotten",
-            }))
-        }),
+        call: |run, _, args| {
+            Box::pin(async move {
+                Ok(Datum::text(match outcome(run, args).await? {
+                    Outcome::Committed(_) => "committed",
+                    Outcome::Aborted => "aborted",
+                    Outcome::Forgotten => "forgotten",
+                }))
+            })
+        },
     },
     WaitingFunction {
         descriptor: declare("committed_at", &[Oid::TEXT], Oid::TIMESTAMPTZ).in_schema("meridian"),
-        call: |run, _, args| Box::pin(async move {
-            Ok(match outcome(run, args).await? {
-                Outcome::Committed(time) => Datum::TimestampTz(time),
-                Outcome::Aborted | Outcome::Forgotten => Datum::Null,
+        call: |run, _, args| {
+            Box::pin(async move {
+                Ok(match outcome(run, args).await? {
+                    Outcome::Committed(time) => Datum::TimestampTz(time),
+                    Outcome::Aborted | Outcome::Forgotten => Datum::Null,
+                })
             })
-        }),
+        },
     },
 ];
 

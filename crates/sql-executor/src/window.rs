@@ -8,19 +8,21 @@ use std::sync::Arc;
 use super::group::accumulator;
 use super::sort::{HashKey, compare, eval_keys};
 use super::{Rows, Run, pause, produce};
-use meridian_sql_ir::function::Implementation;
-use meridian_sql_types::error::state;
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
-use meridian_sql_types::memory::{Held, size};
+use meridian_sql_ir::function::Implementation;
 use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, SortKey, WindowCall, WindowFunction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 impl Run {
     pub(crate) fn window<'a>(&'a self, input: &'a Plan, calls: &'a [WindowCall], env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut held = self.memory.hold();
-            for call in calls { check_offsets(call, &env)?; }
-let rows = self.all_rows(input, env.clone(), &mut held).await?;
+            for call in calls {
+                check_offsets(call, &env)?;
+            }
+            let rows = self.all_rows(input, env.clone(), &mut held).await?;
             let mut results: Vec<Vec<Datum>> = Vec::new();
             let mut order: Vec<usize> = (0..rows.len()).collect();
             for (number, call) in calls.iter().enumerate() {
@@ -45,7 +47,7 @@ let rows = self.all_rows(input, env.clone(), &mut held).await?;
                     order = sorted.0.iter().map(|member| member.row).collect();
                 }
                 results.push(values);
-pause().await;
+                pause().await;
             }
             let appended = order.into_iter().filter_map(|position| {
                 let mut row = rows.get(position)?.clone();
@@ -118,8 +120,10 @@ impl Window<'_> {
     /// The value for each row of the partition.
     fn values(&self, held: &mut Held) -> SqlResult<Vec<Datum>> {
         let count = self.partition.len();
-let peers = self.peers();
-let Implementation::Window(function) = self.call.function.implementation else { return self.aggregated(&peers, held) };
+        let peers = self.peers();
+        let Implementation::Window(function) = self.call.function.implementation else {
+            return self.aggregated(&peers, held);
+        };
         let number = |value: usize| Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX));
         #[allow(clippy::cast_precision_loss)] // as PostgreSQL
         let share = |part: usize, all: usize| Datum::Float8(part as f64 / all as f64);
@@ -149,12 +153,14 @@ let Implementation::Window(function) = self.call.function.implementation else { 
             WindowFunction::FirstValue | WindowFunction::LastValue | WindowFunction::NthValue => each
                 .map(|(at, _)| counted(self.chosen(function, at, &peers)?))
                 .collect::<SqlResult<_>>()?,
-            
         })
     }
 
     fn row(&self, at: usize) -> &[Datum] {
-        let row = self.partition.get(at).and_then(|member| self.rows.get(member.row));
+        let row = self
+            .partition
+            .get(at)
+            .and_then(|member| self.rows.get(member.row));
         row.map(Vec::as_slice).unwrap_or_default()
     }
 
@@ -262,9 +268,9 @@ let Implementation::Window(function) = self.call.function.implementation else { 
 
     fn aggregated(&self, peers: &[Peers], held: &mut Held) -> SqlResult<Vec<Datum>> {
         let function = self.call.function;
-let begin = || accumulator(function, &self.call.args);
-let mut accumulator = begin()?;
-let (mut from, mut to) = (0, 0);
+        let begin = || accumulator(function, &self.call.args);
+        let mut accumulator = begin()?;
+        let (mut from, mut to) = (0, 0);
         let mut state = self.env.context.memory.scratch();
         let mut values: Vec<Datum> = Vec::with_capacity(self.partition.len());
         for at in 0..self.partition.len() {
@@ -302,70 +308,107 @@ let (mut from, mut to) = (0, 0);
     }
 
     /// Where the frame of a row begins and ends.
-fn frame(&self, at: usize, peers: &[Peers]) -> SqlResult<(usize, usize)> {
-let (frame, count) = (&self.call.frame, self.partition.len());
-let start = self.edge(&frame.start, true, at, peers)?.min(count);
-Ok((start, self.edge(&frame.end, false, at, peers)?.clamp(start, count)))
-}
+    fn frame(&self, at: usize, peers: &[Peers]) -> SqlResult<(usize, usize)> {
+        let (frame, count) = (&self.call.frame, self.partition.len());
+        let start = self.edge(&frame.start, true, at, peers)?.min(count);
+        Ok((
+            start,
+            self.edge(&frame.end, false, at, peers)?.clamp(start, count),
+        ))
+    }
 
-/// The first row of a frame, or the first one after it.
-fn edge(&self, bound: &Bound, is_start: bool, at: usize, peers: &[Peers]) -> SqlResult<usize> {
-let unit = self.call.frame.unit;
-let (first_peer, after_peers, group) = peers.get(at).copied().unwrap_or_default();
-let (of_peers, after) = if is_start { (first_peer, 0) } else { (after_peers, 1) };
-let (offset, is_preceding) = match bound {
-Bound::Start => return Ok(0),
-Bound::End => return Ok(self.partition.len()),
-Bound::Current if unit == FrameUnit::Rows => return Ok(at + after),
-Bound::Current => return Ok(of_peers),
-Bound::Preceding(offset) => (offset, true),
-Bound::Following(offset) => (offset, false),
-};
-let offset = offset.eval(self.row(at), self.env)?;
-check_offset(&offset, unit, is_start)?;
-let distance = offset.as_int().and_then(|offset| usize::try_from(offset).ok()).unwrap_or(usize::MAX);
-let moved = |from: usize| if is_preceding { from.saturating_sub(distance) } else { from.saturating_add(distance) };
-Ok(match unit {
-FrameUnit::Rows => moved(at + after),
-FrameUnit::Groups => peers.partition_point(|(.., other)| *other < moved(group + after)),
-FrameUnit::Range => self.range_edge(at, &offset, is_preceding, is_start)?.unwrap_or(of_peers),
-})
-}
+    /// The first row of a frame, or the first one after it.
+    fn edge(&self, bound: &Bound, is_start: bool, at: usize, peers: &[Peers]) -> SqlResult<usize> {
+        let unit = self.call.frame.unit;
+        let (first_peer, after_peers, group) = peers.get(at).copied().unwrap_or_default();
+        let (of_peers, after) = if is_start {
+            (first_peer, 0)
+        } else {
+            (after_peers, 1)
+        };
+        let (offset, is_preceding) = match bound {
+            Bound::Start => return Ok(0),
+            Bound::End => return Ok(self.partition.len()),
+            Bound::Current if unit == FrameUnit::Rows => return Ok(at + after),
+            Bound::Current => return Ok(of_peers),
+            Bound::Preceding(offset) => (offset, true),
+            Bound::Following(offset) => (offset, false),
+        };
+        let offset = offset.eval(self.row(at), self.env)?;
+        check_offset(&offset, unit, is_start)?;
+        let distance = offset
+            .as_int()
+            .and_then(|offset| usize::try_from(offset).ok())
+            .unwrap_or(usize::MAX);
+        let moved = |from: usize| {
+            if is_preceding {
+                from.saturating_sub(distance)
+            } else {
+                from.saturating_add(distance)
+            }
+        };
+        Ok(match unit {
+            FrameUnit::Rows => moved(at + after),
+            FrameUnit::Groups => peers.partition_point(|(.., other)| *other < moved(group + after)),
+            FrameUnit::Range => self
+                .range_edge(at, &offset, is_preceding, is_start)?
+                .unwrap_or(of_peers),
+        })
+    }
 
-/// The same for a distance from the current value. `None`: that is NULL, which is near only to
-/// its peers.
-fn range_edge(&self, at: usize, offset: &Datum, is_preceding: bool, is_start: bool) -> SqlResult<Option<usize>> {
-let current = self.partition.get(at).and_then(|member| member.keys.first());
-let Some(current) = current.filter(|current| !current.is_null()) else { return Ok(None) };
-let is_descending = self.call.order.iter().any(|key| key.is_descending);
-let bound = [range::shifted(current, offset, is_preceding != is_descending, is_start == is_descending, &self.env.context)?];
-Ok(Some(self.partition.partition_point(|member| {
-let value = member.keys.first().map(range::widened);
-match compare(value.as_slice(), &bound, &self.call.order) {
-Ordering::Less => true,
-Ordering::Equal => !is_start,
-Ordering::Greater => false,
-}
-})))
-}
+    /// The same for a distance from the current value. `None`: that is NULL, which is near only to
+    /// its peers.
+    fn range_edge(
+        &self,
+        at: usize,
+        offset: &Datum,
+        is_preceding: bool,
+        is_start: bool,
+    ) -> SqlResult<Option<usize>> {
+        let current = self.partition.get(at).and_then(|member| member.keys.first());
+        let Some(current) = current.filter(|current| !current.is_null()) else {
+            return Ok(None);
+        };
+        let is_descending = self.call.order.iter().any(|key| key.is_descending);
+        let bound = [range::shifted(
+            current,
+            offset,
+            is_preceding != is_descending,
+            is_start == is_descending,
+            &self.env.context,
+        )?];
+        Ok(Some(self.partition.partition_point(|member| {
+            let value = member.keys.first().map(range::widened);
+            match compare(value.as_slice(), &bound, &self.call.order) {
+                Ordering::Less => true,
+                Ordering::Equal => !is_start,
+                Ordering::Greater => false,
+            }
+        })))
+    }
 }
 
 /// Invalid offsets are refused even if there are no rows.
 fn check_offsets(call: &WindowCall, env: &Env) -> SqlResult<()> {
-for (bound, is_start) in [(&call.frame.start, true), (&call.frame.end, false)] {
-if let Bound::Preceding(offset) | Bound::Following(offset) = bound && let Some(offset) = offset.at_hand(&[], env) {
-check_offset(offset, call.frame.unit, is_start)?;
-}
-}
-Ok(())
+    for (bound, is_start) in [(&call.frame.start, true), (&call.frame.end, false)] {
+        if let Bound::Preceding(offset) | Bound::Following(offset) = bound
+            && let Some(offset) = offset.at_hand(&[], env)
+        {
+            check_offset(offset, call.frame.unit, is_start)?;
+        }
+    }
+    Ok(())
 }
 
 fn check_offset(offset: &Datum, unit: FrameUnit, is_start: bool) -> SqlResult<()> {
-let (code, fault) = match offset.as_int() {
-_ if offset.is_null() => (state::NULL_VALUE_NOT_ALLOWED, "null"),
-Some(..0) if unit != FrameUnit::Range => (state::INVALID_PRECEDING_OR_FOLLOWING_SIZE, "negative"),
-_ => return Ok(()),
-};
-let side = if is_start { "starting" } else { "ending" };
-Err(SqlError::new(code, format!("frame {side} offset must not be {fault}")))
+    let (code, fault) = match offset.as_int() {
+        _ if offset.is_null() => (state::NULL_VALUE_NOT_ALLOWED, "null"),
+        Some(..0) if unit != FrameUnit::Range => (state::INVALID_PRECEDING_OR_FOLLOWING_SIZE, "negative"),
+        _ => return Ok(()),
+    };
+    let side = if is_start { "starting" } else { "ending" };
+    Err(SqlError::new(
+        code,
+        format!("frame {side} offset must not be {fault}"),
+    ))
 }

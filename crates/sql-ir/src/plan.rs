@@ -38,6 +38,7 @@ pub struct Query {
 
 /// An operator with its inputs.
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)] // plans have few nodes, and nearly all have a scan
 pub enum Plan {
     /// Rows of expressions. Without FROM, there is one row without columns.
     Values(Vec<Vec<Expr>>),

@@ -8,7 +8,9 @@ use meridian_sql_ir::logical::{ColumnId, Plan, Relation};
 pub(crate) fn remove(relation: &mut Relation) {
     let mut originals = BTreeMap::new();
     relation.plan.transform(&mut |plan| {
-        let Plan::Project(input, columns) = plan else { return };
+        let Plan::Project(input, columns) = plan else {
+            return;
+        };
         let mut available = None;
         columns.retain(|(id, expr)| {
             let Kind::Var(source) = expr.kind else { return true };

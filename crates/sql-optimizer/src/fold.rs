@@ -41,7 +41,10 @@ struct Folder<'a> {
 
 impl Folder<'_> {
     fn fold(&self, expr: &mut Expr) -> SqlResult<()> {
-        if matches!(expr.kind, Kind::Const(_) | Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Param(_)) {
+        if matches!(
+            expr.kind,
+            Kind::Const(_) | Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Param(_)
+        ) {
             return Ok(());
         }
         if let Some(simpler) = with_stack(|| self.simplify(expr))? {
@@ -66,11 +69,18 @@ impl Folder<'_> {
             Kind::Let { value, body } => {
                 self.fold(value)?;
                 let operand = constant(value);
-                Folder { env: self.env, operand }.fold(body)?;
+                Folder {
+                    env: self.env,
+                    operand,
+                }
+                .fold(body)?;
                 Ok(operand.map(|_| body.take()))
             }
             Kind::Subquery(subquery) => {
-                subquery.operands_mut().iter_mut().try_for_each(|test| self.fold(test))?;
+                subquery
+                    .operands_mut()
+                    .iter_mut()
+                    .try_for_each(|test| self.fold(test))?;
                 constants(&mut subquery.query.plan, self.env).map(|()| None)
             }
             _ => Ok(self.evaluate(expr)?.map(|value| Expr::constant(value, ty))),

@@ -23,12 +23,16 @@ pub(crate) fn choose(plan: &mut Plan) {
 
 /// The order decides how often a condition or a lateral input is evaluated.
 fn is_reorderable(join: &Join) -> bool {
-    join.kind == JoinKind::Inner && !join.condition.iter().any(is_volatile) && (!calls_volatile(&join.right) || join.right.free_columns().is_empty())
+    join.kind == JoinKind::Inner
+        && !join.condition.iter().any(is_volatile)
+        && (!calls_volatile(&join.right) || join.right.free_columns().is_empty())
 }
 
 fn count_inputs(plan: &Plan) -> u32 {
     match plan {
-        Plan::Join(join) if is_reorderable(join) => with_stack(|| count_inputs(&join.left) + count_inputs(&join.right)),
+        Plan::Join(join) if is_reorderable(join) => {
+            with_stack(|| count_inputs(&join.left) + count_inputs(&join.right))
+        }
         _ => 1,
     }
 }
@@ -70,25 +74,50 @@ impl Input {
             Some((Comparison::Equal, ..)) => Connection::Equality,
             _ => Connection::Condition,
         });
-        connections.chain((self.needs != 0).then_some(Connection::Lateral)).min().unwrap_or(Connection::None)
+        connections
+            .chain((self.needs != 0).then_some(Connection::Lateral))
+            .min()
+            .unwrap_or(Connection::None)
     }
 }
 
 fn rebuild(plans: Vec<Plan>, conditions: Vec<Expr>) -> Plan {
     let columns: Vec<ColumnSet> = plans.iter().map(Plan::columns).collect();
     let inputs_of = |used: ColumnSet| -> Inputs {
-        let bits = columns.iter().enumerate().filter(|(_, columns)| !columns.is_disjoint(&used));
+        let bits = columns
+            .iter()
+            .enumerate()
+            .filter(|(_, columns)| !columns.is_disjoint(&used));
         bits.map(|(index, _)| 1 << index).sum()
     };
-    let mut conditions: Vec<_> = conditions.into_iter().map(|condition| (inputs_of(free_columns(&condition)), condition)).collect();
-    let input = |(index, plan): (usize, Plan)| Input { bit: 1 << index, needs: inputs_of(plan.free_columns()), plan };
+    let mut conditions: Vec<_> = conditions
+        .into_iter()
+        .map(|condition| (inputs_of(free_columns(&condition)), condition))
+        .collect();
+    let input = |(index, plan): (usize, Plan)| Input {
+        bit: 1 << index,
+        needs: inputs_of(plan.free_columns()),
+        plan,
+    };
     let mut waiting: Vec<Input> = plans.into_iter().enumerate().map(input).collect();
-    let Input { mut plan, bit: mut joined, .. } = waiting.remove(0);
-    while let Some((index, _)) = waiting.iter().enumerate().min_by_key(|(_, input)| input.connection(joined, &conditions)) {
+    let Input {
+        mut plan,
+        bit: mut joined,
+        ..
+    } = waiting.remove(0);
+    while let Some((index, _)) = waiting
+        .iter()
+        .enumerate()
+        .min_by_key(|(_, input)| input.connection(joined, &conditions))
+    {
         let next = waiting.remove(index);
         joined |= next.bit;
         let ready = conditions.extract_if(.., |(uses, _)| *uses & !joined == 0);
-        plan = plan.join(JoinKind::Inner, next.plan, Expr::all(ready.map(|(_, condition)| condition).collect()));
+        plan = plan.join(
+            JoinKind::Inner,
+            next.plan,
+            Expr::all(ready.map(|(_, condition)| condition).collect()),
+        );
     }
     plan
 }

@@ -1,14 +1,17 @@
 //! Conditions that may pass a security barrier, so that an index can serve them.
 
-use meridian_sql_types::Oid;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
+use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
 
 use crate::properties::widened;
 
 /// Types whose comparisons cannot fail.
-const COMPARABLE: [Oid; 17] = [Oid::OID, Oid::NAME, Oid::CHAR,
+const COMPARABLE: [Oid; 17] = [
+    Oid::OID,
+    Oid::NAME,
+    Oid::CHAR,
     Oid::BOOL,
     Oid::INT2,
     Oid::INT4,
@@ -34,10 +37,17 @@ pub(crate) fn is_leakproof(expr: &Expr) -> bool {
         Kind::Not(input) | Kind::IsNull(input) | Kind::Is(input, _) => is_leakproof(input),
         Kind::Cast { .. } => widened(expr).is_some_and(is_leakproof),
         Kind::Call { function, args } => is_safe_comparison(function) && args.iter().all(is_leakproof),
-        Kind::Quantified { left, array, function, .. } => {
+        Kind::Quantified {
+            left,
+            array,
+            function,
+            ..
+        } => {
             let is_plain = match &array.kind {
                 // An array of arrays fails if their dimensions differ.
-                Kind::Array(values) => values.iter().all(|value| value.ty.oid != array.ty.oid && is_leakproof(value)),
+                Kind::Array(values) => values
+                    .iter()
+                    .all(|value| value.ty.oid != array.ty.oid && is_leakproof(value)),
                 _ => is_leakproof(array),
             };
             is_plain && is_safe_comparison(function) && is_leakproof(left)

@@ -40,11 +40,21 @@ use meridian_sql_ir::plan;
 use meridian_sql_types::{Context, SqlResult};
 
 /// The physical plan of a statement. As in PostgreSQL, it fails if a constant expression does.
-pub fn optimize(query: logical::Query, context: &Arc<Context>, catalog: &Arc<Catalog>) -> SqlResult<plan::Query> {
+pub fn optimize(
+    query: logical::Query,
+    context: &Arc<Context>,
+    catalog: &Arc<Catalog>,
+) -> SqlResult<plan::Query> {
     let logical::Query { plan, columns } = query;
-    let mut relation = Relation { plan, columns: columns.iter().map(|column| column.id).collect() };
+    let mut relation = Relation {
+        plan,
+        columns: columns.iter().map(|column| column.id).collect(),
+    };
     rewrite(&mut relation, &constant_env(context, catalog))?;
-    Ok(plan::Query { plan: lower::statement(relation)?, columns })
+    Ok(plan::Query {
+        plan: lower::statement(relation)?,
+        columns,
+    })
 }
 
 /// Prepares an expression that belongs to no query for the executor. It may name columns by
@@ -92,5 +102,10 @@ fn rewrite_operators(relation: &mut Relation, env: &Env) -> SqlResult<()> {
 }
 
 fn constant_env(context: &Arc<Context>, catalog: &Arc<Catalog>) -> Env {
-    Env { context: context.clone(), catalog: catalog.clone(), params: Arc::default(), outer: Vec::new() }
+    Env {
+        context: context.clone(),
+        catalog: catalog.clone(),
+        params: Arc::default(),
+        outer: Vec::new(),
+    }
 }

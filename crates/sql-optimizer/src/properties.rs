@@ -51,14 +51,22 @@ pub(crate) fn is_row_independent(expr: &Expr) -> bool {
     !expr.any(&mut |node| match &node.kind {
         Kind::Column(_) => true,
         // A test may refer to the row even if the plan does not.
-Kind::SubPlan(subplan) => subplan.cache.is_none() || matches!(subplan.kind, SubPlanKind::Any(_) | SubPlanKind::All(_) | SubPlanKind::Compare(_)),
+        Kind::SubPlan(subplan) => {
+            subplan.cache.is_none()
+                || matches!(
+                    subplan.kind,
+                    SubPlanKind::Any(_) | SubPlanKind::All(_) | SubPlanKind::Compare(_)
+                )
+        }
         _ => is_volatile_node(node),
     })
 }
 
 /// The operator and the operands of a comparison.
 pub(crate) fn comparison(expr: &Expr) -> Option<(Comparison, &Expr, &Expr)> {
-    let Kind::Call { function, args } = &expr.kind else { return None };
+    let Kind::Call { function, args } = &expr.kind else {
+        return None;
+    };
     match args.as_slice() {
         [a, b] => Some((function.comparison?, a, b)),
         _ => None,
@@ -67,8 +75,14 @@ pub(crate) fn comparison(expr: &Expr) -> Option<(Comparison, &Expr, &Expr)> {
 
 /// The operands of `=` as keys of a hash table: first the one for whose columns `is_first` holds,
 /// then the one for whose columns `is_second` does.
-pub(crate) fn hash_keys(condition: &Expr, is_first: &dyn Fn(&ColumnSet) -> bool, is_second: &dyn Fn(&ColumnSet) -> bool) -> Option<(Expr, Expr)> {
-    let (Comparison::Equal, a, b) = comparison(condition)? else { return None };
+pub(crate) fn hash_keys(
+    condition: &Expr,
+    is_first: &dyn Fn(&ColumnSet) -> bool,
+    is_second: &dyn Fn(&ColumnSet) -> bool,
+) -> Option<(Expr, Expr)> {
+    let (Comparison::Equal, a, b) = comparison(condition)? else {
+        return None;
+    };
     let (of_a, of_b) = (free_columns(a), free_columns(b));
     let (first, second) = if is_first(&of_a) && is_second(&of_b) {
         (a, b)
@@ -83,14 +97,22 @@ pub(crate) fn hash_keys(condition: &Expr, is_first: &dyn Fn(&ColumnSet) -> bool,
 /// Values of type `character` are equal whatever their padding, which the cast to `text` removes.
 pub(crate) fn hash_key(expr: Expr) -> Expr {
     match expr.ty.oid {
-        Oid::BPCHAR => Expr::new(Kind::Cast { input: Box::new(expr), is_explicit: false }, Oid::TEXT),
+        Oid::BPCHAR => Expr::new(
+            Kind::Cast {
+                input: Box::new(expr),
+                is_explicit: false,
+            },
+            Oid::TEXT,
+        ),
         _ => expr,
     }
 }
 
 /// The input of a cast that cannot fail, and changes neither equality nor order.
 pub(crate) fn widened(expr: &Expr) -> Option<&Expr> {
-    let Kind::Cast { input, .. } = &expr.kind else { return None };
+    let Kind::Cast { input, .. } = &expr.kind else {
+        return None;
+    };
     let rank = |oid| INTEGERS.iter().position(|integer| *integer == oid);
     let is_widening = match (input.ty.oid, expr.ty.oid) {
         (Oid::VARCHAR | Oid::TEXT | Oid::NAME, Oid::VARCHAR | Oid::TEXT) => true,

@@ -47,5 +47,7 @@ fn lift(plan: &mut Plan, mut needed: ColumnSet, lifted: &mut Vec<Projection>) {
 /// The columns that must be computed below an operator that needs these, and the others. Those
 /// without inputs stay, too: above a join, a large value would be computed for every row.
 pub(crate) fn split(columns: Projection, needed: &ColumnSet) -> (Projection, Projection) {
-    columns.into_iter().partition(|(id, expr)| needed.contains(id) || is_volatile(expr) || free_columns(expr).is_empty())
+    columns
+        .into_iter()
+        .partition(|(id, expr)| needed.contains(id) || is_volatile(expr) || free_columns(expr).is_empty())
 }

@@ -4,7 +4,9 @@
 //! Volatile ones stay where they were written.
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::logical::{ColumnId, ColumnSet, Join, JoinKind, Plan, Set, free_columns, visit_deep_mut};
+use meridian_sql_ir::logical::{
+    ColumnId, ColumnSet, Join, JoinKind, Plan, Set, free_columns, visit_deep_mut,
+};
 use meridian_sql_types::Datum;
 use meridian_sql_types::stack::with_stack;
 
@@ -58,8 +60,18 @@ fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>) -> Vec<Expr> {
         }
         Plan::Project(_, columns) => through_definitions(&mut conditions, columns, &ColumnSet::new()),
         // Other grouping sets null their keys, or have a row even for an empty input.
-        Plan::Aggregate(aggregate) if !aggregate.keys.is_empty() && aggregate.sets.iter().all(|set| (0..aggregate.keys.len()).all(|key| set.contains(&key))) => {
-            let results = aggregate.aggregates.iter().map(|(id, _)| *id).chain(aggregate.groupings.iter().map(|(id, _)| *id));
+        Plan::Aggregate(aggregate)
+            if !aggregate.keys.is_empty()
+                && aggregate
+                    .sets
+                    .iter()
+                    .all(|set| (0..aggregate.keys.len()).all(|key| set.contains(&key))) =>
+        {
+            let results = aggregate
+                .aggregates
+                .iter()
+                .map(|(id, _)| *id)
+                .chain(aggregate.groupings.iter().map(|(id, _)| *id));
             let subqueries = extract(&mut conditions, &has_subquery);
             let passing = through_definitions(&mut conditions, &aggregate.keys, &results.collect());
             conditions.extend(subqueries);
@@ -71,7 +83,9 @@ fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>) -> Vec<Expr> {
         }
         Plan::Distinct(..) | Plan::Window(..) if !conditions.is_empty() => {
             let varying = varying_columns(plan);
-            extract(&mut conditions, &|condition| !has_subquery(condition) && free_columns(condition).is_disjoint(&varying))
+            extract(&mut conditions, &|condition| {
+                !has_subquery(condition) && free_columns(condition).is_disjoint(&varying)
+            })
         }
         Plan::Barrier(_) => extract(&mut conditions, &is_leakproof),
         // As in PostgreSQL, rows that the enclosing query leaves out are not locked, unless they
@@ -97,13 +111,26 @@ fn extract(conditions: &mut Vec<Expr>, test: &dyn Fn(&Expr) -> bool) -> Vec<Expr
 
 /// Takes the conditions that can be written over the input of an operator that computes `columns`
 /// and `opaque`.
-fn through_definitions(conditions: &mut Vec<Expr>, columns: &[(ColumnId, Expr)], opaque: &ColumnSet) -> Vec<Expr> {
-    let definition = |id: &ColumnId| columns.iter().find(|(known, _)| known == id).map(|(_, expr)| expr);
+fn through_definitions(
+    conditions: &mut Vec<Expr>,
+    columns: &[(ColumnId, Expr)],
+    opaque: &ColumnSet,
+) -> Vec<Expr> {
+    let definition = |id: &ColumnId| {
+        columns
+            .iter()
+            .find(|(known, _)| known == id)
+            .map(|(_, expr)| expr)
+    };
     let can_pass = |id: &ColumnId| !opaque.contains(id) && definition(id).is_none_or(is_trivial);
-    let mut passing = extract(conditions, &|condition| free_columns(condition).iter().all(can_pass));
+    let mut passing = extract(conditions, &|condition| {
+        free_columns(condition).iter().all(can_pass)
+    });
     for condition in &mut passing {
         visit_deep_mut(condition, &mut |node| {
-            if let Kind::Var(id) = &node.kind && let Some(value) = definition(id) {
+            if let Kind::Var(id) = &node.kind
+                && let Some(value) = definition(id)
+            {
                 *node = substitute(value.clone(), node);
             }
         });
@@ -119,7 +146,10 @@ fn is_trivial(expr: &Expr) -> bool {
 
 /// The columns that can differ within a group of DISTINCT or a partition of a window.
 fn varying_columns(plan: &Plan) -> ColumnSet {
-    let is_key = |keys: &[Expr], id: ColumnId| keys.iter().any(|key| matches!(key.kind, Kind::Var(known) if known == id));
+    let is_key = |keys: &[Expr], id: ColumnId| {
+        keys.iter()
+            .any(|key| matches!(key.kind, Kind::Var(known) if known == id))
+    };
     let mut columns = plan.columns();
     columns.retain(|id| match plan {
         Plan::Distinct(_, keys) => !is_key(keys, *id),
@@ -136,7 +166,13 @@ fn push_set(set: &mut Set, mut conditions: Vec<Expr>) -> Vec<Expr> {
         let mut copies = conditions.clone();
         for copy in &mut copies {
             copy.transform(&mut |node| {
-                if let Kind::Var(id) = &mut node.kind && let Some((_, source)) = set.columns.iter().zip(&input.columns).find(|(result, _)| *result == id) {
+                if let Kind::Var(id) = &mut node.kind
+                    && let Some((_, source)) = set
+                        .columns
+                        .iter()
+                        .zip(&input.columns)
+                        .find(|(result, _)| *result == id)
+                {
                     *id = *source;
                 }
             });
@@ -159,11 +195,17 @@ fn push_join(join: &mut Join, conditions: Vec<Expr>) -> Vec<Expr> {
         (false, true) => Right,
         (true, true) => Full,
     };
-    let own = conjuncts(join.condition.take()).into_iter().map(|condition| (condition, true));
+    let own = conjuncts(join.condition.take())
+        .into_iter()
+        .map(|condition| (condition, true));
     let (mut to_left, mut to_right, mut on, mut above) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (condition, is_own) in own.chain(conditions.into_iter().map(|condition| (condition, false))) {
         // ON must not remove rows that the join keeps, and WHERE must see the NULLs that it adds.
-        let (may_left, may_right) = if is_own { (!keeps_left, !keeps_right) } else { (!keeps_right, !keeps_left) };
+        let (may_left, may_right) = if is_own {
+            (!keeps_left, !keeps_right)
+        } else {
+            (!keeps_right, !keeps_left)
+        };
         let columns = free_columns(&condition);
         let is_cheap = !has_correlated_subquery(&condition);
         let target = match (!columns.is_disjoint(&left), !columns.is_disjoint(&right)) {
@@ -197,7 +239,12 @@ fn rejects_nulls(condition: &Expr, columns: &ColumnSet) -> bool {
             Kind::IsNull(value) => propagates_nulls(value, columns),
             _ => propagates_nulls(input, columns),
         },
-        Kind::Quantified { left, function, is_all: false, .. } => function.is_strict && propagates_nulls(left, columns),
+        Kind::Quantified {
+            left,
+            function,
+            is_all: false,
+            ..
+        } => function.is_strict && propagates_nulls(left, columns),
         _ => propagates_nulls(condition, columns),
     })
 }
@@ -207,7 +254,9 @@ fn propagates_nulls(expr: &Expr, columns: &ColumnSet) -> bool {
     with_stack(|| match &expr.kind {
         Kind::Var(id) => columns.contains(id),
         Kind::Cast { input, .. } | Kind::Not(input) => propagates_nulls(input, columns),
-        Kind::Call { function, args } => function.is_strict && args.iter().any(|arg| propagates_nulls(arg, columns)),
+        Kind::Call { function, args } => {
+            function.is_strict && args.iter().any(|arg| propagates_nulls(arg, columns))
+        }
         _ => false,
     })
 }

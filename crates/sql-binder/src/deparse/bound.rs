@@ -96,7 +96,7 @@ impl Printer<'_> {
             Kind::Operand => self.operand.clone()?,
             Kind::Collate(input, collation) => STYLE.postfix(
                 self.expr(input)?,
-                &format!("COLLATE {}", names.quoted(&collation.name())),
+                &format!("COLLATE {}", names.quoted(collation.name())),
             ),
             Kind::ToEnum(input) | Kind::Cast { input, .. } => {
                 STYLE.cast(self.expr(input)?, &names.type_name(expr.ty))

@@ -23,7 +23,8 @@ impl Deparser<'_> {
             }
             Some(Reference::Row(range)) => {
                 self.referenced.push(range);
-                // In a query no column has this name, and earlier releases read it better without a star.
+                // In a query no column has this name, and earlier releases read it better without a
+                // star.
                 let is_bare = self.is_stored() && self.range_names.contains_key(&range);
                 self.quoted(self.range_name(range)) + super::when(!is_bare, ".*")
             }

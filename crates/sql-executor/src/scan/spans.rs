@@ -1,8 +1,8 @@
 //! Turns the bounds of a scan into keys and ranges of its index.
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::keys::{self, prefix_end};
 use meridian_sql_ir::catalog::Index;
+use meridian_sql_ir::catalog::keys::{self, prefix_end};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_types::encoding::key;
@@ -21,7 +21,11 @@ pub(crate) enum Span {
 /// The parts of the index that can have matching rows, in the order of the scan. They are exact
 /// for equalities, and may be wider for a range.
 pub(crate) fn spans(scan: &TableScan, env: &Env) -> SqlResult<Vec<Span>> {
-    let index = scan.table.indexes.get(scan.index).ok_or_else(|| SqlError::internal("a scan of an index that does not exist"))?;
+    let index = scan
+        .table
+        .indexes
+        .get(scan.index)
+        .ok_or_else(|| SqlError::internal("a scan of an index that does not exist"))?;
     let encoder = Encoder { scan, index };
     let mut prefix = keys::index(scan.table.storage, index.id);
     for (position, value) in scan.equal.iter().enumerate() {
@@ -34,7 +38,9 @@ pub(crate) fn spans(scan: &TableScan, env: &Env) -> SqlResult<Vec<Span>> {
     if scan.from.is_some() || scan.to.is_some() {
         return Ok(encoder.range(&prefix, env)?.into_iter().collect());
     }
-    let Some(any) = &scan.any else { return Ok(vec![encoder.all_under(prefix, next)]) };
+    let Some(any) = &scan.any else {
+        return Ok(vec![encoder.all_under(prefix, next)]);
+    };
     let mut prefixes = Vec::new();
     if let Datum::Array(array) = any.eval(&[], env)? {
         for value in &array.values {
@@ -46,7 +52,10 @@ pub(crate) fn spans(scan: &TableScan, env: &Env) -> SqlResult<Vec<Span>> {
     if scan.is_reverse {
         prefixes.reverse();
     }
-    Ok(prefixes.into_iter().map(|prefix| encoder.all_under(prefix, next + 1)).collect())
+    Ok(prefixes
+        .into_iter()
+        .map(|prefix| encoder.all_under(prefix, next + 1))
+        .collect())
 }
 
 struct Encoder<'a> {
@@ -85,19 +94,27 @@ impl Encoder<'_> {
                 None => None,
                 Some((value, is_included)) => match value.eval(&[], env)? {
                     Datum::Null => return Ok(None),
-                    value => self.extended(prefix.to_vec(), position, value)?.map(|key| (key, *is_included)),
+                    value => self
+                        .extended(prefix.to_vec(), position, value)?
+                        .map(|key| (key, *is_included)),
                 },
             };
             // For a bound beyond the values of the column, the filter decides.
             let (key, is_included) = key.unwrap_or_else(|| (prefix.to_vec(), true));
             let key = Bytes::from(key);
-            Ok(Some(if is_included == is_end { prefix_end(&key) } else { key }))
+            Ok(Some(if is_included == is_end {
+                prefix_end(&key)
+            } else {
+                key
+            }))
         };
         let (first, last) = match self.index.columns.get(position) {
             Some(part) if part.is_descending => (&self.scan.to, &self.scan.from),
             _ => (&self.scan.from, &self.scan.to),
         };
         let range = edge(first, false)?.zip(edge(last, true)?);
-        Ok(range.filter(|(start, end)| start < end).map(|(start, end)| Span::Range(start, end)))
+        Ok(range
+            .filter(|(start, end)| start < end)
+            .map(|(start, end)| Span::Range(start, end)))
     }
 }

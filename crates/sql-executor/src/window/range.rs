@@ -22,7 +22,13 @@ pub(super) fn widened(value: &Datum) -> Datum {
 
 /// `value` plus or minus `offset`, to compare with [`widened`] values. Infinity minus infinity
 /// excludes nothing, so it depends on whether the result `is_upper` bound.
-pub(super) fn shifted(value: &Datum, offset: &Datum, subtracts: bool, is_upper: bool, context: &Context) -> SqlResult<Datum> {
+pub(super) fn shifted(
+    value: &Datum,
+    offset: &Datum,
+    subtracts: bool,
+    is_upper: bool,
+    context: &Context,
+) -> SqlResult<Datum> {
     let add = |value: i64, offset: i64| match offset {
         ..0 => Err(negative()),
         _ => Ok(value.saturating_add(if subtracts { -offset } else { offset })),
@@ -31,29 +37,48 @@ pub(super) fn shifted(value: &Datum, offset: &Datum, subtracts: bool, is_upper: 
         if *offset == Numeric::NaN || numeric::sign(offset) < 0 {
             return Err(negative());
         }
-        Ok(match if subtracts { numeric::subtract(value, offset)? } else { numeric::add(value, offset)? } {
-            Numeric::NaN if *value != Numeric::NaN && is_upper => Numeric::Infinity,
-            Numeric::NaN if *value != Numeric::NaN => Numeric::NegativeInfinity,
-            sum => sum,
-        })
+        Ok(
+            match if subtracts {
+                numeric::subtract(value, offset)?
+            } else {
+                numeric::add(value, offset)?
+            } {
+                Numeric::NaN if *value != Numeric::NaN && is_upper => Numeric::Infinity,
+                Numeric::NaN if *value != Numeric::NaN => Numeric::NegativeInfinity,
+                sum => sum,
+            },
+        )
     };
     Ok(match (widened(value), offset.as_int(), widened(offset)) {
         (Datum::Int8(value), Some(offset), _) => Datum::Int8(add(value, offset)?),
-        (Datum::Numeric(value), Some(offset), _) => Datum::Numeric(decimal(&value, &numeric::from_int(offset))?),
+        (Datum::Numeric(value), Some(offset), _) => {
+            Datum::Numeric(decimal(&value, &numeric::from_int(offset))?)
+        }
         (Datum::Numeric(value), _, Datum::Numeric(offset)) => Datum::Numeric(decimal(&value, &offset)?),
         (_, _, Datum::Float8(offset)) if offset.is_nan() || offset < 0.0 => return Err(negative()),
-        (Datum::Float8(value), _, Datum::Float8(offset)) => Datum::Float8(match if subtracts { value - offset } else { value + offset } {
-            sum if !sum.is_nan() || value.is_nan() => sum,
-            _ if is_upper => f64::INFINITY,
-            _ => f64::NEG_INFINITY,
-        }),
+        (Datum::Float8(value), _, Datum::Float8(offset)) => {
+            Datum::Float8(match if subtracts { value - offset } else { value + offset } {
+                sum if !sum.is_nan() || value.is_nan() => sum,
+                _ if is_upper => f64::INFINITY,
+                _ => f64::NEG_INFINITY,
+            })
+        }
         (Datum::Time(value), _, Datum::Interval(offset)) => Datum::Time(add(value, offset.micros)?),
-        (Datum::TimeTz(value, zone), _, Datum::Interval(offset)) => Datum::TimeTz(add(value, offset.micros)?, zone),
+        (Datum::TimeTz(value, zone), _, Datum::Interval(offset)) => {
+            Datum::TimeTz(add(value, offset.micros)?, zone)
+        }
         (_, _, Datum::Interval(offset)) if interval_length(&offset) < 0 => return Err(negative()),
         (value, _, offset) => {
-            let wanted = (if subtracts { "-" } else { "+" }, Some(value.type_of()), Oid::INTERVAL);
-            let operator = datetime::OPERATORS.iter().find(|operator| (operator.symbol, operator.left, operator.right) == wanted);
-            let operator = operator.ok_or_else(|| SqlError::unsupported("RANGE with an offset for this type"))?;
+            let wanted = (
+                if subtracts { "-" } else { "+" },
+                Some(value.type_of()),
+                Oid::INTERVAL,
+            );
+            let operator = datetime::OPERATORS
+                .iter()
+                .find(|operator| (operator.symbol, operator.left, operator.right) == wanted);
+            let operator =
+                operator.ok_or_else(|| SqlError::unsupported("RANGE with an offset for this type"))?;
             (operator.call)(context, &[value, offset])?
         }
     })

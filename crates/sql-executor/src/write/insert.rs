@@ -31,7 +31,12 @@ impl Writer<'_> {
             }
             held.add(size::written_row(row))?;
             let entries = entries(&self.table, &self.rules, row, &self.env)?;
-            keys.extend(entries.iter().filter(|entry| entry.is_unique).map(|entry| entry.key.clone()));
+            keys.extend(
+                entries
+                    .iter()
+                    .filter(|entry| entry.is_unique)
+                    .map(|entry| entry.key.clone()),
+            );
             prepared.push(entries);
         }
         let mut holders = Holders::new();
@@ -41,7 +46,12 @@ impl Writer<'_> {
         for (row, entries) in rows.into_iter().zip(prepared) {
             if update.is_some() {
                 // A subquery of DO UPDATE may have started a WITH query that writes these keys.
-                let stale = entries.iter().map(|entry| &entry.key).filter(|key| self.run.snapshot.has_written(key)).cloned().collect();
+                let stale = entries
+                    .iter()
+                    .map(|entry| &entry.key)
+                    .filter(|key| self.run.snapshot.has_written(key))
+                    .cloned()
+                    .collect();
                 self.read_holders(stale, &mut holders).await?;
             }
             match (self.conflicting_row(&row, &entries, conflict, &holders)?, update) {
@@ -80,8 +90,21 @@ impl Writer<'_> {
 
     /// The key of the row that has the same values in an arbiter index. A duplicate in other
     /// indexes alone is an error.
-    fn conflicting_row(&self, row: &Row, entries: &[Entry], conflict: Option<&OnConflict>, holders: &Holders) -> SqlResult<Option<Bytes>> {
-        let is_arbiter = |index| conflict.is_some_and(|conflict| conflict.indexes.as_ref().is_none_or(|arbiters| arbiters.contains(&index)));
+    fn conflicting_row(
+        &self,
+        row: &Row,
+        entries: &[Entry],
+        conflict: Option<&OnConflict>,
+        holders: &Holders,
+    ) -> SqlResult<Option<Bytes>> {
+        let is_arbiter = |index| {
+            conflict.is_some_and(|conflict| {
+                conflict
+                    .indexes
+                    .as_ref()
+                    .is_none_or(|arbiters| arbiters.contains(&index))
+            })
+        };
         let unique = entries.iter().filter(|entry| entry.is_unique);
         let taken = unique.filter_map(|entry| Some((entry, holders.get(&entry.key)?.as_ref()?)));
         match taken.min_by_key(|(entry, _)| !is_arbiter(entry.index)) {
@@ -93,18 +116,31 @@ impl Writer<'_> {
     }
 
     /// DO UPDATE for one row.
-    async fn update_existing(&mut self, key: Bytes, excluded: Row, update: &ConflictUpdate, holders: &mut Holders) -> SqlResult<Option<Row>> {
+    async fn update_existing(
+        &mut self,
+        key: Bytes,
+        excluded: Row,
+        update: &ConflictUpdate,
+        holders: &mut Holders,
+    ) -> SqlResult<Option<Row>> {
         let run = self.run;
         if self.upserted.contains(&key) || run.snapshot.has_written(&key) {
             let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
-            return Err(SqlError::new(state::CARDINALITY_VIOLATION, message).hint("Insert at most one row for each value of the unique key."));
+            return Err(SqlError::new(state::CARDINALITY_VIOLATION, message)
+                .hint("Insert at most one row for each value of the unique key."));
         }
         // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
         run.transaction.locks.lock_row(self.table.storage, key.clone());
         let stored = run.txn.get(vec![key.clone()], false).await?.pop().flatten();
-        let old = decode(&self.table, &stored.ok_or_else(|| missing_row(&self.table))?, &self.env.catalog)?;
+        let old = decode(
+            &self.table,
+            &stored.ok_or_else(|| missing_row(&self.table))?,
+            &self.env.catalog,
+        )?;
         let mut both: Row = old.iter().cloned().chain(excluded).collect();
-        if let Some(filter) = &update.filter && !run.holds(filter, &both, &self.env).await? {
+        if let Some(filter) = &update.filter
+            && !run.holds(filter, &both, &self.env).await?
+        {
             return Ok(None);
         }
         let shared = run.eval_all(&update.shared, &both, &self.env).await?;

@@ -38,7 +38,9 @@ macro_rules! each_child {
             | Kind::Field(input, _) => $visit(input),
             Kind::IsDistinct(a, b)
             | Kind::Let { value: a, body: b }
-            | Kind::Quantified { left: a, array: b, .. } => {
+            | Kind::Quantified {
+                left: a, array: b, ..
+            } => {
                 $visit(a);
                 $visit(b);
             }

@@ -31,7 +31,12 @@ pub enum WindowFunction {
     NthValue,
 }
 
-const fn window(name: &'static str, args: &'static [Oid], result: Oid, function: WindowFunction) -> Descriptor {
+const fn window(
+    name: &'static str,
+    args: &'static [Oid],
+    result: Oid,
+    function: WindowFunction,
+) -> Descriptor {
     Descriptor::new(name, args, result, Implementation::Window(function)).with_nulls()
 }
 

@@ -107,7 +107,10 @@ impl PartialEq for Subquery {
             return false;
         }
         let mut other = other.clone();
-        other.rename(&other_columns.into_iter().zip(columns).collect(), &other_ctes.into_iter().zip(ctes).collect());
+        other.rename(
+            &other_columns.into_iter().zip(columns).collect(),
+            &other_ctes.into_iter().zip(ctes).collect(),
+        );
         self.query == other.query && self.kind == other.kind
     }
 }

@@ -188,9 +188,18 @@ impl Plan {
     /// Calls `visit` for each column of an input that this operator takes by position.
     pub fn listed_mut(&mut self, visit: &mut dyn FnMut(&mut ColumnId)) {
         match self {
-            Self::Set(set) => set.inputs.iter_mut().flat_map(|input| &mut input.columns).for_each(visit),
+            Self::Set(set) => set
+                .inputs
+                .iter_mut()
+                .flat_map(|input| &mut input.columns)
+                .for_each(visit),
             Self::With(cte, _) => cte.query.columns.iter_mut().for_each(visit),
-            Self::Recursive(union) => union.first.columns.iter_mut().chain(&mut union.step.columns).for_each(visit),
+            Self::Recursive(union) => union
+                .first
+                .columns
+                .iter_mut()
+                .chain(&mut union.step.columns)
+                .for_each(visit),
             Self::Modify(modify) => match &mut modify.operation {
                 Operation::Update { old, .. } | Operation::Delete { old } => old.iter_mut().for_each(visit),
                 Operation::Insert { .. } => {}

@@ -37,7 +37,11 @@ impl Lowering {
         result
     }
 
-    pub(super) fn exprs<'a>(&mut self, exprs: impl IntoIterator<Item = &'a mut Expr>, row: &[ColumnId]) -> SqlResult<()> {
+    pub(super) fn exprs<'a>(
+        &mut self,
+        exprs: impl IntoIterator<Item = &'a mut Expr>,
+        row: &[ColumnId],
+    ) -> SqlResult<()> {
         exprs.into_iter().try_for_each(|expr| self.expr(expr, row))
     }
 
@@ -61,11 +65,18 @@ impl Lowering {
         let columns = query.columns.clone();
         let (mut plan, depends_on) = self.inside(row, |this| this.tracked(|this| this.relation(query)))?;
         let cache = (depends_on != Some(self.outer.len())).then(|| cache_key(depends_on));
-        if let (SubqueryKind::Any(test), Some(_)) = (&kind, &cache) && let Some((mut values, mut keys)) = equated(test, &columns) {
+        if let (SubqueryKind::Any(test), Some(_)) = (&kind, &cache)
+            && let Some((mut values, mut keys)) = equated(test, &columns)
+        {
             self.exprs(&mut values, row)?;
             self.inside(row, |this| this.exprs(&mut keys, &columns))?;
             let plan = Arc::new(projection(plan, columns.len(), keys));
-            return Ok(SubPlan { plan, kind: SubPlanKind::Hashed(values), cache, is_volatile });
+            return Ok(SubPlan {
+                plan,
+                kind: SubPlanKind::Hashed(values),
+                cache,
+                is_volatile,
+            });
         }
         self.inside(row, |this| this.exprs(kind.test_mut(), &columns))?;
         let kind = match kind {
@@ -80,41 +91,83 @@ impl Lowering {
             SubqueryKind::All(test) => SubPlanKind::All(test),
             SubqueryKind::Compare(test) => SubPlanKind::Compare(test),
         };
-        Ok(SubPlan { plan: Arc::new(plan), kind, cache, is_volatile })
+        Ok(SubPlan {
+            plan: Arc::new(plan),
+            kind,
+            cache,
+            is_volatile,
+        })
     }
 }
 
 pub(super) fn cache_key(depends_on: Option<usize>) -> CacheKey {
-    CacheKey { identity: Arc::new(()), depends_on }
+    CacheKey {
+        identity: Arc::new(()),
+        depends_on,
+    }
 }
 
 /// If a test only equates values of the enclosing query with values of the subquery: both.
 fn equated(test: &Expr, columns: &[ColumnId]) -> Option<(Vec<Expr>, Vec<Expr>)> {
     let is_outer = |used: &ColumnSet| !used.iter().any(|id| columns.contains(id));
     let is_inner = |used: &ColumnSet| !used.is_empty() && used.iter().all(|id| columns.contains(id));
-    test.clone().conjuncts().iter().map(|equality| hash_keys(equality, &is_outer, &is_inner)).collect()
+    test.clone()
+        .conjuncts()
+        .iter()
+        .map(|equality| hash_keys(equality, &is_outer, &is_inner))
+        .collect()
 }
 
 /// Turns each long list of IN or NOT IN in a lowered condition into a hashed subquery.
 pub(super) fn hash_long_lists(condition: &mut Expr) {
     condition.transform(&mut |node| {
-        let Kind::Quantified { left, array, function, is_all } = &mut node.kind else { return };
-        let operator = if *is_all { Comparison::NotEqual } else { Comparison::Equal };
+        let Kind::Quantified {
+            left,
+            array,
+            function,
+            is_all,
+        } = &mut node.kind
+        else {
+            return;
+        };
+        let operator = if *is_all {
+            Comparison::NotEqual
+        } else {
+            Comparison::Equal
+        };
         if function.comparison != Some(operator) {
             return;
         }
-        let is_fixed = |value: &Expr| value.ty.oid == left.ty.oid && !value.can_wait() && !is_volatile(value) && !value.any(&mut |node| matches!(node.kind, Kind::Column(_) | Kind::Outer(..) | Kind::Operand));
+        let is_fixed = |value: &Expr| {
+            value.ty.oid == left.ty.oid
+                && !value.can_wait()
+                && !is_volatile(value)
+                && !value
+                    .any(&mut |node| matches!(node.kind, Kind::Column(_) | Kind::Outer(..) | Kind::Operand))
+        };
         let values = match &mut array.kind {
-            Kind::Const(Datum::Array(list)) if list.values.len() >= MIN_HASHED_LIST => list.values.iter().map(|value| Expr::constant(value.clone(), left.ty.oid)).collect(),
-            Kind::Array(values) if values.len() >= MIN_HASHED_LIST && values.iter().all(is_fixed) => std::mem::take(values),
+            Kind::Const(Datum::Array(list)) if list.values.len() >= MIN_HASHED_LIST => list
+                .values
+                .iter()
+                .map(|value| Expr::constant(value.clone(), left.ty.oid))
+                .collect(),
+            Kind::Array(values) if values.len() >= MIN_HASHED_LIST && values.iter().all(is_fixed) => {
+                std::mem::take(values)
+            }
             _ => return,
         };
         let found = Kind::SubPlan(Box::new(SubPlan {
-            plan: Arc::new(Plan::Values(values.into_iter().map(|value| vec![hash_key(value)]).collect())),
+            plan: Arc::new(Plan::Values(
+                values.into_iter().map(|value| vec![hash_key(value)]).collect(),
+            )),
             kind: SubPlanKind::Hashed(vec![hash_key(left.take())]),
             cache: Some(cache_key(None)),
             is_volatile: false,
         }));
-        node.kind = if *is_all { Kind::Not(Box::new(Expr::new(found, Oid::BOOL))) } else { found };
+        node.kind = if *is_all {
+            Kind::Not(Box::new(Expr::new(found, Oid::BOOL)))
+        } else {
+            found
+        };
     });
 }

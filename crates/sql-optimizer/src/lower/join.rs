@@ -11,7 +11,12 @@ use crate::properties::{hash_keys, is_volatile};
 
 impl Lowering {
     pub(super) fn join(&mut self, join: logical::Join) -> SqlResult<Lowered> {
-        let logical::Join { kind, left, mut right, condition } = join;
+        let logical::Join {
+            kind,
+            left,
+            mut right,
+            condition,
+        } = join;
         let free = right.free_columns();
         self.live.extend(&free);
         let left = self.plan(left)?;
@@ -30,7 +35,9 @@ impl Lowering {
                 _ => residual.push(condition),
             }
         }
-        let may_look_up = matches!(kind, JoinKind::Inner | JoinKind::Left) && !keys.is_empty() && !equalities.iter().any(Expr::can_wait);
+        let may_look_up = matches!(kind, JoinKind::Inner | JoinKind::Left)
+            && !keys.is_empty()
+            && !equalities.iter().any(Expr::can_wait);
         let lookup = match may_look_up {
             true => self.lookup(&left.columns, &mut right, equalities, &mut residual)?,
             false => None,
@@ -47,23 +54,43 @@ impl Lowering {
         let (left_width, right_width) = (left.columns.len(), right.columns.len());
         let columns = [left.columns, right.columns].concat();
         self.exprs(&mut residual, &columns)?;
-        let join = Join { left: left.plan, right: right.plan, left_width, right_width, kind, keys, condition: Expr::all(residual), is_lateral, lookup };
+        let join = Join {
+            left: left.plan,
+            right: right.plan,
+            left_width,
+            right_width,
+            kind,
+            keys,
+            condition: Expr::all(residual),
+            is_lateral,
+            lookup,
+        };
         Ok(Lowered::new(Plan::Join(Box::new(join)), columns))
     }
 
     /// The scan that finds the right rows for one left row. Conditions of the right input that it
     /// cannot evaluate move to `residual`.
-    fn lookup(&mut self, left: &[ColumnId], right: &mut Logical, equalities: Vec<Expr>, residual: &mut Vec<Expr>) -> SqlResult<Option<TableScan>> {
+    fn lookup(
+        &mut self,
+        left: &[ColumnId],
+        right: &mut Logical,
+        equalities: Vec<Expr>,
+        residual: &mut Vec<Expr>,
+    ) -> SqlResult<Option<TableScan>> {
         let (input, filter) = match &*right {
             Logical::Filter(input, condition) if !is_volatile(condition) => (&**input, Some(condition)),
             input => (input, None),
         };
-        let Logical::Scan(table, columns) = input else { return Ok(None) };
+        let Logical::Scan(table, columns) = input else {
+            return Ok(None);
+        };
         let own = filter.cloned().map(Expr::conjuncts).unwrap_or_default();
         let (waiting, plain): (Vec<_>, Vec<_>) = own.into_iter().partition(Expr::can_wait);
         let mut conditions = [plain.clone(), equalities].concat();
         self.inside(left, |this| this.exprs(&mut conditions, columns))?;
-        let Some(mut scan) = access_path::choose_lookup(table, &mut conditions) else { return Ok(None) };
+        let Some(mut scan) = access_path::choose_lookup(table, &mut conditions) else {
+            return Ok(None);
+        };
         self.live.extend(filter.into_iter().flat_map(free_columns));
         scan.projection = self.projection(columns);
         scan.filter = Expr::all(conditions);

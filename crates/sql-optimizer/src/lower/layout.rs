@@ -28,8 +28,15 @@ impl Lowered {
 
     /// Keeps the live columns, and adds computed ones.
     pub(super) fn project(self, live: &[ColumnId], computed: Vec<(ColumnId, Expr)>) -> Self {
-        let kept = self.columns.iter().enumerate().filter(|(_, id)| live.contains(id));
-        let (columns, exprs) = kept.map(|(position, id)| (*id, passed_on(position))).chain(computed).unzip();
+        let kept = self
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, id)| live.contains(id));
+        let (columns, exprs) = kept
+            .map(|(position, id)| (*id, passed_on(position)))
+            .chain(computed)
+            .unzip();
         Self::new(projection(self.plan, self.columns.len(), exprs), columns)
     }
 
@@ -40,7 +47,13 @@ impl Lowered {
 
     /// A plan with exactly these columns.
     pub(super) fn arrange(self, columns: &[ColumnId]) -> SqlResult<Plan> {
-        let column = |id: &ColumnId| self.columns.iter().position(|known| known == id).map(passed_on).ok_or_else(|| undefined(*id));
+        let column = |id: &ColumnId| {
+            self.columns
+                .iter()
+                .position(|known| known == id)
+                .map(passed_on)
+                .ok_or_else(|| undefined(*id))
+        };
         let exprs = columns.iter().map(column).collect::<SqlResult<_>>()?;
         Ok(projection(self.plan, self.columns.len(), exprs))
     }
@@ -94,7 +107,11 @@ pub(super) fn projection(input: Plan, width: usize, exprs: Vec<Expr>) -> Plan {
         Plan::Project(input, mut inner) if only_rearranges(&exprs, &inner) => {
             let source = |expr: &Expr| {
                 let source = inner.get_mut(position(expr)?)?;
-                Some(if position(source).is_some() { source.clone() } else { source.take() })
+                Some(if position(source).is_some() {
+                    source.clone()
+                } else {
+                    source.take()
+                })
             };
             Plan::Project(input, exprs.iter().filter_map(source).collect())
         }
@@ -105,9 +122,15 @@ pub(super) fn projection(input: Plan, width: usize, exprs: Vec<Expr>) -> Plan {
 /// Whether `outer` takes columns of `inner`: the computed ones at most once and in their order,
 /// and all volatile ones.
 fn only_rearranges(outer: &[Expr], inner: &[Expr]) -> bool {
-    let Some(mut taken) = outer.iter().map(position).collect::<Option<Vec<_>>>() else { return false };
+    let Some(mut taken) = outer.iter().map(position).collect::<Option<Vec<_>>>() else {
+        return false;
+    };
     taken.retain(|index| inner.get(*index).and_then(position).is_none());
-    taken.is_sorted_by(|a, b| a < b) && inner.iter().enumerate().all(|(index, expr)| taken.binary_search(&index).is_ok() || !is_volatile(expr))
+    taken.is_sorted_by(|a, b| a < b)
+        && inner
+            .iter()
+            .enumerate()
+            .all(|(index, expr)| taken.binary_search(&index).is_ok() || !is_volatile(expr))
 }
 
 fn position(expr: &Expr) -> Option<usize> {

@@ -10,33 +10,68 @@ use crate::properties::{contains, has_subquery};
 
 impl Lowering {
     pub(super) fn modify(&mut self, modify: logical::Modify, above: usize) -> SqlResult<Lowered> {
-        let logical::Modify { table, rules, input, operation, mut columns, mut check_options, returns_rows } = modify;
-        self.exprs(check_options.iter_mut().map(|check| &mut check.condition), &columns)?;
+        let logical::Modify {
+            table,
+            rules,
+            input,
+            operation,
+            mut columns,
+            mut check_options,
+            returns_rows,
+        } = modify;
+        self.exprs(
+            check_options.iter_mut().map(|check| &mut check.condition),
+            &columns,
+        )?;
         let (input, operation) = match operation {
             logical::Operation::Insert { mut values, conflict } => {
                 let input = self.plan(input)?;
                 self.exprs(&mut values, &input.columns)?;
                 let conflict = conflict.map(|conflict| self.on_conflict(conflict)).transpose()?;
-                (projection(input.plan, input.columns.len(), values), Operation::Insert(conflict))
+                (
+                    projection(input.plan, input.columns.len(), values),
+                    Operation::Insert(conflict),
+                )
             }
             logical::Operation::Update { old, mut set } => {
                 let input = self.old_rows(input, old, above, &mut columns)?;
                 self.exprs(set.iter_mut().map(|(_, value)| value), &input.columns)?;
                 (input.plan, Operation::Update(set))
             }
-            logical::Operation::Delete { old } => (self.old_rows(input, old, above, &mut columns)?.plan, Operation::Delete),
+            logical::Operation::Delete { old } => (
+                self.old_rows(input, old, above, &mut columns)?.plan,
+                Operation::Delete,
+            ),
         };
         let others = columns.len().saturating_sub(table.columns.len());
-        let modify = Modify { table, rules, input, others, operation, check_options, returns_rows, sets_tag: !self.is_in_cte };
+        let modify = Modify {
+            table,
+            rules,
+            input,
+            others,
+            operation,
+            check_options,
+            returns_rows,
+            sets_tag: !self.is_in_cte,
+        };
         Ok(Lowered::new(Plan::Modify(Box::new(modify)), columns))
     }
 
     /// The input of UPDATE or DELETE: the old row, what RETURNING uses, and what SET uses. The
     /// second part is added to `returned`.
-    fn old_rows(&mut self, input: Logical, mut columns: Vec<ColumnId>, above: usize, returned: &mut Vec<ColumnId>) -> SqlResult<Lowered> {
+    fn old_rows(
+        &mut self,
+        input: Logical,
+        mut columns: Vec<ColumnId>,
+        above: usize,
+        returned: &mut Vec<ColumnId>,
+    ) -> SqlResult<Lowered> {
         self.live.extend(&columns);
         let input = self.plan(input)?;
-        let others = input.columns.iter().filter(|id| self.live_above(above).contains(id));
+        let others = input
+            .columns
+            .iter()
+            .filter(|id| self.live_above(above).contains(id));
         returned.extend(others.clone());
         columns.extend(others);
         for id in &input.columns {
@@ -49,12 +84,29 @@ impl Lowering {
 
     fn on_conflict(&mut self, conflict: logical::OnConflict) -> SqlResult<OnConflict> {
         let logical::OnConflict { indexes, update } = conflict;
-        let Some(update) = update else { return Ok(OnConflict { indexes, update: None }) };
-        let logical::ConflictUpdate { existing, excluded, mut filter, shared, mut set } = *update;
+        let Some(update) = update else {
+            return Ok(OnConflict {
+                indexes,
+                update: None,
+            });
+        };
+        let logical::ConflictUpdate {
+            existing,
+            excluded,
+            mut filter,
+            shared,
+            mut set,
+        } = *update;
         let (ids, mut shared): (Vec<_>, Vec<_>) = shared.into_iter().unzip();
         let values = set.iter_mut().map(|(_, value)| value);
-        self.exprs(filter.iter_mut().chain(&mut shared).chain(values), &[existing, excluded, ids].concat())?;
-        Ok(OnConflict { indexes, update: Some(ConflictUpdate { filter, shared, set }) })
+        self.exprs(
+            filter.iter_mut().chain(&mut shared).chain(values),
+            &[existing, excluded, ids].concat(),
+        )?;
+        Ok(OnConflict {
+            indexes,
+            update: Some(ConflictUpdate { filter, shared, set }),
+        })
     }
 }
 
@@ -72,10 +124,17 @@ pub(super) fn reads_after_writing(plan: &Logical) -> bool {
                 plan = input;
             }
             Logical::Modify(modify) => {
-                if let logical::Operation::Insert { conflict: Some(_), .. } = modify.operation {
+                if let logical::Operation::Insert {
+                    conflict: Some(_), ..
+                } = modify.operation
+                {
                     plan.exprs(&mut |expr| reads_later |= has_subquery(expr));
                 }
-                return reads_later || modify.check_options.iter().any(|check| has_subquery(&check.condition));
+                return reads_later
+                    || modify
+                        .check_options
+                        .iter()
+                        .any(|check| has_subquery(&check.condition));
             }
             _ => return contains(plan, &is_modify),
         }

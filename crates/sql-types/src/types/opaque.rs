@@ -1,7 +1,7 @@
 //! Base types whose values are bytes that the rest of the engine does not interpret.
 //!
-//! Such a type only says how its values are read and written. Comparison, hashing, rows, index keys,
-//! arrays, JSON and casts through text follow from the bytes.
+//! Such a type only says how its values are read and written. Comparison, hashing, rows, index
+//! keys, arrays, JSON and casts through text follow from the bytes.
 
 pub(super) mod macaddr;
 

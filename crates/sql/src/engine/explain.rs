@@ -21,7 +21,11 @@ use super::frame::{Frame, Nested};
 
 /// The type of the only column of the result.
 pub(super) fn result_type(explain: &ast::Explain) -> SqlResult<Oid> {
-    Ok(if Options::new(&explain.options)?.is_json { Oid::JSON } else { Oid::TEXT })
+    Ok(if Options::new(&explain.options)?.is_json {
+        Oid::JSON
+    } else {
+        Oid::TEXT
+    })
 }
 
 impl EngineSession {
@@ -29,7 +33,12 @@ impl EngineSession {
     ///
     /// With ANALYZE and without a transaction block, the statement gets a transaction of its own,
     /// which commits at once: so the way of its commit through the cluster can be shown, too.
-    pub(super) async fn explain(&mut self, explain: &ast::Explain, prepared: &Arc<Prepared>, params: Vec<Datum>) -> SqlResult<Vec<Row>> {
+    pub(super) async fn explain(
+        &mut self,
+        explain: &ast::Explain,
+        prepared: &Arc<Prepared>,
+        params: Vec<Datum>,
+    ) -> SqlResult<Vec<Row>> {
         let ast::Explain { options, statement } = explain;
         let options = Options::new(options)?;
         let is_alone = options.is_analyzed && !self.is_in_block() && self.open.is_none();
@@ -38,7 +47,10 @@ impl EngineSession {
         let frame = self.frame(prepared, params).await?;
         let began = clock();
         let mut nested = plan(&frame, &prepared.statement.text, statement, options).await?;
-        let mut explained = Explained { planning_micros: (clock() - began).max(0), ..Explained::default() };
+        let mut explained = Explained {
+            planning_micros: (clock() - began).max(0),
+            ..Explained::default()
+        };
         if options.has_settings {
             explained.settings = changed_settings(&frame.env.context.settings);
         }
@@ -56,29 +68,50 @@ impl EngineSession {
             explained.execution_micros = Some((clock() - began).max(0));
         }
         let Frame { run, env, .. } = &nested.frame;
-        explained.root = Some(tree::describe(&nested.plan, env, run.measures.as_ref(), options.is_verbose));
+        explained.root = Some(tree::describe(
+            &nested.plan,
+            env,
+            run.measures.as_ref(),
+            options.is_verbose,
+        ));
         Ok(match options.is_json {
             true => vec![vec![Datum::Json(explained.json(options).into())]],
-            false => explained.lines(options).into_iter().map(|line| vec![Datum::text(line)]).collect(),
+            false => explained
+                .lines(options)
+                .into_iter()
+                .map(|line| vec![Datum::text(line)])
+                .collect(),
         })
     }
 }
 
 async fn plan(frame: &Frame, text: &str, statement: &ast::Statement, options: Options) -> SqlResult<Nested> {
-    let ast::Statement::Ddl(ddl) = statement else { return frame.nest(text, statement).await };
+    let ast::Statement::Ddl(ddl) = statement else {
+        return frame.nest(text, statement).await;
+    };
     match &**ddl {
         // Only its query has a plan.
         ast::Ddl::CreateTableAs(create) if !options.is_analyzed => match &create.source {
             ast::TableSource::Query(query) => frame.nest_query(text, query),
-            ast::TableSource::Execute(execute) => frame.nest(text, &ast::Statement::Execute(Box::new(execute.clone()))).await,
+            ast::TableSource::Execute(execute) => {
+                frame
+                    .nest(text, &ast::Statement::Execute(Box::new(execute.clone())))
+                    .await
+            }
         },
-        _ => Err(SqlError::unsupported("EXPLAIN ANALYZE of CREATE TABLE AS").hint("Explain its query alone.")),
+        _ => {
+            Err(SqlError::unsupported("EXPLAIN ANALYZE of CREATE TABLE AS").hint("Explain its query alone."))
+        }
     }
 }
 
 /// The search path and the tuning settings, as far as they differ from their defaults.
 fn changed_settings(settings: &Settings) -> Vec<(&'static str, String)> {
-    let listed = SETTINGS.iter().filter(|setting| setting.effect == Effect::Hint || setting.name == "search_path");
+    let listed = SETTINGS
+        .iter()
+        .filter(|setting| setting.effect == Effect::Hint || setting.name == "search_path");
     let changed = listed.filter(|setting| settings.text(setting.name) != setting.default);
-    changed.map(|setting| (setting.name, setting.show(settings.text(setting.name)))).collect()
+    changed
+        .map(|setting| (setting.name, setting.show(settings.text(setting.name))))
+        .collect()
 }

@@ -55,20 +55,34 @@ impl EngineSession {
         cluster: &ast::Cluster,
     ) -> SqlResult<&'static str> {
         const TAG: &str = "CLUSTER";
-        let ast::Cluster { options, table, index } = cluster;
+        let ast::Cluster {
+            options,
+            table,
+            index,
+        } = cluster;
         enabled_options(TAG, options)?;
         let Some(name) = table else {
             return self.refuse_block(TAG).map(|()| TAG);
         };
         let frame = self.frame(prepared, Vec::new()).await?;
         let table = frame.binder("").table(name)?;
-        frame.env.catalog.object(table.oid).map_or(Ok(()), |object| require_owner(&self.context, object))?;
+        frame
+            .env
+            .catalog
+            .object(table.oid)
+            .map_or(Ok(()), |object| require_owner(&self.context, object))?;
         match index {
             Some(_) if self.begin.read_only => return Err(super::modes::read_only(TAG)),
-            Some(index) => self.run_text(&format!("ALTER TABLE {name} CLUSTER ON {index}")).await?,
+            Some(index) => {
+                self.run_text(&format!("ALTER TABLE {name} CLUSTER ON {index}"))
+                    .await?
+            }
             None if table.indexes.iter().any(|index| index.is_clustered) => {}
             None => {
-                let what = format!("there is no previously clustered index for table \"{}\"", table.name);
+                let what = format!(
+                    "there is no previously clustered index for table \"{}\"",
+                    table.name
+                );
                 return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
             }
         }
@@ -97,7 +111,8 @@ fn enabled_options<'a>(command: &str, options: &'a [ast::Parameter]) -> SqlResul
             {
                 true
             }
-            (_, "verbose") | ("VACUUM" | "ANALYZE", "skip_locked")
+            (_, "verbose")
+            | ("VACUUM" | "ANALYZE", "skip_locked")
             | ("VACUUM", "analyze" | "freeze" | "full" | "disable_page_skipping")
             | ("VACUUM", "index_cleanup" | "process_toast" | "truncate") => option.boolean()?,
             ("VACUUM", "parallel") => match option.integer()? {

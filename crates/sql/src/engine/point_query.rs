@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use meridian_types::mutation::{Rule, is_broken};
 use meridian_sql_parser::ast;
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::cached::Expected;
 use super::client::EngineSession;
-use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_executor::point;
+use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::expr::Env;
 
 use crate::session::{Execution, Prepared};
@@ -29,7 +29,8 @@ impl EngineSession {
         let catalog = self.engine.known_catalog();
         let plan = self.known_plan(prepared, &catalog)?;
         let env = self.guessed_env(catalog, prepared, params)?;
-        let checks = match plan.main_modify() { Some(modify) if !is_broken(Rule::TableVersion) => {
+        let checks = match plan.main_modify() {
+            Some(modify) if !is_broken(Rule::TableVersion) => {
                 vec![keys::table_version(modify.table.storage)]
             }
             _ => Vec::new(),
@@ -71,11 +72,11 @@ impl EngineSession {
     pub(super) async fn run_point_query(
         &mut self,
         prepared: &Arc<Prepared>,
-        
+
         params: &[Datum],
     ) -> SqlResult<Option<Execution>> {
         let catalog = self.engine.known_catalog();
-        if catalog.version == 0  {
+        if catalog.version == 0 {
             return Ok(None);
         }
         let plan = self.known_plan(prepared, &catalog);
@@ -99,5 +100,5 @@ impl EngineSession {
         }
         let rows = point::rows(&plan, found, &env)?;
         Ok(Some(self.ready_rows(rows)))
-}
+    }
 }

@@ -192,7 +192,8 @@ impl EngineSession {
             open.held = None;
         }
         if !has_ended || !open.ready.is_empty() {
-            self.apply_requested_settings_so_far()?; return Ok(Batch { rows, done: None });
+            self.apply_requested_settings_so_far()?;
+            return Ok(Batch { rows, done: None });
         }
         let tag = open.command.tag(open.checksum.rows, open.run.as_deref());
         if let (Some(step), Some(run)) = (open.step.take(), open.run.clone()) {

@@ -40,8 +40,8 @@ pub(super) struct Step {
     pub(super) checksum: u64,
     /// It was a bulk load.
     pub(super) is_load: bool,
-/// The engine has run it for itself, so it is not audited.
-pub(super) is_internal: bool,
+    /// The engine has run it for itself, so it is not audited.
+    pub(super) is_internal: bool,
 }
 
 impl Step {
@@ -56,7 +56,8 @@ impl Step {
             sequence_calls: Vec::new(),
             constraints: ConstraintModes::default(),
             checksum: 0,
-            is_load: false, is_internal: false,
+            is_load: false,
+            is_internal: false,
         }
     }
 
@@ -162,9 +163,11 @@ impl Engine {
         };
         let Some(body) = step.body() else {
             let recorded = open.changes.len();
-let done = open.change_catalog(&frame, false).await?;
-if step.is_internal { open.changes.truncate(recorded); }
-return Ok(checksum_of(&done.tag));
+            let done = open.change_catalog(&frame, false).await?;
+            if step.is_internal {
+                open.changes.truncate(recorded);
+            }
+            return Ok(checksum_of(&done.tag));
         };
         let known = step
             .plan

@@ -18,8 +18,13 @@ const SEPARATOR: &str = "\n----";
 async fn record(session: &mut EngineSession, statement: &str) -> String {
     let plan = rows(session, &format!("EXPLAIN VERBOSE {statement}")).await;
     let mut lines = vec![format!("{statement}{SEPARATOR}")];
-    for value in plan.unwrap_or_else(|error| panic!("{statement}: {error}")).concat() {
-        let Value::Text(line) = value else { panic!("{value:?} in a plan") };
+    for value in plan
+        .unwrap_or_else(|error| panic!("{statement}: {error}"))
+        .concat()
+    {
+        let Value::Text(line) = value else {
+            panic!("{value:?} in a plan")
+        };
         lines.push(line);
     }
     lines.join("\n")
@@ -28,18 +33,35 @@ async fn record(session: &mut EngineSession, statement: &str) -> String {
 #[tokio::test]
 async fn plans_are_as_recorded() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/plans");
-    let engine = Engine::new(Arc::new(MemoryStore::default()), Arc::new(|| 0), Options::default());
+    let engine = Engine::new(
+        Arc::new(MemoryStore::default()),
+        Arc::new(|| 0),
+        Options::default(),
+    );
     let mut session = engine.session("test", &[]).unwrap();
-    rows(&mut session, &fs::read_to_string(directory.join("schema.sql")).unwrap()).await.unwrap();
+    rows(
+        &mut session,
+        &fs::read_to_string(directory.join("schema.sql")).unwrap(),
+    )
+    .await
+    .unwrap();
     let is_recording = std::env::var_os("RECORD_PLANS").is_some();
-    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let paths: Vec<_> = paths.filter(|path| path.extension() == Some("plan".as_ref())).collect();
+    let paths = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let paths: Vec<_> = paths
+        .filter(|path| path.extension() == Some("plan".as_ref()))
+        .collect();
     assert!(!paths.is_empty());
     for path in paths {
         let mut records = Vec::new();
         for expected in fs::read_to_string(&path).unwrap().trim_end().split("\n\n") {
             let found = record(&mut session, expected.split(SEPARATOR).next().unwrap()).await;
-            assert!(is_recording || found == expected, "{}:\n{expected}\n\nis now\n\n{found}", path.display());
+            assert!(
+                is_recording || found == expected,
+                "{}:\n{expected}\n\nis now\n\n{found}",
+                path.display()
+            );
             records.push(found);
         }
         if is_recording {

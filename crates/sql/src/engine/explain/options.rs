@@ -52,7 +52,9 @@ fn is_json(format: &str) -> SqlResult<bool> {
     match format {
         "text" => Ok(false),
         "json" => Ok(true),
-        "xml" | "yaml" => Err(SqlError::unsupported(format!("the format {format} of EXPLAIN")).hint("Use FORMAT JSON.")),
+        "xml" | "yaml" => {
+            Err(SqlError::unsupported(format!("the format {format} of EXPLAIN")).hint("Use FORMAT JSON."))
+        }
         _ => {
             let message = format!("unrecognized value for EXPLAIN option \"format\": \"{format}\"");
             Err(SqlError::new(state::INVALID_PARAMETER_VALUE, message))

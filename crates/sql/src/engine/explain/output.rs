@@ -13,8 +13,8 @@ use meridian_sql_types::stack::with_stack;
 pub(super) struct Explained {
     pub(super) root: Option<Node>,
     /// The names and values for the option SETTINGS.
-pub(super) settings: Vec<(&'static str, String)>,
-pub(super) planning_micros: i64,
+    pub(super) settings: Vec<(&'static str, String)>,
+    pub(super) planning_micros: i64,
     /// `None`: the statement did not run.
     pub(super) execution_micros: Option<i64>,
     /// The way of its transaction through the cluster.
@@ -29,10 +29,15 @@ impl Explained {
             show(root, 0, options, &mut lines);
         }
         if !self.settings.is_empty() {
-let settings: Vec<_> = self.settings.iter().map(|(name, value)| format!("{name} = '{value}'")).collect();
-lines.push(format!("Settings: {}", settings.join(", ")));
-}
-if options.has_summary { lines.push(format!("Planning Time: {} ms", millis(self.planning_micros)));
+            let settings: Vec<_> = self
+                .settings
+                .iter()
+                .map(|(name, value)| format!("{name} = '{value}'"))
+                .collect();
+            lines.push(format!("Settings: {}", settings.join(", ")));
+        }
+        if options.has_summary {
+            lines.push(format!("Planning Time: {} ms", millis(self.planning_micros)));
             if let Some(micros) = self.execution_micros {
                 lines.push(format!("Execution Time: {} ms", millis(micros)));
             }
@@ -61,10 +66,14 @@ if options.has_summary { lines.push(format!("Planning Time: {} ms", millis(self.
             whole.add("Plan", Value::Object(plan(root, None, options)));
         }
         if options.has_settings {
-let settings = self.settings.iter().map(|(name, value)| (*name, Value::Text(value.clone())));
-whole.add("Settings", Value::Object(Object(settings.collect())));
-}
-if options.has_summary { whole.add("Planning Time", Value::Millis(self.planning_micros));
+            let settings = self
+                .settings
+                .iter()
+                .map(|(name, value)| (*name, Value::Text(value.clone())));
+            whole.add("Settings", Value::Object(Object(settings.collect())));
+        }
+        if options.has_summary {
+            whole.add("Planning Time", Value::Millis(self.planning_micros));
             if let Some(micros) = self.execution_micros {
                 whole.add("Execution Time", Value::Millis(micros));
             }
@@ -126,16 +135,28 @@ fn show(node: &Node, depth: usize, options: Options, lines: &mut Vec<String>) {
     }
     lines.push(line);
     if options.is_verbose {
-let indent = " ".repeat(depth * 6 + 2);
-if !node.output.is_empty() { lines.push(format!("{indent}Output: {}", node.output.join(", "))); }
-lines.extend(node.details.iter().map(|(label, text)| format!("{indent}{label}: {text}")));
-}
-for input in &node.inputs { with_stack(|| show(input, depth + 1, options, lines)); }
+        let indent = " ".repeat(depth * 6 + 2);
+        if !node.output.is_empty() {
+            lines.push(format!("{indent}Output: {}", node.output.join(", ")));
+        }
+        lines.extend(
+            node.details
+                .iter()
+                .map(|(label, text)| format!("{indent}{label}: {text}")),
+        );
+    }
+    for input in &node.inputs {
+        with_stack(|| show(input, depth + 1, options, lines));
+    }
 }
 
 fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
     let mut object = Object::default();
-    for (name, value) in node.fields.iter().chain(node.details.iter().filter(|_| options.is_verbose)) {
+    for (name, value) in node
+        .fields
+        .iter()
+        .chain(node.details.iter().filter(|_| options.is_verbose))
+    {
         object.add(name, Value::Text(value.clone()));
     }
     if let Some(parent) = parent {
@@ -158,7 +179,8 @@ fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
     if !node.inputs.is_empty() {
         let sides = ["Outer"].into_iter().chain(std::iter::repeat("Inner"));
         let inputs = node.inputs.iter().zip(sides);
-        let inputs = inputs.map(|(input, side)| Value::Object(with_stack(|| plan(input, Some(side), options))));
+        let inputs =
+            inputs.map(|(input, side)| Value::Object(with_stack(|| plan(input, Some(side), options))));
         object.add("Plans", Value::List(inputs.collect()));
     }
     object

@@ -39,7 +39,14 @@ impl Node {
 }
 
 pub(super) fn describe(plan: &Plan, env: &Env, measures: Option<&Measures>, is_verbose: bool) -> Node {
-    Describer { env, measures, is_verbose, scans: BTreeMap::new(), outer: Vec::new() }.node(plan)
+    Describer {
+        env,
+        measures,
+        is_verbose,
+        scans: BTreeMap::new(),
+        outer: Vec::new(),
+    }
+    .node(plan)
 }
 
 struct Describer<'a> {
@@ -65,17 +72,28 @@ impl Describer<'_> {
         let row = match plan {
             Plan::Join(_) => inputs.iter().flat_map(|input| input.output.clone()).collect(),
             Plan::With { .. } => inputs.last().map(|body| body.output.clone()).unwrap_or_default(),
-            _ => inputs.first().map(|input| input.output.clone()).unwrap_or_default(),
+            _ => inputs
+                .first()
+                .map(|input| input.output.clone())
+                .unwrap_or_default(),
         };
         let mut node = match titles::operator(plan) {
-            Some(node) => Node { inputs, measure: self.measure(measure_key(plan)), ..node },
+            Some(node) => Node {
+                inputs,
+                measure: self.measure(measure_key(plan)),
+                ..node
+            },
             None => inputs.pop().unwrap_or_default(),
         };
         node.output = self.output(plan, &row);
         self.add_details(plan, &row, &mut node);
         for subplan in plan.subplans() {
             let rows = with_stack(|| self.inside(&row, &subplan.plan));
-            node.inputs.push(Node { measure: rows.measure, inputs: vec![rows], ..Node::new(subplan_name(subplan)) });
+            node.inputs.push(Node {
+                measure: rows.measure,
+                inputs: vec![rows],
+                ..Node::new(subplan_name(subplan))
+            });
         }
         node
     }
@@ -96,13 +114,25 @@ impl Describer<'_> {
         let appended = |columns: Vec<String>| [row.to_vec(), columns].concat();
         match plan {
             Plan::Values(rows) => self.numbered("*VALUES*", rows.first().map_or(0, Vec::len)),
-            Plan::Scan(scan) => self.columns(&scan.table.name, scan.table.columns.iter().map(|column| &*column.name)),
-            Plan::System(relation) => self.columns(relation.name, relation.columns.iter().map(|(name, _)| *name)),
+            Plan::Scan(scan) => self.columns(
+                &scan.table.name,
+                scan.table.columns.iter().map(|column| &*column.name),
+            ),
+            Plan::System(relation) => {
+                self.columns(relation.name, relation.columns.iter().map(|(name, _)| *name))
+            }
             Plan::Cte(_, width) => self.numbered("cte", *width),
-            Plan::Function(scan) | Plan::ProjectSet(_, scan) => appended(self.numbered("function", scan.width())),
+            Plan::Function(scan) | Plan::ProjectSet(_, scan) => {
+                appended(self.numbered("function", scan.width()))
+            }
             Plan::Project(_, exprs) => self.texts(exprs, row),
             Plan::Aggregate(grouping) => self.grouped(grouping, row),
-            Plan::Window(_, calls) => appended(calls.iter().map(|call| self.call(call.function.name, &call.args, row) + " OVER (?)").collect()),
+            Plan::Window(_, calls) => appended(
+                calls
+                    .iter()
+                    .map(|call| self.call(call.function.name, &call.args, row) + " OVER (?)")
+                    .collect(),
+            ),
             Plan::Modify(modify) if modify.returns_rows => {
                 let written = modify.table.columns.iter().map(|column| quoted(&column.name));
                 let others = row.iter().skip(modify.table.columns.len()).take(modify.others);
@@ -120,7 +150,11 @@ impl Describer<'_> {
             false => self.call(call.function.name, &call.args, row),
         }));
         for keys in &grouping.groupings {
-            output.push(self.call("GROUPING", keys.iter().filter_map(|key| grouping.keys.get(*key)), row));
+            output.push(self.call(
+                "GROUPING",
+                keys.iter().filter_map(|key| grouping.keys.get(*key)),
+                row,
+            ));
         }
         output
     }
@@ -129,15 +163,22 @@ impl Describer<'_> {
         match plan {
             Plan::Scan(scan) => self.scan_details(scan, node),
             Plan::Filter(_, condition) => node.details.push(("Filter", self.text(condition, row))),
-            Plan::OneTimeFilter(_, condition) => node.details.push(("One-Time Filter", self.text(condition, row))),
+            Plan::OneTimeFilter(_, condition) => {
+                node.details.push(("One-Time Filter", self.text(condition, row)))
+            }
             Plan::HashLookup(lookup) => {
                 let pairs = lookup.keys.iter().zip(&lookup.values);
-                let pairs: Vec<_> = pairs.map(|(key, value)| format!("({} = {})", self.text(key, row), self.text(value, &[]))).collect();
+                let pairs: Vec<_> = pairs
+                    .map(|(key, value)| format!("({} = {})", self.text(key, row), self.text(value, &[])))
+                    .collect();
                 node.detail("Hash Cond", &pairs, " AND ");
             }
             Plan::Join(join) => self.join_details(join, row, node),
             Plan::Sort(_, keys) => {
-                let keys: Vec<_> = keys.iter().map(|key| self.text(&key.expr, row) + direction(key)).collect();
+                let keys: Vec<_> = keys
+                    .iter()
+                    .map(|key| self.text(&key.expr, row) + direction(key))
+                    .collect();
                 node.detail("Order By", &keys, ", ");
             }
             _ => {}
@@ -146,11 +187,19 @@ impl Describer<'_> {
 
     fn join_details(&mut self, join: &Join, row: &[String], node: &mut Node) {
         let (left, right) = row.split_at_checked(join.left_width).unwrap_or_default();
-        let pairs: Vec<_> = join.keys.iter().map(|(a, b)| format!("({} = {})", self.text(a, left), self.text(b, right))).collect();
+        let pairs: Vec<_> = join
+            .keys
+            .iter()
+            .map(|(a, b)| format!("({} = {})", self.text(a, left), self.text(b, right)))
+            .collect();
         node.detail("Hash Cond", &pairs, " AND ");
         node.detail("Join Filter", &self.texts(&join.condition, row), "");
         if let Some(scan) = &join.lookup {
-            let mut lookup = Node { measure: self.measure(measure_key(scan)), output: right.to_vec(), ..titles::scan(scan) };
+            let mut lookup = Node {
+                measure: self.measure(measure_key(scan)),
+                output: right.to_vec(),
+                ..titles::scan(scan)
+            };
             self.outer.push(left.to_vec());
             self.scan_details(scan, &mut lookup);
             self.outer.pop();
@@ -164,11 +213,18 @@ impl Describer<'_> {
             let column = node.output.get(scan.table.position(key.column)?)?;
             Some(format!("({column} {operator} {})", self.text(value, &[])))
         };
-        let mut bounds: Vec<_> = scan.equal.iter().enumerate().filter_map(|(position, value)| bound(position, "=", value)).collect();
+        let mut bounds: Vec<_> = scan
+            .equal
+            .iter()
+            .enumerate()
+            .filter_map(|(position, value)| bound(position, "=", value))
+            .collect();
         let next = scan.equal.len();
         bounds.extend(scan.any.iter().filter_map(|values| bound(next, "= ANY", values)));
         for (edge, included, excluded) in [(&scan.from, ">=", ">"), (&scan.to, "<=", "<")] {
-            bounds.extend(edge.iter().filter_map(|(value, is_included)| bound(next, if *is_included { included } else { excluded }, value)));
+            bounds.extend(edge.iter().filter_map(|(value, is_included)| {
+                bound(next, if *is_included { included } else { excluded }, value)
+            }));
         }
         node.detail("Index Cond", &bounds, " AND ");
         node.detail("Filter", &self.texts(&scan.filter, &node.output), "");
@@ -183,7 +239,9 @@ impl Describer<'_> {
             count => quoted(&format!("{relation}_{count}")),
         };
         *count += 1;
-        columns.map(|column| format!("{name}.{}", quoted(column))).collect()
+        columns
+            .map(|column| format!("{name}.{}", quoted(column)))
+            .collect()
     }
 
     fn numbered(&mut self, relation: &str, width: usize) -> Vec<String> {
@@ -208,14 +266,22 @@ impl Describer<'_> {
         expr.replace(&mut |node| {
             let name = match &node.kind {
                 Kind::Column(position) => row.get(*position).cloned(),
-                Kind::Outer(level, position) => self.outer.iter().rev().nth(*level).and_then(|row| row.get(*position)).cloned(),
+                Kind::Outer(level, position) => self
+                    .outer
+                    .iter()
+                    .rev()
+                    .nth(*level)
+                    .and_then(|row| row.get(*position))
+                    .cloned(),
                 Kind::SubPlan(subplan) => Some(format!("({})", subplan_name(subplan))),
                 _ => return None,
             };
             names.push(name.unwrap_or_else(unnamed));
             Some(Expr::column(names.len() - 1, node.ty))
         });
-        bound_text(self.env, &names, &expr).filter(|text| text.len() <= MAX_TEXT_BYTES).unwrap_or_else(unnamed)
+        bound_text(self.env, &names, &expr)
+            .filter(|text| text.len() <= MAX_TEXT_BYTES)
+            .unwrap_or_else(unnamed)
     }
 }
 

@@ -34,7 +34,7 @@ fn removed_values(check: &PendingCheck) -> Option<&Row> {
 }
 
 impl Run {
-    /// From now on, [`Self::postpone`] keeps checks.
+    /// From now on, `postpone` keeps checks.
     pub fn begin_postponing(&self) {
         *self.postponed.lock().unwrap_or_else(PoisonError::into_inner) = Some(PostponedChecks::default());
     }

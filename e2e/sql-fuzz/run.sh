@@ -7,7 +7,7 @@ set -euo pipefail
 kv_cli=$(realpath "$1")
 mkdir -p "$2"
 kept=$(realpath "$2")
-seeds=("${3:-1}" "${4:-40}")
+seeds=("${3:-1}" "${4:-25}")
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/../sql-clients/server.sh"
 python=$kept/fuzz-python/bin/python

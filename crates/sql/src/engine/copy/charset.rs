@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 
 use encoding_rs::Encoding;
-
-use crate::error::state;
-use crate::{SqlError, SqlResult};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// Those that PostgreSQL knows and that need several bytes for a character.
 const MULTIBYTE: [&str; 15] = [
@@ -74,8 +73,8 @@ impl Charset {
         }
         let character = |byte: &u8| match byte.checked_sub(128) {
             None => Ok(char::from(*byte)),
-            Some(place) => {
-                let found = self.high.get(usize::from(place)).copied().flatten();
+            Some(position) => {
+                let found = self.high.get(usize::from(position)).copied().flatten();
                 found.ok_or_else(|| untranslatable(&[*byte], &self.name, "UTF8"))
             }
         };

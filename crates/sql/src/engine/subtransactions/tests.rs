@@ -1,8 +1,8 @@
 use futures::executor::block_on;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::*;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 type Keys = BTreeMap<Bytes, Option<Bytes>>;
 
@@ -35,7 +35,7 @@ impl Store {
     fn change<'a>(&'a self, change: impl FnOnce(&mut Copies) + Send + 'a) -> BoxFuture<'a, SqlResult<()>> {
         async move {
             change(&mut self.0.lock().unwrap());
-            crate::execute::pause().await;
+            meridian_sql_executor::pause().await;
             Ok(())
         }
         .boxed()

@@ -1,0 +1,122 @@
+//! Checks what the user may do with the relations that a statement names.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::{Object, View};
+use meridian_sql_ir::privileges::{Privilege, denied, may, refusal, require};
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use crate::Binder;
+
+/// A relation, and the user whose privileges on it count.
+#[derive(Clone, Debug)]
+pub(crate) struct Access {
+    pub(crate) relation: Arc<Object>,
+    pub(crate) user: String,
+}
+
+/// Which privileges a binder asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Checks {
+    /// All that the statement needs. Only such plans may run.
+    All,
+    /// Only USAGE on schemas: the statement is described or stored.
+    Names,
+    /// None: the text is one that the catalog has stored, and is only inspected.
+    None,
+}
+
+impl Binder<'_> {
+    /// The same binder with other checks.
+    pub fn checking(mut self, checks: Checks) -> Self {
+        self.checks = checks;
+        self
+    }
+
+    /// The user whose privileges count: within a view its owner, unless the view says otherwise.
+    pub(crate) fn acting_user(&self) -> &str {
+        self.view_owner.as_deref().unwrap_or(&self.context.user)
+    }
+
+    fn checks_privileges(&self) -> bool {
+        self.checks == Checks::All && !self.context.roles.is_open()
+    }
+
+    /// Names in a view were resolved for the user who has created it.
+    pub(crate) fn checks_names(&self) -> bool {
+        self.checks != Checks::None && self.view_owner.is_none()
+    }
+
+    /// Refuses what the user may not do with an object.
+    pub fn require(&self, oid: Oid, privilege: Privilege) -> SqlResult<()> {
+        if !self.checks_privileges() {
+            return Ok(());
+        }
+        let object = self.catalog.object(oid);
+        object.map_or(Ok(()), |object| {
+            require(self.context, self.acting_user(), object, privilege)
+        })
+    }
+
+    /// Refuses a relation of the system that only superusers may read.
+    pub(crate) fn require_readable(&self, relation: &Relation) -> SqlResult<()> {
+        let is_refused = relation.is_restricted
+            && self.checks_privileges()
+            && !self.context.roles.is_superuser(self.acting_user());
+        match is_refused {
+            true => Err(refusal(
+                self.context,
+                format!("permission denied for table {}", relation.name),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses unless each of the users has the privilege on its relation.
+    pub(crate) fn require_all(&self, accesses: &[Access], privilege: Privilege) -> SqlResult<()> {
+        for Access { relation, user } in accesses.iter().filter(|_| self.checks_privileges()) {
+            require(self.context, user, relation, privilege)?;
+        }
+        Ok(())
+    }
+
+    /// The user whose privileges count for the relations that a view names.
+    pub(crate) fn user_within(&self, view: &View) -> String {
+        match view.is_security_invoker() {
+            true => self.context.user.clone(),
+            false => view.owner.clone(),
+        }
+    }
+
+    /// Whether names are looked up in this schema. Without the privilege USAGE its objects do not
+    /// exist for the user.
+    pub fn is_usable(&self, schema: Oid) -> bool {
+        let Some(object) = self.catalog.object(schema) else {
+            return true;
+        };
+        let (roles, user) = (&self.context.roles, &self.context.user);
+        if !self.checks_names() || roles.is_superuser(user) {
+            return true;
+        }
+        may(roles, user, object, Privilege::Usage) && !self.catalog.is_of_other_session(schema, self.context)
+    }
+
+    /// Refuses a schema that a statement names, and that the user may not use.
+    pub fn require_schema(&self, schema: Oid) -> SqlResult<()> {
+        match self.catalog.object(schema).filter(|_| !self.is_usable(schema)) {
+            Some(object) => Err(denied(self.context, object, Privilege::Usage)),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a temporary relation of another session, also to superusers.
+    pub(crate) fn require_own_session(&self, object: &Object) -> SqlResult<()> {
+        if self.checks == Checks::All && self.catalog.is_of_other_session(object.schema(), self.context) {
+            let what = "cannot access temporary tables of other sessions";
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,300 @@
+//! Function calls: their clauses, and what each kind of function allows.
+
+mod aggregates;
+mod hypothetical;
+mod intrinsics;
+mod lookup;
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::{Descriptor, Implementation};
+use meridian_sql_parser::ast::{self, ExprKind, Location, QualifiedName};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+
+use crate::{Binder, Clause};
+use lookup::Arguments;
+pub(crate) use lookup::Resolved;
+
+const MAX_ARGUMENTS: usize = 100;
+
+/// The name, if it has one, and the type of each column that a function returns.
+pub(crate) type ResultColumns = Vec<(Option<String>, Type)>;
+
+/// The parts of a call that only aggregates and window functions can have.
+#[derive(Default)]
+pub(crate) struct Clauses<'e> {
+    pub(crate) star: bool,
+    pub(crate) distinct: bool,
+    pub(crate) order_by: &'e [ast::OrderBy],
+    pub(crate) within_group: bool,
+    pub(crate) filter: Option<Expr>,
+    pub(crate) over: Option<&'e ast::Over>,
+}
+
+impl Clauses<'_> {
+    /// Refuses them for a function that is no aggregate.
+    fn require_none(&self, name: &str) -> SqlResult<()> {
+        let Self {
+            star,
+            distinct,
+            order_by,
+            within_group,
+            filter,
+            over,
+        } = self;
+        let clause = match () {
+            () if *star => &format!("{name}(*)"),
+            () if *distinct => "DISTINCT",
+            () if *within_group => "WITHIN GROUP",
+            () if !order_by.is_empty() => "ORDER BY",
+            () if filter.is_some() => "FILTER",
+            () if over.is_some() => {
+                return Err(wrong_kind(format!(
+                    "OVER specified, but {name} is not a window function nor an aggregate function"
+                )));
+            }
+            () => return Ok(()),
+        };
+        Err(wrong_kind(format!(
+            "{clause} specified, but {name} is not an aggregate function"
+        )))
+    }
+}
+
+impl Binder<'_> {
+    pub(crate) fn call(&mut self, call: &ast::Call, location: Location) -> SqlResult<Expr> {
+        let bound = self.written_call(call, location)?;
+        self.collect_set_function(bound, location)
+    }
+
+    /// A function in FROM, and its columns.
+    pub(crate) fn table_call(&mut self, expr: &ast::Expr) -> SqlResult<(Expr, ResultColumns)> {
+        let bound = match &expr.kind {
+            ExprKind::Call(call) => {
+                self.node(expr, &mut |binder| binder.written_call(call, expr.location))?
+            }
+            _ => self.expr(expr)?,
+        };
+        let bound = self.settled(bound)?;
+        let columns = match (&bound.kind, self.fields_of(&bound)) {
+            (_, Some(fields)) => fields
+                .iter()
+                .map(|field| (Some(field.name.clone()), field.ty))
+                .collect(),
+            (Kind::Call { function, args }, None) if !function.columns.is_empty() => {
+                self.result_columns(function, args)?
+            }
+            _ => vec![(None, bound.ty)],
+        };
+        Ok((bound, columns))
+    }
+
+    /// Calls a scalar or set-returning function by its name, which may be an internal one.
+    pub fn function(&mut self, name: &str, args: Vec<Expr>) -> SqlResult<Expr> {
+        let resolved = self.built_in(name, args)?;
+        self.plain_call(resolved)
+    }
+
+    fn built_in(&mut self, name: &str, args: Vec<Expr>) -> SqlResult<Resolved> {
+        let overloads: Vec<_> = self.builtins.functions.named(name).iter().collect();
+        self.resolve_call(name, &overloads, Arguments::positional(args))
+    }
+
+    /// Calls a function that has no overloads, with arguments that need no conversion.
+    pub(crate) fn internal_call(&self, name: &str, args: Vec<Expr>, ty: Type) -> SqlResult<Expr> {
+        let function = self.builtins.functions.named(name).first();
+        let function =
+            function.ok_or_else(|| SqlError::internal(format!("the function {name} is missing")))?;
+        Ok(Expr::call(function, args, ty))
+    }
+
+    /// `value.name` as another notation for `name(value)`; `None` if there is no such function.
+    pub(crate) fn attribute_call(
+        &mut self,
+        name: &str,
+        value: Expr,
+        location: Location,
+    ) -> SqlResult<Option<Expr>> {
+        let name = QualifiedName::new(None, name);
+        match self.apply(
+            &name,
+            Arguments::positional(vec![value]),
+            Clauses::default(),
+            location,
+        ) {
+            Ok(call) => self.collect_set_function(call, location).map(Some),
+            Err(error) if error.code == state::GROUPING_ERROR => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+
+    fn collect_set_function(&mut self, call: Expr, location: Location) -> SqlResult<Expr> {
+        if !matches!(call.kind, Kind::Call { function, .. } if function.returns_set()) {
+            return Ok(call);
+        }
+        let properties = self.properties(&call);
+        let result = self.add_set_function(call, location)?;
+        Ok(self.describe_result(result, properties))
+    }
+
+    fn written_call(&mut self, call: &ast::Call, location: Location) -> SqlResult<Expr> {
+        // Whether it was written with keywords matters only for printing.
+        let ast::Call {
+            name,
+            arguments,
+            star,
+            distinct,
+            variadic,
+            order_by,
+            within_group,
+            filter,
+            over,
+            sql_syntax: _,
+        } = call;
+        let mut args = self.arguments(arguments, *variadic)?;
+        if *within_group {
+            for key in order_by {
+                args.values.push(self.expr(&key.expr)?);
+            }
+        }
+        let filter = filter.as_ref().map(|filter| {
+            self.in_clause(Clause::Plain("FILTER"), |binder| {
+                binder.condition_of(filter, "FILTER")
+            })
+        });
+        let clauses = Clauses {
+            star: *star,
+            distinct: *distinct,
+            order_by,
+            within_group: *within_group,
+            filter: filter.transpose()?,
+            over: over.as_ref(),
+        };
+        self.apply(name, args, clauses, location)
+    }
+
+    fn arguments<'e>(&mut self, written: &'e [ast::Argument], is_variadic: bool) -> SqlResult<Arguments<'e>> {
+        if written.len() > MAX_ARGUMENTS && !self.is_lenient() {
+            return Err(SqlError::new(
+                state::TOO_MANY_ARGUMENTS,
+                format!("cannot pass more than {MAX_ARGUMENTS} arguments to a function"),
+            ));
+        }
+        let (mut values, mut names) = (Vec::new(), Vec::new());
+        for ast::Argument { name, value } in written {
+            values.push(self.expr(value)?);
+            match name {
+                Some(name) if names.contains(&name.value.as_str()) => {
+                    let message = format!("argument name \"{}\" used more than once", name.value);
+                    return Err(self.error_at(state::SYNTAX_ERROR, message, name.location));
+                }
+                Some(name) => names.push(name.value.as_str()),
+                None if names.is_empty() => {}
+                None => {
+                    return Err(self.error_at(
+                        state::SYNTAX_ERROR,
+                        "positional argument cannot follow named argument",
+                        value.start(),
+                    ));
+                }
+            }
+        }
+        Ok(Arguments {
+            values,
+            names,
+            is_variadic,
+        })
+    }
+
+    fn apply(
+        &mut self,
+        name: &QualifiedName,
+        mut args: Arguments<'_>,
+        clauses: Clauses<'_>,
+        location: Location,
+    ) -> SqlResult<Expr> {
+        let overloads = self.overloads(name)?;
+        if let Some(function) = overloads
+            .first()
+            .and_then(|window| hypothetical::counterpart(window))
+            && !args.values.is_empty()
+        {
+            return self.hypothetical_call(function, args.values, clauses, location);
+        }
+        if args.names.is_empty()
+            && let Some(value) = self.special_call(name, &overloads, &mut args.values)?
+        {
+            clauses.require_none(&name.name)?;
+            return Ok(value);
+        }
+        let resolved = self.resolve_call(&name.dotted(), &overloads, args)?;
+        match (resolved.function.implementation, clauses.over) {
+            (Implementation::Aggregate(_), _) => self.aggregate_call(resolved, clauses, location),
+            (Implementation::Window(_), Some(over)) => self.window_call(resolved, clauses, over, location),
+            (Implementation::Window(_), None) => Err(wrong_kind(format!(
+                "window function {} requires an OVER clause",
+                name.name
+            ))),
+            _ => {
+                if !self.is_lenient() {
+                    clauses.require_none(&name.name)?;
+                }
+                self.plain_call(resolved)
+            }
+        }
+    }
+
+    /// What looks like a call, and is an intrinsic, a cast, or the selection of a field.
+    fn special_call(
+        &mut self,
+        name: &QualifiedName,
+        overloads: &[&'static Descriptor],
+        args: &mut [Expr],
+    ) -> SqlResult<Option<Expr>> {
+        if name.schema.as_ref().is_none_or(|schema| schema == "pg_catalog")
+            && let Some(value) = self.intrinsic(&name.name, args)?
+        {
+            return Ok(Some(value));
+        }
+        let [arg] = args else { return Ok(None) };
+        let given = arg.ty.oid;
+        // `name(t)` looks too much like a field to be a cast.
+        if given == Oid::RECORD && !self.is_lenient() {
+            let has_function = overloads
+                .iter()
+                .any(|found| found.args.len() == 1 && self.instance(found.args, &[given]).is_some());
+            return Ok(self
+                .named_field(arg, &name.name)
+                .filter(|_| !has_function && name.schema.is_none()));
+        }
+        if !overloads.iter().any(|function| function.args == [given])
+            && let Ok(Some(ty)) = self.find_type(name)
+            && self.cast_context(given, ty).is_some()
+        {
+            self.mention_type(&ast::TypeName::new(name.clone()), ty.into());
+            return self
+                .coerce(arg.take(), ty.into(), CastContext::Explicit)
+                .map(Some);
+        }
+        Ok(None)
+    }
+
+    fn plain_call(&self, call: Resolved) -> SqlResult<Expr> {
+        let Resolved {
+            function,
+            args,
+            ty,
+            is_variadic,
+        } = call;
+        let function = self.collated_variant(function, &args)?;
+        Ok(match is_variadic {
+            true => Expr::new(Kind::VariadicCall { function, args }, ty),
+            false => Expr::call(function, args, ty),
+        })
+    }
+}
+
+pub(crate) fn wrong_kind(message: String) -> SqlError {
+    SqlError::new(state::WRONG_OBJECT_TYPE, message)
+}

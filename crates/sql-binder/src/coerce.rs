@@ -1,0 +1,246 @@
+//! Casts, written or not, and the common type of several values.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_parser::ast::Location;
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::Category;
+use meridian_sql_types::types::cast::{self, CastContext};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+
+use crate::Binder;
+use crate::expr::{cast_node, let_in, not, null_when, oid_constant};
+use crate::records::field;
+
+impl Binder<'_> {
+    /// Converts an expression to a type. Fails with 42846 if the context allows no such cast.
+    pub fn coerce(&mut self, expr: Expr, to: Type, context: CastContext) -> SqlResult<Expr> {
+        let from = expr.ty;
+        if from.oid == to.oid && (to.modifier == -1 || to.modifier == from.modifier) {
+            return Ok(expr);
+        }
+        let (is_unknown, is_explicit) = (from.oid == Oid::UNKNOWN, context == CastContext::Explicit);
+        match expr.kind {
+            Kind::Const(Datum::Null) if is_unknown || self.is_lenient() => Ok(Expr::null(to)),
+            Kind::Const(Datum::Text(text)) if is_unknown => self.typed_literal(&text, to, is_explicit),
+            // The protocol layer cannot look up the name of an object.
+            Kind::Param(index) if is_unknown && names_objects(to.oid) => {
+                let name = self.typed_parameter(index, Oid::TEXT)?;
+                self.cast(name, to, is_explicit)
+            }
+            Kind::Param(index) if is_unknown => {
+                let parameter = self.typed_parameter(index, to.oid)?;
+                self.coerce(parameter, to, context)
+            }
+            Kind::Collate(input, collation) => {
+                let value = self.coerce(*input, to, context)?;
+                Ok(match self.is_collatable(to.oid) {
+                    true => Expr::new(Kind::Collate(Box::new(value), collation), to),
+                    false => value,
+                })
+            }
+            _ if self
+                .cast_context(from.oid, to.oid)
+                .is_some_and(|needed| needed <= context) =>
+            {
+                self.cast(expr, to, is_explicit)
+            }
+            _ => {
+                let (from, to) = (self.type_name(from.oid), self.type_name(to.oid));
+                let manner = if is_explicit { "" } else { " implicitly" };
+                Err(SqlError::new(
+                    state::CANNOT_COERCE,
+                    format!("cannot cast type {from} to {to}{manner}"),
+                ))
+            }
+        }
+    }
+
+    /// Converts an expression by an implicit cast.
+    pub(crate) fn implicitly(&mut self, expr: Expr, to: Oid) -> SqlResult<Expr> {
+        self.coerce(expr, to.into(), CastContext::Implicit)
+    }
+
+    /// A cast that is known to exist. Those that need the catalog go through the text form.
+    fn cast(&self, expr: Expr, to: Type, is_explicit: bool) -> SqlResult<Expr> {
+        let base = |ty: Oid| self.element_of(ty).unwrap_or(ty);
+        let as_text = |expr: Expr| match expr.ty.oid {
+            Oid::TEXT => expr,
+            _ => cast_node(expr, Oid::TEXT.into(), true),
+        };
+        let from = expr.ty.oid;
+        if self.catalog.enum_type(base(to.oid)).is_some() {
+            Ok(Expr::new(Kind::ToEnum(Box::new(as_text(expr))), to))
+        } else if names_objects(to.oid) && base(from).is_text() {
+            self.internal_call("reg_in", vec![as_text(expr), oid_constant(to.oid)], to)
+        } else if names_objects(from) && base(to.oid).is_text() {
+            let name = self.internal_call("reg_out", vec![expr, oid_constant(from)], Oid::TEXT.into())?;
+            Ok(if name.ty == to {
+                name
+            } else {
+                cast_node(name, to, is_explicit)
+            })
+        } else if from == Oid::RECORD {
+            Ok(cast_node(self.printable(expr)?, to, is_explicit))
+        } else {
+            Ok(cast_node(expr, to, is_explicit))
+        }
+    }
+
+    /// The weakest context in which a cast is applied; `None` if there is no such cast.
+    pub fn cast_context(&self, from: Oid, to: Oid) -> Option<CastContext> {
+        cast::context(from, to).or_else(|| {
+            let elements = cast::context(self.element_of(from)?, self.element_of(to)?);
+            elements.filter(|_| self.is_true_array(to))
+        })
+    }
+
+    pub(crate) fn is_implicit(&self, from: Oid, to: Oid) -> bool {
+        cast::context(from, to) == Some(CastContext::Implicit)
+    }
+
+    /// The type that the inputs of a construct such as CASE or UNION have in common.
+    pub(crate) fn common_type(
+        &self,
+        types: impl IntoIterator<Item = Type>,
+        construct: &str,
+    ) -> SqlResult<Type> {
+        let mut common = None;
+        for ty in types {
+            common = Some(self.widen(common, ty, construct)?);
+        }
+        Ok(or_text(common))
+    }
+
+    fn widen(&self, common: Option<Type>, next: Type, construct: &str) -> SqlResult<Type> {
+        let Some(common) = common.filter(|common| *common != next) else {
+            return Ok(next);
+        };
+        Ok(Type::from(match (common.oid, next.oid) {
+            (Oid::UNKNOWN, known) | (known, Oid::UNKNOWN) => known,
+            (a, b) if self.category(a) != self.category(b) => {
+                let (a, b) = (self.type_name(a), self.type_name(b));
+                return Err(SqlError::new(
+                    state::DATATYPE_MISMATCH,
+                    format!("{construct} types {a} and {b} cannot be matched"),
+                ));
+            }
+            (a, b) if !self.is_preferred(a) && self.is_implicit(a, b) && !self.is_implicit(b, a) => b,
+            (a, _) => a,
+        }))
+    }
+
+    /// Converts expressions to their common type.
+    pub(crate) fn unify(
+        &mut self,
+        exprs: Vec<(Expr, Location)>,
+        construct: &str,
+    ) -> SqlResult<(Vec<Expr>, Type)> {
+        let mut common = None;
+        for (expr, location) in &exprs {
+            common = Some(
+                self.widen(common, expr.ty, construct)
+                    .map_err(|error| self.at(error, *location))?,
+            );
+        }
+        let ty = or_text(common);
+        let converted = exprs.into_iter().map(|(expr, location)| {
+            if self.is_implicit(expr.ty.oid, ty.oid) {
+                return self.implicitly(expr, ty.oid);
+            }
+            let (from, to) = (self.type_name(expr.ty.oid), self.type_name(ty.oid));
+            Err(self.error_at(
+                state::CANNOT_COERCE,
+                format!("{construct} could not convert type {from} to {to}"),
+                location,
+            ))
+        });
+        Ok((converted.collect::<SqlResult<_>>()?, ty))
+    }
+
+    /// Converts the argument of a construct such as WHERE to boolean.
+    pub fn condition(&mut self, expr: Expr, construct: &str) -> SqlResult<Expr> {
+        self.argument_of(expr, Oid::BOOL, construct)
+    }
+
+    /// Converts the argument of a construct that needs one particular type.
+    pub(crate) fn argument_of(&mut self, expr: Expr, ty: Oid, construct: &str) -> SqlResult<Expr> {
+        if !self.is_assignable(expr.ty.oid, ty) {
+            let (wanted, given) = (self.type_name(ty), self.type_name(expr.ty.oid));
+            let message = format!("argument of {construct} must be type {wanted}, not type {given}");
+            return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+        }
+        self.coerce(expr, ty.into(), CastContext::Assignment)
+    }
+
+    pub(crate) fn is_assignable(&self, from: Oid, to: Oid) -> bool {
+        self.cast_context(from, to)
+            .is_some_and(|needed| needed <= CastContext::Assignment)
+    }
+
+    /// Resolves a type that is still unknown as text.
+    pub fn settled(&mut self, mut expr: Expr) -> SqlResult<Expr> {
+        let values = match &mut expr.kind {
+            Kind::Row(fields) => fields.as_mut_slice(),
+            _ => std::slice::from_mut(&mut expr),
+        };
+        for value in values.iter_mut().filter(|value| value.ty.oid == Oid::UNKNOWN) {
+            *value = self.implicitly(value.take(), Oid::TEXT)?;
+        }
+        Ok(expr)
+    }
+
+    /// What clients see of a value: the names of objects instead of their identifiers.
+    pub fn shown(&mut self, expr: Expr) -> SqlResult<Expr> {
+        let ty = expr.ty;
+        match names_objects(ty.oid) {
+            true => self.internal_call("reg_out", vec![expr, oid_constant(ty.oid)], ty),
+            false if ty.oid == Oid::RECORD => self.printable(expr),
+            false => Ok(expr),
+        }
+    }
+
+    /// The argument of a function that uses its text form and cannot read the catalog.
+    pub(crate) fn printable(&self, expr: Expr) -> SqlResult<Expr> {
+        if let Some(fields) = self.fields_of(&expr)
+            && fields.iter().any(|field| names_objects(field.ty.oid))
+            && !self.is_lenient()
+        {
+            let record = || Expr::new(Kind::Operand, Oid::RECORD);
+            let values =
+                fields
+                    .iter()
+                    .enumerate()
+                    .map(|(index, found)| match field(record(), index, found.ty) {
+                        value if names_objects(found.ty.oid) => self.printable(value),
+                        value => Ok(value),
+                    });
+            let names = fields.iter().map(|field| field.name.clone()).collect();
+            let printed = Expr::new(
+                Kind::NamedRow(values.collect::<SqlResult<_>>()?, names),
+                Oid::RECORD,
+            );
+            let is_present = Kind::IsDistinct(Box::new(record()), Box::new(Expr::null(Oid::RECORD)));
+            return Ok(let_in(
+                expr,
+                null_when(not(Expr::new(is_present, Oid::BOOL)), printed),
+            ));
+        }
+        match self.category(expr.ty.oid) {
+            _ if !names_objects(expr.ty.oid) => Ok(expr),
+            Category::Array => self.cast(expr, self.array_type(Oid::TEXT)?.into(), true),
+            _ => self.cast(expr, Oid::TEXT.into(), true),
+        }
+    }
+}
+
+fn or_text(common: Option<Type>) -> Type {
+    common
+        .filter(|ty| ty.oid != Oid::UNKNOWN)
+        .unwrap_or(Oid::TEXT.into())
+}
+
+/// Whether a type is an alias of `oid`, such as `regclass`, or an array of one.
+pub fn names_objects(ty: Oid) -> bool {
+    let base = ty.element().unwrap_or(ty);
+    base.is_oid() && base != Oid::OID
+}

@@ -1,0 +1,127 @@
+//! References to columns, to whole rows and to system columns.
+
+use std::fmt::Write;
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_parser::ast::{self, ExprKind, Location};
+use meridian_sql_types::encoding::key;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+use crate::Binder;
+use crate::expr::{is_null, null_when, oid_constant};
+use crate::resolve::Resolved;
+use crate::scope::Range;
+
+/// `ctid` is the primary key, as an opaque text in the order of the key. So unlike PostgreSQL's, it
+/// stays the same when the row changes.
+static CTID: Descriptor = Descriptor::pure("ctid", &[Oid::ANY], Oid::TEXT, ctid).variadic();
+
+impl Binder<'_> {
+    pub(crate) fn column_reference(&mut self, parts: &[String], location: Location) -> SqlResult<Expr> {
+        let Some((name, table)) = parts.split_last() else {
+            return Err(SqlError::internal("a column without a name"));
+        };
+        match self.resolve_column(parts) {
+            Ok(Resolved::Column(column)) => {
+                self.note_reference(&column.value, location);
+                Ok(column.value)
+            }
+            Ok(Resolved::Row(range)) => Ok(self.whole_row(&range, location)),
+            Ok(Resolved::System(range)) => self.system_column(&range, name),
+            Err(error) if error.code == state::UNDEFINED_COLUMN && !table.is_empty() => {
+                let row = self.star_reference(table, location)?;
+                self.attribute_call(name, row, location)?.ok_or(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// `t.*` where it is not expanded.
+    pub(crate) fn star_reference(&mut self, parts: &[String], location: Location) -> SqlResult<Expr> {
+        let range = self.resolve_range(parts)?;
+        Ok(self.whole_row(&range, location))
+    }
+
+    /// The names and the values of the columns for which `t.*` stands.
+    pub(crate) fn star_columns(&mut self, range: &Range, location: Location) -> Vec<(String, Expr)> {
+        let columns = range
+            .star()
+            .inspect(|column| self.note_reference(&column.value, location));
+        columns
+            .map(|column| (column.name.clone(), column.value.clone()))
+            .collect()
+    }
+
+    /// Binds what stands before a field or a subscript. `(t).a` is just the column `t.a`.
+    pub(crate) fn indirection_base(&mut self, base: &ast::Expr) -> SqlResult<Expr> {
+        let value = self.expr(base)?;
+        let resolved = match &base.kind {
+            ExprKind::Star(parts) => self.resolve_range(parts).map(Resolved::Row),
+            ExprKind::Column(parts) => self.resolve_column(parts),
+            _ => return Ok(value),
+        };
+        Ok(match resolved {
+            Ok(Resolved::Row(range)) if !range.is_scalar => {
+                let (names, values): (Vec<_>, _) =
+                    self.star_columns(&range, base.location).into_iter().unzip();
+                Expr::new(Kind::NamedRow(values, names.into()), Oid::RECORD)
+            }
+            _ => value,
+        })
+    }
+
+    fn whole_row(&mut self, range: &Range, location: Location) -> Expr {
+        let (mut names, mut values): (Vec<_>, Vec<_>) =
+            self.star_columns(range, location).into_iter().unzip();
+        // The row type of a table does not change with the aliases of its columns.
+        if let Some(table) = range
+            .relation
+            .and_then(|oid| self.catalog.table(oid))
+            .filter(|_| !self.is_lenient())
+        {
+            let visible = table.columns.iter().filter(|column| !column.is_hidden);
+            for (name, column) in names.iter_mut().zip(visible) {
+                name.clone_from(&column.name);
+            }
+        }
+        match values.pop_if(|_| range.is_scalar) {
+            Some(result) => result,
+            None => self.unless_missing(
+                range,
+                Expr::new(Kind::NamedRow(values, names.into()), Oid::RECORD),
+            ),
+        }
+    }
+
+    /// The value, or NULL if an outer join has found no row of the range.
+    fn unless_missing(&self, range: &Range, value: Expr) -> Expr {
+        match self.row_marker(range) {
+            Some(marker) => null_when(is_null(marker), value),
+            None => value,
+        }
+    }
+
+    fn system_column(&self, range: &Range, name: &str) -> SqlResult<Expr> {
+        match (name, range.relation) {
+            ("tableoid", Some(relation)) => Ok(self.unless_missing(range, oid_constant(relation))),
+            ("ctid", _) if !range.key.is_empty() => Ok(Expr::call(&CTID, range.key.clone(), Oid::TEXT)),
+            _ => Err(SqlError::unsupported(format!("the system column {name}"))
+                .hint("To find out whether a row has changed, keep a version in a column of your own.")),
+        }
+    }
+}
+
+fn ctid(_: &Context, key: &[Datum]) -> SqlResult<Datum> {
+    let mut bytes = Vec::new();
+    for value in key {
+        key::append(value, false, &mut bytes);
+    }
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        // Writing to a string does not fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    Ok(Datum::text(text))
+}

@@ -1,0 +1,291 @@
+//! Value expressions: the dispatch over their syntax, and the simplest of them.
+
+mod arrays;
+mod conditional;
+mod literals;
+mod properties;
+mod shared;
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
+use meridian_sql_parser::ast::{self, ExprKind, IsTest, Location, Quantifier};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+pub(crate) use properties::{Field, Properties};
+
+use crate::records::has_no_null;
+use crate::{BOOL, Binder};
+
+/// The operators of which programs write long chains.
+const CHAINING: [&str; 7] = ["+", "-", "*", "/", "||", "&", "|"];
+/// Dropping a tree cannot grow the stack, so this many levels must fit what [`with_stack`] leaves.
+const MAX_CHAINED: usize = 1_000;
+
+/// What the binder remembers about the expressions of a statement.
+#[derive(Default)]
+pub(crate) struct State {
+    /// How many of the enclosing nodes are links of chains.
+    chained: usize,
+    /// Where each string literal stands, for the errors of reading it once its type is known.
+    literals: Vec<(Arc<str>, Location)>,
+    /// The properties of those columns that have more than an implicit collation.
+    pub(crate) columns: BTreeMap<ColumnId, Properties>,
+    /// The collations in the row of a table that is referred to by position.
+    row_collations: Vec<Option<Collation>>,
+    /// The properties of the value that [`Kind::Operand`] stands for at present.
+    operand: Properties,
+    /// The latest COLLATE clause. Without one, explicit collations cannot conflict.
+    pub(crate) last_collate: Option<Location>,
+    /// The name of the column of each scalar subquery, by the subquery's offset.
+    pub(crate) subquery_names: BTreeMap<u32, String>,
+}
+
+impl Binder<'_> {
+    /// Binds an expression in the current query level and clause.
+    pub fn expr(&mut self, expr: &ast::Expr) -> SqlResult<Expr> {
+        self.node(expr, &mut |binder| binder.expr_kind(&expr.kind, expr.location))
+    }
+
+    /// Does what is common to all nodes of an expression, around `bind`.
+    pub(crate) fn node(
+        &mut self,
+        expr: &ast::Expr,
+        bind: &mut dyn FnMut(&mut Self) -> SqlResult<Expr>,
+    ) -> SqlResult<Expr> {
+        let bound = if self.extends_chain(expr) {
+            self.exprs.chained += 1;
+            let bound = with_stack(|| bind(self));
+            self.exprs.chained -= 1;
+            bound
+        } else {
+            self.nested(bind)
+        };
+        let bound = bound.map_err(|error| self.at(error, expr.location))?;
+        self.check_collations(&bound)?;
+        self.mention_expression(expr, &bound);
+        Ok(bound)
+    }
+
+    /// Whether a node is exempt from the limit on nesting. Those of a definition are not, because a
+    /// copy of each subtree is kept for printing it.
+    fn extends_chain(&self, expr: &ast::Expr) -> bool {
+        self.definitions.mentions.is_none()
+            && self.exprs.chained < MAX_CHAINED
+            && matches!(&expr.kind, ExprKind::Binary { operator, .. } if CHAINING.contains(&operator.name.as_str()))
+    }
+
+    pub(crate) fn exprs(&mut self, exprs: &[ast::Expr]) -> SqlResult<Vec<Expr>> {
+        exprs.iter().map(|expr| self.expr(expr)).collect()
+    }
+
+    /// Binds the boolean argument of a construct such as WHERE.
+    pub fn condition_of(&mut self, expr: &ast::Expr, construct: &str) -> SqlResult<Expr> {
+        let bound = self.expr(expr)?;
+        self.condition(bound, construct)
+            .map_err(|error| self.at(error, expr.start()))
+    }
+
+    fn expr_kind(&mut self, kind: &ExprKind, location: Location) -> SqlResult<Expr> {
+        match kind {
+            ExprKind::Literal(literal) => self.constant(literal, location),
+            ExprKind::Parameter(number) => self.parameter(*number),
+            ExprKind::Column(parts) => self.column_reference(parts, location),
+            ExprKind::Star(parts) => self.star_reference(parts, location),
+            ExprKind::Default => Err(SqlError::new(
+                state::SYNTAX_ERROR,
+                "DEFAULT is not allowed in this context",
+            )),
+            ExprKind::Indirection { base, path } => self.indirection(base, path),
+            ExprKind::Unary { operator, operand } => self.unary(operator, operand),
+            ExprKind::Binary {
+                left,
+                operator,
+                right,
+            } => self.binary(left, operator, right),
+            ExprKind::And(operands) => self.conditions(operands, "AND").map(and),
+            ExprKind::Or(operands) => self.conditions(operands, "OR").map(or),
+            ExprKind::Not(operand) => self.condition_of(operand, "NOT").map(not),
+            ExprKind::Is {
+                operand,
+                negated,
+                test,
+            } => self.is_test(operand, *negated, *test),
+            ExprKind::IsDistinct { left, negated, right } => {
+                Ok(negate(self.is_distinct(left, right)?, *negated))
+            }
+            ExprKind::Between {
+                operand,
+                negated,
+                symmetric,
+                low,
+                high,
+            } => self.between([operand, low, high], *negated, *symmetric),
+            ExprKind::InList {
+                operand,
+                negated,
+                list,
+            } => self.in_list(operand, list, *negated),
+            ExprKind::InSubquery {
+                operand,
+                negated,
+                query,
+            } => Ok(negate(
+                self.compare_subquery(operand, "=", Some(Quantifier::Any), query)?,
+                *negated,
+            )),
+            ExprKind::QuantifiedArray {
+                left,
+                operator,
+                quantifier,
+                array,
+            } => {
+                let (left, array) = (self.expr(left)?, self.expr(array)?);
+                self.any(
+                    left,
+                    &self.symbol(operator)?,
+                    array,
+                    *quantifier == Quantifier::All,
+                )
+            }
+            ExprKind::QuantifiedSubquery {
+                left,
+                operator,
+                quantifier,
+                query,
+            } => self.compare_subquery(left, &self.symbol(operator)?, Some(*quantifier), query),
+            ExprKind::Exists(query) => self.exists(query),
+            ExprKind::Subquery(query) => self.scalar_subquery(query, location),
+            ExprKind::ArraySubquery(query) => self.array_subquery(query),
+            ExprKind::Array(elements) => self.array_constructor(elements, None),
+            // The word ROW matters only to the grammar.
+            ExprKind::Row { fields, explicit: _ } => {
+                self.row_constructor(fields).and_then(|row| self.settled(row))
+            }
+            ExprKind::Cast { operand, type_name } => self.written_cast(operand, type_name),
+            ExprKind::Collate { operand, collation } => self.collate(operand, collation, location),
+            ExprKind::Case {
+                operand,
+                branches,
+                otherwise,
+            } => self.case(operand.as_deref(), branches, otherwise.as_deref()),
+            ExprKind::Call(call) => self.call(call, location),
+            ExprKind::Coalesce(args) => self.coalesce(args),
+            ExprKind::Greatest(args) => self.extreme(args, Ordering::Greater),
+            ExprKind::Least(args) => self.extreme(args, Ordering::Less),
+            ExprKind::NullIf(value, other) => self.null_if(value, other),
+            ExprKind::Grouping(args) => self.grouping_call(args, location),
+            ExprKind::ValueFunction { function, precision } => self.value_function(*function, *precision),
+            // The text is for printing.
+            ExprKind::Unsupported { feature, text: _ } => Err(SqlError::unsupported(feature)),
+        }
+    }
+
+    fn conditions(&mut self, operands: &[ast::Expr], construct: &str) -> SqlResult<Vec<Expr>> {
+        operands
+            .iter()
+            .map(|operand| self.condition_of(operand, construct))
+            .collect()
+    }
+
+    fn is_test(&mut self, operand: &ast::Expr, negated: bool, test: IsTest) -> SqlResult<Expr> {
+        let (word, value) = match test {
+            IsTest::True => ("TRUE", Some(true)),
+            IsTest::False => ("FALSE", Some(false)),
+            IsTest::Unknown if !self.is_lenient() => ("UNKNOWN", None),
+            IsTest::Null | IsTest::Unknown => {
+                let operand = self.expr(operand)?;
+                return Ok(match negated && operand.ty.oid == Oid::RECORD {
+                    true => has_no_null(operand),
+                    false => negate(is_null(operand), negated),
+                });
+            }
+        };
+        let construct = format!("IS {}{word}", if negated { "NOT " } else { "" });
+        let operand = self.condition_of(operand, &construct)?;
+        let test = match value {
+            Some(value) => Expr::new(Kind::Is(Box::new(operand), value), BOOL),
+            None => is_null(operand),
+        };
+        Ok(negate(test, negated))
+    }
+
+    fn written_cast(&mut self, operand: &ast::Expr, type_name: &ast::TypeName) -> SqlResult<Expr> {
+        let ty = self.data_type(type_name)?;
+        let value = match (&operand.kind, self.element_of(ty.oid)) {
+            (ExprKind::Array(elements), Some(_)) => self.node(operand, &mut |binder| {
+                binder.array_constructor(elements, Some(ty))
+            })?,
+            _ => self.expr(operand)?,
+        };
+        if matches!(ty.oid, Oid::ANY | Oid::ANYELEMENT | Oid::ANYCOMPATIBLE)
+            || ty.oid == Oid::ANYARRAY && self.is_true_array(value.ty.oid)
+        {
+            return Ok(value);
+        }
+        let value = self.coerce(value, ty, CastContext::Explicit)?;
+        // A cast to the same type without a modifier drops that of the value.
+        Ok(match value.kind {
+            _ if value.ty.oid != ty.oid || value.ty == ty => value,
+            Kind::Var(_) | Kind::Column(_) | Kind::Const(_) => Expr::new(value.kind, ty),
+            _ => cast_node(value, ty, true),
+        })
+    }
+}
+
+pub(crate) fn cast_node(input: Expr, ty: Type, is_explicit: bool) -> Expr {
+    let input = Box::new(input);
+    Expr::new(Kind::Cast { input, is_explicit }, ty)
+}
+
+pub(crate) fn text_constant(text: &str) -> Expr {
+    Expr::constant(Datum::text(text), Oid::TEXT)
+}
+
+pub(crate) fn oid_constant(oid: Oid) -> Expr {
+    Expr::constant(Datum::Oid(oid), Oid::OID)
+}
+
+pub(crate) fn row(fields: Vec<Expr>) -> Expr {
+    Expr::new(Kind::Row(fields), Oid::RECORD)
+}
+
+pub(crate) fn and(operands: Vec<Expr>) -> Expr {
+    Expr::all(operands).unwrap_or(Expr::boolean(true))
+}
+
+pub(crate) fn or(mut operands: Vec<Expr>) -> Expr {
+    match operands.len() {
+        0 | 1 => operands.pop().unwrap_or(Expr::boolean(false)),
+        _ => Expr::new(Kind::Or(operands), BOOL),
+    }
+}
+
+pub(crate) fn not(operand: Expr) -> Expr {
+    Expr::new(Kind::Not(Box::new(operand)), BOOL)
+}
+
+fn negate(operand: Expr, negated: bool) -> Expr {
+    if negated { not(operand) } else { operand }
+}
+
+pub(crate) fn is_null(operand: Expr) -> Expr {
+    Expr::new(Kind::IsNull(Box::new(operand)), BOOL)
+}
+
+/// `CASE WHEN condition THEN NULL ELSE value END`
+pub(crate) fn null_when(condition: Expr, value: Expr) -> Expr {
+    let ty = value.ty;
+    Expr::new(Kind::Case(vec![(condition, Expr::null(ty))], Box::new(value)), ty)
+}
+
+/// Evaluates `value`, then `body`.
+pub(crate) fn let_in(value: Expr, body: Expr) -> Expr {
+    let (ty, value, body) = (body.ty, Box::new(value), Box::new(body));
+    Expr::new(Kind::Let { value, body }, ty)
+}

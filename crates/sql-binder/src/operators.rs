@@ -1,0 +1,267 @@
+//! Operators on single values.
+
+mod datetimes;
+mod lists;
+mod records;
+mod rows;
+
+use std::borrow::Cow;
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::{Comparison, Descriptor};
+use meridian_sql_parser::ast::{self, ExprKind, Literal};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+pub(crate) use rows::Operand;
+
+use crate::collation::{record_key, sort_key, unpadded};
+use crate::expr::{and, is_null, or};
+use crate::overloads::{Candidate, NoMatch};
+use crate::{BOOL, Binder};
+
+/// An operator, with the actual types of its operands and of its result.
+pub(crate) struct Resolved {
+    pub(crate) function: &'static Descriptor,
+    /// Of a prefix operator, the same as `right`.
+    left: Oid,
+    right: Oid,
+    result: Oid,
+}
+
+impl Binder<'_> {
+    /// The name under which an operator is looked up. Only `pg_catalog` has operators.
+    pub(crate) fn symbol<'o>(&self, operator: &'o ast::Operator) -> SqlResult<Cow<'o, str>> {
+        let ast::Operator { schema, name } = operator;
+        match schema {
+            Some(schema) if schema != "pg_catalog" && !self.is_lenient() => {
+                self.catalog.schema_for(schema, self.context)?;
+                Ok(format!("{schema}.{name}").into())
+            }
+            _ => Ok(name.into()),
+        }
+    }
+
+    pub(crate) fn unary(&mut self, operator: &ast::Operator, operand: &ast::Expr) -> SqlResult<Expr> {
+        let operand = self.expr(operand)?;
+        match &*self.symbol(operator)? {
+            "+" if self.is_lenient() => Ok(operand),
+            symbol => self.operator(symbol, None, operand),
+        }
+    }
+
+    pub(crate) fn binary(
+        &mut self,
+        left: &ast::Expr,
+        operator: &ast::Operator,
+        right: &ast::Expr,
+    ) -> SqlResult<Expr> {
+        let symbol = self.symbol(operator)?;
+        if let Some(other) = beside_null(left, right)
+            && *operator == ast::Operator::new("=")
+            && !self.is_stored()
+            && self.context.settings.is_on("transform_null_equals")
+        {
+            return self.expr(other).map(is_null);
+        }
+        if let ExprKind::Subquery(query) = &right.kind
+            && matches!(left.kind, ExprKind::Row { .. })
+        {
+            return self.compare_subquery(left, &symbol, None, query);
+        }
+        let (left, right) = (self.operand(left)?, self.operand(right)?);
+        self.compare(&symbol, left, right)
+    }
+
+    /// Applies an operator. A prefix operator has no left operand.
+    pub fn operator(&mut self, symbol: &str, left: Option<Expr>, right: Expr) -> SqlResult<Expr> {
+        let Some(left) = left else {
+            let operator = self.find_operator(symbol, &[right.ty.oid])?;
+            let operand = self.implicitly(right, operator.right)?;
+            return Ok(Expr::call(operator.function, vec![operand], operator.result));
+        };
+        let (operator, operands) = self.binary_operands(symbol, left, right)?;
+        let call = |operands| Expr::call(operator.function, operands, operator.result);
+        match self.dissimilarity(&operands) {
+            None => Ok(call(operands.into())),
+            Some(found) => self.sharing(operands.into(), &mut |_, records| {
+                Ok(and(vec![found.guard(records), call(records.to_vec())]))
+            }),
+        }
+    }
+
+    /// Resolves an operator, and converts its operands with regard to their types and collations.
+    fn binary_operands(&mut self, symbol: &str, left: Expr, right: Expr) -> SqlResult<(Resolved, [Expr; 2])> {
+        let mut operator = self.find_operator(symbol, &[left.ty.oid, right.ty.oid])?;
+        let mut operands = [
+            self.operand_as(operator.function, left, operator.left)?,
+            self.operand_as(operator.function, right, operator.right)?,
+        ];
+        // The operators of arrays do not know the type of the elements that they compare.
+        if operator.function.args == [Oid::ANYARRAY; 2] && !self.is_lenient() {
+            operands = operands.map(unpadded);
+        }
+        if let Some(comparison) = operator.function.comparison {
+            if let Some(collation) = self
+                .sort_collation(&operands)?
+                .filter(|_| comparison.is_ordering())
+            {
+                let keys = operands.map(|operand| sort_key(operand, collation));
+                return Ok((self.find_operator(symbol, &[Oid::BYTEA; 2])?, keys));
+            }
+            if operator.left == Oid::RECORD && comparison.is_ordering() {
+                let fields = self.field_collations(&self.common_properties(&operands));
+                return Ok((operator, operands.map(|operand| record_key(operand, &fields))));
+            }
+            if operator.function.args.contains(&Oid::ANYARRAY) {
+                self.require_element_operator(operator.left, comparison)?;
+            }
+        } else if operator.function.args.contains(&Oid::ANYNONARRAY) {
+            // `||` with something that is no string is as volatile as the cast to text.
+            let [left, right] =
+                operands.map(|operand| self.coerce(operand, Oid::TEXT.into(), CastContext::Explicit));
+            return Ok((self.find_operator(symbol, &[Oid::TEXT; 2])?, [left?, right?]));
+        } else {
+            operator.function = self.collated_variant(operator.function, &operands)?;
+        }
+        Ok((operator, operands))
+    }
+
+    /// Converts a value as PostgreSQL does for the left side of a comparison. Within a family of
+    /// types it has operators for each pair, where Meridian widens an operand.
+    pub(crate) fn left_operand(&mut self, symbol: &str, left: Expr, right: Oid) -> SqlResult<Expr> {
+        const FAMILIES: [&[Oid]; 4] = [
+            &[Oid::INT2, Oid::INT4, Oid::INT8],
+            &[Oid::FLOAT4, Oid::FLOAT8],
+            &[Oid::DATE, Oid::TIMESTAMP, Oid::TIMESTAMPTZ],
+            &[Oid::NAME, Oid::TEXT],
+        ];
+        let ty = self.find_operator(symbol, &[left.ty.oid, right])?.left;
+        match FAMILIES
+            .iter()
+            .any(|family| family.contains(&ty) && family.contains(&left.ty.oid))
+        {
+            true => Ok(left),
+            false => self.implicitly(left, ty),
+        }
+    }
+
+    /// The operator for one operand or two of these types.
+    pub(crate) fn find_operator(&self, symbol: &str, given: &[Oid]) -> SqlResult<Resolved> {
+        let overloads = self.builtins.functions.named(symbol);
+        let assumed = match *given {
+            [Oid::UNKNOWN, known] | [known, Oid::UNKNOWN] => &[known; 2],
+            // These stand in for PostgreSQL's operators between different types.
+            [Oid::FLOAT4, other] | [other, Oid::FLOAT4]
+                if other != Oid::FLOAT4 && self.is_implicit(other, Oid::FLOAT8) =>
+            {
+                &[Oid::FLOAT8; 2]
+            }
+            [Oid::NAME, Oid::VARCHAR] | [Oid::VARCHAR, Oid::NAME] => &[Oid::TEXT; 2],
+            _ => given,
+        };
+        let function = match overloads.iter().find(|function| function.args == assumed) {
+            Some(exact) => exact,
+            None => {
+                let fitting = overloads
+                    .iter()
+                    .filter(|function| function.args.len() == given.len());
+                let candidates = fitting.map(|function| Candidate {
+                    function,
+                    args: function.args.into(),
+                });
+                self.choose(candidates.collect(), given)
+                    .map_err(|why| self.no_operator(symbol, given, why))?
+                    .function
+            }
+        };
+        let instance = self.instance(function.args, given).unwrap_or_default();
+        let actual =
+            |declared: Option<&Oid>| self.instantiate(declared.copied().unwrap_or_default(), instance);
+        Ok(Resolved {
+            function,
+            left: actual(function.args.first())?,
+            right: actual(function.args.last())?,
+            result: actual(Some(&function.result))?,
+        })
+    }
+
+    fn no_operator(&self, symbol: &str, given: &[Oid], why: NoMatch) -> SqlError {
+        if symbol == "@@" && matches!(given, [left, right] if left.is_text() && right.is_text()) {
+            return SqlError::unsupported("full-text search");
+        }
+        let types: Vec<String> = given.iter().map(|ty| self.type_name(*ty)).collect();
+        let (call, hint) = match types.as_slice() {
+            [left, right] => (
+                format!("{left} {symbol} {right}"),
+                "types. You might need to add explicit type casts.",
+            ),
+            _ => (
+                format!("{symbol} {}", types.concat()),
+                "type. You might need to add an explicit type cast.",
+            ),
+        };
+        match why {
+            NoMatch::Undefined => SqlError::new(
+                state::UNDEFINED_FUNCTION,
+                format!("operator does not exist: {call}"),
+            )
+            .hint(format!("No operator matches the given name and argument {hint}")),
+            NoMatch::Ambiguous => SqlError::new(
+                state::AMBIGUOUS_FUNCTION,
+                format!("operator is not unique: {call}"),
+            )
+            .hint("Could not choose a best candidate operator. You might need to add explicit type casts."),
+        }
+    }
+
+    /// Refuses a type without an order.
+    pub(crate) fn require_comparison(&self, ty: Oid) -> SqlResult<()> {
+        self.require_element_operator(ty, Comparison::Less)
+    }
+
+    fn require_element_operator(&self, ty: Oid, comparison: Comparison) -> SqlResult<()> {
+        let (symbol, needed) = match comparison.is_ordering() {
+            true => ("<", "a comparison function"),
+            false => ("=", "an equality operator"),
+        };
+        let ty = self.element_of(ty).unwrap_or(ty);
+        // The catalog compares access control lists, whose items have no operators of their own.
+        if self.is_lenient() || ty == Oid::ACLITEM || self.find_operator(symbol, &[ty; 2]).is_ok() {
+            return Ok(());
+        }
+        let message = format!("could not identify {needed} for type {}", self.type_name(ty));
+        Err(SqlError::new(state::UNDEFINED_FUNCTION, message))
+    }
+
+    pub(crate) fn is_distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> SqlResult<Expr> {
+        let distinct = |a, b| Expr::new(Kind::IsDistinct(Box::new(a), Box::new(b)), BOOL);
+        // This works for types without equality, too.
+        if let Some(other) = beside_null(left, right) {
+            let value = self.expr(other)?;
+            let null = Expr::null(value.ty);
+            return Ok(distinct(value, null));
+        }
+        let pairs = match (self.operand(left)?, self.operand(right)?) {
+            (Operand::Row(left), Operand::Row(right)) => rows::pairs(left, right)?,
+            (left, right) => vec![(self.single(left)?, self.single(right)?)],
+        };
+        let tests = pairs.into_iter().map(|(left, right)| {
+            if self.is_lenient() && left.ty.oid == right.ty.oid {
+                return Ok(distinct(left, right));
+            }
+            let (_, [left, right]) = self.binary_operands("=", left, right)?;
+            Ok(distinct(unpadded(left), unpadded(right)))
+        });
+        tests.collect::<SqlResult<_>>().map(or)
+    }
+}
+
+/// If one operand is the literal NULL, the other one.
+fn beside_null<'e>(left: &'e ast::Expr, right: &'e ast::Expr) -> Option<&'e ast::Expr> {
+    match (&left.kind, &right.kind) {
+        (_, ExprKind::Literal(Literal::Null)) => Some(left),
+        (ExprKind::Literal(Literal::Null), _) => Some(right),
+        _ => None,
+    }
+}

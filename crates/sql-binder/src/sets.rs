@@ -1,0 +1,215 @@
+//! UNION, INTERSECT and EXCEPT.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{ColumnId, Plan, Query, QueryColumn, Relation, Set, SetOperation};
+use meridian_sql_parser::ast::{self, Location, SetOperator};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+
+use crate::Binder;
+use crate::collation::{Derivation, implicit_mismatch};
+use crate::query::{Ordered, column_location, value_of};
+use crate::scope::{COMPUTED, Range, Scope, ScopeColumn};
+use crate::select_list::Item;
+
+fn keyword(operator: SetOperator) -> &'static str {
+    match operator {
+        SetOperator::Union => "UNION",
+        SetOperator::Intersect => "INTERSECT",
+        SetOperator::Except => "EXCEPT",
+    }
+}
+
+impl Binder<'_> {
+    /// Types are resolved for two operands at a time, from the left. As long as they stay the
+    /// same, the operands become inputs of one operator.
+    pub(crate) fn set_operation(
+        &mut self,
+        operator: SetOperator,
+        all: bool,
+        operands: &[ast::Query],
+    ) -> SqlResult<Query> {
+        let mut inputs: Vec<Query> = Vec::with_capacity(operands.len());
+        for written in operands {
+            let mut right = self.set_operand(written)?;
+            if let Some(left) = inputs.first() {
+                let types = self.set_types(operator, all, left, &right, written)?;
+                if left
+                    .columns
+                    .iter()
+                    .zip(&types)
+                    .any(|(column, ty)| column.ty.oid != ty.oid)
+                {
+                    let mut left = self.combined(operator, all, inputs)?;
+                    self.convert_all(&mut left, &types, &operands[0])?;
+                    inputs = vec![left];
+                }
+                self.convert_all(&mut right, &types, written)?;
+            }
+            inputs.push(right);
+        }
+        self.combined(operator, all, inputs)
+    }
+
+    pub(crate) fn set_operand(&mut self, written: &ast::Query) -> SqlResult<Query> {
+        if !self.is_lenient() {
+            self.locking(&written.locking, None)?
+                .refuse_with("UNION/INTERSECT/EXCEPT", &[])?;
+        }
+        self.untyped_query(written)
+    }
+
+    /// The types of the result for two operands. `written`: the right one.
+    pub(crate) fn set_types(
+        &self,
+        operator: SetOperator,
+        all: bool,
+        left: &Query,
+        right: &Query,
+        written: &ast::Query,
+    ) -> SqlResult<Vec<Type>> {
+        let name = keyword(operator);
+        if left.columns.len() != right.columns.len() {
+            let what = format!("each {name} query must have the same number of columns");
+            return Err(self.error_at(state::SYNTAX_ERROR, what, column_location(written, 0)));
+        }
+        let mut types = Vec::with_capacity(left.columns.len());
+        for (position, (left, right)) in left.columns.iter().zip(&right.columns).enumerate() {
+            let at = |error| self.at(error, column_location(written, position));
+            let ty = match (
+                self.column_type(&[left.ty, right.ty], name),
+                left.ty.oid,
+                right.ty.oid,
+            ) {
+                // In stored queries, literals take the other type even where they have become text.
+                (Err(_), Oid::TEXT, other) | (Err(_), other, Oid::TEXT) if self.is_lenient() => other.into(),
+                (common, _, _) => common.map_err(at)?,
+            };
+            if operator != SetOperator::Union || !all {
+                self.require_equality(ty).map_err(at)?;
+            }
+            types.push(ty);
+        }
+        Ok(types)
+    }
+
+    /// The type of a column with values of these types. It has a modifier only if all have it.
+    pub(crate) fn column_type(&self, types: &[Type], construct: &str) -> SqlResult<Type> {
+        match types.first() {
+            Some(first) if first.oid != Oid::UNKNOWN && types.iter().all(|ty| ty == first) => Ok(*first),
+            _ => Ok(self.common_type(types.iter().copied(), construct)?.oid.into()),
+        }
+    }
+
+    pub(crate) fn convert_all(
+        &mut self,
+        query: &mut Query,
+        types: &[Type],
+        written: &ast::Query,
+    ) -> SqlResult<()> {
+        for (position, ty) in types.iter().enumerate() {
+            self.convert(query, position, *ty)
+                .map_err(|error| self.at(error, column_location(written, position)))?;
+        }
+        Ok(())
+    }
+
+    /// The operation over inputs of the same types.
+    fn combined(&mut self, operator: SetOperator, all: bool, mut inputs: Vec<Query>) -> SqlResult<Query> {
+        if inputs.len() < 2 {
+            return inputs
+                .pop()
+                .ok_or_else(|| SqlError::internal("a set operation without operands"));
+        }
+        // Only UNION takes many inputs. These rules keep the other plans shallow as well.
+        let operation = match operator {
+            SetOperator::Union => SetOperation::Union,
+            SetOperator::Except => {
+                let removed = self.combined(SetOperator::Union, true, inputs.split_off(1))?;
+                inputs.push(removed);
+                SetOperation::Except
+            }
+            SetOperator::Intersect => {
+                let right = inputs.split_off(inputs.len() / 2);
+                inputs = vec![
+                    self.combined(operator, all, inputs)?,
+                    self.combined(operator, all, right)?,
+                ];
+                SetOperation::Intersect
+            }
+        };
+        let mut columns = Vec::new();
+        for (position, first) in inputs[0].columns.iter().enumerate() {
+            let values: Vec<Expr> = inputs
+                .iter()
+                .map(|input| value_of(&input.columns[position]))
+                .collect();
+            let types: Vec<Type> = values.iter().map(|value| value.ty).collect();
+            columns.push(QueryColumn {
+                id: self.merged_column(&values, operator != SetOperator::Union || !all)?,
+                name: first.name.clone(),
+                ty: self.column_type(&types, keyword(operator))?,
+                source: COMPUTED,
+                collation: None,
+            });
+        }
+        let inputs = inputs.into_iter().map(Relation::from).collect();
+        let set = Set {
+            operation,
+            all,
+            inputs,
+            columns: columns.iter().map(|column| column.id).collect(),
+            types: columns.iter().map(|column| column.ty).collect(),
+        };
+        Ok(Query {
+            plan: Plan::Set(Box::new(set)),
+            columns,
+        })
+    }
+
+    /// A new column for the values of several expressions. If they are compared, their collations
+    /// must agree.
+    pub(crate) fn merged_column(&mut self, values: &[Expr], is_compared: bool) -> SqlResult<ColumnId> {
+        let mut properties = self.common_properties(values);
+        for value in values {
+            if let Kind::Var(id) = value.kind
+                && self.column_info(id).has_explicit_collation
+            {
+                let explicit = Derivation::Explicit(self.column_collation(id).unwrap_or(Collation::DEFAULT));
+                properties.collation = properties.collation.merge(explicit);
+            }
+        }
+        self.require_agreement(properties.collation)?;
+        if let (Derivation::Indeterminate(one, other), true) = (properties.collation, is_compared) {
+            return Err(implicit_mismatch(one, other));
+        }
+        properties.collation = properties.collation.implicit();
+        let id = self.new_column();
+        self.exprs.columns.insert(id, properties);
+        Ok(id)
+    }
+
+    /// ORDER BY of a set operation, which can only name columns of the result.
+    pub(crate) fn sorted_set(&mut self, query: Query, order_by: &[ast::OrderBy]) -> SqlResult<Ordered> {
+        let columns = query
+            .columns
+            .iter()
+            .map(|column| ScopeColumn::new(column.name.clone(), value_of(column)));
+        let mut items: Vec<Item> = columns
+            .clone()
+            .map(|column| Item::new(column, Location::NONE))
+            .collect();
+        self.level.scope = Scope::of(Range::new("", columns.collect()));
+        let ordering = self.order_by(order_by, &mut items)?;
+        self.level.scope = Scope::default();
+        if let Some(other) = items.get(query.columns.len()) {
+            let what = "invalid UNION/INTERSECT/EXCEPT ORDER BY clause";
+            return Err(self
+                .error_at(state::FEATURE_NOT_SUPPORTED, what, other.location)
+                .detail("Only result column names can be used, not expressions or functions.")
+                .hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause."));
+        }
+        self.ordered(query.plan, items, &ordering, false)
+    }
+}

@@ -1,0 +1,79 @@
+//! Errors about values that are not unique.
+
+use meridian_sql_ir::catalog::{Table, definition_text, is_legacy_definition};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
+use meridian_sql_ir::plan::TableRules;
+use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::keywords::quote_identifier;
+use meridian_sql_types::types::text;
+use meridian_sql_types::{Datum, SqlError};
+
+/// The error for a new index that cannot be unique. `position`: that of the index.
+pub fn not_unique(table: &Table, rules: &TableRules, position: usize, row: &Row, env: &Env) -> SqlError {
+    let name = table.indexes.get(position).map_or("", |index| &index.name);
+    let what = format!("could not create unique index \"{name}\"");
+    let key = key_text(table, rules, position, row, env);
+    SqlError::new(state::UNIQUE_VIOLATION, what)
+        .detail(format!("Key {key} is duplicated."))
+        .names(constraint_names(table, name, env))
+}
+
+/// The fields of an error that name a violated constraint.
+pub fn constraint_names(table: &Table, constraint: &str, env: &Env) -> ErrorNames {
+    ErrorNames {
+        schema: Some(env.catalog.schema_name(table.schema).to_owned()),
+        table: Some(table.name.clone()),
+        constraint: Some(constraint.to_owned()),
+        ..ErrorNames::default()
+    }
+}
+
+/// The columns of an index and their values in a row: `(a, b)=(1, 2)`.
+pub(super) fn key_text(table: &Table, rules: &TableRules, position: usize, row: &Row, env: &Env) -> String {
+    let (mut names, mut values) = (Vec::new(), Vec::new());
+    let parts = table.indexes.get(position).map(|index| index.columns.as_slice());
+    let exprs = rules.indexes.get(position).map(|(columns, _)| columns.as_slice());
+    for (part, expr) in parts.unwrap_or_default().iter().zip(exprs.unwrap_or_default()) {
+        let name = table
+            .column(part.column)
+            .map(|column| quote_identifier(&column.name).to_string());
+        let name = name.or_else(|| Some(expression_name(part.expression.as_ref()?, expr)));
+        names.push(name.unwrap_or_default());
+        values.push(
+            expr.eval(row, env)
+                .map_or_else(|_| "?".to_owned(), |value| shown(&value, expr.ty, env)),
+        );
+    }
+    format!("({})=({})", names.join(", "), values.join(", "))
+}
+
+/// A value as errors show it.
+pub fn shown(value: &Datum, ty: meridian_sql_types::Type, env: &Env) -> String {
+    if value.is_null() {
+        return "null".to_owned();
+    }
+    let mut out = String::new();
+    text::write(value, ty, &env.context, &mut out);
+    if out.chars().count() > 64 {
+        out = out.chars().take(64).chain("...".chars()).collect();
+    }
+    out
+}
+
+/// An index expression as CREATE INDEX writes it: in parentheses, unless it looks like a call.
+/// Legacy definitions were stored that way.
+fn expression_name(stored: &str, expr: &Expr) -> String {
+    let is_call = match &expr.kind {
+        Kind::Call { function, .. } => !function.is_operator,
+        kind => matches!(
+            kind,
+            Kind::VariadicCall { .. } | Kind::Coalesce(_) | Kind::Extreme(..)
+        ),
+    };
+    let text = definition_text(stored);
+    if is_call || is_legacy_definition(stored) {
+        text.to_owned()
+    } else {
+        format!("({text})")
+    }
+}

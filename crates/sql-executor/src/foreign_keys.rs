@@ -1,0 +1,372 @@
+//! Foreign keys.
+//!
+//! Both sides read what the other one writes with a check at the commit: a row that refers to
+//! another one checks the key of that row, and a row that is deleted or gets another key checks the
+//! range in which rows could refer to it. So two transactions cannot break the rule together.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{Arc, PoisonError};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table, keys};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+use super::Run;
+use super::duplicates::{constraint_names, shown};
+use super::key_types::KeyTypes;
+use super::referring::referring_index;
+use super::rows::{append, decode, row_key};
+use super::sort::HashKey;
+use super::write::Writer;
+
+/// A check that waits for the end of the statement or the transaction.
+#[derive(Clone, Debug)]
+pub enum PendingCheck {
+    /// The row that these values refer to must exist, if the row that has them still does.
+    Parent {
+        /// The referring table.
+        table: Oid,
+        /// The foreign key.
+        key: Oid,
+        /// The values.
+        values: Row,
+        /// The primary key of the referring row.
+        row: Row,
+    },
+    /// No row may refer to these values, unless a row has them again.
+    Children {
+        /// The referring table.
+        table: Oid,
+        /// The foreign key.
+        key: Oid,
+        /// The values.
+        values: Row,
+    },
+    /// No row may refer to these values, even if a row has them again. Never deferred.
+    Restrict {
+        /// The referring table.
+        table: Oid,
+        /// The foreign key.
+        key: Oid,
+        /// The values.
+        values: Row,
+    },
+    /// At most one row may have these values of a deferrable unique constraint.
+    Unique {
+        /// The table.
+        table: Oid,
+        /// The index of the constraint.
+        key: Oid,
+        /// The values.
+        values: Row,
+    },
+}
+
+impl PendingCheck {
+    /// The table whose change has caused it.
+    pub fn changed_table(&self, catalog: &Catalog) -> Option<Oid> {
+        match self {
+            Self::Parent { table, .. } | Self::Unique { table, .. } => Some(*table),
+            Self::Children { .. } | Self::Restrict { .. } => Some(resolve(catalog, self.key())?.1.to),
+        }
+    }
+
+    /// The table that has the constraint, and the constraint.
+    pub fn key(&self) -> (Oid, Oid) {
+        match self {
+            Self::Parent { table, key, .. }
+            | Self::Children { table, key, .. }
+            | Self::Restrict { table, key, .. }
+            | Self::Unique { table, key, .. } => (*table, *key),
+        }
+    }
+}
+
+/// The positions of columns in the rows of a table.
+pub(super) fn positions(table: &Table, ids: &[u32]) -> Vec<usize> {
+    ids.iter()
+        .filter_map(|id| table.columns.iter().position(|column| column.id == *id))
+        .collect()
+}
+
+pub(super) fn values(row: &Row, positions: &[usize]) -> Row {
+    positions
+        .iter()
+        .map(|position| row.get(*position).cloned().unwrap_or_default())
+        .collect()
+}
+
+pub(super) fn is_same(a: &Row, b: &Row) -> bool {
+    HashKey(a.clone()) == HashKey(b.clone())
+}
+
+/// The referring table, the foreign key and the referenced table, unless one was dropped.
+pub(super) fn resolve(catalog: &Catalog, (table, key): (Oid, Oid)) -> Option<(&Table, &ForeignKey, &Table)> {
+    let child = catalog.table(table)?;
+    let key = child.foreign_keys.iter().find(|known| known.oid == key)?;
+    Some((child, key, catalog.table(key.to)?))
+}
+
+impl Writer<'_> {
+    /// Whether a foreign key applies to the changes of this table.
+    pub(super) fn enforces(&self, key: &ForeignKey) -> bool {
+        !self.table.disabled_keys.contains(&key.oid)
+            && self.env.context.settings.text("session_replication_role") != "replica"
+    }
+
+    /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
+    pub(crate) fn check_parents(&mut self, old: Option<&Row>, row: &Row) {
+        self.check_deferrable(old, row);
+        for key in &self.table.foreign_keys {
+            let referring = positions(&self.table, &key.columns);
+            let new = values(row, &referring);
+            let is_unchanged = old.is_some_and(|old| is_same(&values(old, &referring), &new));
+            if is_unchanged || key.is_exempt(&new) || !self.enforces(key) {
+                continue;
+            }
+            let primary = self.table.primary().map(Index::column_ids).unwrap_or_default();
+            self.checks.push(PendingCheck::Parent {
+                table: self.table.oid,
+                key: key.oid,
+                values: new,
+                row: values(row, &positions(&self.table, &primary)),
+            });
+        }
+    }
+
+    /// Runs the referential actions, and the checks that are due at the end of the statement.
+    pub(crate) async fn finish(mut self) -> SqlResult<()> {
+        if !self.actions.is_empty() {
+            Box::pin(self.run_actions()).await?;
+        }
+        if self.checks.is_empty() {
+            return Ok(());
+        }
+        let transaction = &self.run.transaction;
+        let (later, now): (Vec<_>, Vec<_>) = {
+            let modes = transaction
+                .constraints
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            self.checks
+                .into_iter()
+                .partition(|check| modes.defers(check, &self.env.catalog))
+        };
+        transaction
+            .deferred
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .extend(later);
+        self.run.check(self.run.postpone(now), &self.env).await
+    }
+}
+
+impl Run {
+    /// Runs checks that are due.
+    pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
+        let (mut seen, mut escalated) = (HashSet::new(), BTreeSet::new());
+        let checks = self.without_unreferenced(checks, env).await?;
+        let checks = self.without_unique(checks, env).await?;
+        for check in self.check_in_bulk(checks, env).await? {
+            let key = check.key();
+            match check {
+                PendingCheck::Parent { values, row, .. } => {
+                    if seen.insert((key, HashKey(values.clone()))) {
+                        self.check_parent(key, &values, &row, env).await?;
+                    }
+                }
+                PendingCheck::Children { values, .. } => {
+                    self.check_children(key, &values, Action::NoAction, env).await?
+                }
+                PendingCheck::Restrict { values, .. } => {
+                    self.check_children(key, &values, Action::Restrict, env).await?
+                }
+                PendingCheck::Unique { values, .. } => {
+                    self.check_unique(key, &values, &mut escalated, env).await?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_parent(&self, key: (Oid, Oid), wanted: &Row, row: &Row, env: &Arc<Env>) -> SqlResult<()> {
+        let Some((child, key, parent)) = resolve(&env.catalog, key) else {
+            return Ok(());
+        };
+        let referenced = KeyTypes::new(child, parent, key).referenced(wanted, &env.context);
+        if self.has_parent(parent, key, &referenced).await?
+            || !self.still_refers(child, key, row, wanted, env).await?
+        {
+            return Ok(());
+        }
+        let what = format!(
+            "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
+            child.name, key.name
+        );
+        let detail = match wanted.iter().any(Datum::is_null) {
+            true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
+            false => format!(
+                "{} is not present in table \"{}\".",
+                described_key(child, &key.columns, wanted, env),
+                parent.name
+            ),
+        };
+        Err(violation(what, detail, child, key, env))
+    }
+
+    async fn check_children(
+        &self,
+        key: (Oid, Oid),
+        gone: &Row,
+        action: Action,
+        env: &Arc<Env>,
+    ) -> SqlResult<()> {
+        let Some((child, key, parent)) = resolve(&env.catalog, key) else {
+            return Ok(());
+        };
+        let types = KeyTypes::new(child, parent, key);
+        let children = self
+            .referring(child, key, &types, std::slice::from_ref(gone), env)
+            .await?;
+        if children.is_empty() || action == Action::NoAction && self.has_parent(parent, key, gone).await? {
+            return Ok(());
+        }
+        let what = format!(
+            "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
+            parent.name, key.name, child.name
+        );
+        let detail = format!(
+            "{} is still referenced from table \"{}\".",
+            described_key(parent, &key.to_columns, gone, env),
+            child.name
+        );
+        Err(violation(what, detail, child, key, env))
+    }
+
+    /// Whether a row still has these values. The one that was written, with the primary key `row`,
+    /// may since have been changed, deleted or given another primary key.
+    async fn still_refers(
+        &self,
+        child: &Table,
+        key: &ForeignKey,
+        row: &Row,
+        wanted: &Row,
+        env: &Arc<Env>,
+    ) -> SqlResult<bool> {
+        let found = self.txn.get(vec![row_key(child, row)], false).await?;
+        if let Some(bytes) = found.into_iter().next().flatten() {
+            let now = decode(child, &bytes, &env.catalog)?;
+            if is_same(&values(&now, &positions(child, &key.columns)), wanted) {
+                return Ok(true);
+            }
+        }
+        let others = match referring_index(child, key).filter(|_| !wanted.iter().any(Datum::is_null)) {
+            Some(index) => self.through_index(child, key, index, vec![wanted], env).await?,
+            None => {
+                let is_wanted = |values: Row| is_same(&values, wanted);
+                self.through_table(child, key, &is_wanted, env).await?
+            }
+        };
+        Ok(!others.is_empty())
+    }
+
+    /// Whether the row that a foreign key means exists.
+    async fn has_parent(&self, parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<bool> {
+        let Some(key) = parent_key(parent, key, wanted)? else {
+            return Ok(false);
+        };
+        self.keep_definition(parent).await?;
+        let found = self.txn.get(vec![key], true).await?;
+        Ok(found.into_iter().next().flatten().is_some())
+    }
+
+    /// The first of these values whose row does not exist. With `for_update`, the commit fails if
+    /// one of the others is deleted meanwhile.
+    pub async fn first_orphan(
+        &self,
+        (child, parent): (&Table, &Table),
+        key: &ForeignKey,
+        wanted: &[Row],
+        for_update: bool,
+        context: &Context,
+    ) -> SqlResult<Option<usize>> {
+        let types = KeyTypes::new(child, parent, key);
+        let mut keys = Vec::with_capacity(wanted.len());
+        for (position, wanted) in wanted.iter().enumerate() {
+            match parent_key(parent, key, &types.referenced(wanted, context))? {
+                Some(key) => keys.push(key),
+                None => return Ok(Some(position)),
+            }
+        }
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        if for_update {
+            self.keep_definition(parent).await?;
+        }
+        let found = self.txn.get(keys, for_update).await?;
+        Ok(found.iter().position(Option::is_none))
+    }
+
+    /// Lets the commit fail if others change which rows a foreign key can refer to.
+    pub async fn lock_parents(&self, parent: &Table, key: &ForeignKey) -> SqlResult<()> {
+        let index = parent.unique_over(&key.to_columns);
+        let Some(index) = index.and_then(|position| parent.indexes.get(position)) else {
+            return Ok(());
+        };
+        self.keep_definition(parent).await?;
+        let (start, end) = keys::entries(parent.storage, index.id);
+        self.txn.check_range(start, end).await
+    }
+}
+
+/// The key under which the row must be that a foreign key means. `None`: no row can have these
+/// values.
+fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Option<Bytes>> {
+    let position = parent.unique_over(&key.to_columns);
+    let index = position.and_then(|position| Some((position, parent.indexes.get(position)?)));
+    let Some((position, index)) = index else {
+        let what = format!("no unique index for the foreign key {}", key.name);
+        return Err(SqlError::internal(what));
+    };
+    if wanted.iter().any(Datum::is_null) {
+        return Ok(None);
+    }
+    let mut ordered = Vec::new();
+    for part in &index.columns {
+        let at = key.to_columns.iter().position(|id| *id == part.column);
+        let value = at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default();
+        let column = parent.columns.iter().find(|column| column.id == part.column);
+        let ty = column.map_or(Oid::TEXT.into(), |column| column.ty);
+        match super::rows::as_stored(value, ty)? {
+            Some(value) => ordered.push(value),
+            None => return Ok(None),
+        }
+    }
+    let mut out = keys::index(parent.storage, index.id);
+    append(&mut out, parent, position, &ordered);
+    Ok(Some(out.into()))
+}
+
+/// `Key (a, b)=(1, 2)`, without the values for a user who may not read them.
+pub(super) fn described_key(table: &Table, ids: &[u32], values: &Row, env: &Env) -> String {
+    if !super::may_read(table, env) {
+        return "Key".to_owned();
+    }
+    let (mut names, mut shown_values) = (Vec::new(), Vec::new());
+    for (id, value) in ids.iter().zip(values) {
+        if let Some(column) = table.columns.iter().find(|column| column.id == *id) {
+            names.push(column.name.as_str());
+            shown_values.push(shown(value, column.ty, env));
+        }
+    }
+    format!("Key ({})=({})", names.join(", "), shown_values.join(", "))
+}
+
+fn violation(what: String, detail: String, child: &Table, key: &ForeignKey, env: &Env) -> SqlError {
+    SqlError::new(state::FOREIGN_KEY_VIOLATION, what)
+        .detail(detail)
+        .names(constraint_names(child, &key.name, env))
+}

@@ -1,0 +1,84 @@
+//! Runs physical plans.
+//!
+//! Each operator is a stream of batches of rows, which pulls from the streams of its inputs. So a
+//! query with LIMIT reads no more than it needs, and only operators that need all rows keep them in
+//! memory. No batch is empty.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `run` | the state of a statement, its transaction and its session |
+//! | `stream`, `batches` | batches of limited size, and their memory |
+//! | `operators` | starts operators; filters and projections |
+//! | `scan`, `rows` | reads tables; rows as keys and values |
+//! | `point` | point queries, without a transaction |
+//! | `join`, `group`, `window`, `sort`, `set`, `cte`, `functions` | the other operators |
+//! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
+//! | `waiting`, `sequence`, `advisory` | functions that wait |
+//! | `modify`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
+//! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
+//! | `locks` | the row and table locks of a transaction |
+//! | `claims` | unique indexes while they are built |
+//! | `measure` | EXPLAIN ANALYZE |
+#![forbid(unsafe_code)]
+
+mod access;
+mod advisory;
+mod batches;
+mod bulk_checks;
+mod cache;
+mod claims;
+mod constraint_modes;
+mod cte;
+mod deferrable;
+mod duplicates;
+mod eval;
+mod foreign_keys;
+mod functions;
+mod group;
+mod hash_lookup;
+mod join;
+mod key_types;
+mod locks;
+mod measure;
+mod modify;
+mod operators;
+pub mod point;
+mod referential_actions;
+mod referring;
+mod rows;
+mod run;
+mod scan;
+mod sequence;
+mod set;
+mod snapshot;
+mod sort;
+mod stream;
+mod subquery;
+mod waiting;
+mod window;
+mod write;
+
+pub use access::may_read;
+pub use advisory::SessionLocks;
+pub use advisory::{LeftLock, release_left};
+pub use batches::BATCH_BYTES;
+pub use bulk_checks::PostponedChecks;
+pub use constraint_modes::ConstraintModes;
+pub use deferrable::deferrable_prefix;
+pub use duplicates::constraint_names;
+pub use duplicates::{not_unique, shown};
+pub use foreign_keys::PendingCheck;
+pub use locks::Locks;
+pub use measure::key as measure_key;
+pub use measure::{Measure, Measures};
+pub use meridian_sql_types::memory::Memory;
+pub use rows::{Entry, add_labels, entries, entry, rest_of_key, row_key};
+pub use rows::{decode, encode_value};
+pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
+pub use write::Writer;
+
+pub use meridian_sql_ir::plan::TableMode;
+pub use meridian_sql_ir::store::pause;
+pub use run::{Definitions, Run, SessionScope, TransactionScope};
+pub use stream::{BATCH, Output, Rows, produce};
+pub use waiting::waiting_functions;

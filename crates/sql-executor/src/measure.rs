@@ -1,0 +1,71 @@
+//! Measures the operators of a plan, for EXPLAIN ANALYZE.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+
+use futures::{StreamExt, stream};
+
+use super::{Rows, Run};
+
+/// What an operator has done so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Measure {
+    /// How often it ran.
+    pub loops: u64,
+    /// How many rows it has returned, in all loops.
+    pub rows: u64,
+    /// The microseconds until it had rows, in all loops. Includes those of its inputs.
+    pub first_micros: i64,
+    /// The microseconds until it had ended.
+    pub total_micros: i64,
+}
+
+/// What the operators of a running statement have done. They are known by their addresses, because
+/// a plan does not move while it runs.
+#[derive(Debug, Default)]
+pub struct Measures(Mutex<HashMap<usize, Measure>>);
+
+/// The key of an operator.
+pub fn key<T>(operator: &T) -> usize {
+    std::ptr::from_ref(operator).addr()
+}
+
+impl Measures {
+    /// What an operator has done; `None` if it has not run.
+    pub fn of(&self, key: usize) -> Option<Measure> {
+        let operators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        operators.get(&key).copied()
+    }
+
+    fn change(&self, key: usize, change: impl FnOnce(&mut Measure)) {
+        let mut operators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        change(operators.entry(key).or_default());
+    }
+}
+
+impl Run {
+    /// The rows of an operator, which are counted for EXPLAIN ANALYZE.
+    pub(crate) fn measured<'a, T>(&'a self, operator: &T, rows: Rows<'a>) -> Rows<'a> {
+        let Some(measures) = &self.measures else {
+            return rows;
+        };
+        let key = key(operator);
+        let next = move |(mut rows, spent): (Rows<'a>, Option<i64>)| async move {
+            let began = self.now();
+            let batch = rows.next().await;
+            let micros = (self.now() - began).max(0);
+            measures.change(key, |measure| {
+                measure.total_micros += micros;
+                if spent.is_none() {
+                    measure.loops += 1;
+                    measure.first_micros += micros;
+                }
+                if let Some(Ok(batch)) = &batch {
+                    measure.rows += u64::try_from(batch.len()).unwrap_or_default();
+                }
+            });
+            batch.map(|batch| (batch, (rows, Some(micros))))
+        };
+        stream::unfold((rows, None), next).fuse().boxed()
+    }
+}

@@ -1,0 +1,204 @@
+//! Sequences. Their values are taken outside of the transaction, so that writers do not conflict.
+//!
+//! A process hands out values from a block that it has reserved. `setval` and `ALTER SEQUENCE` in
+//! any process make all blocks void, so each statement first reads the version of its sequence.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `functions` | `nextval` and its relatives, with their privileges |
+//! | `position` | which values follow |
+//! | `record` | the stored state |
+//! | `blocks` | the values that this process has reserved |
+//! | `pending` | what an open transaction has created, restarted or altered |
+
+mod blocks;
+mod functions;
+mod pending;
+mod position;
+mod record;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{MutexGuard, PoisonError};
+
+pub use self::blocks::Sequences;
+use self::blocks::{Next, Version};
+pub(crate) use self::functions::FUNCTIONS;
+use self::pending::Pending;
+pub use self::pending::PendingSequences;
+use self::position::Position;
+use self::record::{Record, dropped};
+use super::Run;
+use meridian_sql_ir::catalog::Sequence;
+use meridian_sql_types::{Oid, SqlResult};
+
+/// The values that a session has seen.
+#[derive(Clone, Debug, Default)]
+pub struct SequenceState {
+    current: BTreeMap<Oid, i64>,
+    last: Option<Oid>,
+}
+
+/// A call of `nextval` or `setval`, with its result.
+#[derive(Clone, Copy, Debug)]
+pub struct SequenceCall(Callee, i64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Callee {
+    sequence: Oid,
+    generation: u32,
+    is_setval: bool,
+}
+
+/// What a statement has done with sequences.
+#[derive(Debug, Default)]
+pub struct SequenceCalls {
+    /// The results of an earlier run of the statement. They count as long as the sequence has the
+    /// same generation: after a restart, it would hand them out again.
+    earlier: BTreeMap<Callee, VecDeque<i64>>,
+    /// The calls of this run.
+    pub made: Vec<SequenceCall>,
+    versions: BTreeMap<Oid, Version>,
+    /// The snapshot was taken for this statement, and reading it adds no check to the commit. So
+    /// versions can come from it, which usually saves a call to the store.
+    pub has_fresh_snapshot: bool,
+}
+
+impl SequenceCalls {
+    /// For a statement that has made these calls in an earlier run.
+    pub fn after(earlier: Vec<SequenceCall>) -> Self {
+        let mut calls = Self::default();
+        for SequenceCall(callee, value) in earlier {
+            calls.earlier.entry(callee).or_default().push_back(value);
+        }
+        calls
+    }
+
+    fn repeat(&mut self, callee: Callee) -> Option<i64> {
+        self.earlier.get_mut(&callee)?.pop_front()
+    }
+}
+
+impl Callee {
+    fn new(sequence: &Sequence, is_setval: bool) -> Self {
+        Self {
+            sequence: sequence.oid,
+            generation: sequence.generation,
+            is_setval,
+        }
+    }
+}
+
+impl Run {
+    /// What the statement has done with sequences.
+    pub fn sequence_calls(&self) -> MutexGuard<'_, SequenceCalls> {
+        self.statement
+            .sequence_calls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The version of a sequence at some moment since the statement began.
+    async fn sequence_version(&self, sequence: &Sequence) -> SqlResult<Version> {
+        let (known, has_fresh_snapshot) = {
+            let calls = self.sequence_calls();
+            (
+                calls.versions.get(&sequence.oid).copied(),
+                calls.has_fresh_snapshot,
+            )
+        };
+        let version = match known {
+            Some(known) => return Ok(known),
+            None if has_fresh_snapshot => Version {
+                generation: sequence.generation,
+                epoch: record::epoch(&*self.txn, sequence.oid).await?,
+            },
+            None => {
+                let record = Record::read(&*self.session.store, sequence.oid).await?;
+                record.ok_or_else(|| dropped(sequence))?.version()
+            }
+        };
+        self.sequence_calls().versions.insert(sequence.oid, version);
+        Ok(version)
+    }
+
+    /// `None`: another transaction has dropped the sequence.
+    async fn sequence_position(&self, sequence: &Sequence) -> SqlResult<Option<Position>> {
+        match self.transaction.pending_sequences.get(sequence) {
+            Some(Pending::Private(position)) => Ok(Some(position)),
+            _ => {
+                self.session
+                    .sequences
+                    .position(&*self.session.store, sequence.oid)
+                    .await
+            }
+        }
+    }
+
+    async fn nextval(&self, sequence: &Sequence) -> SqlResult<i64> {
+        let callee = Callee::new(sequence, false);
+        let pending = self.transaction.pending_sequences.get(sequence);
+        let earlier = match pending {
+            // An earlier value may have come from a private position, which this run must reach.
+            Some(Pending::Private(_) | Pending::Altered { may_go_back: true }) => None,
+            _ => self.sequence_calls().repeat(callee),
+        };
+        let next = match (earlier, pending) {
+            (Some(value), _) => Next::Shared(value),
+            (None, Some(Pending::Private(position))) => Next::Private(position.next(sequence)?),
+            (None, _) => {
+                let seen = self.sequence_version(sequence).await?;
+                self.session
+                    .sequences
+                    .next(&*self.session.store, sequence, seen, pending)
+                    .await?
+            }
+        };
+        let value = match next {
+            Next::Shared(value) => value,
+            Next::Private(value) => {
+                let pending = Pending::Private(Position::after(value));
+                self.transaction.pending_sequences.insert(sequence, pending);
+                value
+            }
+        };
+        self.sequence_calls().made.push(SequenceCall(callee, value));
+        Ok(value)
+    }
+
+    async fn setval(&self, sequence: &Sequence, position: Position) -> SqlResult<()> {
+        let callee = Callee::new(sequence, true);
+        let is_repeated = self.sequence_calls().repeat(callee).is_some();
+        if self.transaction.pending_sequences.get(sequence).is_some() {
+            self.transaction
+                .pending_sequences
+                .insert(sequence, Pending::Private(position));
+        } else if !is_repeated {
+            // Setting it again would hand out twice what others have taken since the first run.
+            self.session
+                .sequences
+                .set(&*self.session.store, sequence, position)
+                .await?;
+        }
+        self.sequence_calls()
+            .made
+            .push(SequenceCall(callee, position.value));
+        Ok(())
+    }
+
+    /// Lets a new generation continue where the old one stands. Returns a value that the sequence
+    /// has certainly reached.
+    pub async fn continue_sequence(&self, old: &Sequence, new: &Sequence) -> SqlResult<i64> {
+        let (pending, reached) = match self.transaction.pending_sequences.get(old) {
+            Some(Pending::Private(position)) => (Pending::Private(position), position.value),
+            earlier => {
+                let may_go_back = earlier == Some(Pending::Altered { may_go_back: true })
+                    || (old.increment > 0) != (new.increment > 0)
+                    || new.cycles && (old.cycles, old.min, old.max) != (true, new.min, new.max);
+                let reached = self.session.sequences.flush(&*self.session.store, old).await?;
+                (Pending::Altered { may_go_back }, reached)
+            }
+        };
+        self.transaction.pending_sequences.insert(new, pending);
+        Ok(reached)
+    }
+}

@@ -1,0 +1,414 @@
+//! Window functions.
+
+mod range;
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use super::group::accumulator;
+use super::sort::{HashKey, compare, eval_keys};
+use super::{Rows, Run, pause, produce};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use meridian_sql_ir::function::Implementation;
+use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, SortKey, WindowCall, WindowFunction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+impl Run {
+    pub(crate) fn window<'a>(&'a self, input: &'a Plan, calls: &'a [WindowCall], env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let mut held = self.memory.hold();
+            for call in calls {
+                check_offsets(call, &env)?;
+            }
+            let rows = self.all_rows(input, env.clone(), &mut held).await?;
+            let mut results: Vec<Vec<Datum>> = Vec::new();
+            let mut order: Vec<usize> = (0..rows.len()).collect();
+            for (number, call) in calls.iter().enumerate() {
+                let mut sorting = self.memory.hold();
+                let sorted = Sorted::new(&rows, call, &env, &mut sorting)?;
+                held.add(rows.len() * size_of::<Datum>())?;
+                let mut values = vec![Datum::Null; rows.len()];
+                for partition in sorted.partitions() {
+                    let window = Window {
+                        call,
+                        env: &env,
+                        rows: &rows,
+                        partition,
+                    };
+                    for (member, value) in partition.iter().zip(window.values(&mut held)?) {
+                        if let Some(slot) = values.get_mut(member.row) {
+                            *slot = value;
+                        }
+                    }
+                }
+                if number == 0 {
+                    order = sorted.0.iter().map(|member| member.row).collect();
+                }
+                results.push(values);
+                pause().await;
+            }
+            let appended = order.into_iter().filter_map(|position| {
+                let mut row = rows.get(position)?.clone();
+                row.extend(results.iter().filter_map(|values| values.get(position).cloned()));
+                Some(row)
+            });
+            out.send_all(appended).await;
+            Ok(())
+        })
+    }
+}
+
+/// A row in the order of its window.
+struct Member {
+    row: usize,
+    partition: HashKey,
+    keys: Row,
+}
+
+/// The rows in the order of a window.
+struct Sorted(Vec<Member>);
+
+impl Sorted {
+    fn new(rows: &[Row], call: &WindowCall, env: &Env, held: &mut Held) -> SqlResult<Self> {
+        let by = |expr: &Expr| SortKey {
+            expr: expr.clone(),
+            is_descending: false,
+            nulls_first: false,
+        };
+        let partition_keys: Vec<SortKey> = call.partition.iter().map(by).collect();
+        let mut members = Vec::with_capacity(rows.len());
+        for (position, row) in rows.iter().enumerate() {
+            let (partition, keys) = (
+                eval_all(&call.partition, row, env)?,
+                eval_keys(&call.order, row, env)?,
+            );
+            // The member, room to sort it, and its peers and value while its partition is computed.
+            held.add_row(&partition, size::slot::<Member>() + size_of::<Datum>())?;
+            held.add_row(&keys, 0)?;
+            members.push(Member {
+                row: position,
+                partition: HashKey(partition),
+                keys,
+            });
+        }
+        members.sort_by(|a, b| {
+            compare(&a.partition.0, &b.partition.0, &partition_keys)
+                .then_with(|| compare(&a.keys, &b.keys, &call.order))
+        });
+        Ok(Self(members))
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = &[Member]> {
+        self.0.chunk_by(|a, b| a.partition == b.partition)
+    }
+}
+
+/// The rows that sort like a row: where they begin and end, and the number of their group.
+type Peers = (usize, usize, usize);
+
+/// One partition.
+struct Window<'a> {
+    call: &'a WindowCall,
+    env: &'a Env,
+    rows: &'a [Row],
+    partition: &'a [Member],
+}
+
+impl Window<'_> {
+    /// The value for each row of the partition.
+    fn values(&self, held: &mut Held) -> SqlResult<Vec<Datum>> {
+        let count = self.partition.len();
+        let peers = self.peers();
+        let Implementation::Window(function) = self.call.function.implementation else {
+            return self.aggregated(&peers, held);
+        };
+        let number = |value: usize| Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX));
+        #[allow(clippy::cast_precision_loss)] // as PostgreSQL
+        let share = |part: usize, all: usize| Datum::Float8(part as f64 / all as f64);
+        let each = peers.iter().enumerate();
+        let mut counted = |value: Datum| held.add(size::owned(&value)).map(|()| value);
+        Ok(match function {
+            WindowFunction::RowNumber => (1..=count).map(number).collect(),
+            WindowFunction::Rank => peers.iter().map(|(start, _, _)| number(start + 1)).collect(),
+            WindowFunction::DenseRank => peers.iter().map(|(_, _, group)| number(group + 1)).collect(),
+            WindowFunction::PercentRank => peers
+                .iter()
+                .map(|(start, ..)| {
+                    if count > 1 {
+                        share(*start, count - 1)
+                    } else {
+                        Datum::Float8(0.0)
+                    }
+                })
+                .collect(),
+            WindowFunction::CumeDist => peers.iter().map(|(_, end, _)| share(*end, count)).collect(),
+            WindowFunction::Ntile => self.ntile()?,
+            WindowFunction::Lag | WindowFunction::Lead => {
+                let is_lag = matches!(function, WindowFunction::Lag);
+                each.map(|(at, _)| counted(self.neighbour(at, is_lag)?))
+                    .collect::<SqlResult<_>>()?
+            }
+            WindowFunction::FirstValue | WindowFunction::LastValue | WindowFunction::NthValue => each
+                .map(|(at, _)| counted(self.chosen(function, at, &peers)?))
+                .collect::<SqlResult<_>>()?,
+        })
+    }
+
+    fn row(&self, at: usize) -> &[Datum] {
+        let row = self
+            .partition
+            .get(at)
+            .and_then(|member| self.rows.get(member.row));
+        row.map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The peers of each row.
+    fn peers(&self) -> Vec<Peers> {
+        let mut all = Vec::with_capacity(self.partition.len());
+        let groups = self
+            .partition
+            .chunk_by(|a, b| compare(&a.keys, &b.keys, &self.call.order) == Ordering::Equal);
+        for (number, group) in groups.enumerate() {
+            let start = all.len();
+            all.extend(std::iter::repeat_n(
+                (start, start + group.len(), number),
+                group.len(),
+            ));
+        }
+        all
+    }
+
+    fn arg(&self, number: usize, at: usize) -> SqlResult<Option<Datum>> {
+        self.call
+            .args
+            .get(number)
+            .map(|arg| arg.eval(self.row(at), self.env))
+            .transpose()
+    }
+
+    fn ntile(&self) -> SqlResult<Vec<Datum>> {
+        let Some(buckets) = self.arg(0, 0)?.and_then(|value| value.as_int()) else {
+            return Ok(vec![Datum::Null; self.partition.len()]);
+        };
+        let buckets = usize::try_from(buckets)
+            .ok()
+            .filter(|buckets| *buckets > 0)
+            .ok_or_else(|| {
+                SqlError::new(
+                    state::INVALID_ARGUMENT_FOR_NTILE_FUNCTION,
+                    "argument of ntile must be greater than zero",
+                )
+            })?;
+        let count = self.partition.len();
+        let (size, larger) = (count / buckets, count % buckets);
+        let bucket = |at: usize| match at < larger * (size + 1) {
+            true => at / (size + 1),
+            false => larger + (at - larger * (size + 1)) / size.max(1),
+        };
+        Ok((0..count)
+            .map(|at| Datum::Int4(i32::try_from(bucket(at) + 1).unwrap_or(i32::MAX)))
+            .collect())
+    }
+
+    fn neighbour(&self, at: usize, is_lag: bool) -> SqlResult<Datum> {
+        let offset = match self.arg(1, at)? {
+            None => 1,
+            Some(value) => match value.as_int() {
+                Some(offset) => offset,
+                None => return Ok(Datum::Null),
+            },
+        };
+        let offset = if is_lag { -offset } else { offset };
+        let other = i64::try_from(at)
+            .ok()
+            .and_then(|at| usize::try_from(at + offset).ok());
+        match other.filter(|other| *other < self.partition.len()) {
+            Some(other) => Ok(self.arg(0, other)?.unwrap_or_default()),
+            None => Ok(self.arg(2, at)?.unwrap_or_default()),
+        }
+    }
+
+    fn chosen(&self, function: WindowFunction, at: usize, peers: &[Peers]) -> SqlResult<Datum> {
+        let (start, end) = self.frame(at, peers)?;
+        let mut seen = (start..end).filter(|position| self.sees(*position, at, peers));
+        let position = match function {
+            WindowFunction::FirstValue => seen.next(),
+            WindowFunction::LastValue => seen.next_back(),
+            _ => {
+                let Some(number) = self.arg(1, at)?.and_then(|value| value.as_int()) else {
+                    return Ok(Datum::Null);
+                };
+                let offset = usize::try_from(number - 1).map_err(|_| {
+                    SqlError::new(
+                        state::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
+                        "argument of nth_value must be greater than zero",
+                    )
+                })?;
+                seen.nth(offset)
+            }
+        };
+        match position {
+            Some(position) => Ok(self.arg(0, position)?.unwrap_or_default()),
+            None => Ok(Datum::Null),
+        }
+    }
+
+    /// Whether a row within the frame of the row `at` is not left out by EXCLUDE.
+    fn sees(&self, position: usize, at: usize, peers: &[Peers]) -> bool {
+        let (start, end, _) = peers.get(at).copied().unwrap_or_default();
+        match self.call.frame.exclude {
+            None => true,
+            Some(Exclude::Current) => position != at,
+            Some(Exclude::Group) => !(start..end).contains(&position),
+            Some(Exclude::Ties) => position == at || !(start..end).contains(&position),
+        }
+    }
+
+    fn aggregated(&self, peers: &[Peers], held: &mut Held) -> SqlResult<Vec<Datum>> {
+        let function = self.call.function;
+        let begin = || accumulator(function, &self.call.args);
+        let mut accumulator = begin()?;
+        let (mut from, mut to) = (0, 0);
+        let mut state = self.env.context.memory.scratch();
+        let mut values: Vec<Datum> = Vec::with_capacity(self.partition.len());
+        for at in 0..self.partition.len() {
+            let (start, end) = self.frame(at, peers)?;
+            // With EXCLUDE each row sees others.
+            let is_whole = self.call.frame.exclude.is_none();
+            if is_whole && at > 0 && (start, end) == (from, to) {
+                values.push(values.last().cloned().unwrap_or_default());
+                continue;
+            }
+            // A frame that only grows goes on with the same accumulator.
+            if !is_whole || start != from || end < to {
+                accumulator = begin()?;
+                (from, to) = (start, start);
+            }
+            for position in (to..end).filter(|position| self.sees(*position, at, peers)) {
+                let row = self.row(position);
+                if let Some(filter) = &self.call.filter
+                    && !filter.holds(row, self.env)?
+                {
+                    continue;
+                }
+                let args = eval_all(&self.call.args, row, self.env)?;
+                if !(function.is_strict && args.iter().any(Datum::is_null)) {
+                    accumulator.add(&args)?;
+                    state.at_least(accumulator.bytes())?;
+                }
+            }
+            to = end.max(to);
+            let value = accumulator.result(&self.env.context)?;
+            held.add(size::owned(&value))?;
+            values.push(value);
+        }
+        Ok(values)
+    }
+
+    /// Where the frame of a row begins and ends.
+    fn frame(&self, at: usize, peers: &[Peers]) -> SqlResult<(usize, usize)> {
+        let (frame, count) = (&self.call.frame, self.partition.len());
+        let start = self.edge(&frame.start, true, at, peers)?.min(count);
+        Ok((
+            start,
+            self.edge(&frame.end, false, at, peers)?.clamp(start, count),
+        ))
+    }
+
+    /// The first row of a frame, or the first one after it.
+    fn edge(&self, bound: &Bound, is_start: bool, at: usize, peers: &[Peers]) -> SqlResult<usize> {
+        let unit = self.call.frame.unit;
+        let (first_peer, after_peers, group) = peers.get(at).copied().unwrap_or_default();
+        let (of_peers, after) = if is_start {
+            (first_peer, 0)
+        } else {
+            (after_peers, 1)
+        };
+        let (offset, is_preceding) = match bound {
+            Bound::Start => return Ok(0),
+            Bound::End => return Ok(self.partition.len()),
+            Bound::Current if unit == FrameUnit::Rows => return Ok(at + after),
+            Bound::Current => return Ok(of_peers),
+            Bound::Preceding(offset) => (offset, true),
+            Bound::Following(offset) => (offset, false),
+        };
+        let offset = offset.eval(self.row(at), self.env)?;
+        check_offset(&offset, unit, is_start)?;
+        let distance = offset
+            .as_int()
+            .and_then(|offset| usize::try_from(offset).ok())
+            .unwrap_or(usize::MAX);
+        let moved = |from: usize| {
+            if is_preceding {
+                from.saturating_sub(distance)
+            } else {
+                from.saturating_add(distance)
+            }
+        };
+        Ok(match unit {
+            FrameUnit::Rows => moved(at + after),
+            FrameUnit::Groups => peers.partition_point(|(.., other)| *other < moved(group + after)),
+            FrameUnit::Range => self
+                .range_edge(at, &offset, is_preceding, is_start)?
+                .unwrap_or(of_peers),
+        })
+    }
+
+    /// The same for a distance from the current value. `None`: that is NULL, which is near only to
+    /// its peers.
+    fn range_edge(
+        &self,
+        at: usize,
+        offset: &Datum,
+        is_preceding: bool,
+        is_start: bool,
+    ) -> SqlResult<Option<usize>> {
+        let current = self.partition.get(at).and_then(|member| member.keys.first());
+        let Some(current) = current.filter(|current| !current.is_null()) else {
+            return Ok(None);
+        };
+        let is_descending = self.call.order.iter().any(|key| key.is_descending);
+        let bound = [range::shifted(
+            current,
+            offset,
+            is_preceding != is_descending,
+            is_start == is_descending,
+            &self.env.context,
+        )?];
+        Ok(Some(self.partition.partition_point(|member| {
+            let value = member.keys.first().map(range::widened);
+            match compare(value.as_slice(), &bound, &self.call.order) {
+                Ordering::Less => true,
+                Ordering::Equal => !is_start,
+                Ordering::Greater => false,
+            }
+        })))
+    }
+}
+
+/// Invalid offsets are refused even if there are no rows.
+fn check_offsets(call: &WindowCall, env: &Env) -> SqlResult<()> {
+    for (bound, is_start) in [(&call.frame.start, true), (&call.frame.end, false)] {
+        if let Bound::Preceding(offset) | Bound::Following(offset) = bound
+            && let Some(offset) = offset.at_hand(&[], env)
+        {
+            check_offset(offset, call.frame.unit, is_start)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_offset(offset: &Datum, unit: FrameUnit, is_start: bool) -> SqlResult<()> {
+    let (code, fault) = match offset.as_int() {
+        _ if offset.is_null() => (state::NULL_VALUE_NOT_ALLOWED, "null"),
+        Some(..0) if unit != FrameUnit::Range => (state::INVALID_PRECEDING_OR_FOLLOWING_SIZE, "negative"),
+        _ => return Ok(()),
+    };
+    let side = if is_start { "starting" } else { "ending" };
+    Err(SqlError::new(
+        code,
+        format!("frame {side} offset must not be {fault}"),
+    ))
+}

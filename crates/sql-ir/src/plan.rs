@@ -1,0 +1,241 @@
+//! Physical plans: trees of operators whose expressions name columns by position.
+//!
+//! Expressions that [can wait](Expr::can_wait) stand anywhere but in the filter of a scan, in keys
+//! to sort, group or hash by, and in aggregate and window calls. A projection below computes those.
+
+mod modify;
+mod subplan;
+mod walk;
+
+use std::sync::Arc;
+
+use meridian_sql_types::{Oid, Type};
+pub use modify::{ConflictUpdate, Modify, OnConflict, Operation};
+pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
+
+use crate::catalog::Table;
+use crate::expr::Expr;
+pub use crate::function::WindowFunction;
+pub use crate::logical::{
+    AggregateCall, Bound, CheckOption, CteId, Exclude, Frame, FrameUnit, FunctionCall, JoinKind, Limit,
+    QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
+};
+use crate::system;
+
+/// Whether equal values of a type differ in trailing spaces: `character` without a length.
+pub fn has_uneven_padding(ty: Type) -> bool {
+    ty.oid == Oid::BPCHAR && ty.modifier < 0
+}
+
+/// An optimized statement.
+#[derive(Clone, Debug)]
+pub struct Query {
+    /// The plan.
+    pub plan: Plan,
+    /// The columns of its rows.
+    pub columns: Vec<QueryColumn>,
+}
+
+/// An operator with its inputs.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)] // plans have few nodes, and nearly all have a scan
+pub enum Plan {
+    /// Rows of expressions. Without FROM, there is one row without columns.
+    Values(Vec<Vec<Expr>>),
+    /// Reads a table. The row has all of its columns, including the hidden ones.
+    Scan(TableScan),
+    /// Reads a system relation.
+    System(&'static system::Relation),
+    /// The rows that the caller has handed to the executor.
+    Input,
+    /// Reads a WITH query or a working table, which has so many columns.
+    Cte(CteId, usize),
+    /// The rows of functions in FROM.
+    Function(FunctionScan),
+    /// Repeats each row for the rows of functions, and appends these.
+    ProjectSet(Box<Plan>, FunctionScan),
+    /// The rows for which the condition is true.
+    Filter(Box<Plan>, Expr),
+    /// Runs its input only if a condition is true, which uses none of the input's columns.
+    OneTimeFilter(Box<Plan>, Expr),
+    /// Computes all columns of the result.
+    Project(Box<Plan>, Vec<Expr>),
+    /// Finds the rows that belong to an enclosing row.
+    HashLookup(Box<HashLookup>),
+    /// Joins two inputs.
+    Join(Box<Join>),
+    /// Groups rows.
+    Aggregate(Box<Grouping>),
+    /// Appends the value of each window function to the row.
+    Window(Box<Plan>, Vec<WindowCall>),
+    /// Sorts. Rows with equal keys keep their order.
+    Sort(Box<Plan>, Vec<SortKey>),
+    /// Keeps the first of the rows that are equal in these expressions.
+    Distinct(Box<Plan>, Vec<Expr>),
+    /// LIMIT, OFFSET and FETCH.
+    Limit(Box<Plan>, Box<Limit>),
+    /// UNION, INTERSECT or EXCEPT.
+    Set {
+        /// The operation.
+        operation: SetOperation,
+        /// Whether duplicates stay.
+        all: bool,
+        /// The columns whose trailing spaces do not count.
+        padded: Vec<usize>,
+        /// The inputs, with columns of the same types.
+        inputs: Vec<Plan>,
+    },
+    /// Computes a WITH query once, as far as it is read. One that writes always runs.
+    With {
+        /// The id of the WITH query.
+        id: CteId,
+        /// Its plan.
+        query: Box<Plan>,
+        /// The plan that reads it.
+        body: Box<Plan>,
+    },
+    /// WITH RECURSIVE: repeats `step` on the new rows until there are none.
+    Recursive {
+        /// The id of the working table.
+        id: CteId,
+        /// The first rows.
+        first: Box<Plan>,
+        /// The rows that follow. Each iteration is enclosed by a new, empty row, on which the
+        /// [`CacheKey`] of whatever reads the working table depends.
+        step: Box<Plan>,
+        /// Whether duplicates stay.
+        all: bool,
+        /// The columns whose trailing spaces do not count.
+        padded: Vec<usize>,
+    },
+    /// FOR UPDATE and its kin.
+    Lock(Box<Plan>, Vec<RowLock>),
+    /// Writes a table.
+    Modify(Box<Modify>),
+    /// The root of a statement that may read after it has written. Hides its writes from its
+    /// scans, and leaves foreign keys until its end.
+    Snapshot(Box<Plan>),
+}
+
+/// Reads a table through one of its indexes. Only `filter` uses the table's row.
+#[derive(Clone, Debug)]
+pub struct TableScan {
+    /// The table.
+    pub table: Arc<Table>,
+    /// The position of the index in the table's list.
+    pub index: usize,
+    /// The values of the first columns of the index.
+    pub equal: Vec<Expr>,
+    /// The lower bound of the next column, and whether it is included.
+    pub from: Option<(Expr, bool)>,
+    /// Its upper bound.
+    pub to: Option<(Expr, bool)>,
+    /// Instead of bounds, an array of values for the next column.
+    pub any: Option<Expr>,
+    /// Whether to read backwards.
+    pub is_reverse: bool,
+    /// A condition for each row.
+    pub filter: Option<Expr>,
+    /// LIMIT and OFFSET, if probably no more rows than their sum are needed.
+    pub limit: Vec<Expr>,
+    /// For each column whether it is decoded; the others are NULL. `None`: all are.
+    pub projection: Option<Box<[bool]>>,
+}
+
+impl TableScan {
+    /// All rows of a table.
+    pub fn all(table: Arc<Table>) -> Self {
+        Self {
+            table,
+            index: 0,
+            equal: Vec::new(),
+            from: None,
+            to: None,
+            any: None,
+            is_reverse: false,
+            filter: None,
+            limit: Vec::new(),
+            projection: None,
+        }
+    }
+
+    /// The expressions that say which part of the index is read.
+    pub fn bounds(&self) -> impl Iterator<Item = &Expr> {
+        let range = self.from.iter().chain(&self.to).map(|(bound, _)| bound);
+        self.equal.iter().chain(&self.any).chain(range)
+    }
+
+    /// The same expressions, to change them.
+    pub fn bounds_mut(&mut self) -> Vec<&mut Expr> {
+        let range = self.from.iter_mut().chain(&mut self.to).map(|(bound, _)| bound);
+        self.equal.iter_mut().chain(&mut self.any).chain(range).collect()
+    }
+}
+
+/// Functions that run in lockstep. Those that end first return NULL.
+#[derive(Clone, Debug)]
+pub struct FunctionScan {
+    /// The functions.
+    pub calls: Vec<FunctionCall>,
+    /// Whether a last column numbers the rows.
+    pub with_ordinality: bool,
+}
+
+impl FunctionScan {
+    /// How many columns it has.
+    pub fn width(&self) -> usize {
+        let calls: usize = self.calls.iter().map(|call| call.columns.len()).sum();
+        calls + usize::from(self.with_ordinality)
+    }
+}
+
+/// A join. Its row has the columns of both inputs.
+#[derive(Clone, Debug)]
+pub struct Join {
+    /// The left input.
+    pub left: Plan,
+    /// The right input.
+    pub right: Plan,
+    /// The number of columns of the left input.
+    pub left_width: usize,
+    /// The number of columns of the right input.
+    pub right_width: usize,
+    /// The kind.
+    pub kind: JoinKind,
+    /// Pairs of expressions over the left and the right row that must be equal.
+    pub keys: Vec<(Expr, Expr)>,
+    /// A further condition for the joined row.
+    pub condition: Option<Expr>,
+    /// Whether the right input runs for each left row, which is its nearest enclosing one.
+    pub is_lateral: bool,
+    /// Reads the right rows for one left row, which is its nearest enclosing one. It replaces the
+    /// right input if there are few left rows.
+    pub lookup: Option<TableScan>,
+}
+
+/// GROUP BY. Its row has the keys, the aggregates, and the values of GROUPING.
+#[derive(Clone, Debug)]
+pub struct Grouping {
+    /// The input.
+    pub input: Plan,
+    /// The expressions of GROUP BY.
+    pub keys: Vec<Expr>,
+    /// The positions of the keys of each grouping set.
+    pub sets: Vec<Vec<usize>>,
+    /// The aggregates.
+    pub aggregates: Vec<AggregateCall>,
+    /// The positions of the keys that each call of GROUPING names.
+    pub groupings: Vec<Vec<usize>>,
+}
+
+/// The modes of LOCK TABLE, as far as they differ at a commit. ACCESS SHARE needs no lock: a
+/// snapshot keeps what it reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TableMode {
+    /// ROW SHARE and ROW EXCLUSIVE: conflicts with [`Self::Exclusive`] only.
+    RowExclusive,
+    /// SHARE UPDATE EXCLUSIVE: also with itself.
+    ShareUpdateExclusive,
+    /// SHARE and all stronger modes: conflicts with every lock and every writer.
+    Exclusive,
+}

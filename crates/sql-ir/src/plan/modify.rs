@@ -1,0 +1,59 @@
+//! INSERT, UPDATE and DELETE.
+
+use std::sync::Arc;
+
+use super::{CheckOption, Plan, TableRules};
+use crate::catalog::Table;
+use crate::expr::Expr;
+
+/// INSERT, UPDATE or DELETE. It returns the rows as they were written or deleted.
+#[derive(Clone, Debug)]
+pub struct Modify {
+    /// The table.
+    pub table: Arc<Table>,
+    /// Its constraints.
+    pub rules: Arc<TableRules>,
+    /// Rows that begin with the columns of the table: the new ones for INSERT, else the old ones.
+    pub input: Plan,
+    /// How many of the input's further columns are appended to the returned rows.
+    pub others: usize,
+    /// What to do.
+    pub operation: Operation,
+    /// Conditions over each new row.
+    pub check_options: Vec<CheckOption>,
+    /// Whether it has RETURNING.
+    pub returns_rows: bool,
+    /// Whether the command tag counts its rows. Not so in a WITH query.
+    pub sets_tag: bool,
+}
+
+/// How a table is written.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    /// INSERT
+    Insert(Option<OnConflict>),
+    /// UPDATE: the positions of the changed columns, with their values over the input.
+    Update(Vec<(usize, Expr)>),
+    /// DELETE
+    Delete,
+}
+
+/// ON CONFLICT
+#[derive(Clone, Debug)]
+pub struct OnConflict {
+    /// The positions of the arbiter indexes; `None`: all unique ones.
+    pub indexes: Option<Vec<usize>>,
+    /// `None`: DO NOTHING.
+    pub update: Option<ConflictUpdate>,
+}
+
+/// DO UPDATE. Its expressions are over the existing row, followed by the proposed one.
+#[derive(Clone, Debug)]
+pub struct ConflictUpdate {
+    /// WHERE
+    pub filter: Option<Expr>,
+    /// Values that are appended to the two rows before `set` is evaluated.
+    pub shared: Vec<Expr>,
+    /// The positions of the changed columns, with their values.
+    pub set: Vec<(usize, Expr)>,
+}

@@ -1,0 +1,129 @@
+//! What functions and conversions may know about the session and the transaction.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use jiff::tz::TimeZone;
+
+use crate::memory::Budget;
+use crate::random::Random;
+use crate::roles::{Roles, SharedDirectory};
+use crate::session::SessionObjects;
+pub use crate::settings::SettingRequest;
+use crate::settings::Settings;
+use crate::types::datetime::style::{DateStyle, IntervalStyle};
+
+/// Tells the time, in microseconds since 2000-01-01 UTC.
+#[derive(Clone, Default)]
+pub struct Clock(Option<Arc<dyn Fn() -> i64 + Send + Sync>>);
+
+impl Clock {
+    /// A clock that runs. The default one stands at the start of the statement.
+    pub fn new(read: Arc<dyn Fn() -> i64 + Send + Sync>) -> Self {
+        Self(Some(read))
+    }
+}
+
+impl std::fmt::Debug for Clock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Clock")
+    }
+}
+
+/// The part of a session that affects values. Time and randomness are given here, so that a run can
+/// be repeated.
+#[derive(Clone, Debug)]
+pub struct Context {
+    /// The setting TimeZone.
+    pub time_zone: TimeZone,
+    /// The name of the time zone as the client set it.
+    pub time_zone_name: String,
+    /// When the transaction began: microseconds since 2000-01-01 UTC. `now()`.
+    pub transaction_time: i64,
+    /// When the statement began. `statement_timestamp()`.
+    pub statement_time: i64,
+    /// For `clock_timestamp()`.
+    pub clock: Clock,
+    /// For `random()` and UUIDs.
+    pub random: Random,
+    /// The setting DateStyle.
+    pub date_style: DateStyle,
+    /// The setting IntervalStyle.
+    pub interval_style: IntervalStyle,
+    /// The setting array_nulls.
+    pub array_nulls: bool,
+    /// The user of the session.
+    pub user: String,
+    /// The address from which the user connects.
+    pub client_address: String,
+    /// The users and roles of the cluster.
+    pub roles: Arc<Roles>,
+    /// Where they come from.
+    pub directory: SharedDirectory,
+    /// The name of the database.
+    pub database: String,
+    /// Whether bytea is written in the old escape format instead of hexadecimal.
+    pub bytea_escape: bool,
+    /// The setting extra_float_digits.
+    pub extra_float_digits: i32,
+    /// The schema of the session's temporary tables.
+    pub temporary_schema: Option<crate::Oid>,
+    /// All settings, for `current_setting()`.
+    pub settings: Settings,
+    /// The cursors and prepared statements, for `pg_catalog`.
+    pub objects: Arc<SessionObjects>,
+    /// What `set_config()` was called with. The session applies it after the statement.
+    pub requests: Arc<Mutex<Vec<SettingRequest>>>,
+    /// The memory of the process, for large values.
+    pub memory: Arc<Budget>,
+}
+
+impl Context {
+    /// The present time, which advances during a statement.
+    pub fn clock_time(&self) -> i64 {
+        self.clock.0.as_ref().map_or(self.statement_time, |read| read())
+    }
+
+    /// Records that the user lacked a privilege.
+    pub fn refused(&self, what: &str) {
+        self.directory.0.refused(&self.user, &self.client_address, what);
+    }
+
+    /// Records a committed change of the schema or of privileges.
+    pub fn changed(&self, what: &str) {
+        let directory = &self.directory.0;
+        directory.changed_in(&self.database, &self.user, &self.client_address, what);
+    }
+
+    /// The settings that functions want to change.
+    pub fn take_requests(&self) -> Vec<SettingRequest> {
+        std::mem::take(&mut *self.requests.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Default for Context {
+    fn default() -> Self {
+        Self {
+            time_zone: TimeZone::UTC,
+            time_zone_name: "UTC".to_owned(),
+            transaction_time: 0,
+            statement_time: 0,
+            clock: Clock::default(),
+            random: Random::default(),
+            date_style: DateStyle::default(),
+            interval_style: IntervalStyle::default(),
+            array_nulls: true,
+            user: "meridian".to_owned(),
+            client_address: String::new(),
+            roles: Arc::default(),
+            directory: SharedDirectory::default(),
+            database: "meridian".to_owned(),
+            bytea_escape: false,
+            extra_float_digits: 1,
+            temporary_schema: None,
+            settings: Settings::default(),
+            objects: Arc::default(),
+            requests: Arc::default(),
+            memory: Arc::default(),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Errors with the codes of PostgreSQL.
+
+pub mod state;
+
+use std::fmt;
+
+/// Shorthand for results of the engine.
+pub type SqlResult<T> = Result<T, SqlError>;
+
+/// An error as a client of PostgreSQL gets it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SqlError {
+    /// The SQLSTATE, one of [`state`].
+    pub code: &'static str,
+    /// What is wrong, in the words of PostgreSQL where it has the same error.
+    pub message: String,
+    /// Further facts.
+    pub detail: Option<String>,
+    /// What to do.
+    pub hint: Option<String>,
+    /// The character of the statement, from 1, at which the error was found.
+    pub position: Option<u32>,
+    /// What a violated constraint belongs to.
+    pub names: Option<Box<ErrorNames>>,
+}
+
+/// The objects that an error concerns, for programs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ErrorNames {
+    /// The schema.
+    pub schema: Option<String>,
+    /// The table.
+    pub table: Option<String>,
+    /// The column.
+    pub column: Option<String>,
+    /// The type.
+    pub data_type: Option<String>,
+    /// The constraint.
+    pub constraint: Option<String>,
+    /// The function of PostgreSQL's own code that reports this. Drivers recognise errors by it.
+    pub routine: Option<&'static str>,
+    /// The key of the store that two transactions have changed. The engine says which row it is.
+    pub key: Option<bytes::Bytes>,
+    /// The store's timestamp of the other write in a conflict. Clients do not get it.
+    pub written_at: Option<u64>,
+}
+
+impl SqlError {
+    /// An error with a code and a message.
+    pub fn new(code: &'static str, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            detail: None,
+            hint: None,
+            position: None,
+            names: None,
+        }
+    }
+
+    /// The error for something that PostgreSQL has and this engine does not.
+    pub fn unsupported(what: impl fmt::Display) -> Self {
+        Self::new(state::FEATURE_NOT_SUPPORTED, format!("{what} is not supported"))
+    }
+
+    /// A state that must not occur.
+    pub fn internal(what: impl Into<String>) -> Self {
+        Self::new(state::INTERNAL_ERROR, what)
+    }
+
+    /// Adds further facts.
+    #[must_use]
+    pub fn detail(mut self, detail: impl Into<String>) -> Self {
+        self.detail = Some(detail.into());
+        self
+    }
+
+    /// Adds what to do.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Adds the position, unless it has one already.
+    #[must_use]
+    pub fn at(mut self, position: Option<u32>) -> Self {
+        self.position = self.position.or(position);
+        self
+    }
+
+    /// Adds the names of the objects that it concerns.
+    #[must_use]
+    pub fn names(mut self, names: ErrorNames) -> Self {
+        self.names = Some(Box::new(names));
+        self
+    }
+}
+
+impl fmt::Display for SqlError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.message, self.code)
+    }
+}
+
+impl std::error::Error for SqlError {}

@@ -1,0 +1,32 @@
+//! The part of the setting DateStyle that says how ambiguous dates are read.
+
+use crate::Context;
+
+/// The order of day, month and year in a date such as `03/04/05`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FieldOrder {
+    /// Month, day, year.
+    #[default]
+    Mdy,
+    /// Day, month, year.
+    Dmy,
+    /// Year, month, day.
+    Ymd,
+}
+
+impl FieldOrder {
+    /// The order that a word of DateStyle names.
+    pub fn named(word: &str) -> Option<Self> {
+        match word.to_uppercase().as_str() {
+            "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => Some(Self::Mdy),
+            "DMY" | "EURO" | "EUROPEAN" => Some(Self::Dmy),
+            "YMD" => Some(Self::Ymd),
+            _ => None,
+        }
+    }
+
+    /// The order of a session.
+    pub fn of(context: &Context) -> Self {
+        context.date_style.order
+    }
+}

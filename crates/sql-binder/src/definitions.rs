@@ -240,7 +240,7 @@ impl<'a> Binder<'a> {
         })
     }
 
-    /// Lets `work` bind a stored expression. Its names were resolved for whoever created it.
+    /// Lets `work` bind a stored expression. Its names were resolved when it was created.
     pub(crate) fn with_stored_expression<T>(
         &mut self,
         text: &str,

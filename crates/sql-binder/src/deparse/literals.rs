@@ -203,7 +203,7 @@ impl Deparser<'_> {
     }
 
     /// The types with which the operands of a node are used. One that is used with several, or
-    /// that the binder has rewritten, keeps its own: whoever reads the text casts it again.
+    /// that the binder has rewritten, keeps its own: binding the text casts it again.
     pub(super) fn operand_types(&self, parent: &ast::Expr, operands: &[&ast::Expr]) -> Vec<Option<Oid>> {
         let bound: Vec<Option<&Expr>> = operands
             .iter()

@@ -15,8 +15,10 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(1);
     /// All members check the voters and the cluster version, and keep R22.
     pub const CHECKED_MEMBERS: Self = Self(2);
+    /// Owners keep locks and check from earlier snapshots, and SQL nodes write guard keys.
+    pub const LOCKS: Self = Self(3);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::CHECKED_MEMBERS;
+    pub const SUPPORTED: Self = Self::LOCKS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

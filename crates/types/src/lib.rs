@@ -5,21 +5,28 @@
 //! numbers and depends on no other crate of the project.
 #![forbid(unsafe_code)]
 
+mod addition;
 mod cluster_version;
 mod id;
 mod key;
 pub mod limits;
+mod lock;
 pub mod mutation;
 mod range_map;
 mod tables;
 mod time;
 
+pub use addition::{Addition, AtomicOperation, NumberEncoding};
 pub use cluster_version::ClusterVersion;
 pub use id::{
     Attempt, ClusterId, CommitToken, DiskId, Epoch, LogBase, Lsn, NodeName, Position, RangeId, StreamId,
     TxnId,
 };
 pub use key::{Key, KeyRange, Write};
+pub use lock::{
+    Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,
+    LockWaiting, LockerId,
+};
 pub use range_map::{
     Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,
     Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,

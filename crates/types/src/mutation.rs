@@ -176,11 +176,37 @@ pub enum Rule {
     ThinVisible,
     /// A thin checkpoint counts only when what it lacks has expired.
     ThinWait,
+    /// R25: an owner checks keys from the earlier snapshots that a commit names.
+    EarlierChecks,
+    /// R25: an owner compares the first snapshot of a transaction with `outcome_low`.
+    FirstStart,
+    /// R24: a commit is refused while another session has locked one of its keys.
+    LockedCommit,
+    /// R23: a request does not overtake an earlier one that waits for a conflicting lock.
+    LockQueue,
+    /// R23: a lock is not granted while another session holds a conflicting one.
+    LockExclusion,
+    /// R23: a grant names the newest write of its keys.
+    GrantNewest,
+    /// R23: only a member of a cycle gets a deadlock (broken: every request that waits for long).
+    DeadlockCycle,
+    /// R26: an addition builds only on the newest write of its key.
+    AdditionLatest,
+    /// R26: the result of an addition stays within its bounds.
+    AdditionBounds,
+    /// R26: the other reads of a transaction are checked if its addition is repeated.
+    AdditionReads,
+    /// SQL: each statement of READ COMMITTED takes a new snapshot.
+    StatementSnapshot,
+    /// SQL: a deletion or a change of a referenced key writes the guard key of its row.
+    GuardKey,
+    /// SQL: the holder of a shared row lock leaves a marker that exclusive holders check.
+    SharedMarker,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 76] = [
+    pub const ALL: [Self; 89] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -257,6 +283,19 @@ impl Rule {
         Self::RecycledHeader,
         Self::ThinVisible,
         Self::ThinWait,
+        Self::EarlierChecks,
+        Self::FirstStart,
+        Self::LockedCommit,
+        Self::LockQueue,
+        Self::LockExclusion,
+        Self::GrantNewest,
+        Self::DeadlockCycle,
+        Self::AdditionLatest,
+        Self::AdditionBounds,
+        Self::AdditionReads,
+        Self::StatementSnapshot,
+        Self::GuardKey,
+        Self::SharedMarker,
     ];
 
     /// Its name on the command line.
@@ -338,6 +377,19 @@ impl Rule {
             Self::RecycledHeader => "recycled-header",
             Self::ThinVisible => "thin-visible",
             Self::ThinWait => "thin-wait",
+            Self::EarlierChecks => "earlier-checks",
+            Self::FirstStart => "first-start",
+            Self::LockedCommit => "locked-commit",
+            Self::LockQueue => "lock-queue",
+            Self::LockExclusion => "lock-exclusion",
+            Self::GrantNewest => "grant-newest",
+            Self::DeadlockCycle => "deadlock-cycle",
+            Self::AdditionLatest => "addition-latest",
+            Self::AdditionBounds => "addition-bounds",
+            Self::AdditionReads => "addition-reads",
+            Self::StatementSnapshot => "statement-snapshot",
+            Self::GuardKey => "guard-key",
+            Self::SharedMarker => "shared-marker",
         }
     }
 }

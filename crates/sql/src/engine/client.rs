@@ -11,7 +11,6 @@ use meridian_sql_executor::{ConstraintModes, SequenceState, SessionLocks};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::store::Begin;
 use meridian_sql_parser::ast::IsolationLevel;
-use meridian_sql_types::context::Clock;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
@@ -25,10 +24,10 @@ use super::cached::Expected;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
 use super::limits;
-use super::modes::on_or_off;
 use super::plans::CachedPlan;
 use super::portal::OpenPortal;
 use super::replay::Step;
+use super::startup::initial_context;
 use super::transaction::TransactionState;
 
 /// A session of a client.
@@ -313,57 +312,6 @@ impl EngineSession {
         self.become_idle();
         Ok(())
     }
-}
-
-/// The context of a new session, with warnings for settings of the database that are not valid.
-fn initial_context(
-    engine: &Engine,
-    database: &Database,
-    user: &str,
-    address: &str,
-    given: &[(String, String)],
-) -> SqlResult<(Context, Vec<Notice>)> {
-    let now = (engine.clock)();
-    let mut context = Context {
-        user: user.to_owned(),
-        client_address: address.to_owned(),
-        directory: engine.directory.clone(),
-        database: engine.options.database.clone(),
-        clock: Clock::new(engine.clock.clone()),
-        transaction_time: now,
-        statement_time: now,
-        memory: engine.budget.clone(),
-        ..Context::default()
-    };
-    let set = |context: &mut Context, (name, value): &(String, String)| {
-        let name = name.to_ascii_lowercase();
-        context.assign_setting(&name, &context.check_setting(&name, Some(value))?, false)
-    };
-    // ALTER DATABASE has checked the privileges for these, so they come before the roles.
-    let properties = &database.properties;
-    let errors = properties
-        .settings
-        .iter()
-        .filter_map(|setting| set(&mut context, setting).err());
-    let warnings = errors
-        .map(|error| Notice {
-            severity: "WARNING",
-            error,
-        })
-        .collect();
-    context.roles = engine.directory.0.roles().as_of(engine.removals.applied());
-    given.iter().try_for_each(|setting| set(&mut context, setting))?;
-    let settings = &mut context.settings;
-    settings.publish("session_authorization", user);
-    settings.publish("is_superuser", on_or_off(context.roles.is_superuser(user)));
-    for (name, locale) in [
-        ("lc_collate", &properties.collate),
-        ("lc_ctype", &properties.ctype),
-    ] {
-        locale.iter().for_each(|locale| settings.publish(name, locale));
-    }
-    settings.keep_as_initial();
-    Ok((context, warnings))
 }
 
 impl Drop for EngineSession {

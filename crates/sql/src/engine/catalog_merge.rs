@@ -1,0 +1,1 @@
+//! Lets an open transaction follow the schema changes that others have committed.

@@ -40,7 +40,14 @@ const FOLLOWS: &str = "the range map names the stream";
 const ARCHIVES: &str = "the cluster has an archive";
 
 /// Why a commit was retried: the labels of [`QUERY_RETRIES`].
-pub const RETRIES: &[&str] = &["another_owner", "given_up", "held", "not_ready", "not_sent"];
+pub const RETRIES: &[&str] = &[
+    "another_owner",
+    "given_up",
+    "held",
+    "locked",
+    "not_ready",
+    "not_sent",
+];
 /// How an adjudicator answered: the labels of [`ADJUDICATOR_ANSWERS`]. `voted`: the transaction is
 /// committed by another range. `unknown`: the caller has to ask again. The labels in capitals are
 /// the reasons of refusals.
@@ -59,8 +66,11 @@ pub const ANSWERS: &[&str] = &[
     "INVALID",
     "NOT_READY",
     "GAVE_UP",
+    "LOCKED",
     "REASON_UNSPECIFIED",
 ];
+/// How a request about locks was answered: the labels of [`ADJUDICATOR_LOCKS`].
+pub const LOCK_ANSWERS: &[&str] = &["done", "waiting", "deadlock", "refused"];
 /// The result of looking for an owner: the labels of [`ADJUDICATOR_TAKEOVERS`].
 pub const TAKEOVERS: &[&str] = &["won", "owned_elsewhere", "failed"];
 /// How an owner started an epoch: the labels of [`ADJUDICATOR_EPOCHS`].
@@ -78,6 +88,7 @@ pub const OPERATIONS: &[&str] = &[
     "commit",
     "execute",
     "outcome",
+    "atomic",
 ];
 
 macro_rules! families {
@@ -170,7 +181,8 @@ families! {
         "Commits that failed or whose outcome is unknown, by the reason that the client received.";
     QUERY_RETRIES: COUNTER "meridian_query_commit_retries_total" ["why"] QUERY ALWAYS,
         "Retried commits, because the owner had changed (another_owner), the attempt was given up (given_up), \
-         another transaction held a key (held), or the owner was not ready (not_ready) or not reached (not_sent).";
+         another transaction held a key (held) or had locked it (locked), or the owner was not ready (not_ready) \
+         or not reached (not_sent).";
     QUERY_ATTEMPTS: LATENCY "meridian_query_commit_attempts_seconds" [] QUERY ALWAYS,
         "Time from sending a commit until its outcome is known, retries included.";
     QUERY_WAIT: LATENCY "meridian_query_commit_wait_seconds" [] QUERY ALWAYS,
@@ -190,6 +202,8 @@ families! {
     ADJUDICATOR_ANSWERS: COUNTER "meridian_adjudicator_answers_total" ["answer"] ADJUDICATOR ALWAYS,
         "Answered commit requests by answer: committed, voted (this range's vote on a commit of another range), \
          unknown, or the reason of a refusal.";
+    ADJUDICATOR_LOCKS: COUNTER "meridian_adjudicator_lock_answers_total" ["answer"] ADJUDICATOR ALWAYS,
+        "Answered requests about locks by answer: done, waiting (the sender asks again), deadlock, or refused.";
     ADJUDICATOR_BUSY: PASS "meridian_adjudicator_pass_seconds" [] ADJUDICATOR ALWAYS,
         "Passes of the decision loops of all ranges. The sum is the time that the loops were busy; its rate \
          divided by the owned ranges is the share of a core that a range needs.";

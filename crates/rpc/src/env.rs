@@ -18,6 +18,11 @@ pub trait FaultPoints: Send + Sync + 'static {
     /// Called when a service reaches the named point. The service continues when the returned
     /// future is done.
     fn reached(&self, place: &'static str) -> Option<BoxFuture<'static, ()>>;
+
+    /// Whether the named fault, which the service causes itself, happens now.
+    fn happens(&self, _fault: &'static str) -> bool {
+        false
+    }
 }
 
 /// The environment of one node. Cheap to clone.
@@ -67,6 +72,13 @@ impl Env {
         {
             wait.await;
         }
+    }
+
+    /// See [`FaultPoints::happens`]. Never true on a real node.
+    pub fn happens(&self, fault: &'static str) -> bool {
+        self.fault_points
+            .as_ref()
+            .is_some_and(|points| points.happens(fault))
     }
 
     /// A new random generator. Each call returns a different one; runs with the same seed and the

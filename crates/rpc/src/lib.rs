@@ -19,6 +19,7 @@ pub mod fair;
 pub mod guard;
 pub mod handle;
 pub mod listen;
+pub mod locks;
 pub mod meta;
 pub mod metered;
 pub mod network;

@@ -46,6 +46,7 @@ const RPCS: &[(&str, Requirement)] = &[
     ("/meridian.v1.Kv/Delete", Requirement::User),
     ("/meridian.v1.Kv/DeleteRange", Requirement::User),
     ("/meridian.v1.Kv/ClearRange", Requirement::User),
+    ("/meridian.v1.Kv/Atomic", Requirement::User),
     ("/meridian.v1.Kv/Savepoint", Requirement::User),
     ("/meridian.v1.Kv/RollbackTo", Requirement::User),
     ("/meridian.v1.Kv/Commit", Requirement::User),

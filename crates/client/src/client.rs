@@ -112,7 +112,8 @@ impl Client {
     ///
     /// After a conflict, the next run waits for up to half a second while other losers write the
     /// same keys. It fetches up to twelve keys that the last run has read in one call, except for
-    /// serializable reads and reads for update.
+    /// serializable reads and reads for update. The keys of reads for update are locked before the
+    /// next run begins.
     ///
     /// `work` gets the [`Txn`] by value, not by reference, so that the future can be spawned: a
     /// future that borrows its argument cannot be required to be `Send` in stable Rust. Clone or
@@ -208,6 +209,9 @@ impl Client {
             let open = txn.open.clone();
             // A read-only transaction never conflicts.
             open.lock().run = (!options.read_only).then(|| retries.begin_run());
+            if !retries.lock_ahead.is_empty() {
+                Box::pin(txn.lock_ahead(std::mem::take(&mut retries.lock_ahead))).await;
+            }
             let (error, failed) = match work(txn.clone()).await {
                 Ok(value) => match txn.commit().await {
                     Ok(_) => {
@@ -254,6 +258,35 @@ impl Client {
     /// Deletes a key.
     pub async fn delete(&self, key: impl Into<Key>) -> Result<Committed> {
         Ok(self.execute(&Execute::new().delete(key)).await?.committed)
+    }
+
+    /// Adds to a value that is a 64-bit integer in decimal text. A missing key counts as 0.
+    /// Concurrent calls need not wait for each other.
+    ///
+    /// ```
+    /// # use meridian_client::{fake::FakeCluster, Error};
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Error> {
+    /// # let client = FakeCluster::new().client();
+    /// client.add("visits", 2).await?;
+    /// client.add("visits", 3).await?;
+    /// assert_eq!(client.get("visits").await?.unwrap(), "5");
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`KvError::Invalid`] if the value is no such number, or the result would not be one.
+    pub async fn add(&self, key: impl Into<Key>, operand: i64) -> Result<Committed> {
+        Ok(self.execute(&Execute::new().add(key, operand)).await?.committed)
+    }
+
+    /// Like [`Self::add`], but keeps the lesser number. A missing key gets the operand.
+    pub async fn min(&self, key: impl Into<Key>, operand: i64) -> Result<Committed> {
+        Ok(self.execute(&Execute::new().min(key, operand)).await?.committed)
+    }
+
+    /// Like [`Self::add`], but keeps the greater number. A missing key gets the operand.
+    pub async fn max(&self, key: impl Into<Key>, operand: i64) -> Result<Committed> {
+        Ok(self.execute(&Execute::new().max(key, operand)).await?.committed)
     }
 
     /// The rows of a range from one snapshot, all in memory. For large ranges use [`Txn::scan`].

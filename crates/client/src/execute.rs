@@ -15,7 +15,10 @@ use crate::outcome::{Outcome, resolve_commit};
 use crate::session::{Failure, Need};
 use crate::trace::{self, Trace};
 use crate::transaction::Committed;
-use crate::txn::{Versioned, check_key, check_limit};
+use crate::txn::{Versioned, atomic_request, atomics_unsupported, check_key, check_limit};
+
+/// How servers refuse an empty key.
+const EMPTY_KEY: &str = "a key has at least 1 byte";
 
 /// A whole transaction for one round trip: first preconditions, then reads, then writes. Build it
 /// step by step and run it with [`Client::execute`](crate::Client::execute), which has an example.
@@ -25,6 +28,8 @@ pub struct Execute {
     preconditions: Vec<v1::Precondition>,
     reads: Vec<Key>,
     writes: Vec<(Key, Option<Bytes>)>,
+    /// Each with its position among the writes, where it has only its key.
+    atomics: Vec<(usize, v1::AtomicRequest)>,
     trace: bool,
 }
 
@@ -103,6 +108,31 @@ impl Execute {
         self
     }
 
+    /// Adds to a number, like [`Txn::add`](crate::Txn::add).
+    #[must_use]
+    pub fn add(self, key: impl Into<Key>, operand: i64) -> Self {
+        self.atomic(key.into(), v1::AtomicOperation::Add, operand)
+    }
+
+    /// Keeps the lesser number, like [`Txn::min`](crate::Txn::min).
+    #[must_use]
+    pub fn min(self, key: impl Into<Key>, operand: i64) -> Self {
+        self.atomic(key.into(), v1::AtomicOperation::Min, operand)
+    }
+
+    /// Keeps the greater number, like [`Txn::max`](crate::Txn::max).
+    #[must_use]
+    pub fn max(self, key: impl Into<Key>, operand: i64) -> Self {
+        self.atomic(key.into(), v1::AtomicOperation::Max, operand)
+    }
+
+    fn atomic(mut self, key: Key, operation: v1::AtomicOperation, operand: i64) -> Self {
+        let request = atomic_request(key.clone(), operation, operand);
+        self.atomics.push((self.writes.len(), request));
+        self.writes.push((key, None));
+        self
+    }
+
     fn precondition(mut self, key: Key, test: Test) -> Self {
         self.preconditions.push(v1::Precondition {
             key: key.0,
@@ -146,18 +176,34 @@ impl Execute {
         self.writes.is_empty()
     }
 
+    /// Whether it has atomic operations, and no other reason for the server to find an empty key.
+    fn has_only_empty_places(&self) -> bool {
+        !self.atomics.is_empty()
+            && self
+                .preconditions
+                .iter()
+                .all(|condition| !condition.key.is_empty())
+    }
+
     fn to_request(&self, txn_id: Bytes, min_start: Timestamp) -> v1::ExecuteRequest {
         let mutation = |(key, value): &(Key, Option<Bytes>)| v1::Mutation {
             key: key.0.clone(),
             value: value.clone(),
         };
+        let mut mutations: Vec<_> = self.writes.iter().map(mutation).collect();
+        for (position, _) in &self.atomics {
+            if let Some(place) = mutations.get_mut(*position) {
+                *place = v1::Mutation::default();
+            }
+        }
         v1::ExecuteRequest {
             txn_id,
             isolation: self.isolation.to_proto().into(),
             min_start: min_start.0,
             preconditions: self.preconditions.clone(),
             reads: self.reads.iter().map(|key| key.0.clone()).collect(),
-            mutations: self.writes.iter().map(mutation).collect(),
+            mutations,
+            atomics: self.atomics.iter().map(|(_, atomic)| atomic.clone()).collect(),
             trace: self.trace,
             // 0: as much as the session allows.
             max_answer_bytes: 0,
@@ -195,6 +241,12 @@ impl Execute {
         let doubt = match answer {
             Ok(Reply::Executed(executed)) => return Ok(finished(executed, token, began)),
             Ok(_) => KvError::internal("the server answered a transaction with a message of another kind"),
+            // The keys were checked here, so the server has met the place of an atomic operation.
+            Err(Failure::Kv(KvError::Invalid { what }))
+                if what == EMPTY_KEY && self.has_only_empty_places() =>
+            {
+                return Err(atomics_unsupported());
+            }
             Err(Failure::Kv(error)) if error.is_definite() => return Err(error.into()),
             Err(Failure::Kv(error) | Failure::Refused(error)) => error,
             Err(Failure::Lost(why)) => KvError::Aborted { why },

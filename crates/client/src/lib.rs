@@ -32,6 +32,8 @@
 //! |---|---|
 //! | read or write one key | [`Client::get`], [`Client::put`], [`Client::delete`] |
 //! | read, then write what depends on it | [`Client::transact`] |
+//! | do so in turn with others that want the same key | [`Txn::get_for_update`] |
+//! | count without conflicts | [`Client::add`], [`Txn::add`] |
 //! | check, read and write known keys in one round trip | [`Client::execute`] |
 //! | read many rows | [`Txn::scan`], or [`Client::scan`] if they fit into memory |
 //! | read the past, or in a region that is cut off | [`TxnOptions::at`], [`TxnOptions::stale`] |
@@ -85,6 +87,7 @@ mod execute;
 #[cfg(feature = "fake")]
 pub mod fake;
 mod health;
+mod locker;
 mod login;
 mod options;
 mod outcome;
@@ -104,12 +107,13 @@ pub use builder::Builder;
 pub use client::{Client, password_verifier};
 pub use error::{Error, Result};
 pub use execute::{Execute, Executed};
+pub use locker::Locker;
 pub use options::{Isolation, Predicate, ScanOptions, TxnOptions};
 pub use outcome::Outcome;
 pub use scan::{Row, Scan};
 pub use trace::{Hop, HopKind, Trace};
 pub use transaction::{Committed, Transaction};
-pub use txn::{Snapshot, Txn, Versioned};
+pub use txn::{CommitOptions, Snapshot, Txn, Versioned};
 
 pub use meridian_rpc::KvError;
 /// The messages of `cluster_status`.
@@ -118,4 +122,7 @@ pub use meridian_rpc::v1 as proto;
 pub use meridian_rpc::v1::change_access_request::Change as AccessChange;
 /// What `change_ranges` can do.
 pub use meridian_rpc::v1::change_ranges_request::Change as RangeChange;
-pub use meridian_types::{CommitToken, Key, KeyRange, Timestamp, TxnId};
+pub use meridian_types::{
+    Addition, AtomicOperation, CommitToken, Grant, Key, KeyRange, Lock, LockEntry, LockMode, LockOutcome,
+    LockRequest, LockWait, LockWaiting, LockerId, NumberEncoding, Timestamp, TxnId,
+};

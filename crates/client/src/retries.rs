@@ -1,9 +1,10 @@
 //! Decides whether a transaction runs again, when, and what the next run learns from the last.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_rpc::{Backoff, KvError};
-use meridian_types::Timestamp;
+use meridian_types::{Key, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Inner;
@@ -24,6 +25,8 @@ pub(crate) struct Run {
     pub waits_for_turn: bool,
     /// The server has done that.
     pub has_turn: bool,
+    /// The keys that it has locked, or has tried to.
+    pub locked: BTreeSet<Key>,
 }
 
 /// The retries of one transaction.
@@ -34,6 +37,8 @@ pub(crate) struct Retries<'a> {
     turns: u32,
     /// What the last run has read, if it ended with a conflict.
     read_ahead: ReadAhead,
+    /// The keys that the next run locks before it begins.
+    pub lock_ahead: BTreeSet<Key>,
 }
 
 impl<'a> Retries<'a> {
@@ -44,6 +49,7 @@ impl<'a> Retries<'a> {
             backoff: Backoff::full_jitter(FIRST_DELAY, MAX_DELAY),
             turns: 0,
             read_ahead: ReadAhead::default(),
+            lock_ahead: BTreeSet::new(),
         }
     }
 
@@ -53,6 +59,7 @@ impl<'a> Retries<'a> {
             read_ahead: std::mem::take(&mut self.read_ahead),
             waits_for_turn: self.turns < MAX_TURNS,
             has_turn: false,
+            locked: BTreeSet::new(),
         }
     }
 
@@ -60,6 +67,16 @@ impl<'a> Retries<'a> {
     pub async fn next_after(&mut self, run: Run, error: &Error) -> Result<(), ()> {
         if is_conflict(error) {
             self.read_ahead = run.read_ahead.next_run();
+            self.lock_ahead = run.locked;
+            if let Some(KvError::Conflict {
+                key,
+                with: Timestamp::ZERO,
+            }) = error.kv()
+                && !self.lock_ahead.is_empty()
+            {
+                // Another transaction had locked it.
+                self.lock_ahead.insert(key.clone());
+            }
             if run.has_turn && Instant::now() < self.deadline {
                 self.turns += 1;
                 tracing::trace!(turn = self.turns, "the transaction runs again in its turn");

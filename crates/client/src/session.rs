@@ -69,6 +69,11 @@ pub(crate) enum Failure {
     Kv(KvError),
 }
 
+/// Whether this is how a server refuses an operation that is newer than it.
+pub(crate) fn is_unknown_operation(error: &KvError) -> bool {
+    matches!(error, KvError::Invalid { what } if what == "an operation of the session is empty")
+}
+
 /// Receives the replies to one operation.
 pub(crate) type Answers = mpsc::Sender<Result<Reply, Failure>>;
 

@@ -4,10 +4,10 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use meridian_rpc::KvError;
+use meridian_rpc::v1::RollbackRequest;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{CommitRequest, RollbackRequest};
-use meridian_types::{CommitToken, Timestamp};
+use meridian_types::{CommitToken, KeyRange, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -90,21 +90,11 @@ impl Transaction {
         }
         let deadline = self.txn.open.deadline();
         let began = Instant::now();
-        let waits_for_turn = self
-            .txn
-            .open
-            .lock()
-            .run
-            .as_ref()
-            .is_some_and(|run| run.waits_for_turn);
+        let (request, locker) = self.txn.open.lock().commit_request();
+        let renewals = locker.as_ref().and_then(|locker| locker.holder().mark());
         // The server sends the token, perhaps a turn, and then the result.
         let (answers, mut replies) = mpsc::channel(4);
-        let commit = Op::Commit(CommitRequest {
-            // The token that is known here suffices to ask for the outcome.
-            token_may_wait: true,
-            waits_for_turn,
-            ..CommitRequest::default()
-        });
+        let commit = Op::Commit(request);
         let session = &self.txn.open.session;
         let id = match session
             .stream(self.txn.open.number, deadline, commit, answers)
@@ -121,7 +111,10 @@ impl Transaction {
         let answer = self.await_commit(&mut replies, deadline, began).await;
         session.forget(id);
         match answer {
-            Ok(timestamp) => {
+            Ok((timestamp, unlocked)) => {
+                if let (Some(locker), Some(keys), Some(renewals)) = (locker, unlocked, renewals) {
+                    locker.holder().forget(&keys, renewals);
+                }
                 self.client.pool.health.reset();
                 Ok(Committed {
                     timestamp,
@@ -133,12 +126,13 @@ impl Transaction {
         }
     }
 
+    /// Returns the commit timestamp, and the keys whose locks have ended.
     async fn await_commit(
         &self,
         replies: &mut mpsc::Receiver<Result<Reply, Failure>>,
         deadline: Instant,
         began: Instant,
-    ) -> Result<Timestamp, Failure> {
+    ) -> Result<(Timestamp, Option<KeyRange>), Failure> {
         loop {
             match timeout_at(deadline, replies.recv()).await {
                 Ok(Some(Ok(Reply::Committing(token)))) => self.txn.open.lock().learn(Some(&token)),
@@ -153,7 +147,8 @@ impl Transaction {
                     if let Some(calls) = &mut state.calls {
                         calls.note_commit(began, committed.trace);
                     }
-                    return Ok(Timestamp(committed.commit_timestamp));
+                    let unlocked = committed.unlocked.map(KeyRange::from);
+                    return Ok((Timestamp(committed.commit_timestamp), unlocked));
                 }
                 Ok(Some(Err(failure))) => return Err(failure),
                 Ok(Some(Ok(_)) | None) => {
@@ -209,7 +204,13 @@ impl Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
-        if std::mem::replace(&mut self.txn.open.lock().ended, true) {
+        let (had_ended, locking) = {
+            let mut state = self.txn.open.lock();
+            (std::mem::replace(&mut state.ended, true), state.locking.take())
+        };
+        // Releases the locks of its reads for update.
+        drop(locking);
+        if had_ended {
             return;
         }
         let rollback = || Op::Rollback(RollbackRequest::default());

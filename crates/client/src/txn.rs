@@ -1,6 +1,10 @@
 //! Reads and writes within an open transaction.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+mod atomic;
+mod locking;
+mod snapshots;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +25,10 @@ use crate::retries::Run;
 use crate::scan::{Scan, wrong_answer};
 use crate::session::{Failure, Session};
 use crate::trace::{Calls, Trace};
+
+pub(crate) use atomic::{atomic_request, atomics_unsupported};
+pub use locking::CommitOptions;
+use locking::Locking;
 
 /// A value as a read found it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +69,7 @@ pub struct Txn {
 
 /// The state of an open transaction, shared with its scans.
 pub(crate) struct OpenTxn {
+    client: Weak<Inner>,
     pub(crate) session: Arc<Session>,
     pub(crate) number: u64,
     pub(crate) read_only: bool,
@@ -90,6 +99,9 @@ impl TimeLimit {
 pub(crate) struct TxnState {
     pub(crate) token: CommitToken,
     snapshot: Option<Snapshot>,
+    /// An operation was sent that may have fixed the snapshot.
+    has_read: bool,
+    pub(crate) locking: Option<Box<Locking>>,
     /// What its calls waited for, if it is traced.
     pub(crate) calls: Option<Calls>,
     /// `None` unless the library runs the transaction again after a conflict.
@@ -176,13 +188,17 @@ impl OpenTxn {
 }
 
 impl OpenTxn {
-    /// Records the snapshot that a reply states.
+    /// Records the snapshot that a reply states, unless a later one is known.
     pub(crate) fn note_snapshot(&self, snapshot: Option<&v1::Snapshot>) {
         if let Some(snapshot) = snapshot {
-            self.lock().snapshot = Some(Snapshot {
-                timestamp: Timestamp(snapshot.timestamp),
-                age: Duration::from_millis(snapshot.age_ms),
-            });
+            let (timestamp, age) = (
+                Timestamp(snapshot.timestamp),
+                Duration::from_millis(snapshot.age_ms),
+            );
+            let mut state = self.lock();
+            if state.snapshot.is_none_or(|known| known.timestamp <= timestamp) {
+                state.snapshot = Some(Snapshot { timestamp, age });
+            }
         }
     }
 }
@@ -201,7 +217,7 @@ impl TxnState {
 }
 
 impl OpenTxn {
-    pub(crate) async fn begin(client: &Inner, options: TxnOptions, limit: TimeLimit) -> Result<Self> {
+    pub(crate) async fn begin(client: &Arc<Inner>, options: TxnOptions, limit: TimeLimit) -> Result<Self> {
         let deadline = limit.deadline();
         let session = client.pool.session(deadline).await?;
         let txn = session.new_txn_id(&client.random);
@@ -218,6 +234,8 @@ impl OpenTxn {
         let state = TxnState {
             token,
             snapshot: None,
+            has_read: false,
+            locking: None,
             calls: options.trace.then(Calls::default),
             run: None,
             began: None,
@@ -226,6 +244,7 @@ impl OpenTxn {
             ended: false,
         };
         let open = OpenTxn {
+            client: Arc::downgrade(client),
             session,
             number,
             read_only: options.read_only,
@@ -256,7 +275,7 @@ impl Txn {
     }
 
     /// The snapshot of the last read. `None` before the first read, and for a transaction that
-    /// reads the present.
+    /// reads the present, unless it can be [refreshed](Self::refresh).
     pub fn snapshot(&self) -> Option<Snapshot> {
         self.open.lock().snapshot
     }
@@ -286,9 +305,28 @@ impl Txn {
         Ok(self.read(key.into(), false).await?.map(|found| found.value))
     }
 
+    /// Like [`Self::get_checked`], but locks the key first, until the transaction ends.
+    ///
+    /// As the first read of a transaction, it waits in a queue and then takes the snapshot. So
+    /// transactions that change one key take turns instead of conflicting. Lock several keys with
+    /// [`Self::batch_get_for_update`]. Within [`Client::transact`](crate::Client::transact), later
+    /// reads take only free locks.
+    ///
+    /// The lock holds others up for a second at most; then the commits decide. There is no lock if the
+    /// user may not write the key, the cluster version is below 3, half of the time until the
+    /// deadline has passed, or the client [changes tables](crate::Builder::changes_tables).
+    pub async fn get_for_update(&self, key: impl Into<Key>) -> Result<Option<Bytes>> {
+        let key = key.into();
+        check_key(&key)?;
+        if self.locks_reads() {
+            Box::pin(self.lock_for_update([key.clone()])).await?;
+        }
+        self.get_checked(key).await
+    }
+
     /// Like [`Self::get`], and the commit fails with a conflict if another transaction has written
     /// the key since the snapshot.
-    pub async fn get_for_update(&self, key: impl Into<Key>) -> Result<Option<Bytes>> {
+    pub async fn get_checked(&self, key: impl Into<Key>) -> Result<Option<Bytes>> {
         Ok(self.read(key.into(), true).await?.map(|found| found.value))
     }
 
@@ -343,31 +381,33 @@ impl Txn {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Bytes>>> {
-        self.read_batch(keys, false).await
+        self.read_batch(batch_keys(keys)?, false).await
     }
 
-    /// Like [`Self::batch_get`], and the commit fails with a conflict if another transaction has
-    /// written one of the keys since the snapshot.
+    /// Like [`Self::batch_get_checked`], but locks the keys first, as [`Self::get_for_update`] does.
     pub async fn batch_get_for_update<K: Into<Key>>(
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Bytes>>> {
+        let keys = batch_keys(keys)?;
+        if self.locks_reads() {
+            let locked: Vec<Key> = keys.iter().cloned().map(Key).collect();
+            Box::pin(self.lock_for_update(locked)).await?;
+        }
         self.read_batch(keys, true).await
     }
 
-    async fn read_batch<K: Into<Key>>(
+    /// Like [`Self::batch_get`], and the commit fails with a conflict if another transaction has
+    /// written one of the keys since the snapshot.
+    pub async fn batch_get_checked<K: Into<Key>>(
         &self,
         keys: impl IntoIterator<Item = K>,
-        for_update: bool,
     ) -> Result<Vec<Option<Bytes>>> {
-        let mut wanted = Vec::new();
-        for key in keys {
-            let key = key.into();
-            check_key(&key)?;
-            wanted.push(key.0);
-        }
-        check_limit("keys of a batch read", wanted.len(), limits::MAX_BATCH_KEYS)?;
-        let values = self.request_batch(wanted, for_update).await?;
+        self.read_batch(batch_keys(keys)?, true).await
+    }
+
+    async fn read_batch(&self, keys: Vec<Bytes>, for_update: bool) -> Result<Vec<Option<Bytes>>> {
+        let values = self.request_batch(keys, for_update).await?;
         Ok(values.into_iter().map(|one| one.value).collect())
     }
 
@@ -390,7 +430,12 @@ impl Txn {
     /// The rows of a range, page by page.
     pub async fn scan(&self, range: KeyRange, options: ScanOptions) -> Result<Scan> {
         let (start, end) = range_to_wire(range);
-        Scan::start(self.open.clone(), options.to_request(start, end)).await
+        self.start_scan(options.to_request(start, end)).await
+    }
+
+    fn start_scan(&self, request: v1::ScanRequest) -> impl Future<Output = Result<Scan>> {
+        self.open.lock().has_read = true;
+        Scan::start(self.open.clone(), request)
     }
 
     /// How many keys of the range have a value.
@@ -398,7 +443,7 @@ impl Txn {
         let (start, end) = range_to_wire(range);
         let mut request = ScanOptions::default().keys_only().to_request(start, end);
         request.count_only = true;
-        Scan::start(self.open.clone(), request).await?.into_count().await
+        self.start_scan(request).await?.into_count().await
     }
 
     /// Lets the commit fail if another transaction has written any key of the range since the
@@ -407,10 +452,7 @@ impl Txn {
         let (start, end) = range_to_wire(range);
         let mut request = ScanOptions::default().keys_only().to_request(start, end);
         (request.for_update, request.count_only, request.check_only) = (true, true, true);
-        Scan::start(self.open.clone(), request)
-            .await?
-            .into_count()
-            .await?;
+        self.start_scan(request).await?.into_count().await?;
         Ok(())
     }
 
@@ -500,6 +542,7 @@ impl Txn {
 
     async fn call(&self, op: Op, doing: &str) -> Result<Reply> {
         self.open.check()?;
+        self.open.lock().has_read |= !matches!(op, Op::ClearRange(_));
         let began = Instant::now();
         let (operation, answer) = self
             .open
@@ -554,6 +597,18 @@ fn range_to_wire(range: KeyRange) -> (Bytes, Bytes) {
         return (nothing.clone(), nothing);
     }
     range_to_bytes(range)
+}
+
+/// Checks the keys of a batch read.
+fn batch_keys<K: Into<Key>>(keys: impl IntoIterator<Item = K>) -> Result<Vec<Bytes>> {
+    let mut wanted = Vec::new();
+    for key in keys {
+        let key = key.into();
+        check_key(&key)?;
+        wanted.push(key.0);
+    }
+    check_limit("keys of a batch read", wanted.len(), limits::MAX_BATCH_KEYS)?;
+    Ok(wanted)
 }
 
 pub(crate) fn check_key(key: &Key) -> Result<()> {

@@ -1,5 +1,5 @@
-//! Calls to adjudicators. Commit attempts and prepares share one stream per node; questions about
-//! outcomes are single calls.
+//! Calls to adjudicators. Commit attempts, prepares and requests for locks share one stream per
+//! node; questions about outcomes are single calls.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt};
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{
     AttemptQuery, DecideBatch, DecideRequest, LocateRequest, OutcomeAnswer, OutcomeQuery, PrepareRequest,
-    ReadRange, decision,
+    RangeLockRequest, ReadRange, decision,
 };
 use meridian_rpc::{Network, Transport, direct};
 use meridian_types::{Attempt, CommitToken, NodeName, StreamId, Timestamp, limits};
@@ -34,6 +34,7 @@ struct Decide;
 pub(crate) enum DecideMessage {
     Decide(DecideRequest),
     Prepare(PrepareRequest),
+    Lock(RangeLockRequest),
 }
 
 impl Protocol for Decide {
@@ -44,6 +45,7 @@ impl Protocol for Decide {
         match request {
             DecideMessage::Decide(request) => request.id = id,
             DecideMessage::Prepare(request) => request.id = id,
+            DecideMessage::Lock(request) => request.id = id,
         }
     }
 
@@ -51,6 +53,7 @@ impl Protocol for Decide {
         match request {
             DecideMessage::Decide(request) => request.id,
             DecideMessage::Prepare(request) => request.id,
+            DecideMessage::Lock(request) => request.id,
         }
     }
 
@@ -61,13 +64,16 @@ impl Protocol for Decide {
         };
         let content = match request {
             DecideMessage::Decide(request) => {
-                request.write_set.len() + reads(&request.reads) + 32 * request.participants.len()
+                let hints = encoded(&request.additions) + encoded(&request.addition_reads);
+                let checks = reads(&request.reads) + encoded(&request.earlier);
+                request.write_set.len() + checks + hints + 32 * request.participants.len()
             }
             DecideMessage::Prepare(request) => {
                 let keys: usize = request.keys.iter().map(|key| key.len() + 4).sum();
                 let deleted = request.deleting.as_ref().map_or(0, Message::encoded_len);
-                keys + reads(&request.reads) + deleted
+                keys + reads(&request.reads) + encoded(&request.earlier) + deleted
             }
+            DecideMessage::Lock(request) => request.encoded_len(),
         };
         content + 128
     }
@@ -86,6 +92,7 @@ impl Protocol for Decide {
                 match message {
                     DecideMessage::Decide(request) => batch.requests.push(request),
                     DecideMessage::Prepare(request) => batch.prepares.push(request),
+                    DecideMessage::Lock(request) => batch.locks.push(request),
                 }
             }
             batch
@@ -104,6 +111,11 @@ impl Protocol for Decide {
         }
         .boxed()
     }
+}
+
+/// Approximate size of a repeated field, in bytes.
+fn encoded(messages: &[impl Message]) -> usize {
+    messages.iter().map(|message| message.encoded_len() + 4).sum()
 }
 
 /// All adjudicators that this node has called.
@@ -158,6 +170,18 @@ impl Adjudicators {
     ) -> Result<Option<decision::Result>, CallError> {
         self.stream(node)
             .call(DecideMessage::Prepare(request), deadline)
+            .await
+    }
+
+    /// Sends `node` a request about the locks of one of its ranges.
+    pub(crate) async fn lock(
+        &self,
+        node: &NodeName,
+        request: RangeLockRequest,
+        deadline: Instant,
+    ) -> Result<Option<decision::Result>, CallError> {
+        self.stream(node)
+            .call(DecideMessage::Lock(request), deadline)
             .await
     }
 

@@ -92,13 +92,7 @@ impl Options {
                 return Err(KvError::invalid("at is before min_start"));
             }
         }
-        // The transaction waits until `min_start`, so a time beyond every deadline is refused at
-        // once.
-        if min_start > now.saturating_add(limits::MAX_DEADLINE) {
-            return Err(KvError::invalid(format!(
-                "min_start {min_start} is too far in the future: the time is {now}"
-            )));
-        }
+        check_min_start(min_start, now)?;
         Ok(Self {
             serializable: is_serializable(request.isolation)?,
             read_only: request.read_only,
@@ -110,6 +104,16 @@ impl Options {
             may_have_copies: !request.txn_id.is_empty(),
         })
     }
+}
+
+/// A transaction waits until `min_start`, so a time beyond every deadline is refused at once.
+pub(crate) fn check_min_start(min_start: Timestamp, now: Timestamp) -> KvResult<()> {
+    if min_start > now.saturating_add(limits::MAX_DEADLINE) {
+        return Err(KvError::invalid(format!(
+            "min_start {min_start} is too far in the future: the time is {now}"
+        )));
+    }
+    Ok(())
 }
 
 fn is_serializable(isolation: i32) -> KvResult<bool> {

@@ -6,6 +6,7 @@
 //!    ^           ├─> decided ──> committed, as the home or this region's journal node reports ──> commit wait (R3) ──> answer
 //!    │           ├─> held, not ready ──> the same attempt again after a pause
 //!    │           ├─> wrong epoch, given up ──> surely not committed: attempt n + 1 at the current owner
+//!    │           ├─> locked ──> surely not committed: attempt n + 1 after a pause (R24)
 //!    │           └─> refused ──> answer
 //!    └── aborted <── AttemptOutcome <── answer lost, owner replaced, a participant refused
 //!                        ├──> committed ──> commit wait (R3) ──> answer
@@ -22,6 +23,7 @@
 //! |---|---|
 //! | `attempts` | repeats attempts until one has a definite result |
 //! | `detach_on_drop` | lets a commit continue when its caller is gone |
+//! | `options` | lockers, checks from earlier snapshots, and additions |
 //! | `send` | sends one attempt once |
 //! | `participants` | sends the prepares of an attempt |
 //! | `verdict` | interprets answers |
@@ -29,6 +31,7 @@
 
 mod attempts;
 mod detach_on_drop;
+mod options;
 mod participants;
 mod resolve;
 mod send;
@@ -59,6 +62,7 @@ use crate::trace::Span;
 use crate::txn::{CommitStart, CommitWork, Committed, Ending, Txn};
 
 use detach_on_drop::DetachOnDrop;
+pub(crate) use options::CommitOptions;
 pub(crate) use resolve::OutcomeReply;
 
 /// How long to wait for a commit after its deadline, because its own error says more than a
@@ -78,11 +82,13 @@ pub(crate) enum CommitStep {
 /// A transaction that is ready to commit. Dropping it before `launch` rolls the transaction back.
 pub(crate) struct Prepared {
     guard: CommitGuard,
+    /// Its last snapshot.
     start: Timestamp,
+    /// Its first snapshot, or a lower bound of it (R25).
+    first_start: Timestamp,
     /// The transaction has read nothing.
     is_blind: bool,
-    /// After a conflict, the owner may hold its refusal back until the transaction's turn.
-    pub(crate) waits_for_turn: bool,
+    options: CommitOptions,
     home: StreamId,
     /// The writes to all ranges, encoded as in the journal.
     write_set: bytes::Bytes,
@@ -103,7 +109,7 @@ impl Prepared {
     pub(crate) fn token(&self) -> CommitToken {
         CommitToken {
             txn: self.guard.txn.id,
-            start: self.start,
+            start: self.first_start,
             home: Some(self.home),
         }
     }
@@ -175,7 +181,12 @@ impl Drop for CommitGuard {
 impl Processor {
     /// Takes the transaction's writes and fixes its start (R1). A transaction without writes
     /// commits without any message (R7): it read one snapshot and is serializable at that point.
-    pub(crate) async fn prepare_commit(&self, txn: &Arc<Txn>, deadline: Instant) -> KvResult<CommitStep> {
+    pub(crate) async fn prepare_commit(
+        &self,
+        txn: &Arc<Txn>,
+        options: CommitOptions,
+        deadline: Instant,
+    ) -> KvResult<CommitStep> {
         let span = txn.span(Kind::Commit);
         let CommitStart::Begins(work) = txn.begin_commit()? else {
             return Ok(CommitStep::Decided);
@@ -194,7 +205,7 @@ impl Processor {
             }));
             return Ok(CommitStep::Decided);
         }
-        match self.plan_commit(txn, work, deadline, span).await {
+        match self.plan_commit(txn, work, options, deadline, span).await {
             Ok(prepare) => Ok(CommitStep::Ready(Box::new(prepare(guard)))),
             Err(error) => {
                 txn.end(Err::<Committed, KvError>(error));
@@ -208,18 +219,23 @@ impl Processor {
     async fn plan_commit(
         &self,
         txn: &Txn,
-        work: CommitWork,
+        mut work: CommitWork,
+        mut options: CommitOptions,
         deadline: Instant,
         span: Span,
     ) -> KvResult<impl FnOnce(CommitGuard) -> Prepared + use<>> {
-        let is_blind = !txn.has_started();
+        let is_blind = !txn.has_started() && work.earlier.is_none();
         let start = txn
-            .start(self, KeyRange::all, deadline, &span)
+            .start(&work.snapshot, self, KeyRange::all, deadline, &span)
             .await
             .map_err(abort_on_timeout)?;
+        let first_start = txn.token().start.min(start);
         let began = Instant::now();
         let (deleted, writes) = work.buffer.into_parts();
         let (write_set, written) = encode(writes, &deleted);
+        if let Some(earlier) = &work.earlier {
+            earlier.join(&mut work.reads, &written)?;
+        }
         let mut reads = work.reads.into_ranges();
         let first_of_tables = written.partition_point(|key| key.as_ref() < TABLES_PREFIX);
         let writes_tables = written
@@ -228,6 +244,8 @@ impl Processor {
         if (writes_tables || deletes_tables(&deleted)) && !txn.options.changes_tables {
             reads.push(Box::pin(self.check_tables(start, deadline, &span)).await?);
         }
+        options.complete(txn, work.earlier, work.additions)?;
+        options.fit(&write_set, &reads)?;
         let plan = Plan::new(&self.owners.map(), &written, &deleted, &reads)?;
         let home = plan.choose_home(|stream| self.round_trip(stream))?;
         txn.set_home(home);
@@ -238,8 +256,9 @@ impl Processor {
         Ok(move |guard| Prepared {
             guard,
             start,
+            first_start,
             is_blind,
-            waits_for_turn: false,
+            options,
             home,
             write_set,
             written,
@@ -300,8 +319,13 @@ impl Processor {
     }
 
     /// Prepares, sends and awaits a commit, for callers that do not send the token first.
-    pub(crate) async fn commit(self: &Arc<Self>, txn: &Arc<Txn>, deadline: Instant) -> Ending {
-        if let CommitStep::Ready(prepared) = self.prepare_commit(txn, deadline).await? {
+    pub(crate) async fn commit(
+        self: &Arc<Self>,
+        txn: &Arc<Txn>,
+        options: CommitOptions,
+        deadline: Instant,
+    ) -> Ending {
+        if let CommitStep::Ready(prepared) = self.prepare_commit(txn, options, deadline).await? {
             self.launch(prepared, deadline).await;
         }
         self.commit_result(txn, deadline).await

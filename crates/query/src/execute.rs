@@ -1,6 +1,6 @@
 //! `Execute`: runs a whole transaction in one call.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +15,9 @@ use meridian_types::{CommitToken, Key, KeyRange, Timestamp};
 use prost::{Message, length_delimiter_len};
 use tokio::time::Instant;
 
+use crate::atomic::Atomic;
 use crate::client::Client;
+use crate::commit::CommitOptions;
 use crate::copies::Found;
 use crate::processor::Processor;
 use crate::registry::IdPurpose;
@@ -38,6 +40,9 @@ impl Drop for RollBack {
     }
 }
 
+/// The atomic operations of a request, by their positions among its mutations.
+type Atomics = BTreeMap<usize, Atomic>;
+
 /// The result of one run.
 struct RunResult {
     values: Vec<GetResponse>,
@@ -52,7 +57,8 @@ impl Processor {
     ///
     /// A commit that is refused because its snapshot is too old is definitely aborted. The
     /// transaction then runs again under the same id with a later snapshot. This happens to every
-    /// transaction that began just before its owner failed (R18).
+    /// transaction that began just before its owner failed (R18). The same happens after a conflict
+    /// on the key of an atomic operation.
     ///
     /// `answer_bytes`: the largest answer that the client accepts, unless the request names another
     /// size. A transaction with writes is refused if its answer would be larger, because the client
@@ -67,6 +73,7 @@ impl Processor {
         if request.max_answer_bytes == 0 {
             request.max_answer_bytes = answer_bytes;
         }
+        let atomics = take_atomics(&mut request)?;
         let mut begin = BeginRequest {
             txn_id: request.txn_id.clone(),
             isolation: request.isolation,
@@ -77,13 +84,13 @@ impl Processor {
         let mut backoff = self.retry.backoff();
         let mut attempts = 0;
         loop {
-            let run = self.run_once(&begin, &request, client, &mut attempts, deadline);
+            let run = self.run_once(&begin, &request, &atomics, client, &mut attempts, deadline);
             let RunResult {
                 values,
                 ending,
                 trace,
             } = run.await?;
-            let min_start = match ending {
+            let (min_start, error) = match ending {
                 Ok(committed) => {
                     if !self.are_reads_of(&committed, &request, &values, deadline).await {
                         let token = committed.token;
@@ -91,13 +98,18 @@ impl Processor {
                     }
                     return Ok(executed(values, committed, trace));
                 }
-                Err(KvError::SnapshotTooOld { min_start }) => min_start,
-                Err(error) => return Err(error),
+                Err(error) => match &error {
+                    KvError::SnapshotTooOld { min_start } => (*min_start, error),
+                    KvError::Conflict { key, with } if atomics.values().any(|atomic| atomic.key == *key) => {
+                        (*with, error)
+                    }
+                    _ => return Err(error),
+                },
             };
             let wait = min_start.since(self.env.clock.now().latest);
             let is_reached = Instant::now().checked_add(wait).is_some_and(|at| at < deadline);
             if !is_reached || !backoff.pause(wait, deadline).await {
-                return Err(KvError::SnapshotTooOld { min_start });
+                return Err(error);
             }
             begin.min_start = begin.min_start.max(min_start.0);
         }
@@ -109,6 +121,7 @@ impl Processor {
         self: &Arc<Self>,
         begin: &BeginRequest,
         request: &ExecuteRequest,
+        atomics: &Atomics,
         client: &Client,
         attempts: &mut u32,
         deadline: Instant,
@@ -138,10 +151,18 @@ impl Processor {
         if !request.mutations.is_empty() {
             check_answer(&values, request)?;
         }
-        for Mutation { key, value } in &request.mutations {
-            txn.write_shared(key.clone(), value.clone())?;
+        let mut stored = match atomics.is_empty() {
+            true => Vec::new(),
+            false => Box::pin(txn.read_operands(self, atomics.values(), deadline)).await?,
         }
-        let ending = self.commit(&txn, deadline).await;
+        .into_iter();
+        for (position, Mutation { key, value }) in request.mutations.iter().enumerate() {
+            match atomics.get(&position) {
+                Some(atomic) => txn.write_atomic(atomic, stored.next().flatten())?,
+                None => txn.write_shared(key.clone(), value.clone())?,
+            }
+        }
+        let ending = self.commit(&txn, CommitOptions::default(), deadline).await;
         *attempts = txn.attempts();
         Ok(RunResult {
             values,
@@ -232,6 +253,26 @@ impl Processor {
         }
         Ok(())
     }
+}
+
+/// Takes the atomic operations out of a request. Their mutations get their keys.
+fn take_atomics(request: &mut ExecuteRequest) -> KvResult<Atomics> {
+    let is_empty = |mutation: &Mutation| mutation.key.is_empty() && mutation.value.is_none();
+    let mut places = request
+        .mutations
+        .iter_mut()
+        .enumerate()
+        .filter(|(_, mutation)| is_empty(mutation));
+    let mut atomics = Atomics::new();
+    for atomic in std::mem::take(&mut request.atomics) {
+        let (position, mutation) = places.next().ok_or_else(|| {
+            KvError::invalid("each of the atomics needs an empty mutation that marks its place")
+        })?;
+        let atomic = Atomic::new(atomic)?;
+        mutation.key = atomic.key.0.clone();
+        atomics.insert(position, atomic);
+    }
+    Ok(atomics)
 }
 
 /// Refuses an answer that the client would not accept. This must happen before the commit.

@@ -68,6 +68,7 @@ pub(crate) enum Operation {
     Commit,
     Execute,
     Outcome,
+    Atomic,
 }
 
 impl Figures {
@@ -141,6 +142,7 @@ mod tests {
             (Operation::Commit, "commit"),
             (Operation::Execute, "execute"),
             (Operation::Outcome, "outcome"),
+            (Operation::Atomic, "atomic"),
         ] {
             assert_eq!(names::OPERATIONS.get(operation as usize), Some(&name));
         }

@@ -8,6 +8,8 @@
 //! | `buffer`, `read_set`, `overlay`, `scan` | own writes, checked reads, and reads through both |
 //! | `plan` | which ranges a commit touches, and its home |
 //! | `commit`, `outcome`, `execute` | commit attempts and their outcomes |
+//! | `locks` | passes requests for locks on to the owners, and finds deadlocks across ranges |
+//! | `atomic`, `earlier` | add, min and max; checks from earlier snapshots |
 //! | `registry`, `budget`, `client` | open transactions and their memory, in total and per client |
 //! | `mux`, `storage`, `shards`, `adjudicators`, `delays` | calls to other nodes |
 //!
@@ -16,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod adjudicators;
+mod atomic;
 mod begin;
 mod budget;
 mod buffer;
@@ -25,9 +28,11 @@ mod config;
 mod copies;
 mod delays;
 mod deleted;
+mod earlier;
 mod error;
 mod execute;
 mod figures;
+mod locks;
 mod mux;
 mod outcome;
 mod overlay;

@@ -7,11 +7,13 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{DeletedRange, ReadRange};
 use meridian_rpc::shorten::ShortKey;
-use meridian_types::{Key, KeyRange, RangeMap, StreamId};
+use meridian_types::{Key, KeyRange, RangeMap, RangeMapEntry, StreamId};
 
 /// What a transaction writes and checks in one range.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RangePart {
+    /// All keys of the range.
+    pub(crate) keys: KeyRange,
     /// The positions of the keys it writes there, among all of its written keys.
     pub(crate) written: Range<usize>,
     /// The reads to be checked there.
@@ -52,20 +54,20 @@ impl Plan {
             let entry = map.lookup(key);
             let entry =
                 entry.ok_or_else(|| KvError::unavailable(format!("no range holds key {}", ShortKey(key))))?;
-            let keys = &mut plan.part_mut(entry.stream).written;
+            let keys = &mut plan.part_mut(entry).written;
             *keys = position - keys.len()..position + 1;
         }
         for range in reads {
             for entry in map.overlapping(range) {
                 if let Some(read) = entry.keys.intersection(range) {
-                    plan.part_mut(entry.stream).reads.push(read.into());
+                    plan.part_mut(entry).reads.push(read.into());
                 }
             }
         }
         for range in deleted {
             for entry in map.overlapping(range) {
                 if let Some(part) = entry.keys.intersection(range) {
-                    plan.part_mut(entry.stream).deleted.push(part.into());
+                    plan.part_mut(entry).deleted.push(part.into());
                 }
             }
         }
@@ -73,9 +75,13 @@ impl Plan {
     }
 
     /// Adds the part if it is missing.
-    fn part_mut(&mut self, stream: StreamId) -> &mut RangePart {
-        let index = self.find(stream).unwrap_or_else(|index| {
-            self.parts.insert(index, (stream, RangePart::default()));
+    fn part_mut(&mut self, range: &RangeMapEntry) -> &mut RangePart {
+        let index = self.find(range.stream).unwrap_or_else(|index| {
+            let part = RangePart {
+                keys: range.keys.clone(),
+                ..RangePart::default()
+            };
+            self.parts.insert(index, (range.stream, part));
             index
         });
         &mut self.parts[index].1

@@ -24,6 +24,7 @@ use crate::client::Client;
 use crate::config::Config;
 use crate::copies::RetiredStreams;
 use crate::figures::Figures;
+use crate::locks::RecentWaits;
 use crate::mux::MuxLimits;
 use crate::registry::{IdPurpose, Registry};
 use crate::retry::Retry;
@@ -59,6 +60,9 @@ pub(crate) struct Processor {
     /// Ends all sessions and calls.
     pub(crate) closed: CancellationToken,
     operations: Arc<Semaphore>,
+    /// Permits for requests that wait for locks, as many again as for other operations.
+    lock_waits: Arc<Semaphore>,
+    pub(crate) recent_waits: RecentWaits,
     pub(crate) sessions: Arc<Semaphore>,
 }
 
@@ -98,6 +102,8 @@ impl Processor {
             retired: RetiredStreams::default(),
             budget: Budget::new(config.max_buffered_bytes),
             operations: Arc::new(Semaphore::new(config.max_operations)),
+            lock_waits: Arc::new(Semaphore::new(config.max_operations)),
+            recent_waits: RecentWaits::default(),
             sessions: Arc::new(Semaphore::new(config.max_sessions)),
             figures: Figures::default(),
             retry,
@@ -119,6 +125,11 @@ impl Processor {
             );
             KvError::overloaded(what, self.retry.jitter(RETRY_AFTER * 2))
         })
+    }
+
+    /// A permit to wait for a lock at its owner, unless too many requests do.
+    pub(crate) fn admit_wait(&self) -> Option<OwnedSemaphorePermit> {
+        self.lock_waits.clone().try_acquire_owned().ok()
     }
 
     /// The number of open sessions.

@@ -1,7 +1,7 @@
 //! Scans a range for a transaction, page by page.
 //!
-//! A scan sees the transaction's own writes as they were when it began. Later writes do not affect
-//! it.
+//! A scan sees the transaction's own writes as they were when it began. Later writes and snapshots
+//! do not affect it.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::buffer::{Buffered, ENTRY_OVERHEAD, check_bound};
 use crate::deleted::{DeletedRanges, ScanPart};
 use crate::overlay::Overlay;
 use crate::processor::Processor;
-use crate::txn::Txn;
+use crate::txn::{SnapshotRef, Txn};
 
 /// Estimated bytes of a row in a message besides its key and value.
 const ROW_OVERHEAD: usize = 16;
@@ -80,6 +80,7 @@ pub(crate) fn requested_range(start: Bytes, end: Bytes, prefix: Bytes) -> KeyRan
 /// An open scan.
 pub(crate) struct Scan {
     txn: Arc<Txn>,
+    snapshot: SnapshotRef,
     spec: ScanSpec,
     /// Whether its reads are checked at commit.
     checked: bool,
@@ -104,6 +105,7 @@ impl Scan {
     /// [`Self::held_bytes`].
     pub(crate) fn new(
         txn: Arc<Txn>,
+        snapshot: SnapshotRef,
         spec: ScanSpec,
         checked: bool,
         (own, deleted): (Vec<(Key, Buffered)>, DeletedRanges),
@@ -115,6 +117,7 @@ impl Scan {
             rest: spec.range.clone(),
             read_all: spec.range.is_empty(),
             txn,
+            snapshot,
             spec,
             checked,
             ready: Vec::new(),
@@ -140,7 +143,7 @@ impl Scan {
         let range = &self.spec.range;
         let at = self
             .txn
-            .start(processor, || range.clone(), deadline, &span)
+            .start(&self.snapshot, processor, || range.clone(), deadline, &span)
             .await?;
         if self.spec.check_only && !self.read_all {
             self.txn.note_read(self.rest.clone())?;
@@ -161,7 +164,7 @@ impl Scan {
         // If the transaction has ended meanwhile, its reads must fail.
         self.txn.check_open()?;
         Ok(ScanPage {
-            snapshot: self.txn.snapshot(processor),
+            snapshot: self.txn.snapshot(&self.snapshot, processor),
             ..self.hand_out(processor.config.page_bytes)
         })
     }

@@ -11,6 +11,7 @@
 //!             └── reading stops while too many operations run or wait; the client's connection fills up
 //! ```
 
+mod locks;
 mod ops;
 mod output;
 mod piggyback;
@@ -39,6 +40,7 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::processor::Processor;
+use locks::LockCalls;
 use output::{Output, Queued};
 use piggyback::Piggyback;
 use table::{CompletedOp, ScanSlot, Table};
@@ -80,6 +82,7 @@ pub(crate) fn open(
     let session = Session {
         output: Arc::new(Output::new(sender, processor.clone())),
         turn_waits: Arc::new(Semaphore::new(processor.config.session_operations / 2)),
+        lock_calls: LockCalls::new(processor.config.session_operations),
         processor,
         client,
         table: Table::default(),
@@ -107,6 +110,7 @@ struct Session {
     /// Permits for commits that may wait for their turn. They must leave room for the operations of
     /// the transactions for which they wait.
     turn_waits: Arc<Semaphore>,
+    lock_calls: LockCalls,
     input_ended: bool,
 }
 

@@ -8,7 +8,9 @@
 //! under the transaction's lock. Waiting for storage nodes or adjudicators happens outside the
 //! lock.
 
+mod atomic;
 mod read;
+mod refresh;
 mod start;
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -24,12 +26,17 @@ use meridian_types::{CommitToken, Key, KeyRange, StreamId, Timestamp, TxnId};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
+use crate::atomic::Repeatable;
 use crate::begin::Options;
 use crate::budget::Reservation;
 use crate::buffer::{Buffered, ENTRY_OVERHEAD, WriteBuffer, compact};
+use crate::earlier::EarlierChecks;
 use crate::read_set::ReadSet;
 use crate::registry::OpenSlot;
 use crate::trace::{Recorder, Span};
+
+pub(crate) use refresh::SnapshotRef;
+use refresh::Snapshots;
 
 /// A transaction that committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +58,7 @@ pub(crate) struct Txn {
     begun: Instant,
     /// `now.latest` when it began: a lower bound of its start.
     begun_at: Timestamp,
+    /// Its first snapshot.
     start: OnceCell<Timestamp>,
     /// The timestamp up to which the keys of its first read were closed, if it reads a snapshot of
     /// the past.
@@ -69,6 +77,9 @@ struct TxnState {
     phase: Phase,
     buffer: WriteBuffer,
     reads: ReadSet,
+    snapshots: Snapshots,
+    earlier: Option<Box<EarlierChecks>>,
+    repeatable: Repeatable,
     /// The first error of a write that was not answered.
     write_error: Option<KvError>,
     home: Option<StreamId>,
@@ -92,6 +103,11 @@ enum Phase {
 pub(crate) struct CommitWork {
     pub(crate) buffer: WriteBuffer,
     pub(crate) reads: ReadSet,
+    /// The last one that it has read.
+    pub(crate) snapshot: SnapshotRef,
+    pub(crate) earlier: Option<Box<EarlierChecks>>,
+    /// The hints of its atomic operations.
+    pub(crate) additions: Vec<v1::Addition>,
 }
 
 /// The result of requesting a commit.
@@ -114,6 +130,7 @@ impl Txn {
     ) -> Self {
         let now = Instant::now();
         let recorder = options.trace.then(Arc::default);
+        let snapshots = Snapshots::new(options.min_start);
         Self {
             recorder,
             id,
@@ -128,6 +145,9 @@ impl Txn {
                 phase: Phase::Open,
                 buffer: WriteBuffer::default(),
                 reads: ReadSet::default(),
+                snapshots,
+                earlier: None,
+                repeatable: Repeatable::default(),
                 write_error: None,
                 home: None,
                 has_turn: false,
@@ -202,7 +222,7 @@ impl Txn {
             Err(_) => ("unknown", Timestamp::ZERO),
         };
         tracing::trace!(
-            target: events::TARGET, event = "ended", txn = self.id.0.as_u128(), start = self.token().start.0, outcome,
+            target: events::TARGET, event = "ended", txn = self.id.0.as_u128(), start = self.last_start().0, outcome,
             commit = commit.0
         );
     }
@@ -271,6 +291,7 @@ impl Txn {
         };
         self.change(|state| {
             state.account(2 * ENTRY_OVERHEAD + range.start.0.len())?;
+            state.repeatable.on_range(&range);
             let cleared = state.buffer.clear(range);
             state.account(0)?;
             cleared
@@ -284,7 +305,11 @@ impl Txn {
 
     /// Undoes the writes since a savepoint.
     pub(crate) fn rollback_to(&self, name: &str) -> KvResult<()> {
-        self.change(|state| state.buffer.rollback_to(name).and_then(|()| state.account(0)))
+        self.change(|state| {
+            state.buffer.rollback_to(name)?;
+            state.repeatable.on_undo();
+            state.account(0)
+        })
     }
 
     fn change(&self, change: impl FnOnce(&mut TxnState) -> KvResult<()>) -> KvResult<()> {
@@ -359,6 +384,9 @@ impl Txn {
         Ok(CommitStart::Begins(CommitWork {
             buffer: std::mem::take(&mut state.buffer),
             reads: std::mem::take(&mut state.reads),
+            snapshot: state.snapshots.current().clone(),
+            earlier: state.earlier.take(),
+            additions: std::mem::take(&mut state.repeatable).into_additions(),
         }))
     }
 
@@ -396,7 +424,8 @@ impl Txn {
             let _ = state.held.resize(0);
             let buffer = std::mem::take(&mut state.buffer);
             let reads = std::mem::take(&mut state.reads);
-            (buffer, reads, state.slot.take())
+            let repeatable = std::mem::take(&mut state.repeatable);
+            (buffer, reads, repeatable, state.earlier.take(), state.slot.take())
         };
         tracing::debug!(txn = %self.id, ending = ?ending, "transaction ended");
         self.log_ended(&ending);
@@ -451,6 +480,7 @@ impl TxnState {
     fn write(&mut self, key: Key, value: Buffered) -> KvResult<()> {
         let growth = self.buffer.growth(&key, &value);
         self.account(growth)?;
+        self.repeatable.on_write(&key);
         let written = self.buffer.write(key, value);
         self.account(0)?;
         written
@@ -459,7 +489,9 @@ impl TxnState {
     /// Reserves memory for the transaction's current contents and `more` bytes.
     fn account(&mut self, more: usize) -> KvResult<()> {
         let reads = self.reads.bytes() + self.reads.len() * ENTRY_OVERHEAD;
-        self.held.resize(self.buffer.held_bytes() + reads + more)
+        let earlier = self.earlier.as_ref().map_or(0, |earlier| earlier.held_bytes());
+        let writes = self.buffer.held_bytes() + self.repeatable.held_bytes();
+        self.held.resize(writes + reads + earlier + more)
     }
 }
 

@@ -8,19 +8,21 @@ use http::Extensions;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::kv_server::Kv;
 use meridian_rpc::v1::{
-    BatchGetRequest, BatchGetResponse, BeginRequest, BeginResponse, ClearRangeRequest, ClearRangeResponse,
-    CommitRequest, CommitResponse, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, ExecuteRequest,
-    ExecuteResponse, GetRequest, GetResponse, OutcomeRequest, OutcomeResponse, PutRequest, RollbackRequest,
-    RollbackResponse, SavepointRequest, ScanPage, ScanRequest, SessionRequest, SessionResponse,
-    WriteResponse,
+    AtomicRequest, AtomicResponse, BatchGetRequest, BatchGetResponse, BeginRequest, BeginResponse,
+    ClearRangeRequest, ClearRangeResponse, CommitRequest, CommitResponse, DeleteRangeRequest,
+    DeleteRangeResponse, DeleteRequest, ExecuteRequest, ExecuteResponse, GetRequest, GetResponse, KeySpan,
+    OutcomeRequest, OutcomeResponse, PutRequest, RollbackRequest, RollbackResponse, SavepointRequest,
+    ScanPage, ScanRequest, SessionRequest, SessionResponse, WriteResponse,
 };
 use meridian_rpc::{KvError, convert};
 use meridian_types::CommitToken;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::atomic::Atomic;
 use crate::buffer::check_bound;
 use crate::client::Client;
+use crate::commit::CommitOptions;
 use crate::execute::DEFAULT_ANSWER_BYTES;
 use crate::processor::Processor;
 use crate::retry::{call_deadline, deadline_in_ms, named_deadline};
@@ -32,8 +34,19 @@ use crate::txn::{Committed, Txn};
 pub(crate) struct KvService(pub(crate) Arc<Processor>);
 
 /// The answer to a commit.
-pub(crate) fn commit_response(txn: &Txn, committed: Committed) -> CommitResponse {
+pub(crate) fn commit_response(
+    processor: &Processor,
+    txn: &Txn,
+    committed: Committed,
+    has_locker: bool,
+) -> CommitResponse {
+    // A home that was split or merged meanwhile does not have the locks any more.
+    let unlocked = committed.token.home.filter(|_| has_locker).and_then(|home| {
+        let map = processor.owners.map();
+        Some(KeySpan::from(map.by_stream(home)?.keys.clone()))
+    });
     CommitResponse {
+        unlocked,
         commit_timestamp: committed.commit.0,
         token: Some(committed.token.into()),
         trace: txn.trace(),
@@ -217,6 +230,15 @@ impl Kv for KvService {
         Ok(Response::new(clear_range(&txn, request)?))
     }
 
+    async fn atomic(&self, request: Request<AtomicRequest>) -> Result<Response<AtomicResponse>, Status> {
+        let deadline = call_deadline(request.metadata());
+        let (_, extensions, request) = request.into_parts();
+        let txn = self.0.find(&request.transaction, &extensions)?;
+        let _permit = self.0.admit()?;
+        txn.run_atomic(&self.0, Atomic::new(request)?, deadline).await?;
+        Ok(Response::new(AtomicResponse {}))
+    }
+
     async fn savepoint(&self, request: Request<SavepointRequest>) -> Result<Response<WriteResponse>, Status> {
         let (_, extensions, request) = request.into_parts();
         let SavepointRequest { transaction, name } = request;
@@ -239,8 +261,12 @@ impl Kv for KvService {
             .find(&request.get_ref().transaction, request.extensions())?;
         // No admission check: refusing a commit would waste the work already done. Adjudicators
         // refuse commits when they are overloaded.
-        let committed = self.0.commit(&txn, deadline).await?;
-        Ok(Response::new(commit_response(&txn, committed)))
+        let options = CommitOptions::new(request.into_inner(), false);
+        let has_locker = options.locker().is_some();
+        let committed = self.0.commit(&txn, options, deadline).await?;
+        Ok(Response::new(commit_response(
+            &self.0, &txn, committed, has_locker,
+        )))
     }
 
     async fn rollback(

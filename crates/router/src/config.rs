@@ -34,7 +34,7 @@ pub struct Config {
     /// and makes them look up addresses again. A session whose client ignores the request is cut 5
     /// minutes later, when no transaction can be open in it.
     pub max_connection_age_ms: u64,
-    /// Raise the cluster version as soon as all nodes support it, without an operator: the cluster
+    /// Raise the cluster version without an operator, unless an older program answers: the cluster
     /// was created by this program. Not read from the file.
     #[serde(skip)]
     pub raises_version: bool,

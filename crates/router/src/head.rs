@@ -25,8 +25,8 @@ impl CallKind {
             "Begin" => Self::Begin,
             "Execute" => Self::Execute,
             "Outcome" => Self::Outcome,
-            "Get" | "BatchGet" | "Scan" | "Put" | "Delete" | "DeleteRange" | "ClearRange" | "Savepoint"
-            | "RollbackTo" | "Commit" | "Rollback" => Self::InTransaction,
+            "Get" | "BatchGet" | "Scan" | "Put" | "Delete" | "DeleteRange" | "ClearRange" | "Atomic"
+            | "Savepoint" | "RollbackTo" | "Commit" | "Rollback" => Self::InTransaction,
             _ => return None,
         })
     }

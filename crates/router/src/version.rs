@@ -18,7 +18,7 @@ use crate::ranges;
 use crate::router::Router;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// How long the operator's call waits for all nodes to record the new version.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -28,7 +28,7 @@ pub(crate) async fn raise(router: &Arc<Router>) -> KvResult<ClusterVersion> {
     if map.cluster_version >= wanted {
         return Ok(map.cluster_version);
     }
-    let obstacles = obstacles(&ask_all(router).await, &map, wanted);
+    let obstacles = obstacles(&ask_all(router).await, &map, wanted, router.config.raises_version);
     if !obstacles.is_empty() {
         let obstacles = obstacles.join("; ");
         return Err(KvError::invalid(format!(
@@ -42,8 +42,14 @@ pub(crate) async fn raise(router: &Arc<Router>) -> KvResult<ClusterVersion> {
     Ok(wanted)
 }
 
-/// Why the version cannot be raised, each with what to do.
-fn obstacles(nodes: &[NodeStatus], map: &RangeMap, wanted: ClusterVersion) -> Vec<String> {
+/// Why the version cannot be raised, each with what to do. `is_configured`: the configuration names
+/// the version already, so a node that starts later cannot run an older program.
+fn obstacles(
+    nodes: &[NodeStatus],
+    map: &RangeMap,
+    wanted: ClusterVersion,
+    is_configured: bool,
+) -> Vec<String> {
     let named = |is_one: &dyn Fn(&NodeStatus) -> bool| -> Vec<&str> {
         let found = nodes.iter().filter(|node| is_one(node));
         found.map(|node| node.node.as_str()).collect()
@@ -62,7 +68,7 @@ fn obstacles(nodes: &[NodeStatus], map: &RangeMap, wanted: ClusterVersion) -> Ve
         ("an older program runs on", named(&is_old), "upgrade them"),
         (
             "there is no answer from",
-            named(&is_silent),
+            named(&|node| is_silent(node) && !is_configured),
             "start them, or remove them from the configuration",
         ),
         (
@@ -95,7 +101,8 @@ pub(crate) async fn wait_until_known(router: &Arc<Router>, version: ClusterVersi
     let _ = tokio::time::timeout(RECORD_TIMEOUT, known).await;
 }
 
-/// In a cluster that this program has created, raises the version when all nodes have started.
+/// In a cluster that this program has created, raises the version as soon as the meta stream has an
+/// owner.
 pub(crate) async fn raise_when_possible(router: &Arc<Router>) -> Infallible {
     let mut pause = FIRST_PAUSE;
     while router.config.raises_version
@@ -121,7 +128,8 @@ mod tests {
             ..NodeStatus::default()
         };
         let map = RangeMap::single(vec!["b".into()]);
-        let with = |other: NodeStatus| obstacles(&[node("a"), other], &map, ClusterVersion(2)).join("; ");
+        let with =
+            |other: NodeStatus| obstacles(&[node("a"), other], &map, ClusterVersion(2), false).join("; ");
         assert_eq!(with(node("b")), "");
         let old = NodeStatus {
             supported_version: 0,
@@ -134,5 +142,20 @@ mod tests {
         let voters = vec!["b".to_owned()];
         assert!(with(NodeStatus { voters, ..node("b") }).starts_with("other journal nodes"));
         assert!(with(node("c")).contains("lacks b"));
+    }
+
+    #[test]
+    fn a_configured_version_waits_for_older_programs_but_not_for_silent_nodes() {
+        let map = RangeMap::single(vec!["a".into()]);
+        let count = |unreachable: &str| {
+            let node = NodeStatus {
+                node: "a".to_owned(),
+                supported_version: 2,
+                unreachable: unreachable.to_owned(),
+                ..NodeStatus::default()
+            };
+            obstacles(&[node], &map, ClusterVersion::LOCKS, true).len()
+        };
+        assert_eq!((count("refused"), count("")), (0, 1));
     }
 }

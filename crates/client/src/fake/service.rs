@@ -137,6 +137,9 @@ impl Kv for FakeCluster {
     ) -> Result<Response<ClearRangeResponse>, Status> {
         Err(only_sessions())
     }
+    async fn atomic(&self, _: Request<AtomicRequest>) -> Result<Response<AtomicResponse>, Status> {
+        Err(only_sessions())
+    }
     async fn savepoint(&self, _: Request<SavepointRequest>) -> Result<Response<WriteResponse>, Status> {
         Err(only_sessions())
     }

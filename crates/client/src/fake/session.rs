@@ -80,6 +80,11 @@ impl Session {
         match op {
             Op::Begin(begin) => self.begin(state, number, &begin).map(Some),
             Op::Outcome(question) => outcome(state, &question).map(Some),
+            Op::Lock(_) => Ok(Some(Reply::Locked(v1::LockResponse {
+                status: v1::lock_response::Status::Unsupported.into(),
+                ..v1::LockResponse::default()
+            }))),
+            Op::ListLocks(_) => Ok(Some(Reply::Locks(v1::ListLocksResponse::default()))),
             Op::Rollback(_) => {
                 self.txns.remove(&number);
                 Ok(Some(Reply::RolledBack(v1::RollbackResponse {})))
@@ -89,7 +94,12 @@ impl Session {
                 self.scans.insert(id, pages);
                 self.page(state, id).map(Some)
             }
-            write @ (Op::Put(_) | Op::Delete(_) | Op::Savepoint(_) | Op::RollbackTo(_)) => {
+            write @ (Op::Put(_)
+            | Op::Delete(_)
+            | Op::Savepoint(_)
+            | Op::RollbackTo(_)
+            | Op::Refresh(_)
+            | Op::Check(_)) => {
                 self.write(state, number, write);
                 Ok(None)
             }
@@ -153,7 +163,7 @@ impl Session {
                 Ok(())
             }
             Op::RollbackTo(savepoint) => roll_back_to(txn, &savepoint.name),
-            _ => Ok(()),
+            _ => Err(KvError::invalid("the fake has one snapshot per transaction")),
         };
         if let Err(error) = done {
             txn.failed.get_or_insert(error);
@@ -216,6 +226,10 @@ fn read_op(state: &mut ClusterState, txn: &mut Txn, op: Op) -> KvResult<Reply> {
                 Store::write(txn, key, None)?;
             }
             Ok(Reply::Cleared(v1::ClearRangeResponse {}))
+        }
+        Op::Atomic(atomic) => {
+            store.atomic(txn, atomic)?;
+            Ok(Reply::Atomic(v1::AtomicResponse {}))
         }
         _ => Err(KvError::invalid("an operation that the fake does not know")),
     }
@@ -282,6 +296,7 @@ fn commit(state: &mut ClusterState, id: u64, mut txn: Txn) -> After {
                     commit_timestamp,
                     token: Some(token(name, start).into()),
                     trace: None,
+                    unlocked: None,
                 }),
             ),
             Err(error) => failed(id, &error),
@@ -363,8 +378,12 @@ fn run(state: &mut ClusterState, request: v1::ExecuteRequest) -> KvResult<v1::Ex
     for key in request.reads {
         values.push(value(state.store.get(&mut txn, &Key(key), false)?));
     }
+    let mut atomics = request.atomics.into_iter();
     for mutation in request.mutations {
-        Store::write(&mut txn, Key(mutation.key), mutation.value)?;
+        match mutation.key.is_empty().then(|| atomics.next()).flatten() {
+            Some(atomic) => state.store.atomic(&mut txn, atomic)?,
+            None => Store::write(&mut txn, Key(mutation.key), mutation.value)?,
+        }
     }
     let start = state.store.start(&mut txn)?;
     Ok(v1::ExecuteResponse {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
-use meridian_types::{Key, KeyRange, Timestamp, TxnId, limits};
+use meridian_rpc::v1::AtomicRequest;
+use meridian_types::{AtomicOperation, Key, KeyRange, Timestamp, TxnId, limits};
 
 /// The fake's clock starts at `EPOCH` and advances by `TICK` each time it is read.
 const EPOCH: u64 = 1_700_000_000_000_000_000;
@@ -125,6 +126,27 @@ impl Store {
         }
         txn.writes.insert(key, value);
         Ok(())
+    }
+
+    /// A read and a write. Unlike in a real cluster, concurrent ones always conflict.
+    pub(super) fn atomic(&mut self, txn: &mut Txn, request: AtomicRequest) -> KvResult<()> {
+        let operation = AtomicOperation::try_from(request.operation())?;
+        let key = Key(request.key);
+        let result = match self.get(txn, &key, false)? {
+            None => Some(request.operand),
+            Some((value, _)) => {
+                let number = std::str::from_utf8(&value)
+                    .ok()
+                    .and_then(|text| text.parse().ok());
+                number.and_then(|number| operation.apply(number, request.operand))
+            }
+        };
+        let result = result.ok_or_else(|| {
+            KvError::invalid(format!(
+                "the value of key {key} or the result is not a 64-bit integer in decimal text; put a number there"
+            ))
+        })?;
+        Self::write(txn, key, Some(result.to_string().into()))
     }
 
     /// The first committer wins. Returns 0 if there was nothing to write.

@@ -170,6 +170,11 @@ impl Processor {
                     state.mark_aborted();
                     at_least
                 }
+                Verdict::Locked(error, pause) => {
+                    state.mark_aborted();
+                    state.last_error = Some(error);
+                    pause
+                }
                 Verdict::RetrySame(error, pause) => {
                     state.last_error = Some(error);
                     pause

@@ -108,7 +108,7 @@ impl Processor {
                     prepared.note_refusal(&refused);
                     let pause = Duration::from_millis(refused.retry_delay_ms);
                     let message = refused.message.clone();
-                    if let Some(refusal) = VoteRefusal::from_participant(refused) {
+                    if let Some(refusal) = VoteRefusal::from_participant(refused, &prepared.options) {
                         return Err(refusal);
                     }
                     (message, pause)
@@ -137,7 +137,7 @@ impl Processor {
     }
 
     /// Records the owner that a refusal names.
-    fn learn_owner(&self, stream: StreamId, asked: &Owner, refused: &Refused) {
+    pub(crate) fn learn_owner(&self, stream: StreamId, asked: &Owner, refused: &Refused) {
         match refused.reason() {
             Reason::WrongEpoch => {
                 self.owners.forget(stream, asked.epoch);
@@ -179,5 +179,7 @@ fn prepare_request(
         home_node: home_node.0.clone(),
         timeout_ms: 0,
         trace: prepared.span.is_on(),
+        locker: prepared.options.locker(),
+        earlier: prepared.options.earlier(&part.keys, prepared.start),
     }
 }

@@ -118,7 +118,7 @@ impl Processor {
                 if refused.has_turn {
                     prepared.guard.txn.note_turn();
                 }
-                match self.interpret_refusal(prepared.token(), attempt, refused) {
+                match self.interpret_refusal(prepared, attempt, refused) {
                     // This attempt holds keys in other ranges that another home may wait for. End
                     // it so that they are released.
                     Verdict::RetrySame(error @ KvError::Conflict { .. }, pause) if !is_single_range => {
@@ -128,10 +128,14 @@ impl Processor {
                     verdict => verdict,
                 }
             }
-            // `Decided` and `Voted` are not valid answers here.
+            // Only `Unknown` is a valid answer here.
             Ok(
                 Some(
-                    decision::Result::Unknown(_) | decision::Result::Decided(_) | decision::Result::Voted(_),
+                    decision::Result::Unknown(_)
+                    | decision::Result::Decided(_)
+                    | decision::Result::Voted(_)
+                    | decision::Result::Locked(_)
+                    | decision::Result::Locks(_),
                 )
                 | None,
             ) => {
@@ -291,16 +295,29 @@ fn decide_request(
         stream: stream.0,
         node: owner.node.0.clone(),
     });
+    let options = &prepared.options;
+    let only_part = part.filter(|_| voters.is_empty());
+    let (additions, addition_reads) = only_part
+        .map(|part| options.additions(&part.keys))
+        .unwrap_or_default();
+    let is_refreshed = prepared.first_start < prepared.start;
     DecideRequest {
         id: 0,
         attempt: Some(attempt.into()),
         start: prepared.start.0,
         blind: prepared.is_blind,
-        waits_for_turn: prepared.waits_for_turn,
+        waits_for_turn: options.waits_for_turn,
         write_set: prepared.write_set.clone(),
         reads: part.map(|part| part.reads.clone()).unwrap_or_default(),
         timeout_ms: remaining_ms(deadline),
         participants: participants.collect(),
         trace: prepared.span.is_on(),
+        locker: options.locker(),
+        earlier: part
+            .map(|part| options.earlier(&part.keys, prepared.start))
+            .unwrap_or_default(),
+        first_start: if is_refreshed { prepared.first_start.0 } else { 0 },
+        additions,
+        addition_reads,
     }
 }

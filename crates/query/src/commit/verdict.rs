@@ -5,8 +5,9 @@ use std::time::Duration;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::Refused;
 use meridian_rpc::internal::refused::Reason;
-use meridian_types::{Attempt, CommitToken, Epoch, Key, Timestamp};
+use meridian_types::{Attempt, Epoch, Key, Timestamp};
 
+use super::{CommitOptions, Prepared};
 use crate::processor::Processor;
 
 /// The result of an attempt.
@@ -17,6 +18,9 @@ pub(super) enum Verdict {
     /// It never commits. Another attempt may follow after a pause, because the owner has not
     /// changed.
     GivenUp,
+    /// It never commits, because another session has locked a key. Another attempt may follow after
+    /// the pause. The error is returned if no time is left.
+    Locked(KvError, Duration),
     /// The transaction is refused permanently.
     Refused(KvError),
     /// It may have committed, or may still commit.
@@ -37,6 +41,7 @@ impl Verdict {
         match self {
             Self::Aborted => Some("another_owner"),
             Self::GivenUp => Some("given_up"),
+            Self::Locked(..) => Some("locked"),
             Self::RetrySame(KvError::Conflict { .. }, _) => Some("held"),
             Self::RetrySame(..) => Some("not_ready"),
             Self::NotSent(_) => Some("not_sent"),
@@ -59,7 +64,7 @@ impl Processor {
     /// Interprets a refusal by the home.
     pub(super) fn interpret_refusal(
         &self,
-        token: CommitToken,
+        prepared: &Prepared,
         attempt: Attempt,
         refused: Refused,
     ) -> Verdict {
@@ -94,7 +99,9 @@ impl Processor {
             Reason::Conflict => Verdict::Refused(KvError::Conflict { key, with }),
             Reason::Held => Verdict::RetrySame(KvError::Conflict { key, with }, pause),
             Reason::SnapshotTooOld => Verdict::Refused(KvError::SnapshotTooOld { min_start: with }),
-            Reason::Forgotten => Verdict::Refused(KvError::OutcomeUnknown { token }),
+            Reason::Forgotten => Verdict::Refused(KvError::OutcomeUnknown {
+                token: prepared.token(),
+            }),
             Reason::Barred => Verdict::Refused(KvError::Aborted {
                 why: "its outcome was requested before it committed".to_owned(),
             }),
@@ -104,6 +111,8 @@ impl Processor {
             )),
             Reason::StartAhead => Verdict::RefusedForNow(start_ahead(&message)),
             Reason::Invalid => Verdict::Refused(KvError::invalid(message)),
+            Reason::Locked if prepared.options.fails_if_locked() => Verdict::Refused(locked(key)),
+            Reason::Locked => Verdict::Locked(locked(key), pause),
             Reason::GaveUp => Verdict::GivenUp,
             Reason::NotReady => {
                 // Another node may be the owner by now.
@@ -144,7 +153,7 @@ impl VoteRefusal {
     ///
     /// The refusal alone is not definite: another run of the same transaction may have committed,
     /// which only the home knows (I9).
-    pub(super) fn from_participant(refused: Refused) -> Option<Self> {
+    pub(super) fn from_participant(refused: Refused, options: &CommitOptions) -> Option<Self> {
         let pause = Duration::from_millis(refused.retry_delay_ms);
         let with = Timestamp(refused.with);
         let reason = refused.reason();
@@ -153,6 +162,8 @@ impl VoteRefusal {
         Some(match reason {
             Reason::WrongEpoch | Reason::NotReady | Reason::Overloaded => return None,
             Reason::Held => Self::temporary(KvError::Conflict { key, with }, pause),
+            Reason::Locked if options.fails_if_locked() => Self::permanent(locked(key)),
+            Reason::Locked => Self::temporary(locked(key), pause),
             Reason::Conflict => Self::permanent(KvError::Conflict { key, with }),
             Reason::SnapshotTooOld => Self::permanent(KvError::SnapshotTooOld { min_start: with }),
             Reason::StartAhead => Self::permanent(start_ahead(&message)),
@@ -172,6 +183,12 @@ impl VoteRefusal {
 /// which would keep all of its values in memory.
 fn own_key(key: &[u8]) -> Key {
     Key::from(key)
+}
+
+/// The error for a key that another session has locked: a conflict, but not with a write.
+fn locked(key: Key) -> KvError {
+    let with = Timestamp::ZERO;
+    KvError::Conflict { key, with }
 }
 
 fn start_ahead(message: &str) -> KvError {
@@ -198,11 +215,12 @@ mod tests {
     #[test]
     fn a_conflict_does_not_keep_the_request_in_memory() {
         let request = Bytes::from(b"key and a large value".to_vec());
-        let refusal = VoteRefusal::from_participant(Refused {
+        let refused = Refused {
             reason: Reason::Conflict.into(),
             key: request.slice(..3),
             ..Refused::default()
-        });
+        };
+        let refusal = VoteRefusal::from_participant(refused, &CommitOptions::default());
         let Some(KvError::Conflict { key, .. }) = refusal.map(|refusal| refusal.error) else {
             panic!("not a conflict");
         };

@@ -9,8 +9,8 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, OutcomeRequest, RollbackResponse,
-    ScanNext, SessionOp, Turn,
+    AtomicResponse, BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, OutcomeRequest,
+    RollbackResponse, ScanNext, SessionOp, Turn,
 };
 use meridian_types::limits;
 use tokio::sync::OwnedSemaphorePermit;
@@ -20,7 +20,8 @@ use super::Session;
 use super::output::{Queued, Sending};
 use super::started::Started;
 use super::table::{CompletedKind, CompletedOp, Place, ScanSlot};
-use crate::commit::CommitStep;
+use crate::atomic::Atomic;
+use crate::commit::{CommitOptions, CommitStep};
 use crate::figures::Operation;
 use crate::retry::deadline_in_ms;
 use crate::scan::{Scan, ScanSpec};
@@ -29,11 +30,11 @@ use crate::unary::{clear_range, commit_response, delete_range_spec, outcome_toke
 
 /// Whether an operation waits for all earlier ones of its transaction, and later ones wait for it.
 fn is_exclusive(op: &SessionOp) -> bool {
-    matches!(op.op, Some(Op::Commit(_) | Op::DeleteRange(_)))
+    matches!(op.op, Some(Op::Commit(_) | Op::DeleteRange(_) | Op::Atomic(_)))
 }
 
 /// The part of an operation that runs asynchronously, including its reply.
-type Work = BoxFuture<'static, CompletedOp>;
+pub(super) type Work = BoxFuture<'static, CompletedOp>;
 
 impl Session {
     /// Starts an operation, or queues it behind earlier ones of its transaction.
@@ -55,6 +56,14 @@ impl Session {
             Some(Op::Outcome(outcome)) => {
                 let asking = self.outcome(id, outcome, deadline_in_ms(timeout_ms));
                 self.launch(id, asking);
+            }
+            Some(Op::Lock(request)) => {
+                let locking = self.lock(id, request, deadline_in_ms(timeout_ms));
+                self.launch(id, locking);
+            }
+            Some(Op::ListLocks(request)) => {
+                let listing = self.list_locks(id, request, deadline_in_ms(timeout_ms));
+                self.launch(id, listing);
             }
             Some(Op::ScanNext(next)) => self.scan_next(id, timeout_ms, &next),
             Some(_) if self.table.may_start(txn, is_exclusive(&op)) => self.start(op),
@@ -202,6 +211,8 @@ impl Session {
             Op::Delete(delete) => return pipelined(&txn, txn.write(delete.key, None)),
             Op::Savepoint(savepoint) => return pipelined(&txn, txn.savepoint(savepoint.name)),
             Op::RollbackTo(savepoint) => return pipelined(&txn, txn.rollback_to(&savepoint.name)),
+            Op::Refresh(refresh) => return pipelined(&txn, txn.refresh(&self.processor, refresh)),
+            Op::Check(check) => return pipelined(&txn, txn.check_since(&self.processor, check)),
             Op::ClearRange(range) => {
                 let cleared = clear_range(&txn, range);
                 return self.answer(id, cleared.map(Reply::Cleared));
@@ -231,6 +242,7 @@ impl Session {
     fn refuse(&mut self, id: u64, op: &Op, error: KvError) {
         match op {
             Op::Put(_) | Op::Delete(_) | Op::Savepoint(_) | Op::RollbackTo(_) => {}
+            Op::Refresh(_) | Op::Check(_) => {}
             _ => self.answer(id, Err(error)),
         }
     }
@@ -275,6 +287,15 @@ impl Session {
                     op.finish(CompletedKind::Final, reply).await
                 })
             }
+            Op::Atomic(request) => {
+                let atomic = Atomic::new(request)?;
+                let op = start(Operation::Atomic);
+                Box::pin(async move {
+                    let done = txn.run_atomic(op.processor(), atomic, deadline).await;
+                    let reply = done.map(|()| Reply::Atomic(AtomicResponse {}));
+                    op.finish(CompletedKind::Final, reply).await
+                })
+            }
             _ => return Err(KvError::internal("not an operation of a transaction")),
         })
     }
@@ -284,16 +305,17 @@ impl Session {
         id: u64,
         place: Place,
         txn: Arc<Txn>,
-        mut request: CommitRequest,
+        request: CommitRequest,
         deadline: Instant,
     ) -> Work {
         let turn_wait = request
             .waits_for_turn
             .then(|| self.turn_waits.clone().try_acquire_owned());
-        request.waits_for_turn = matches!(turn_wait, Some(Ok(_)));
+        let token_may_wait = request.token_may_wait;
+        let options = CommitOptions::new(request, matches!(turn_wait, Some(Ok(_))));
         let op = self.started(id, place, Operation::Commit, None);
         Box::pin(async move {
-            let committed = commit(&op, &txn, &request, deadline).await;
+            let committed = commit(&op, &txn, options, token_may_wait, deadline).await;
             drop(turn_wait);
             op.finish(CompletedKind::Final, committed).await
         })
@@ -403,11 +425,17 @@ fn pipelined(txn: &Txn, written: KvResult<()>) {
 }
 
 /// Sends the token to the client before the commit is sent (R1), unless it may wait.
-async fn commit(op: &Started, txn: &Arc<Txn>, request: &CommitRequest, deadline: Instant) -> KvResult<Reply> {
+async fn commit(
+    op: &Started,
+    txn: &Arc<Txn>,
+    options: CommitOptions,
+    token_may_wait: bool,
+    deadline: Instant,
+) -> KvResult<Reply> {
     let processor = op.processor();
-    if let CommitStep::Ready(mut prepared) = processor.prepare_commit(txn, deadline).await? {
-        prepared.waits_for_turn = request.waits_for_turn;
-        let announced = op.announce(Reply::Committing(prepared.token().into()), request.token_may_wait);
+    let (waits_for_turn, has_locker) = (options.waits_for_turn, options.locker().is_some());
+    if let CommitStep::Ready(prepared) = processor.prepare_commit(txn, options, deadline).await? {
+        let announced = op.announce(Reply::Committing(prepared.token().into()), token_may_wait);
         if !announced.await {
             // The client does not know the token. Dropping `prepared` rolls the transaction back.
             return Err(KvError::Aborted {
@@ -417,9 +445,11 @@ async fn commit(op: &Started, txn: &Arc<Txn>, request: &CommitRequest, deadline:
         processor.launch(prepared, deadline).await;
     }
     let ending = processor.commit_result(txn, deadline).await;
-    if ending.is_err() && request.waits_for_turn && txn.has_turn() {
+    if ending.is_err() && waits_for_turn && txn.has_turn() {
         // If the client is gone, sending the error notices that.
         op.announce(Reply::Turn(Turn {}), true).await;
     }
-    Ok(Reply::Committed(commit_response(txn, ending?)))
+    Ok(Reply::Committed(commit_response(
+        processor, txn, ending?, has_locker,
+    )))
 }

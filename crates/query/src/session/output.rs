@@ -113,6 +113,8 @@ pub(super) fn size(queued: &Queued) -> usize {
             .iter()
             .map(|row| row.key.len() + row.value.len() + 24)
             .sum(),
+        Some(Reply::Locks(locks)) => prost::Message::encoded_len(locks),
+        Some(Reply::Locked(locked)) => 3 * locked.taken.len(),
         Some(Reply::Error(_)) => 256,
         _ => 0,
     };

@@ -10,7 +10,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, limits};
 use tokio::time::Instant;
 
-use super::{OperationGuard, Phase, Txn};
+use super::{OperationGuard, Phase, SnapshotRef, Txn};
 use crate::buffer::{Buffered, check_key, compact};
 use crate::processor::Processor;
 use crate::scan::{Scan, ScanSpec};
@@ -61,7 +61,9 @@ impl Txn {
             }
             state.account(0)?;
         }
+        keys.iter().for_each(|key| state.repeatable.on_read(key));
         Ok(IssuedGet {
+            snapshot: state.snapshots.for_read(self.start.get()),
             busy,
             keys,
             own,
@@ -76,15 +78,28 @@ impl Txn {
             range: self.rights.scan(spec.range)?,
             ..spec
         };
-        let (own, deleted) = {
+        let (own, deleted, snapshot) = {
             let mut state = self.lock();
             self.check(&state)?;
             state.last_used = Instant::now();
-            (state.buffer.slice(&spec.range), state.buffer.deleted().clone())
+            state.repeatable.on_range(&spec.range);
+            let snapshot = state.snapshots.for_read(self.start.get());
+            (
+                state.buffer.slice(&spec.range),
+                state.buffer.deleted().clone(),
+                snapshot,
+            )
         };
         let mut held = self.reserve();
         held.resize(Scan::held_bytes(own.len()))?;
-        Ok(Scan::new(self.clone(), spec, checked, (own, deleted), held))
+        Ok(Scan::new(
+            self.clone(),
+            snapshot,
+            spec,
+            checked,
+            (own, deleted),
+            held,
+        ))
     }
 
     /// Adds keys to those checked at commit.
@@ -108,6 +123,7 @@ impl Txn {
 /// A read of single keys that was issued but not executed yet.
 pub(crate) struct IssuedGet {
     busy: OperationGuard,
+    snapshot: SnapshotRef,
     keys: Vec<Bytes>,
     own: Vec<Option<Buffered>>,
     span: Span,
@@ -131,10 +147,10 @@ impl IssuedGet {
 
     /// Reads a single key.
     pub(crate) async fn run_one(self, processor: &Processor, deadline: Instant) -> KvResult<v1::GetResponse> {
-        let txn = self.busy.txn.clone();
+        let (txn, snapshot) = (self.busy.txn.clone(), self.snapshot.clone());
         let mut values = self.run(processor, deadline).await?;
         Ok(v1::GetResponse {
-            snapshot: txn.snapshot(processor),
+            snapshot: txn.snapshot(&snapshot, processor),
             ..values.pop().unwrap_or_default()
         })
     }
@@ -145,11 +161,11 @@ impl IssuedGet {
         processor: &Processor,
         deadline: Instant,
     ) -> KvResult<v1::BatchGetResponse> {
-        let txn = self.busy.txn.clone();
+        let (txn, snapshot) = (self.busy.txn.clone(), self.snapshot.clone());
         let values = self.run(processor, deadline).await?;
         Ok(v1::BatchGetResponse {
             values,
-            snapshot: txn.snapshot(processor),
+            snapshot: txn.snapshot(&snapshot, processor),
         })
     }
 
@@ -169,7 +185,9 @@ impl IssuedGet {
             .map(|(key, _)| key.clone())
             .collect();
         // Needed even if every key is an own write: the first read fixes the snapshot (R1).
-        let at = txn.start(processor, keys, deadline, &self.span).await?;
+        let at = txn
+            .start(&self.snapshot, processor, keys, deadline, &self.span)
+            .await?;
         let mut values = if stored.is_empty() {
             Vec::new()
         } else {

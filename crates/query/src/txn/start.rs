@@ -7,56 +7,71 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, v1};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{KeyRange, Timestamp};
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::Txn;
+use super::{SnapshotRef, Txn};
 use crate::begin::Snapshot;
 use crate::processor::Processor;
 use crate::trace::Span;
 
 impl Txn {
-    /// The snapshot. The first caller fixes it (R1); `keys` gives those that it wants to read.
+    fn cell<'a>(&'a self, snapshot: &'a SnapshotRef) -> &'a OnceCell<Timestamp> {
+        snapshot.later.as_deref().unwrap_or(&self.start)
+    }
+
+    /// The last snapshot, or a lower bound of it if it is not fixed.
+    pub(super) fn last_start(&self) -> Timestamp {
+        let state = self.lock();
+        let fixed = self.cell(state.snapshots.current()).get().or(self.start.get());
+        fixed.copied().unwrap_or(self.begun_at)
+    }
+
+    /// The timestamp of a snapshot. The first caller fixes it (R1); `keys` gives those that it wants
+    /// to read.
     pub(crate) async fn start(
         &self,
+        snapshot: &SnapshotRef,
         processor: &Processor,
         keys: impl FnOnce() -> KeyRange,
         deadline: Instant,
         span: &Span,
     ) -> KvResult<Timestamp> {
         if is_broken(Rule::StartFixed) {
-            return Box::pin(self.choose_start(processor, &keys(), deadline)).await;
+            return Box::pin(self.choose_start(snapshot, processor, &keys(), deadline)).await;
         }
-        if let Some(start) = self.start.get() {
+        if let Some(start) = self.cell(snapshot).get() {
             return Ok(*start);
         }
         let asked = Instant::now();
-        let start = match self.start_at_once(processor) {
+        let start = match self.start_at_once(snapshot, processor) {
             Some(start) => Ok(start),
             // Boxed because few transactions need it.
-            None => Box::pin(self.wait_for_start(processor, &keys(), deadline)).await,
+            None => Box::pin(self.wait_for_start(snapshot, processor, &keys(), deadline)).await,
         };
         span.step(v1::hop::Kind::Snapshot, asked);
         start
     }
 
     /// Fixes the snapshot at the present, unless that needs a wait or another caller is earlier.
-    fn start_at_once(&self, processor: &Processor) -> Option<Timestamp> {
+    fn start_at_once(&self, snapshot: &SnapshotRef, processor: &Processor) -> Option<Timestamp> {
         let now = present(processor);
         let is_possible = self.options.snapshot == Snapshot::Present
-            && now >= self.options.min_start
+            && now >= snapshot.min_start
             && !self.is_too_old(processor, now);
-        (is_possible && self.start.set(now).is_ok()).then(|| self.log_started(now, true))
+        (is_possible && self.cell(snapshot).set(now).is_ok()).then(|| self.log_started(snapshot, now, true))
     }
 
     async fn wait_for_start(
         &self,
+        snapshot: &SnapshotRef,
         processor: &Processor,
         keys: &KeyRange,
         deadline: Instant,
     ) -> KvResult<Timestamp> {
         let chosen = self
-            .start
-            .get_or_try_init(|| self.choose_start(processor, keys, deadline));
+            .cell(snapshot)
+            .get_or_try_init(|| self.choose_start(snapshot, processor, keys, deadline));
         match tokio::time::timeout_at(deadline, chosen).await {
             Ok(start) => start.copied(),
             Err(_) => Err(KvError::DeadlineExceeded {
@@ -70,20 +85,21 @@ impl Txn {
         now.since(self.begun_at) > processor.config.max_age()
     }
 
-    /// Whether the snapshot is fixed. Reads fix it even if they find only own writes.
+    /// Whether a snapshot was fixed or refreshed. Reads fix it even if they find only own writes.
     pub(crate) fn has_started(&self) -> bool {
-        self.start.get().is_some()
+        self.start.get().is_some() || self.lock().snapshots.is_refreshed()
     }
 
     /// Chooses `now.latest` (R1), or the snapshot that a read-only transaction asked for. Waits
     /// until the clock has reached `min_start`.
     async fn choose_start(
         &self,
+        snapshot: &SnapshotRef,
         processor: &Processor,
         keys: &KeyRange,
         deadline: Instant,
     ) -> KvResult<Timestamp> {
-        let min_start = self.options.min_start;
+        let min_start = snapshot.min_start;
         let now = loop {
             let now = present(processor);
             if now >= min_start {
@@ -96,8 +112,8 @@ impl Txn {
             Snapshot::Present if self.is_too_old(processor, now) => Err(KvError::Aborted {
                 why: format!("it began {:?} ago; begin again", now.since(self.begun_at)),
             }),
-            Snapshot::Present => Ok(self.log_started(now, true)),
-            Snapshot::At(at) => Ok(self.log_started(at, false)),
+            Snapshot::Present => Ok(self.log_started(snapshot, now, true)),
+            Snapshot::At(at) => Ok(self.log_started(snapshot, at, false)),
             Snapshot::NotOlderThan(staleness) => {
                 let oldest = now.saturating_sub(staleness).max(min_start);
                 // A closed timestamp can be read without waiting, even if this region is cut off.
@@ -111,17 +127,16 @@ impl Txn {
                     }
                 }
                 let _ = self.closed.set(closed);
-                Ok(self.log_started(closed.clamp(oldest, now), false))
+                Ok(self.log_started(snapshot, closed.clamp(oldest, now), false))
             }
         }
     }
 
-    /// The age of its snapshot, if it asked for the past.
-    pub(crate) fn snapshot(&self, processor: &Processor) -> Option<v1::Snapshot> {
-        let start = *self
-            .start
-            .get()
-            .filter(|_| self.options.snapshot != Snapshot::Present)?;
+    /// The timestamp and age of a snapshot, if the transaction asked for the past or can refresh it.
+    pub(crate) fn snapshot(&self, snapshot: &SnapshotRef, processor: &Processor) -> Option<v1::Snapshot> {
+        let is_reported = self.options.snapshot != Snapshot::Present
+            || (self.options.changes_tables && processor.has_locks());
+        let start = *self.cell(snapshot).get().filter(|_| is_reported)?;
         let age = processor.env.clock.now().latest.since(start);
         Some(v1::Snapshot {
             timestamp: start.0,
@@ -154,9 +169,13 @@ impl Txn {
         }
     }
 
-    fn log_started(&self, start: Timestamp, present: bool) -> Timestamp {
+    fn log_started(&self, snapshot: &SnapshotRef, start: Timestamp, present: bool) -> Timestamp {
         let txn = self.id.0.as_u128();
-        tracing::trace!(target: events::TARGET, event = "started", txn, start = start.0, present);
+        if snapshot.later.is_some() {
+            tracing::trace!(target: events::TARGET, event = "refreshed", txn, start = start.0);
+        } else {
+            tracing::trace!(target: events::TARGET, event = "started", txn, start = start.0, present);
+        }
         start
     }
 }

@@ -1,0 +1,102 @@
+//! Takes, renews and releases the locks of one holder.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `acquire` | repeats a request until its locks are granted |
+//! | `held` | what the locker holds, and its renewals and releases |
+//! | `calls` | single calls about locks |
+
+mod acquire;
+mod calls;
+mod held;
+
+use std::sync::Arc;
+
+use meridian_types::{Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+
+use crate::client::{Client, Inner};
+use crate::error::Result;
+
+use held::Holder;
+
+/// A holder of locks. Made by [`Client::locker`].
+///
+/// Locks only decide which transaction waits. A fault can end them without notice, and commits check
+/// for conflicts as without them. The library renews them in the background, so those of a program
+/// that has died end after a few seconds.
+///
+/// It is cheap to clone. Dropping the last clone releases all locks in the background.
+#[derive(Clone)]
+pub struct Locker(Arc<ReleaseOnDrop>);
+
+/// Background tasks share the holder too, so its own end would come too late.
+struct ReleaseOnDrop(Arc<Holder>);
+
+impl Drop for ReleaseOnDrop {
+    fn drop(&mut self) {
+        self.0.abandon_all();
+        self.0.release_in_background();
+    }
+}
+
+impl Client {
+    /// A holder of locks. It sends nothing until it is asked for one.
+    pub fn locker(&self, id: LockerId) -> Locker {
+        Locker::new(self.inner.clone(), id)
+    }
+
+    /// All locks of the cluster that are held or waited for. Empty if the cluster version has no
+    /// locks.
+    ///
+    /// # Errors
+    /// If the user is no administrator, or the owner of a range does not answer before the deadline.
+    pub async fn locks(&self) -> Result<Vec<LockEntry>> {
+        calls::list(&self.inner).await
+    }
+}
+
+impl Locker {
+    pub(crate) fn new(client: Arc<Inner>, id: LockerId) -> Self {
+        Self(Arc::new(ReleaseOnDrop(Arc::new(Holder::new(client, id)))))
+    }
+
+    pub(crate) fn holder(&self) -> &Arc<Holder> {
+        &self.0.0
+    }
+
+    /// The name under which it holds its locks.
+    pub fn id(&self) -> LockerId {
+        self.holder().id
+    }
+
+    /// Takes locks. Waits without a deadline, also while a range gets another owner.
+    ///
+    /// If the future is dropped, or the result is no grant, the locker leaves the queues and releases
+    /// the locks that it did not hold before. So two calls must not ask for one lock at the same time.
+    ///
+    /// # Errors
+    /// If the user may not write a key, or no owner answers within the client's deadline. Firm locks,
+    /// watched keys and the keys of SQL tables need an administrator.
+    pub async fn lock(&self, request: LockRequest) -> Result<LockOutcome> {
+        acquire::acquire(self.holder(), &request).await
+    }
+
+    /// Releases those of these locks that it holds. Returns when their owners have answered, or after
+    /// two seconds.
+    pub async fn unlock(&self, locks: &[Lock]) {
+        self.holder().abandon_held(locks);
+        self.holder().release().await;
+    }
+
+    /// Releases all locks, like [`Self::unlock`]. The locker can be used again.
+    pub async fn unlock_all(&self) {
+        self.holder().abandon_all();
+        self.holder().release().await;
+    }
+}
+
+impl std::fmt::Debug for Locker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Locker").field(&self.id()).finish()
+    }
+}

@@ -1,0 +1,182 @@
+//! Repeats a request for locks until it is done. The server answers about once per second.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
+use meridian_types::{Grant, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
+use tokio::time::{Instant, sleep};
+
+use super::calls::{CallRetries, error_of, fitting};
+use super::held::Holder;
+use crate::error::Result;
+use crate::scan::wrong_answer;
+use crate::txn::check_key;
+
+/// How often a waiter has the server search for a deadlock: after each full poll.
+const SEARCH_EVERY: Duration = Duration::from_millis(950);
+
+/// A request in progress. Dropping it releases what it may have got and does not keep.
+struct Acquisition<'a> {
+    holder: &'a Arc<Holder>,
+    request: &'a LockRequest,
+    /// The locks to release at the end.
+    new: Vec<Lock>,
+    /// The positions of the locks that are still to be asked for.
+    rest: Vec<usize>,
+    grant: Grant,
+    /// How many of its messages owners may have acted on.
+    sent: usize,
+    /// How many were answered with DONE.
+    done: usize,
+}
+
+impl Drop for Acquisition<'_> {
+    fn drop(&mut self) {
+        if self.sent > 0 && !self.new.is_empty() {
+            self.holder.abandon(std::mem::take(&mut self.new));
+            self.holder.release_in_background();
+        }
+    }
+}
+
+pub(super) async fn acquire(holder: &Arc<Holder>, request: &LockRequest) -> Result<LockOutcome> {
+    request.locks.iter().try_for_each(|lock| check_key(&lock.key))?;
+    let mut acquisition = Acquisition {
+        holder,
+        request,
+        new: holder.prepare_request(&request.locks).await,
+        rest: (0..request.locks.len()).collect(),
+        grant: Grant::default(),
+        sent: 0,
+        done: 0,
+    };
+    let mut searched = Instant::now();
+    loop {
+        let seeks_deadlock = searched.elapsed() >= SEARCH_EVERY;
+        if seeks_deadlock {
+            searched = Instant::now();
+        }
+        let count = fitting(acquisition.locks(&acquisition.rest));
+        let answer = acquisition.ask(count, seeks_deadlock).await?;
+        match answer.status() {
+            Status::Done if acquisition.on_done(count, &answer) => return Ok(acquisition.finish()),
+            Status::Done => {}
+            Status::Waiting => {
+                acquisition.on_waiting(&answer);
+                if answer.pause_ms > 0 {
+                    sleep(Duration::from_millis(answer.pause_ms).min(SEARCH_EVERY)).await;
+                }
+            }
+            Status::Deadlock => return Ok(LockOutcome::Deadlock { cycle: answer.cycle }),
+            Status::Unsupported => {
+                acquisition.sent -= 1;
+                return Ok(LockOutcome::Unsupported);
+            }
+            Status::Unspecified => return Err(wrong_answer("a request for locks")),
+        }
+    }
+}
+
+impl Acquisition<'_> {
+    fn locks(&self, positions: &[usize]) -> impl Iterator<Item = &Lock> {
+        positions
+            .iter()
+            .filter_map(|position| self.request.locks.get(*position))
+    }
+
+    /// How many more locks it wants, if it takes only free ones.
+    fn wanted(&self) -> Option<usize> {
+        match self.request.wait {
+            LockWait::Never { wanted, .. } => Some(wanted.saturating_sub(self.grant.taken.len())),
+            _ => None,
+        }
+    }
+
+    /// The message for the first `count` of the remaining locks.
+    fn message(&self, count: usize, seeks_deadlock: bool) -> v1::LockRequest {
+        let (action, unchanged_since) = match self.request.wait {
+            LockWait::Patiently => (Action::WaitPatiently, None),
+            LockWait::Briefly => (Action::WaitBriefly, None),
+            LockWait::Together => (Action::WaitTogether, None),
+            LockWait::Never { unchanged_since, .. } => (Action::Try, unchanged_since),
+        };
+        let locks = self.locks(&self.rest).take(count);
+        let wanted = self.wanted().unwrap_or_default().min(count);
+        v1::LockRequest {
+            watched: self.request.watched.iter().cloned().map(Into::into).collect(),
+            wanted: u32::try_from(wanted).unwrap_or(u32::MAX),
+            // 0 means "not used" on the wire.
+            unchanged_since: unchanged_since.map_or(0, |since| since.0.max(1)),
+            seeks_deadlock,
+            ..self.holder.request(action, locks, self.request.is_firm)
+        }
+    }
+
+    async fn ask(&mut self, count: usize, seeks_deadlock: bool) -> Result<v1::LockResponse> {
+        let holder = self.holder;
+        let mut retries = CallRetries::new(&holder.client);
+        loop {
+            self.sent += 1;
+            let message = self.message(count, seeks_deadlock);
+            let failure = match holder.call(message, retries.next_deadline()).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+            match error_of(failure.clone()) {
+                (_, true) => holder.leave_session(),
+                // It was refused before anything was done.
+                (error, false) if error.is_definite() => self.sent -= 1,
+                (_, false) => {}
+            }
+            retries.pause(failure).await?;
+        }
+    }
+
+    /// The positions in the whole request of the locks that an answer names.
+    fn named(&self, answer: &v1::LockResponse) -> Vec<usize> {
+        let position = |index: &u32| self.rest.get(*index as usize).copied();
+        answer.taken.iter().filter_map(position).collect()
+    }
+
+    fn hold(&mut self, positions: &[usize], answer: &v1::LockResponse) {
+        self.holder.hold(self.locks(positions), self.request.is_firm);
+        self.grant.newest = self.grant.newest.max(Timestamp(answer.newest));
+    }
+
+    /// Records the answer for the first `count` of the remaining locks. Returns whether the whole
+    /// request is done.
+    fn on_done(&mut self, count: usize, answer: &v1::LockResponse) -> bool {
+        self.done += 1;
+        let named = self.named(answer);
+        let asked: Vec<usize> = self.rest.drain(..count).collect();
+        if self.wanted().is_some() {
+            self.hold(&named, answer);
+            self.grant.taken.extend(named);
+            self.grant.newest_skipped = self.grant.newest_skipped.max(Timestamp(answer.newest_skipped));
+        } else {
+            self.hold(&asked, answer);
+        }
+        self.rest.is_empty() || self.wanted() == Some(0)
+    }
+
+    fn on_waiting(&mut self, answer: &v1::LockResponse) {
+        if self.wanted().is_none() {
+            let mut named = self.named(answer);
+            self.hold(&named, answer);
+            named.sort_unstable();
+            self.rest
+                .retain(|position| named.binary_search(position).is_err());
+        }
+    }
+
+    fn finish(mut self) -> LockOutcome {
+        let holder = self.holder;
+        match self.sent == self.done {
+            true => self.new.clear(),
+            // A repeated request for free locks may have got other ones than the first.
+            false => self.new.retain(|lock| !holder.holds(lock)),
+        }
+        LockOutcome::Granted(std::mem::take(&mut self.grant))
+    }
+}

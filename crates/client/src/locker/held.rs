@@ -1,0 +1,277 @@
+//! What a locker holds, and its renewals and releases.
+//!
+//! A renewal takes lost locks again, so it must not arrive after their release, nor a release after
+//! a later request for the same lock. A locker therefore keeps to one session, in which a release
+//! interrupts its earlier requests, and sends no renewal and begins no request while a release is
+//! under way.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_rpc::v1::session_op::Op;
+use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
+use meridian_types::{KeyRange, Lock, LockerId};
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::calls::{error_of, fitting, lock_response};
+use crate::client::Inner;
+use crate::session::{Failure, Session};
+
+/// A quarter of the lease, so that locks survive three lost renewals.
+const RENEW_EVERY: Duration = Duration::from_millis(1_500);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The state of a locker, shared with its background tasks.
+pub(crate) struct Holder {
+    pub(super) client: Arc<Inner>,
+    pub(super) id: LockerId,
+    state: Mutex<State>,
+    /// Locked while a release is under way.
+    order: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// With whether each is firm.
+    held: BTreeMap<Lock, bool>,
+    /// Locks and places in queues that are not wanted any more, but that owners may still have.
+    abandoned: BTreeSet<Lock>,
+    /// That of the last request.
+    session: Weak<Session>,
+    /// Runs while something is held.
+    renewer: Option<AbortHandle>,
+    /// How many renewals were sent.
+    renewals: u64,
+    /// The last one may still reach an owner.
+    is_renewing: bool,
+}
+
+/// The number of a locker's renewals at a moment when none was under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RenewalMark(u64);
+
+impl State {
+    fn mark(&self) -> Option<RenewalMark> {
+        (!self.is_renewing).then_some(RenewalMark(self.renewals))
+    }
+
+    fn stop_renewing_if_empty(&mut self) {
+        if let Some(renewer) = self.renewer.take_if(|_| self.held.is_empty()) {
+            renewer.abort();
+        }
+    }
+}
+
+impl Holder {
+    pub(super) fn new(client: Arc<Inner>, id: LockerId) -> Self {
+        Self {
+            client,
+            id,
+            state: Mutex::default(),
+            order: tokio::sync::Mutex::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn holds(&self, lock: &Lock) -> bool {
+        self.lock().held.contains_key(lock)
+    }
+
+    pub(crate) fn holds_any(&self) -> bool {
+        !self.lock().held.is_empty()
+    }
+
+    /// To be taken before a commit is sent. `None` while a renewal is under way.
+    pub(crate) fn mark(&self) -> Option<RenewalMark> {
+        self.lock().mark()
+    }
+
+    /// Forgets the locks that a commit has ended, unless a renewal may have taken them again.
+    pub(crate) fn forget(&self, keys: &KeyRange, before_commit: RenewalMark) {
+        let mut state = self.lock();
+        if state.mark() == Some(before_commit) {
+            state.held.retain(|lock, _| !keys.contains(lock.key.as_ref()));
+            state.stop_renewing_if_empty();
+        }
+    }
+
+    /// Waits until a request for these locks may be sent. Returns those that are not held.
+    pub(super) async fn prepare_request(&self, locks: &[Lock]) -> Vec<Lock> {
+        let _order = self.order.lock().await;
+        let mut state = self.lock();
+        let is_new = |lock: &&Lock| !state.held.contains_key(lock);
+        let new: Vec<Lock> = locks.iter().filter(is_new).cloned().collect();
+        for lock in &new {
+            state.abandoned.remove(lock);
+        }
+        new
+    }
+
+    /// Records granted locks, and renews them from now on.
+    pub(super) fn hold<'a>(self: &Arc<Self>, locks: impl Iterator<Item = &'a Lock>, is_firm: bool) {
+        let mut state = self.lock();
+        for lock in locks {
+            *state.held.entry(lock.clone()).or_default() |= is_firm;
+        }
+        if state.renewer.is_none() && !state.held.is_empty() {
+            state.renewer = Some(tokio::spawn(self.clone().keep_renewing()).abort_handle());
+        }
+    }
+
+    /// Marks locks for the next release, whether they are held or only were asked for.
+    pub(super) fn abandon(&self, locks: impl IntoIterator<Item = Lock>) {
+        let mut state = self.lock();
+        for lock in locks {
+            state.held.remove(&lock);
+            state.abandoned.insert(lock);
+        }
+        state.stop_renewing_if_empty();
+    }
+
+    pub(super) fn abandon_held(&self, locks: &[Lock]) {
+        let held: Vec<Lock> = locks.iter().filter(|lock| self.holds(lock)).cloned().collect();
+        self.abandon(held);
+    }
+
+    pub(super) fn abandon_all(&self) {
+        let held = std::mem::take(&mut self.lock().held);
+        self.abandon(held.into_keys());
+    }
+
+    /// Without a runtime, the locks end with their lease.
+    pub(super) fn release_in_background(self: &Arc<Self>) {
+        if !self.lock().abandoned.is_empty()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let holder = self.clone();
+            runtime.spawn(async move { holder.release().await });
+        }
+    }
+
+    /// Releases the abandoned locks. Those that fail stay for the next release, because the owner
+    /// keeps them as long as the locker renews others.
+    pub(super) async fn release(&self) {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let Ok(_order) = timeout_at(deadline, self.order.lock()).await else {
+            return;
+        };
+        let locks: Vec<Lock> = self.lock().abandoned.iter().cloned().collect();
+        for part in parts(&locks) {
+            let request = self.request(Action::Release, part.iter(), false);
+            let is_settled = match self.call(request, deadline).await {
+                Ok(_) => true,
+                Err(failure) => !error_of(failure).1,
+            };
+            if is_settled {
+                let mut state = self.lock();
+                for lock in part {
+                    state.abandoned.remove(lock);
+                }
+            }
+        }
+    }
+
+    async fn keep_renewing(self: Arc<Self>) {
+        let mut due = Instant::now() + RENEW_EVERY;
+        loop {
+            sleep_until(due).await;
+            due = Instant::now() + RENEW_EVERY;
+            if let Err(failure) = self.renew(due).await {
+                tracing::debug!(locker = ?self.id, ?failure, "locks were not renewed");
+                self.leave_session();
+            }
+            self.release_in_background();
+        }
+    }
+
+    async fn renew(&self, deadline: Instant) -> Result<(), Failure> {
+        let session = self.session(Action::Renew, deadline).await?;
+        let order = self.order.lock().await;
+        let by_firmness = {
+            let mut state = self.lock();
+            state.renewals += 1;
+            state.is_renewing = true;
+            [false, true].map(|is_firm| {
+                let locks = state.held.iter().filter(|(_, firm)| **firm == is_firm);
+                (is_firm, locks.map(|(lock, _)| lock.clone()).collect::<Vec<_>>())
+            })
+        };
+        // The wait for a release does not count, or a range without an owner would end all locks.
+        let deadline = deadline.max(Instant::now() + RENEW_EVERY / 2);
+        let mut answers = Vec::new();
+        for (is_firm, locks) in &by_firmness {
+            for part in parts(locks) {
+                let renewal = Op::Lock(self.request(Action::Renew, part.iter(), *is_firm));
+                answers.push(session.start_call(0, deadline, renewal).await?);
+            }
+        }
+        drop(order);
+        let answers = timeout_at(deadline, join_all(answers)).await;
+        let mut is_done = true;
+        for answer in answers.map_err(|_| Failure::Timeout)? {
+            is_done &= lock_response(answer.unwrap_or(Err(Failure::Timeout)))?.status() == Status::Done;
+        }
+        self.lock().is_renewing = !is_done;
+        Ok(())
+    }
+
+    pub(super) fn request<'a>(
+        &self,
+        action: Action,
+        locks: impl Iterator<Item = &'a Lock>,
+        is_firm: bool,
+    ) -> v1::LockRequest {
+        v1::LockRequest {
+            locker: Some(self.id.into()),
+            action: action.into(),
+            locks: locks.cloned().map(v1::Lock::from).collect(),
+            is_firm,
+            ..v1::LockRequest::default()
+        }
+    }
+
+    /// Sends a request once.
+    pub(super) async fn call(
+        &self,
+        request: v1::LockRequest,
+        deadline: Instant,
+    ) -> Result<v1::LockResponse, Failure> {
+        let session = self.session(request.action(), deadline).await?;
+        lock_response(session.call(0, deadline, Op::Lock(request)).await)
+    }
+
+    async fn session(&self, action: Action, deadline: Instant) -> Result<Arc<Session>, Failure> {
+        let last = self.lock().session.upgrade();
+        let is_usable = |session: &Arc<Session>| {
+            !session.is_lost() && (action == Action::Release || !session.is_closing())
+        };
+        if let Some(session) = last.filter(is_usable) {
+            return Ok(session);
+        }
+        let session = self.client.pool.session(deadline).await.map_err(Failure::Kv)?;
+        self.lock().session = Arc::downgrade(&session);
+        Ok(session)
+    }
+
+    /// Lets the next request choose its session again, after a call has failed in this one.
+    pub(super) fn leave_session(&self) {
+        self.lock().session = Weak::new();
+    }
+}
+
+/// Splits locks into those of single requests.
+fn parts(mut locks: &[Lock]) -> Vec<&[Lock]> {
+    let mut parts = Vec::new();
+    while let Some((part, rest)) = locks.split_at_checked(fitting(locks.iter()).max(1)) {
+        parts.push(part);
+        locks = rest;
+    }
+    parts
+}

@@ -1,0 +1,48 @@
+//! Several snapshots in one transaction, for SQL engines.
+
+use meridian_rpc::v1::session_op::Op;
+use meridian_rpc::v1::{CheckRequest, RefreshRequest};
+use meridian_types::{Key, KeyRange, Timestamp, limits};
+
+use super::{Txn, check_limit};
+use crate::error::Result;
+use crate::read_ahead::ReadAhead;
+
+impl Txn {
+    /// Lets the next read take a new snapshot, at or after `min_start`. Open scans keep theirs.
+    ///
+    /// The commit looks for conflicts only after the last snapshot that was read. Name the keys that
+    /// were written or checked under earlier ones with [`Self::check_since`].
+    ///
+    /// Needs [`Builder::changes_tables`](crate::Builder::changes_tables) and cluster version 3: then
+    /// [`Self::snapshot`] is set after a read. Otherwise the next read or the commit fails.
+    pub async fn refresh(&self, min_start: Timestamp) -> Result<()> {
+        self.read_ahead(ReadAhead::on_range_write);
+        let refresh = Op::Refresh(RefreshRequest {
+            min_start: min_start.0,
+            only_before_reads: false,
+        });
+        self.post(refresh, "asking for a new snapshot").await
+    }
+
+    /// Lets the commit fail if another transaction has written one of these keys or ranges after
+    /// `since`. Needs the same as [`Self::refresh`].
+    pub async fn check_since(&self, since: Timestamp, keys: Vec<Key>, ranges: Vec<KeyRange>) -> Result<()> {
+        self.check_writable()?;
+        let bounds = |range: &KeyRange| range.start.0.len() + range.end.as_ref().map_or(0, |end| end.0.len());
+        let bytes = keys
+            .iter()
+            .map(|key| key.0.len())
+            .chain(ranges.iter().map(bounds));
+        // A message that is too large would end the whole session.
+        let limit = "bytes of keys to check from earlier snapshots";
+        check_limit(limit, bytes.sum(), limits::MAX_TXN_READ_BYTES)?;
+        let ranges = ranges.into_iter().filter(|range| !range.is_empty());
+        let check = Op::Check(CheckRequest {
+            since: since.0,
+            keys: keys.into_iter().map(|key| key.0).collect(),
+            spans: ranges.map(Into::into).collect(),
+        });
+        self.post(check, "sending keys to check").await
+    }
+}

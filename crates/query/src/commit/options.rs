@@ -1,0 +1,125 @@
+//! What a commit carries besides writes and reads: its locker (R24), checks from earlier snapshots
+//! (R25) and additions (R26).
+
+use bytes::Bytes;
+use meridian_rpc::KvError;
+use meridian_rpc::error::{KvResult, check_limit};
+use meridian_rpc::internal::EarlierCheck;
+use meridian_rpc::v1::{Addition, CommitRequest, Locker};
+use meridian_types::{KeyRange, Timestamp, limits};
+use prost::Message;
+
+use crate::earlier::EarlierChecks;
+use crate::txn::Txn;
+
+/// Most bytes of a commit. The rest of a message is for other requests of its batch.
+const MAX_COMMIT_BYTES: usize = limits::MAX_MESSAGE_BYTES - (3 << 19);
+/// The most that a key or range takes in a message besides its bytes.
+const FIELD_OVERHEAD: usize = 10;
+
+/// How a transaction commits.
+#[derive(Debug, Default)]
+pub(crate) struct CommitOptions {
+    /// After a conflict, the owner may hold its refusal back until the transaction's turn.
+    pub(crate) waits_for_turn: bool,
+    /// Boxed, because most commits have none of it.
+    extras: Option<Box<Extras>>,
+}
+
+#[derive(Debug, Default)]
+struct Extras {
+    locker: Option<Locker>,
+    fails_if_locked: bool,
+    earlier: Option<Box<EarlierChecks>>,
+    additions: Vec<Addition>,
+    addition_reads: Vec<Bytes>,
+}
+
+impl CommitOptions {
+    pub(crate) fn new(request: CommitRequest, waits_for_turn: bool) -> Self {
+        let has_extras = request.locker.is_some() || request.fails_if_locked || !request.additions.is_empty();
+        let extras = Extras {
+            locker: request.locker,
+            fails_if_locked: request.fails_if_locked,
+            earlier: None,
+            additions: request.additions,
+            addition_reads: request.addition_reads,
+        };
+        Self {
+            waits_for_turn,
+            extras: has_extras.then(|| Box::new(extras)),
+        }
+    }
+
+    pub(crate) fn locker(&self) -> Option<Locker> {
+        self.extras.as_ref()?.locker
+    }
+
+    /// Whether the commit ends at a lock of another session, instead of waiting for it.
+    pub(super) fn fails_if_locked(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.fails_if_locked)
+    }
+
+    /// Checks what the client has asked for, and adds what the transaction has collected.
+    pub(super) fn complete(
+        &mut self,
+        txn: &Txn,
+        earlier: Option<Box<EarlierChecks>>,
+        atomics: Vec<Addition>,
+    ) -> KvResult<()> {
+        if self.extras.is_none() && earlier.is_none() && atomics.is_empty() {
+            return Ok(());
+        }
+        let extras = self.extras.get_or_insert_default();
+        if !extras.additions.is_empty() && !txn.options.changes_tables {
+            return Err(KvError::invalid(
+                "only SQL engines send additions with a commit; use the operation Atomic",
+            ));
+        }
+        if extras.locker.is_some_and(|locker| locker.session == 0) {
+            return Err(KvError::invalid("the session of a locker must not be 0"));
+        }
+        extras.earlier = earlier;
+        extras.additions.extend(atomics);
+        Ok(())
+    }
+
+    /// Makes the commit fit into a message. Additions are only hints, so they are dropped first.
+    pub(super) fn fit(&mut self, write_set: &Bytes, reads: &[KeyRange]) -> KvResult<()> {
+        let Some(extras) = &mut self.extras else {
+            return Ok(());
+        };
+        let bounds = |range: &KeyRange| range.start.0.len() + range.end.as_ref().map_or(0, |end| end.0.len());
+        let reads: usize = reads.iter().map(|range| bounds(range) + FIELD_OVERHEAD).sum();
+        let earlier = extras.earlier.as_ref().map_or(0, |earlier| earlier.held_bytes());
+        let needed = write_set.len() + reads + earlier;
+        let additions = extras.additions.iter().map(Message::encoded_len);
+        let hints = additions.chain(extras.addition_reads.iter().map(Bytes::len));
+        if needed + hints.map(|bytes| bytes + FIELD_OVERHEAD).sum::<usize>() > MAX_COMMIT_BYTES {
+            extras.additions.clear();
+        }
+        check_limit(
+            "bytes written and checked by the transaction",
+            needed,
+            MAX_COMMIT_BYTES,
+        )
+    }
+
+    /// The checks in one range from snapshots before `start`.
+    pub(super) fn earlier(&self, keys: &KeyRange, start: Timestamp) -> Vec<EarlierCheck> {
+        let earlier = self.extras.as_ref().and_then(|extras| extras.earlier.as_ref());
+        earlier.map_or_else(Vec::new, |earlier| earlier.within(keys, start))
+    }
+
+    /// The additions and their reads, for a commit that touches only the range `home`. None if that
+    /// range could not check all of these reads.
+    pub(super) fn additions(&self, home: &KeyRange) -> (Vec<Addition>, Vec<Bytes>) {
+        let is_usable = |extras: &&Extras| {
+            !extras.additions.is_empty() && extras.addition_reads.iter().all(|key| home.contains(key))
+        };
+        let usable = self.extras.as_deref().filter(is_usable);
+        usable.map_or_else(Default::default, |extras| {
+            (extras.additions.clone(), extras.addition_reads.clone())
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! The keys that a commit checks from earlier snapshots than its start (R25).
+
+use std::collections::BTreeMap;
+
+use meridian_rpc::error::{KvResult, check_limit};
+use meridian_rpc::internal::EarlierCheck;
+use meridian_rpc::{convert, v1};
+use meridian_types::{Key, KeyRange, Timestamp, limits};
+
+use crate::buffer::{ENTRY_OVERHEAD, check_bound, check_key, compact};
+use crate::read_set::ReadSet;
+
+/// Each is either written or checked, so the commit could not have more.
+const MAX_CHECKS: usize = limits::MAX_TXN_KEYS + limits::MAX_TXN_READS;
+
+/// Keys and ranges, each with the earliest snapshot that was named for it.
+#[derive(Debug, Default)]
+pub(crate) struct EarlierChecks {
+    keys: BTreeMap<Key, Timestamp>,
+    ranges: BTreeMap<KeyRange, Timestamp>,
+    /// The total length of keys and bounds.
+    bytes: usize,
+}
+
+/// Keeps the earlier of two snapshots. Returns whether the entry is new.
+fn keep_earliest<K: Ord>(map: &mut BTreeMap<K, Timestamp>, key: K, since: Timestamp) -> bool {
+    let before = map.len();
+    let kept = map.entry(key).or_insert(since);
+    *kept = since.min(*kept);
+    map.len() > before
+}
+
+impl EarlierChecks {
+    /// Adds the checks of a request. After an error the transaction must not commit.
+    pub(crate) fn add(&mut self, request: v1::CheckRequest) -> KvResult<()> {
+        let since = Timestamp(request.since);
+        for key in request.keys {
+            check_key(&key)?;
+            let bytes = key.len();
+            if keep_earliest(&mut self.keys, Key(compact(key)), since) {
+                self.count(bytes)?;
+            }
+        }
+        for v1::KeySpan { start, end } in request.spans {
+            check_bound(&start)?;
+            check_bound(&end)?;
+            let bytes = start.len() + end.len();
+            let range = convert::range_from_bytes(compact(start), compact(end));
+            if !range.is_empty() && keep_earliest(&mut self.ranges, range, since) {
+                self.count(bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, bytes: usize) -> KvResult<()> {
+        self.bytes += bytes;
+        check_limit(
+            "keys and ranges to check from earlier snapshots",
+            self.len(),
+            MAX_CHECKS,
+        )?;
+        let limit = "bytes of keys to check from earlier snapshots";
+        check_limit(limit, self.bytes, limits::MAX_TXN_READ_BYTES)
+    }
+
+    fn len(&self) -> usize {
+        self.keys.len() + self.ranges.len()
+    }
+
+    /// Estimated memory.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.bytes + self.len() * ENTRY_OVERHEAD
+    }
+
+    /// Adds to `reads` what the commit would not check from its start otherwise. `written` must be
+    /// sorted.
+    pub(crate) fn join(&self, reads: &mut ReadSet, written: &[Key]) -> KvResult<()> {
+        let unwritten = self.keys.keys().filter(|key| written.binary_search(key).is_err());
+        let points = unwritten.cloned().map(KeyRange::point);
+        points
+            .chain(self.ranges.keys().cloned())
+            .try_for_each(|range| reads.add(range))
+    }
+
+    /// The checks in one range from snapshots before `start`, the oldest first.
+    pub(crate) fn within(&self, keys: &KeyRange, start: Timestamp) -> Vec<EarlierCheck> {
+        let mut checks: BTreeMap<Timestamp, EarlierCheck> = BTreeMap::new();
+        for (key, since) in self.keys.range::<[u8], _>(keys.bounds()) {
+            checks.entry(*since).or_default().keys.push(key.0.clone());
+        }
+        for (range, since) in &self.ranges {
+            if let Some(part) = range.intersection(keys) {
+                checks.entry(*since).or_default().ranges.push(part.into());
+            }
+        }
+        let earlier = checks.into_iter().take_while(|(since, _)| *since < start);
+        earlier
+            .map(|(Timestamp(since), check)| EarlierCheck { since, ..check })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(
+        since: u64,
+        keys: &[&'static str],
+        spans: &[(&'static str, &'static str)],
+    ) -> v1::CheckRequest {
+        let span = |&(start, end): &(&'static str, &'static str)| v1::KeySpan {
+            start: start.into(),
+            end: end.into(),
+        };
+        v1::CheckRequest {
+            since,
+            keys: keys.iter().map(|key| (*key).into()).collect(),
+            spans: spans.iter().map(span).collect(),
+        }
+    }
+
+    #[test]
+    fn each_key_is_checked_in_its_range_from_its_earliest_snapshot() {
+        let mut checks = EarlierChecks::default();
+        checks.add(request(20, &["a", "b", "x"], &[("k", "q")])).unwrap();
+        checks.add(request(10, &["b"], &[])).unwrap();
+        checks.add(request(30, &["a", "c"], &[])).unwrap();
+        let range = |start: &str, end: &str| KeyRange::new(start.into(), end.into());
+        let check = |since, key: &'static str, ranges: Vec<KeyRange>| EarlierCheck {
+            since,
+            keys: vec![key.into()],
+            ranges: ranges.into_iter().map(Into::into).collect(),
+        };
+        assert_eq!(
+            checks.within(&range("", "m"), Timestamp(30)),
+            [check(10, "b", vec![]), check(20, "a", vec![range("k", "m")])]
+        );
+
+        let mut reads = ReadSet::default();
+        checks.join(&mut reads, &["a", "b", "x"].map(Key::from)).unwrap();
+        assert_eq!(
+            reads.into_ranges(),
+            [KeyRange::point("c".into()), range("k", "q")]
+        );
+    }
+}

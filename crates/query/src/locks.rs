@@ -1,0 +1,207 @@
+//! Passes requests for locks on to the owners of their ranges (R23).
+//!
+//! Nothing is kept between two requests. Locks and places in queues are at the owners, and the
+//! client repeats its request until it is done:
+//!
+//! ```text
+//! request ──> steps ──> owner 1: done ──> owner 2: waits for up to a second ──> WAITING
+//! request ──> deadlock? ──> owner 2: done ──> owners of the watched keys ──> DONE
+//! ```
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `request` | checks a request, and splits it by range |
+//! | `owner` | one call to the owner of a range |
+//! | `listing` | the locks of all ranges, and the search for deadlocks in them |
+//! | `deadlock` | decides which member of a cycle gives up |
+
+mod deadlock;
+mod listing;
+mod owner;
+mod request;
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_rpc::error::KvResult;
+use meridian_rpc::v1::lock_request::Action;
+use meridian_rpc::v1::lock_response::Status;
+use meridian_rpc::v1::{LockRequest, LockResponse};
+use meridian_types::{ClusterVersion, RangeMap};
+use tokio::time::Instant;
+
+use crate::processor::Processor;
+
+pub(crate) use listing::RecentWaits;
+use owner::Failed;
+use request::Step;
+pub(crate) use request::{check_request, is_wait};
+
+/// How long a request waits at the owners before it is answered with WAITING.
+pub(crate) const POLL: Duration = Duration::from_secs(1);
+/// About how long a client pauses after a request that had no permit to wait.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// An answer that only has a status.
+pub(crate) fn response(status: Status) -> LockResponse {
+    LockResponse {
+        status: status.into(),
+        ..LockResponse::default()
+    }
+}
+
+/// The time limits of a request.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// Owners may hold their answers back until then.
+    wait: Instant,
+    /// No further step begins after this, so that the client learns the progress in time.
+    steps: Instant,
+    deadline: Instant,
+}
+
+impl Processor {
+    /// Whether the cluster version has locks and checks from earlier snapshots.
+    pub(crate) fn has_locks(&self) -> bool {
+        self.owners.map().cluster_version >= ClusterVersion::LOCKS
+    }
+
+    /// Takes, renews or releases locks. Without `may_wait`, the client does the waiting.
+    pub(crate) async fn lock(
+        &self,
+        request: &LockRequest,
+        may_wait: bool,
+        deadline: Instant,
+    ) -> KvResult<LockResponse> {
+        if !self.has_locks() {
+            return Ok(response(Status::Unsupported));
+        }
+        if request.seeks_deadlock
+            && is_wait(request.action())
+            && let Some(cycle) = self.leave_deadlock(request, deadline).await
+        {
+            return Ok(LockResponse {
+                cycle,
+                ..response(Status::Deadlock)
+            });
+        }
+        let now = Instant::now();
+        let steps = now + POLL.min(deadline.saturating_duration_since(now) / 2);
+        let limits = Limits {
+            wait: if may_wait { steps } else { now },
+            steps,
+            deadline,
+        };
+        let mut answer = self.lock_within(request, limits).await?;
+        if answer.status() == Status::Waiting && !may_wait {
+            let pause = self.retry.jitter(PAUSE).as_millis();
+            answer.pause_ms = answer.pause_ms.max(u64::try_from(pause).unwrap_or_default());
+        }
+        Ok(answer)
+    }
+
+    /// Starts again with the current range map whenever an owner does not answer. That is harmless,
+    /// because a repeated request changes nothing.
+    async fn lock_within(&self, request: &LockRequest, limits: Limits) -> KvResult<LockResponse> {
+        let mut backoff = self.retry.backoff();
+        loop {
+            let map = self.owners.map();
+            let answer = match request.action() {
+                Action::Renew | Action::Release => self.tell_all(&map, request, limits).await,
+                _ => self.take_in_order(&map, request, limits).await,
+            };
+            match answer {
+                Ok(answer) => return Ok(answer),
+                Err(failed) => failed.pause(&mut backoff, limits.deadline).await?,
+            }
+        }
+    }
+
+    /// Sends all ranges their parts at once, so that one without an owner does not delay the others.
+    async fn tell_all(
+        &self,
+        map: &RangeMap,
+        request: &LockRequest,
+        limits: Limits,
+    ) -> Result<LockResponse, Failed> {
+        let steps = request::steps(map, request)?;
+        let calls = steps.iter().map(|step| self.ask_step(request, step, 0, limits));
+        join_all(calls)
+            .await
+            .into_iter()
+            .try_for_each(|answer| answer.map(drop))?;
+        Ok(response(Status::Done))
+    }
+
+    async fn take_in_order(
+        &self,
+        map: &RangeMap,
+        request: &LockRequest,
+        limits: Limits,
+    ) -> Result<LockResponse, Failed> {
+        let is_try = request.action() == Action::Try;
+        let mut steps = request::steps(map, request)?;
+        let watches = request::watch(map, request, &mut steps);
+        let mut whole = response(Status::Done);
+        let mut rest = steps.iter();
+        while let Some(step) = rest.next() {
+            let taken = u32::try_from(whole.taken.len()).unwrap_or(u32::MAX);
+            let wanted = request.wanted.saturating_sub(taken);
+            if is_try && wanted == 0 && step.watched.is_empty() {
+                continue;
+            }
+            let answer = self.ask_step(request, step, wanted, limits).await?;
+            if answer.status() != Status::Done {
+                return Ok(unfinished(whole, answer, is_try));
+            }
+            merge_timestamps(&mut whole, &answer);
+            if is_try {
+                let position = |index: &u32| step.positions.get(*index as usize);
+                whole.taken.extend(answer.taken.iter().filter_map(position));
+                continue;
+            }
+            whole.taken.extend(&step.positions);
+            if rest.len() > 0 && Instant::now() >= limits.steps {
+                return Ok(unfinished(whole, response(Status::Waiting), is_try));
+            }
+        }
+        let calls = watches.iter().map(|step| self.ask_step(request, step, 0, limits));
+        for answer in join_all(calls).await {
+            let answer = answer?;
+            if answer.status() != Status::Done {
+                return Ok(unfinished(whole, answer, is_try));
+            }
+            merge_timestamps(&mut whole, &answer);
+        }
+        if !is_try {
+            whole.taken.clear();
+        }
+        Ok(whole)
+    }
+
+    async fn ask_step(
+        &self,
+        request: &LockRequest,
+        step: &Step,
+        wanted: u32,
+        limits: Limits,
+    ) -> Result<LockResponse, Failed> {
+        let part = step.request(request, wanted);
+        self.ask_to_lock(step.stream, part, limits.wait, limits.deadline)
+            .await
+    }
+}
+
+fn merge_timestamps(whole: &mut LockResponse, part: &LockResponse) {
+    whole.newest = whole.newest.max(part.newest);
+    whole.newest_skipped = whole.newest_skipped.max(part.newest_skipped);
+}
+
+/// The answer if a step is not done, after those in `done` were. A TRY is repeated as a whole.
+fn unfinished(done: LockResponse, step: LockResponse, is_try: bool) -> LockResponse {
+    LockResponse {
+        taken: if is_try { Vec::new() } else { done.taken },
+        newest: done.newest,
+        ..step
+    }
+}

@@ -1,0 +1,120 @@
+//! One call about locks to the owner of a range.
+
+use std::time::Duration;
+
+use meridian_rpc::KvError;
+use meridian_rpc::error::KvResult;
+use meridian_rpc::internal::range_lock_request::Request;
+use meridian_rpc::internal::refused::Reason;
+use meridian_rpc::internal::{RangeLockRequest, decision};
+use meridian_rpc::v1::{ListLocksRequest, LockEntry, LockRequest, LockResponse};
+use meridian_types::StreamId;
+use tokio::time::{Instant, timeout_at};
+
+use crate::processor::Processor;
+use crate::retry::Backoff;
+
+/// Why a call has no result.
+pub(super) enum Failed {
+    /// Another call may succeed after this pause, perhaps at another owner or in another range.
+    ForNow(KvError, Duration),
+    ForGood(KvError),
+}
+
+impl From<KvError> for Failed {
+    fn from(error: KvError) -> Self {
+        match error.is_retryable() {
+            true => Self::ForNow(error, Duration::ZERO),
+            false => Self::ForGood(error),
+        }
+    }
+}
+
+impl Failed {
+    /// Waits before the next call. Returns the error if there should be none.
+    pub(super) async fn pause(self, backoff: &mut Backoff, deadline: Instant) -> KvResult<()> {
+        match self {
+            Self::ForNow(_, pause) if backoff.pause(pause, deadline).await => Ok(()),
+            Self::ForNow(error, _) | Self::ForGood(error) => Err(error),
+        }
+    }
+}
+
+fn unexpected() -> Failed {
+    Failed::ForGood(KvError::internal("an adjudicator sent an unexpected answer"))
+}
+
+impl Processor {
+    /// Sends a request about keys of one range. The owner may hold its answer back until `wait`.
+    pub(super) async fn ask_to_lock(
+        &self,
+        stream: StreamId,
+        request: LockRequest,
+        wait: Instant,
+        deadline: Instant,
+    ) -> Result<LockResponse, Failed> {
+        match self
+            .ask_owner(stream, Request::Lock(request), wait, deadline)
+            .await?
+        {
+            decision::Result::Locked(response) => Ok(response),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// The locks of one range.
+    pub(super) async fn ask_to_list(
+        &self,
+        stream: StreamId,
+        request: ListLocksRequest,
+        deadline: Instant,
+    ) -> Result<Vec<LockEntry>, Failed> {
+        let request = Request::List(request);
+        match self.ask_owner(stream, request, Instant::now(), deadline).await? {
+            decision::Result::Locks(response) => Ok(response.entries),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn ask_owner(
+        &self,
+        stream: StreamId,
+        request: Request,
+        wait: Instant,
+        deadline: Instant,
+    ) -> Result<decision::Result, Failed> {
+        let unavailable = |why: &str| {
+            KvError::unavailable(format!(
+                "the owner of stream {stream} did not answer about locks ({why})"
+            ))
+        };
+        let found = timeout_at(deadline, self.owners.owner(stream)).await;
+        let owner = found.map_err(|_| unavailable("it was not found in time"))??;
+        let now = Instant::now();
+        let wait = wait.saturating_duration_since(now);
+        let request = RangeLockRequest {
+            id: 0,
+            stream: stream.0,
+            wait_ms: u64::try_from(wait.as_millis()).unwrap_or_default(),
+            request: Some(request),
+        };
+        let silence = Duration::from_millis(self.config.outcome_attempt_ms);
+        let until = deadline.min(now + wait + silence);
+        match self.adjudicators.lock(&owner.node, request, until).await {
+            Ok(Some(decision::Result::Refused(refused))) if refused.reason() == Reason::Invalid => {
+                Err(Failed::ForGood(KvError::invalid(refused.message)))
+            }
+            Ok(Some(decision::Result::Refused(refused))) => {
+                self.learn_owner(stream, &owner, &refused);
+                let why = format!("{} {}", refused.reason().as_str_name(), refused.message);
+                let pause = Duration::from_millis(refused.retry_delay_ms);
+                Err(Failed::ForNow(unavailable(why.trim_end()), pause))
+            }
+            Ok(answer) => answer.ok_or_else(unexpected),
+            Err(error) => {
+                self.owners.forget(stream, owner.epoch);
+                Err(unavailable(error.what()).into())
+            }
+        }
+    }
+}

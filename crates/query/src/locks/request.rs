@@ -1,0 +1,202 @@
+//! Checks a request for locks, and splits it by range.
+
+use meridian_access::Rights;
+use meridian_rpc::KvError;
+use meridian_rpc::error::{KvResult, check_limit};
+use meridian_rpc::shorten::ShortKey;
+use meridian_rpc::v1::lock_request::Action;
+use meridian_rpc::v1::{KeySpan, LockRequest};
+use meridian_types::{Key, KeyRange, LockMode, RangeMap, StreamId, TABLES_PREFIX, is_table_key, limits};
+
+use crate::buffer::{check_bound, check_key};
+
+/// Whether a request with this action takes a place in queues.
+pub(crate) fn is_wait(action: Action) -> bool {
+    matches!(
+        action,
+        Action::WaitPatiently | Action::WaitBriefly | Action::WaitTogether
+    )
+}
+
+/// Refuses a request that is malformed or too large, or that the user may not make.
+pub(crate) fn check_request(request: &LockRequest, rights: &Rights) -> KvResult<()> {
+    if request.locker.is_none_or(|locker| locker.session == 0) {
+        return Err(KvError::invalid(
+            "a request for locks needs a locker whose session is not 0",
+        ));
+    }
+    if request.action() == Action::Unspecified {
+        return Err(KvError::invalid(format!(
+            "action {} is not known",
+            request.action
+        )));
+    }
+    let limit = "locks of one request";
+    check_limit(limit, request.locks.len(), limits::MAX_BATCH_KEYS)?;
+    let bytes = request.locks.iter().map(|lock| lock.key.len()).sum();
+    check_limit(
+        "bytes of the locks of one request",
+        bytes,
+        limits::MAX_TXN_READ_BYTES,
+    )?;
+    let limit = "watched ranges of one request";
+    check_limit(limit, request.watched.len(), limits::MAX_TXN_READS)?;
+    let bytes = request
+        .watched
+        .iter()
+        .map(|span| span.start.len() + span.end.len());
+    let limit = "bytes of the watched ranges of one request";
+    check_limit(limit, bytes.sum(), limits::MAX_TXN_READ_BYTES)?;
+    for KeySpan { start, end } in &request.watched {
+        check_bound(start)?;
+        check_bound(end)?;
+    }
+    let locks_tables = request.locks.iter().any(|lock| is_table_key(&lock.key));
+    if request.is_firm || locks_tables || !request.watched.is_empty() {
+        rights.change_tables()?;
+    }
+    for lock in &request.locks {
+        check_key(&lock.key)?;
+        if LockMode::from_wire(lock.mode).is_none() {
+            return Err(KvError::invalid(format!("lock mode {} is not known", lock.mode)));
+        }
+        // Only `write` refuses the keys of the system, but it also records a write in the audit log.
+        match lock.key > TABLES_PREFIX && !is_table_key(&lock.key) {
+            true => rights.write(&lock.key)?,
+            false => rights.still_writes(&lock.key)?,
+        }
+    }
+    Ok(())
+}
+
+/// The part of a request that one call to an owner carries.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Step {
+    pub(super) stream: StreamId,
+    /// The positions of its locks in the request.
+    pub(super) positions: Vec<u32>,
+    pub(super) watched: Vec<KeySpan>,
+}
+
+impl Step {
+    fn new(stream: StreamId) -> Self {
+        Self {
+            stream,
+            positions: Vec::new(),
+            watched: Vec::new(),
+        }
+    }
+
+    /// The request to the owner. `wanted`: how many locks a TRY still needs.
+    pub(super) fn request(&self, whole: &LockRequest, wanted: u32) -> LockRequest {
+        let lock = |position: &u32| whole.locks.get(*position as usize).cloned();
+        let is_satisfied = whole.action() == Action::Try && wanted == 0;
+        let positions = self.positions.iter().filter(|_| !is_satisfied);
+        LockRequest {
+            locks: positions.filter_map(lock).collect(),
+            watched: self.watched.clone(),
+            wanted,
+            seeks_deadlock: false,
+            ..*whole
+        }
+    }
+}
+
+/// Splits the locks by range. If their order matters, a step has only neighbours. Otherwise there
+/// is one per range, in the order of the keys, so that such requests do not deadlock each other.
+pub(super) fn steps(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>> {
+    let mut locks: Vec<_> = (0..).zip(&request.locks).collect();
+    if matches!(
+        request.action(),
+        Action::WaitTogether | Action::Renew | Action::Release
+    ) {
+        locks.sort_by_key(|(_, lock)| &lock.key);
+    }
+    let mut steps: Vec<Step> = Vec::new();
+    for (position, lock) in locks {
+        let key = Key(lock.key.clone());
+        let no_range = || KvError::unavailable(format!("no range holds key {}", ShortKey(&key)));
+        let stream = map.lookup(&key).ok_or_else(no_range)?.stream;
+        match steps.last_mut().filter(|step| step.stream == stream) {
+            Some(step) => step.positions.push(position),
+            None => steps.push(Step {
+                positions: vec![position],
+                ..Step::new(stream)
+            }),
+        }
+    }
+    Ok(steps)
+}
+
+/// Splits the watched keys by range. They count only once all locks are granted, so the last step
+/// gets those of its range, and the returned steps follow it.
+pub(super) fn watch(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -> Vec<Step> {
+    let mut later: Vec<Step> = Vec::new();
+    for span in &request.watched {
+        let range = KeyRange::from(span.clone());
+        for entry in map.overlapping(&range) {
+            let Some(part) = entry.keys.intersection(&range).map(KeySpan::from) else {
+                continue;
+            };
+            let mut known = steps.last_mut().into_iter().chain(&mut later);
+            match known.find(|step| step.stream == entry.stream) {
+                Some(step) => step.watched.push(part),
+                None => later.push(Step {
+                    watched: vec![part],
+                    ..Step::new(entry.stream)
+                }),
+            }
+        }
+    }
+    later
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_rpc::v1::Lock;
+
+    use super::*;
+
+    fn map() -> RangeMap {
+        RangeMap::divided(["g", "p"].map(Key::from), |_| Vec::new())
+    }
+
+    fn request(action: Action) -> LockRequest {
+        let lock = |key: &'static str| Lock {
+            key: key.into(),
+            mode: LockMode::ForUpdate.to_wire(),
+        };
+        LockRequest {
+            action: action.into(),
+            locks: ["x", "b", "a", "y"].map(lock).into(),
+            ..LockRequest::default()
+        }
+    }
+
+    #[test]
+    fn locks_keep_their_order_unless_they_are_taken_together() {
+        let split = |action| -> Vec<_> {
+            let steps = steps(&map(), &request(action)).unwrap().into_iter();
+            steps.map(|step| (step.stream.0, step.positions)).collect()
+        };
+        let in_order = [(3, vec![0]), (1, vec![1, 2]), (3, vec![3])];
+        assert_eq!(split(Action::WaitPatiently), in_order);
+        assert_eq!(split(Action::Try), in_order);
+        assert_eq!(split(Action::WaitTogether), [(1, vec![2, 1]), (3, vec![0, 3])]);
+    }
+
+    #[test]
+    fn watched_keys_are_asked_for_with_or_after_the_last_lock() {
+        let span = |start: &'static str, end: &'static str| KeySpan {
+            start: start.into(),
+            end: end.into(),
+        };
+        let mut request = request(Action::WaitBriefly);
+        request.watched = vec![span("c", "")];
+        let mut steps = steps(&map(), &request).unwrap();
+        let later = watch(&map(), &request, &mut steps);
+        let watched = |steps: Vec<Step>| -> Vec<_> { steps.into_iter().map(|step| step.watched).collect() };
+        assert_eq!(watched(steps), [vec![], vec![], vec![span("p", "")]]);
+        assert_eq!(watched(later), [[span("c", "g")], [span("g", "p")]]);
+    }
+}

@@ -87,6 +87,8 @@ impl Channel {
                 "there is no parameter $1",
             ));
         }
+        // The session knows whether the query has further statements.
+        self.session.expect_sync();
         match self.execute(prepared.clone(), Vec::new()).await? {
             Execution::Done(tag) => Ok(tag),
             Execution::Rows(portal) => {

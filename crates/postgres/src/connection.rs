@@ -38,7 +38,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(channel: Channel, interrupts: Interrupts) -> Self {
+    pub(crate) fn new(channel: Channel, mut interrupts: Interrupts) -> Self {
+        interrupts.is_committing = channel.session.commit_flag();
         Self {
             channel,
             interrupts,

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::io;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,26 +18,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::stop::Stop;
 
-/// The connections whose statements can be cancelled, by their numbers.
+/// The connections whose statements can be cancelled, by their numbers and secrets. Two sessions
+/// may have the same number.
 #[derive(Default)]
-pub(crate) struct Cancels(Mutex<BTreeMap<i32, Cancel>>);
-
-struct Cancel {
-    secret: i32,
-    wanted: Arc<Notify>,
-}
+pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<Notify>>>);
 
 impl Cancels {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Cancel>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(i32, i32), Arc<Notify>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Cancels the running statement of a connection, if the secret is its own.
     pub(crate) fn cancel(&self, process: i32, secret: i32) {
-        if let Some(cancel) = self.lock().get(&process)
-            && cancel.secret == secret
-        {
-            cancel.wanted.notify_one();
+        if let Some(wanted) = self.lock().get(&(process, secret)) {
+            wanted.notify_one();
         }
     }
 }
@@ -46,6 +43,8 @@ pub(crate) struct Interrupts {
     cancels: Arc<Cancels>,
     cancelled: Arc<Notify>,
     shutdown: Shutdown,
+    /// The session's [flag](meridian_sql_types::session::Session::commit_flag).
+    pub(crate) is_committing: Arc<AtomicBool>,
 }
 
 /// The two steps in which the server ends.
@@ -59,29 +58,25 @@ pub(crate) struct Shutdown {
 
 impl Drop for Interrupts {
     fn drop(&mut self) {
-        self.cancels.lock().remove(&self.key.0);
+        self.cancels.lock().remove(&self.key);
     }
 }
 
 impl Interrupts {
-    pub(crate) fn new(cancels: Arc<Cancels>, shutdown: &Shutdown) -> io::Result<Self> {
+    pub(crate) fn new(process: i32, cancels: Arc<Cancels>, shutdown: &Shutdown) -> io::Result<Self> {
         let cancelled = Arc::new(Notify::new());
-        let secret = getrandom::u32()?.cast_signed();
-        let process = loop {
-            // PostgreSQL's are process numbers, which are positive.
-            let process = (getrandom::u32()? >> 1).cast_signed();
-            if let Entry::Vacant(free) = cancels.lock().entry(process) {
-                free.insert(Cancel {
-                    secret,
-                    wanted: cancelled.clone(),
-                });
-                break process;
+        let secret = loop {
+            let secret = getrandom::u32()?.cast_signed();
+            if let Entry::Vacant(free) = cancels.lock().entry((process, secret)) {
+                free.insert(cancelled.clone());
+                break secret;
             }
         };
         Ok(Self {
             key: (process, secret),
             cancels,
             cancelled,
+            is_committing: Arc::default(),
             // Every poll locks the token, so connections do not share one.
             shutdown: Shutdown {
                 draining: shutdown.draining.child_token(),
@@ -101,18 +96,33 @@ impl Interrupts {
         statement_timeout_ms: u64,
         work: impl Future<Output = Result<T, Stop>>,
     ) -> Result<T, Stop> {
-        let cancelled = |why| {
-            Err(Stop::refused(
-                state::QUERY_CANCELED,
-                format!("canceling statement due to {why}"),
-            ))
+        self.is_committing.store(false, Ordering::Relaxed);
+        let mut work = pin!(work);
+        let why = tokio::select! {
+            biased;
+            () = self.shutdown.expired.cancelled() => return Err(Stop::shutdown()),
+            () = self.cancelled.notified() => "user request",
+            () = after(statement_timeout_ms) => "statement timeout",
+            done = &mut work => return done,
         };
+        let is_committing = || self.is_committing.load(Ordering::Relaxed);
+        // The statement goes on until its commit has an outcome, and to its end after a success.
+        let finishing = poll_fn(|task| {
+            if is_committing()
+                && let Poll::Ready(done) = work.as_mut().poll(task)
+            {
+                return Poll::Ready(done);
+            }
+            if is_committing() {
+                return Poll::Pending;
+            }
+            let what = format!("canceling statement due to {why}");
+            Poll::Ready(Err(Stop::refused(state::QUERY_CANCELED, what)))
+        });
         tokio::select! {
             biased;
             () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
-            () = self.cancelled.notified() => cancelled("user request"),
-            () = after(statement_timeout_ms) => cancelled("statement timeout"),
-            done = work => done,
+            done = finishing => done,
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlError;
+use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_tls::NodeTls;
 use ring::hmac;
@@ -197,8 +198,9 @@ async fn enter(
     };
     match log_in(&mut client, address, server).await {
         Ok(session) => {
-            let interrupts = Interrupts::new(server.cancels.clone(), &server.shutdown)?;
-            let (process, secret) = interrupts.key;
+            let process = backend_pid(session.context().session_id);
+            let interrupts = Interrupts::new(process, server.cancels.clone(), &server.shutdown)?;
+            let (_, secret) = interrupts.key;
             let mut io = client.io;
             io.responses.cancel_key(process, secret);
             Ok(Some((

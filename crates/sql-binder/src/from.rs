@@ -174,9 +174,11 @@ impl Binder<'_> {
                 let (ids, range) = self.table_row(&table);
                 let locks = lock
                     .iter()
-                    .map(|_| RowLock {
+                    .map(|clause| RowLock {
                         table: table.clone(),
                         key: range.key.clone(),
+                        mode: clause.mode,
+                        wait: clause.wait,
                     })
                     .collect();
                 Ok(Leaf {

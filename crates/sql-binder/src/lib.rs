@@ -78,6 +78,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
 pub use access::Checks;
 pub use clause::Clause;
 pub use coerce::names_objects;
+pub use locks::TableLocks;
 pub use names::{Found, undefined_table};
 pub use output::output_name;
 pub use query::has_modifying_cte;

@@ -5,8 +5,11 @@
 
 mod tables;
 
+pub use self::tables::TableLocks;
+
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::logical::{ColumnSet, Plan, RowLock, free_columns};
+use meridian_sql_ir::logical::{ColumnSet, LockWait, Plan, RowLock, free_columns};
 use meridian_sql_parser::ast::{self, Location, LockStrength};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -20,9 +23,20 @@ pub(crate) struct Inherited {
     keywords: &'static str,
     /// Within a view, a query that has no rows to lock is no error.
     is_in_view: bool,
+    pub(crate) mode: LockMode,
+    pub(crate) wait: LockWait,
 }
 
 impl Inherited {
+    /// Several clauses for one table act as the strongest.
+    fn and(self, other: Option<Self>) -> Self {
+        other.map_or(self, |other| Self {
+            mode: self.mode.max(other.mode),
+            wait: self.wait.max(other.wait),
+            ..self
+        })
+    }
+
     pub(crate) fn into_view(self) -> Self {
         Self {
             is_in_view: true,
@@ -45,8 +59,8 @@ pub(crate) struct Locking {
 impl Locking {
     /// The clause that locks the item of FROM with this name.
     pub(crate) fn of(&self, item: &str) -> Option<Inherited> {
-        let named = self.named.iter().find(|(name, _, _)| name == item);
-        named.map(|(_, _, clause)| *clause).or(self.all)
+        let named = self.named.iter().filter(|(name, _, _)| name == item);
+        named.fold(self.all, |others, (_, _, clause)| Some(clause.and(others)))
     }
 
     /// Refuses any clause, because the query merges rows.
@@ -127,26 +141,26 @@ impl Binder<'_> {
             all: inherited,
             ..Locking::default()
         };
-        // Locks are optimistic: none is waited for, so none is skipped, and all are exclusive.
-        for ast::Locking {
-            strength,
-            of,
-            wait: _,
-        } in clauses
-        {
-            let keywords = match strength {
-                LockStrength::KeyShare => "FOR KEY SHARE",
-                LockStrength::Share => "FOR SHARE",
-                LockStrength::NoKeyUpdate => "FOR NO KEY UPDATE",
-                LockStrength::Update => "FOR UPDATE",
+        for ast::Locking { strength, of, wait } in clauses {
+            let (keywords, mode) = match strength {
+                LockStrength::KeyShare => ("FOR KEY SHARE", LockMode::ForKeyShare),
+                LockStrength::Share => ("FOR SHARE", LockMode::ForShare),
+                LockStrength::NoKeyUpdate => ("FOR NO KEY UPDATE", LockMode::ForNoKeyUpdate),
+                LockStrength::Update => ("FOR UPDATE", LockMode::ForUpdate),
             };
             let clause = Inherited {
                 keywords,
                 is_in_view: self.is_lenient(),
+                mode,
+                wait: match wait {
+                    ast::LockWait::Wait => LockWait::Wait,
+                    ast::LockWait::SkipLocked => LockWait::Skip,
+                    ast::LockWait::NoWait => LockWait::Fail,
+                },
             };
             locking.own.get_or_insert(clause);
             if of.is_empty() {
-                locking.all = Some(clause);
+                locking.all = Some(clause.and(locking.all));
             }
             for ast::QualifiedName {
                 database,

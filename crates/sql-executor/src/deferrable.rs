@@ -108,7 +108,7 @@ impl Run {
             .scan(Scan {
                 start,
                 end,
-                for_update: true,
+                for_update: !self.locking.locks_writes,
                 ..Scan::default()
             })
             .await?;
@@ -141,8 +141,9 @@ impl Run {
         let Some((table, position, index)) = resolve(env, id) else {
             return Ok(());
         };
-        let for_update = self.transaction.locks.admit_parents(1);
-        if !for_update && escalated.insert(index.oid) {
+        let is_checked = !self.locking.locks_writes;
+        let for_update = is_checked && self.transaction.locks.admit_parents(1);
+        if is_checked && !for_update && escalated.insert(index.oid) {
             let (start, end) = keys::entries(table.storage, index.id);
             self.txn.check_range(start, end).await?;
         }

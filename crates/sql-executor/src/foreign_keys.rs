@@ -1,8 +1,9 @@
 //! Foreign keys.
 //!
 //! Both sides read what the other one writes with a check at the commit: a row that refers to
-//! another one checks the key of that row, and a row that is deleted or gets another key checks the
-//! range in which rows could refer to it. So two transactions cannot break the rule together.
+//! another one checks the guard key of that row, and a row that is deleted or gets another key
+//! writes its guard key and checks the range in which rows could refer to it. So two transactions
+//! cannot break the rule together, and an update of the other columns conflicts with neither.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, PoisonError};
@@ -12,12 +13,13 @@ use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_types::LockMode;
 
 use super::Run;
 use super::duplicates::{constraint_names, shown};
 use super::key_types::KeyTypes;
 use super::referring::referring_index;
-use super::rows::{append, decode, row_key};
+use super::rows::{append, decode, row_key, row_key_of};
 use super::sort::HashKey;
 use super::write::Writer;
 
@@ -167,6 +169,14 @@ impl Run {
     /// Runs checks that are due.
     pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
         let (mut seen, mut escalated) = (HashSet::new(), BTreeSet::new());
+        self.recheck(checks.iter().cloned().filter_map(|check| match check {
+            PendingCheck::Parent { .. } => None,
+            // A later statement may bring the values back, and refer to them.
+            PendingCheck::Restrict { table, key, values } => {
+                Some(PendingCheck::Children { table, key, values })
+            }
+            check => Some(check),
+        }));
         let checks = self.without_unreferenced(checks, env).await?;
         let checks = self.without_unique(checks, env).await?;
         for check in self.check_in_bulk(checks, env).await? {
@@ -189,6 +199,13 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Leaves checks for the commit to repeat, if this statement does not have their ranges checked.
+    pub(crate) fn recheck(&self, checks: impl Iterator<Item = PendingCheck>) {
+        if self.locking.locks_writes {
+            crate::run::lock(&self.transaction.rechecks).extend(checks);
+        }
     }
 
     async fn check_parent(&self, key: (Oid, Oid), wanted: &Row, row: &Row, env: &Arc<Env>) -> SqlResult<()> {
@@ -278,8 +295,26 @@ impl Run {
             return Ok(false);
         };
         self.keep_definition(parent).await?;
-        let found = self.txn.get(vec![key], true).await?;
-        Ok(found.into_iter().next().flatten().is_some())
+        // Before the cluster version with locks, other nodes may not write guard keys.
+        let has_guards = self.locking.snapshot.is_some();
+        let Some(found) = self
+            .txn
+            .get(vec![key.clone()], !has_guards)
+            .await?
+            .pop()
+            .flatten()
+        else {
+            return Ok(false);
+        };
+        if has_guards {
+            let guard = match keys::index_of(&key) == parent.primary().map(|index| index.id) {
+                true => keys::guard(&key),
+                false => keys::guard(&row_key_of(parent, &found)),
+            };
+            self.want_lock(&guard, LockMode::RowShare);
+            self.txn.check_at_commit(guard).await?;
+        }
+        Ok(true)
     }
 
     /// The first of these values whose row does not exist. With `for_update`, the commit fails if

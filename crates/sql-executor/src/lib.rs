@@ -17,11 +17,13 @@
 //! | `modify`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
 //! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
 //! | `locks` | the row and table locks of a transaction |
+//! | `additions` | finds updates that commute |
 //! | `claims` | unique indexes while they are built |
 //! | `measure` | EXPLAIN ANALYZE |
 #![forbid(unsafe_code)]
 
 mod access;
+mod additions;
 mod advisory;
 mod batches;
 mod bulk_checks;
@@ -59,8 +61,7 @@ mod window;
 mod write;
 
 pub use access::may_read;
-pub use advisory::SessionLocks;
-pub use advisory::{LeftLock, release_left};
+pub use advisory::{LeftLock, SessionLock, SessionLocks, is_lock_function, release_left};
 pub use batches::BATCH_BYTES;
 pub use bulk_checks::PostponedChecks;
 pub use constraint_modes::ConstraintModes;
@@ -68,7 +69,9 @@ pub use deferrable::deferrable_prefix;
 pub use duplicates::constraint_names;
 pub use duplicates::{not_unique, shown};
 pub use foreign_keys::PendingCheck;
-pub use locks::Locks;
+pub use locks::{
+    HeldLocks, LockedRow, LockedTable, Locking, Locks, Waiting, has_firm_locks, lock_on, table_lock,
+};
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
@@ -77,8 +80,7 @@ pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
 pub use write::Writer;
 
-pub use meridian_sql_ir::plan::TableMode;
 pub use meridian_sql_ir::store::pause;
-pub use run::{Definitions, Run, SessionScope, TransactionScope};
+pub use run::{Definitions, Effects, Run, SessionScope, TransactionScope};
 pub use stream::{BATCH, Output, Rows, produce};
 pub use waiting::waiting_functions;

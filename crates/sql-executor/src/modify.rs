@@ -98,6 +98,9 @@ impl Modifier<'_> {
                 self.returned.push(new.iter().cloned().chain(others).collect());
             }
         }
+        if let [(old, new)] = changes.as_slice() {
+            self.writer.note_addition(self.modify, set, old, new);
+        }
         let count = changes.len();
         self.writer.update(changes).await.map(|()| count)
     }

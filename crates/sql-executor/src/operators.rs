@@ -84,14 +84,7 @@ impl Run {
                 all,
                 padded,
             } => self.recursive(*id, first, step, *all, padded, env),
-            Plan::Lock(input, locks) => produce(move |mut out| async move {
-                let mut input = self.rows(input, env.clone());
-                while let Some(batch) = input.try_next().await? {
-                    self.lock_rows(&batch, locks, &env).await?;
-                    out.send(batch).await;
-                }
-                Ok(())
-            }),
+            Plan::Lock(input, locks) => self.lock_rows(input, locks, env),
             Plan::Modify(modify) => self.modify(modify, env),
             Plan::Snapshot(input) => self.in_snapshot(input, env),
         }

@@ -83,7 +83,10 @@ impl Writer<'_> {
                 self.checks
                     .extend(old.map(|values| PendingCheck::Children { table, key, values }));
             }
-            Action::Cascade | Action::SetNull => {}
+            Action::Cascade | Action::SetNull => {
+                self.run
+                    .recheck(old.map(|values| PendingCheck::Children { table, key, values }));
+            }
         }
         if !matches!(kind, Action::Restrict | Action::NoAction) {
             self.actions.push(action);

@@ -13,6 +13,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use super::Run;
 use super::foreign_keys::{positions, values};
 use super::key_types::KeyTypes;
+use super::scan::{Span, spans};
 use super::sort::HashKey;
 
 /// The position of an index that begins with the columns of a foreign key.
@@ -25,6 +26,21 @@ pub(super) fn referring_index(child: &Table, key: &ForeignKey) -> Option<usize> 
 }
 
 impl Run {
+    /// Whether the commit checks what this scan reads. READ COMMITTED watches it instead until the
+    /// statement has its locks, and scans again at the commit.
+    fn is_checked(&self, scan: &TableScan, env: &Env) -> SqlResult<bool> {
+        if !self.locking.locks_writes {
+            return Ok(true);
+        }
+        for span in spans(scan, env)? {
+            self.watch(match span {
+                Span::Key(key) => (key.clone(), [&key[..], &[0]].concat().into()),
+                Span::Range(start, end) => (start, end),
+            });
+        }
+        Ok(false)
+    }
+
     /// The rows of `child` that refer to one of these values of the parent.
     pub(super) async fn referring(
         &self,
@@ -57,7 +73,7 @@ impl Run {
     ) -> SqlResult<Vec<Row>> {
         let positions = positions(child, &key.columns);
         let scan = TableScan::all(Arc::new(child.clone()));
-        let mut rows = self.scan(&scan, env.clone(), true);
+        let mut rows = self.scan(&scan, env.clone(), self.is_checked(&scan, env)?);
         let (mut found, mut held) = (Vec::new(), self.memory.hold());
         while let Some(mut batch) = rows.try_next().await? {
             batch.retain(|row| is_wanted(values(row, &positions)));
@@ -87,7 +103,7 @@ impl Run {
                 let value = at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default();
                 scan.equal.push(Expr::constant(value, Oid::TEXT));
             }
-            let mut rows = self.scan(&scan, env.clone(), true);
+            let mut rows = self.scan(&scan, env.clone(), self.is_checked(&scan, env)?);
             while let Some(batch) = rows.try_next().await? {
                 held.add_rows(&batch)?;
                 found.extend(batch);

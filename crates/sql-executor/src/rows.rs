@@ -133,7 +133,7 @@ pub fn entry(
 }
 
 /// The stored form of a row.
-fn encode(table: &Table, values: &Row) -> Bytes {
+pub(crate) fn encode(table: &Table, values: &[Datum]) -> Bytes {
     let next = Datum::Int8(table.next_column.into());
     // NULLs are not stored. So a row says which columns it knows, if there are some that older rows
     // lack.

@@ -10,13 +10,16 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Memory;
+use meridian_types::Addition;
 
+use crate::advisory::{AdvisoryCall, AdvisoryCalls};
 use crate::cache::ResultCache;
 use crate::cte::Ctes;
+use crate::locks::WriteLocks;
 use crate::snapshot::Snapshot;
 use crate::{
-    Locks, Measures, PendingCheck, PendingSequences, PostponedChecks, SequenceCall, SequenceCalls,
-    SequenceState, Sequences, SessionLocks,
+    HeldLocks, Locking, Locks, Measures, PendingCheck, PendingSequences, PostponedChecks, SequenceCall,
+    SequenceCalls, SequenceState, Sequences, SessionLocks,
 };
 
 /// Binds the stored definitions of tables that a statement reaches only while it runs, through the
@@ -46,7 +49,6 @@ pub struct SessionScope {
 }
 
 /// What the statements of a transaction share.
-#[derive(Default)]
 pub struct TransactionScope {
     /// The sequences that it has created, restarted or altered.
     pub pending_sequences: PendingSequences,
@@ -58,8 +60,47 @@ pub struct TransactionScope {
     pub written_tables: Mutex<BTreeSet<u32>>,
     /// The tables whose definitions must be the same at its commit.
     pub kept_tables: Mutex<BTreeSet<u32>>,
-    /// Its row and table locks.
+    /// The locks that its commit enforces.
     pub locks: Locks,
+    /// The locks that others wait for. All runs of the transaction share them.
+    pub held: Arc<HeldLocks>,
+    /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
+    /// so the commit repeats the checks instead of refusing every such write.
+    pub rechecks: Mutex<Vec<PendingCheck>>,
+    /// Its updates that only add to a number.
+    pub additions: Mutex<Vec<Addition>>,
+}
+
+impl TransactionScope {
+    /// For a new run of a transaction.
+    pub fn new(held: Arc<HeldLocks>) -> Self {
+        Self {
+            pending_sequences: PendingSequences::default(),
+            deferred: Mutex::default(),
+            constraints: Mutex::default(),
+            written_tables: Mutex::default(),
+            kept_tables: Mutex::default(),
+            locks: Locks::default(),
+            held,
+            rechecks: Mutex::default(),
+            additions: Mutex::default(),
+        }
+    }
+}
+
+/// What a statement has done that no rollback undoes. Its next run takes the results from here.
+#[derive(Clone, Debug, Default)]
+pub struct Effects {
+    sequences: Vec<SequenceCall>,
+    advisory: Vec<AdvisoryCall>,
+}
+
+impl Effects {
+    /// Adds later ones.
+    pub fn append(&mut self, mut later: Self) {
+        self.sequences.append(&mut later.sequences);
+        self.advisory.append(&mut later.advisory);
+    }
 }
 
 /// What a client's statement shares with the statements nested in it.
@@ -68,6 +109,9 @@ pub(crate) struct StatementScope {
     pub(crate) sequence_calls: Mutex<SequenceCalls>,
     /// The number of the next row without a primary key.
     pub(crate) next_row: AtomicU32,
+    /// What it has done with the advisory locks of its session.
+    pub(crate) advisory_calls: Mutex<AdvisoryCalls>,
+    pub(crate) write_locks: Mutex<WriteLocks>,
 }
 
 /// One execution of one plan. A nested statement gets its own, from [`Run::nested`].
@@ -83,6 +127,10 @@ pub struct Run {
     pub memory: Arc<Memory>,
     /// Whether the transaction is being replayed after a conflict.
     pub is_repeated: bool,
+    /// How often the statement was restarted before the client got a result.
+    pub attempt: usize,
+    /// How it locks.
+    pub locking: Locking,
     /// Whether the transaction is READ ONLY.
     pub is_read_only: bool,
     /// Counts what the operators do, for EXPLAIN ANALYZE.
@@ -97,17 +145,19 @@ pub struct Run {
 }
 
 impl Run {
-    /// For a client's statement. `earlier`: its sequence calls before the transaction's replay.
+    /// For a client's statement. `earlier`: what an earlier run of it has done.
     pub fn new(
         txn: Arc<dyn Transaction>,
         session: SessionScope,
         transaction: Arc<TransactionScope>,
         memory: Memory,
-        earlier: Vec<SequenceCall>,
+        earlier: Effects,
     ) -> Self {
         let statement = StatementScope {
-            sequence_calls: Mutex::new(SequenceCalls::after(earlier)),
+            sequence_calls: Mutex::new(SequenceCalls::after(earlier.sequences)),
             next_row: AtomicU32::new(0),
+            advisory_calls: Mutex::new(AdvisoryCalls::after(earlier.advisory)),
+            write_locks: Mutex::default(),
         };
         Self::within(txn, session, transaction, Arc::new(statement), Arc::new(memory))
     }
@@ -117,6 +167,8 @@ impl Run {
     pub fn nested(&self) -> Self {
         Self {
             is_repeated: self.is_repeated,
+            attempt: self.attempt,
+            locking: self.locking,
             is_read_only: self.is_read_only,
             ..Self::within(
                 self.txn.clone(),
@@ -142,6 +194,8 @@ impl Run {
             statement,
             memory,
             is_repeated: false,
+            attempt: 0,
+            locking: Locking::default(),
             is_read_only: false,
             measures: None,
             affected: AtomicU64::new(0),
@@ -149,6 +203,14 @@ impl Run {
             snapshot: Snapshot::default(),
             ctes: Ctes::default(),
             results: ResultCache::default(),
+        }
+    }
+
+    /// Takes what the statement has done since the last call.
+    pub fn take_effects(&self) -> Effects {
+        Effects {
+            sequences: std::mem::take(&mut self.sequence_calls().made),
+            advisory: std::mem::take(&mut lock(&self.statement.advisory_calls).made),
         }
     }
 

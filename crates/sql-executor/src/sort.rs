@@ -114,6 +114,16 @@ impl Run {
     }
 
     pub(crate) fn limit<'a>(&'a self, input: &'a Plan, limit: &'a Limit, env: Arc<Env>) -> Rows<'a> {
+        self.limit_of(limit, env.clone(), move |_| self.rows(input, env))
+    }
+
+    /// `input` is told how many rows are needed, if there is a LIMIT.
+    pub(crate) fn limit_of<'a>(
+        &'a self,
+        limit: &'a Limit,
+        env: Arc<Env>,
+        input: impl FnOnce(Option<u64>) -> Rows<'a> + Send + 'a,
+    ) -> Rows<'a> {
         produce(move |mut out| async move {
             let offset = self.row_count(
                 limit.offset.as_ref(),
@@ -133,7 +143,7 @@ impl Run {
             if left == 0 {
                 return Ok(());
             }
-            let mut input = self.rows(input, env.clone());
+            let mut input = input((left < u64::MAX).then(|| skip.saturating_add(left)));
             while let Some(mut batch) = input.try_next().await? {
                 let skipped = batch.len().min(usize::try_from(skip).unwrap_or(usize::MAX));
                 skip -= u64::try_from(skipped).unwrap_or_default();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::Run;
@@ -74,6 +75,7 @@ impl<'r> Writer<'r> {
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
         lock(&run.transaction.written_tables).insert(table.storage);
+        run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
         run.keep_definition(&table).await?;
         Ok(Self {
             run,
@@ -97,13 +99,36 @@ impl<'r> Writer<'r> {
 
     /// Writes an entry whose key had the value `before`.
     async fn put(&self, entry: Entry, before: Option<&Bytes>) -> SqlResult<()> {
+        // A row that keeps its key is locked together with its other changes.
+        if entry.is_unique && (entry.index > 0 || before.is_none()) {
+            self.run.want_lock(&entry.key, LockMode::ForUpdate);
+        }
         self.note_write(&entry, before)?;
         self.run.txn.put(entry.key, entry.value).await
     }
 
     async fn remove(&self, entry: &Entry) -> SqlResult<()> {
+        if entry.is_unique && entry.index > 0 {
+            self.run.want_lock(&entry.key, LockMode::ForUpdate);
+        }
         self.note_write(entry, Some(&entry.value))?;
         self.run.txn.delete(entry.key.clone()).await
+    }
+
+    /// Whether foreign keys refer to the table.
+    fn is_referenced(&self) -> bool {
+        self.env.catalog.references_to(self.table.oid).next().is_some()
+    }
+
+    /// Locks a row that is deleted, or whose key columns change. Rows may refer to it meanwhile, so
+    /// its guard key is written too.
+    fn lose_key(&self, row: &Bytes, is_referenced: bool) {
+        self.run.want_lock(row, LockMode::ForUpdate);
+        if is_referenced {
+            let guard = keys::guard(row);
+            self.run.want_lock(&guard, LockMode::Exclusive);
+            self.run.transaction.locks.note_guard(guard);
+        }
     }
 
     fn note_write(&self, entry: &Entry, before: Option<&Bytes>) -> SqlResult<()> {
@@ -216,6 +241,7 @@ impl<'r> Writer<'r> {
                 None => SqlError::internal("an entry of a row that was not changed"),
             })?;
         for (key, row) in writes {
+            self.run.want_lock(&key, LockMode::ForUpdate);
             match row {
                 Some(row) => self.run.txn.put(key, row).await?,
                 None => self.run.txn.delete(key).await?,
@@ -228,15 +254,29 @@ impl<'r> Writer<'r> {
     pub(crate) async fn update(&mut self, changes: Vec<(Row, Row)>) -> SqlResult<()> {
         let (mut removed, mut added) = (BTreeMap::new(), Vec::new());
         let mut claims = Claims::default();
+        let mut is_referenced = None;
         for (position, (old, new)) in changes.iter().enumerate() {
-            for entry in entries(&self.table, &self.rules, old, &self.env)? {
+            let before = entries(&self.table, &self.rules, old, &self.env)?;
+            let after = entries(&self.table, &self.rules, new, &self.env)?;
+            if let Some(row) = before.first() {
+                match unique_keys(&before).eq(unique_keys(&after)) {
+                    true => self.run.want_lock(&row.key, LockMode::ForNoKeyUpdate),
+                    false => {
+                        self.lose_key(
+                            &row.key,
+                            *is_referenced.get_or_insert_with(|| self.is_referenced()),
+                        );
+                    }
+                }
+            }
+            for entry in before {
                 if self.is_claim(&entry) {
                     claims.leave(entry);
                 } else {
                     removed.insert(entry.key.clone(), entry);
                 }
             }
-            for entry in entries(&self.table, &self.rules, new, &self.env)? {
+            for entry in after {
                 if self.is_claim(&entry) {
                     claims.come(entry, position);
                 } else {
@@ -289,8 +329,12 @@ impl<'r> Writer<'r> {
     /// Deletes rows.
     pub(crate) async fn delete(&mut self, rows: Vec<Row>) -> SqlResult<()> {
         let mut claims = Claims::default();
+        let is_referenced = self.is_referenced();
         for row in &rows {
             for entry in entries(&self.table, &self.rules, row, &self.env)? {
+                if entry.index == 0 {
+                    self.lose_key(&entry.key, is_referenced);
+                }
                 if self.is_claim(&entry) {
                     claims.leave(entry);
                 } else {
@@ -321,11 +365,21 @@ impl<'r> Writer<'r> {
     }
 }
 
+fn unique_keys(entries: &[Entry]) -> impl Iterator<Item = &Bytes> {
+    entries
+        .iter()
+        .filter(|entry| entry.is_unique)
+        .map(|entry| &entry.key)
+}
+
 impl Run {
     /// Lets the commit fail if the table's definition has changed meanwhile. Its rows may then be
     /// elsewhere, where nothing that this transaction has read for update is checked.
     pub async fn keep_definition(&self, table: &Table) -> SqlResult<()> {
         let is_new = lock(&self.transaction.kept_tables).insert(table.storage);
+        if is_new && !lock(&self.transaction.written_tables).contains(&table.storage) {
+            self.want_lock(&keys::table_version(table.storage), LockMode::RowShare);
+        }
         if is_new && !is_broken(Rule::TableVersion) {
             self.txn
                 .check_at_commit(keys::table_version(table.storage))

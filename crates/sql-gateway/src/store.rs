@@ -1,17 +1,19 @@
 //! The engine's store: a cluster, through its client library.
 
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use meridian_client::{
-    Client, Error, Hop, Isolation, Key, KeyRange, KvError, ScanOptions, Timestamp, Txn, TxnOptions,
+    Client, CommitOptions, Error, Hop, Isolation, Key, KeyRange, KvError, Lock, LockEntry, LockOutcome,
+    LockRequest, Locker, LockerId, ScanOptions, Timestamp, Txn, TxnOptions,
 };
 use meridian_sql::error::{ErrorNames, state};
-use meridian_sql::store::{self, Begin, KeyValue, Outcome, Pages, Scan, Store, Transaction};
+use meridian_sql::store::{self, Begin, KeyValue, Outcome, Pages, Scan, Store, Transaction, Validation};
 use meridian_sql::{SqlError, SqlResult};
 
 use crate::shared_reads::SharedReads;
@@ -53,6 +55,7 @@ impl Store for ClientStore {
                 read_only: begin.read_only,
                 idle_timeout: Some(IDLE_TIMEOUT),
                 min_start: begin.min_start.map(Timestamp),
+                at: begin.at.map(Timestamp),
                 trace: begin.is_traced,
                 ..TxnOptions::default()
             };
@@ -79,6 +82,14 @@ impl Store for ClientStore {
             }
         }
         .boxed()
+    }
+
+    fn locker(&self, id: LockerId) -> Option<Arc<dyn store::Locker>> {
+        Some(Arc::new(ClientLocker(self.client.locker(id))))
+    }
+
+    fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
+        async move { self.client.locks().await.map_err(error) }.boxed()
     }
 
     fn wait(&self) -> BoxFuture<'_, ()> {
@@ -250,6 +261,10 @@ impl Transaction for ClientTransaction {
         trace.hops.iter().map(hop).collect()
     }
 
+    fn validation(&self) -> Option<&dyn Validation> {
+        Some(self)
+    }
+
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             match self.take() {
@@ -273,6 +288,60 @@ impl Transaction for ClientTransaction {
             }
         }
         .boxed()
+    }
+}
+
+impl Validation for ClientTransaction {
+    fn snapshot(&self) -> Option<u64> {
+        self.handle.snapshot().map(|snapshot| snapshot.timestamp.0)
+    }
+
+    fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>> {
+        async move { self.handle.refresh(Timestamp(min_start)).await.map_err(error) }.boxed()
+    }
+
+    fn check_since(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<()>> {
+        let keys = keys.into_iter().map(Key).collect();
+        let ranges = ranges
+            .into_iter()
+            .map(|(start, end)| KeyRange::new(Key(start), Key(end)));
+        let checked = self.handle.check_since(Timestamp(since), keys, ranges.collect());
+        async move { checked.await.map_err(error) }.boxed()
+    }
+
+    fn set_commit_options(&self, options: store::CommitOptions) {
+        let locker = options.locker.as_ref().map(|locker| locker.handle());
+        let mut given = CommitOptions::default();
+        given.locker = locker.and_then(<dyn Any>::downcast_ref::<Locker>).cloned();
+        given.fails_if_locked = options.fails_if_locked;
+        given.additions = options.additions;
+        given.addition_reads = options.addition_reads.into_iter().map(Key).collect();
+        self.handle.set_commit_options(given);
+    }
+}
+
+struct ClientLocker(Locker);
+
+impl store::Locker for ClientLocker {
+    fn lock(&self, request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>> {
+        async move { self.0.lock(request).await.map_err(error) }.boxed()
+    }
+
+    fn unlock(&self, locks: Vec<Lock>) -> BoxFuture<'_, ()> {
+        async move { self.0.unlock(&locks).await }.boxed()
+    }
+
+    fn unlock_all(&self) -> BoxFuture<'_, ()> {
+        self.0.unlock_all().boxed()
+    }
+
+    fn handle(&self) -> &dyn Any {
+        &self.0
     }
 }
 

@@ -12,4 +12,6 @@ pub mod logical;
 pub mod plan;
 pub mod privileges;
 pub mod store;
+
+pub use meridian_types::LockMode;
 pub mod system;

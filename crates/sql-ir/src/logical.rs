@@ -276,6 +276,21 @@ pub struct RowLock {
     pub table: Arc<Table>,
     /// The columns of its primary key.
     pub key: Vec<Expr>,
+    /// One of the four modes of rows.
+    pub mode: meridian_types::LockMode,
+    /// What happens if another transaction has locked a row.
+    pub wait: LockWait,
+}
+
+/// What a locking clause does about locked rows. Of several clauses, the last of these counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LockWait {
+    /// It waits.
+    Wait,
+    /// SKIP LOCKED
+    Skip,
+    /// NOWAIT
+    Fail,
 }
 
 impl Plan {

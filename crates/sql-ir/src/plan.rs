@@ -18,7 +18,7 @@ use crate::expr::Expr;
 pub use crate::function::WindowFunction;
 pub use crate::logical::{
     AggregateCall, Bound, CheckOption, CteId, Exclude, Frame, FrameUnit, FunctionCall, JoinKind, Limit,
-    QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
+    LockWait, QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
 };
 use crate::system;
 
@@ -226,16 +226,4 @@ pub struct Grouping {
     pub aggregates: Vec<AggregateCall>,
     /// The positions of the keys that each call of GROUPING names.
     pub groupings: Vec<Vec<usize>>,
-}
-
-/// The modes of LOCK TABLE, as far as they differ at a commit. ACCESS SHARE needs no lock: a
-/// snapshot keeps what it reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TableMode {
-    /// ROW SHARE and ROW EXCLUSIVE: conflicts with [`Self::Exclusive`] only.
-    RowExclusive,
-    /// SHARE UPDATE EXCLUSIVE: also with itself.
-    ShareUpdateExclusive,
-    /// SHARE and all stronger modes: conflicts with every lock and every writer.
-    Exclusive,
 }

@@ -1,11 +1,14 @@
 //! What the engine needs of a store: transactions over ordered keys.
 
+use std::any::Any;
+use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::{Addition, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 
 /// How a transaction is isolated, and what it reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +21,9 @@ pub struct Begin {
     pub is_traced: bool,
     /// Wait until the snapshot has the commits up to this timestamp of the store.
     pub min_start: Option<u64>,
+    /// Read the snapshot with this timestamp, which another transaction has read. Needs
+    /// `read_only`.
+    pub at: Option<u64>,
 }
 
 /// What became of a transaction. Final: it never changes.
@@ -152,10 +158,58 @@ pub trait Transaction: Send + Sync {
     fn hops(&self) -> Vec<Hop> {
         Vec::new()
     }
+    /// Control over its snapshots and its commit. `None`: it has one snapshot, and no locks.
+    fn validation(&self) -> Option<&dyn Validation> {
+        None
+    }
     /// Commits. The transaction cannot be used afterwards.
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>>;
     /// Rolls back.
     fn rollback(&self) -> BoxFuture<'_, ()>;
+}
+
+/// What the commit of a transaction is validated against.
+pub trait Validation: Send + Sync {
+    /// The timestamp of the snapshot that was read last. `None`: there was no read, or the cluster
+    /// version has neither locks nor the other methods.
+    fn snapshot(&self) -> Option<u64>;
+    /// Lets the next read take a new snapshot, at or after `min_start`. The commit checks keys only
+    /// from the last snapshot on, unless they are named to [`Self::check_since`].
+    fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>>;
+    /// Lets the commit fail if another transaction has written one of these keys after `since`.
+    fn check_since(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<()>>;
+    /// Sets the options of the commit.
+    fn set_commit_options(&self, options: CommitOptions);
+}
+
+/// How a commit treats locks and concurrent additions.
+#[derive(Default)]
+pub struct CommitOptions {
+    /// Its locks do not hold the commit up.
+    pub locker: Option<Arc<dyn Locker>>,
+    /// If others have locked one of its keys, it fails at once, with a conflict at the timestamp 0.
+    pub fails_if_locked: bool,
+    /// Writes that may be repeated on a newer value instead of conflicting (R26).
+    pub additions: Vec<Addition>,
+    /// The keys that must be unchanged in that case.
+    pub addition_reads: Vec<Bytes>,
+}
+
+/// Holds locks at the owners of their keys (R23), until it is dropped.
+pub trait Locker: Send + Sync {
+    /// Takes locks. If the future is dropped, or with a deadlock, it has taken none.
+    fn lock(&self, request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>>;
+    /// Releases these locks.
+    fn unlock(&self, locks: Vec<Lock>) -> BoxFuture<'_, ()>;
+    /// Releases all that it still holds.
+    fn unlock_all(&self) -> BoxFuture<'_, ()>;
+    /// The store's own form of it, for its commits.
+    fn handle(&self) -> &dyn Any;
 }
 
 /// A store.
@@ -166,6 +220,14 @@ pub trait Store: Send + Sync {
     /// can read them.
     fn read(&self, _keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
         Box::pin(async { Ok(None) })
+    }
+    /// A holder of locks. `None`: the store has none.
+    fn locker(&self, _id: LockerId) -> Option<Arc<dyn Locker>> {
+        None
+    }
+    /// The locks of all databases, under the keys of the whole store.
+    fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
     /// Lets about a second pass, before the engine looks again for what others do.
     fn wait(&self) -> BoxFuture<'_, ()> {

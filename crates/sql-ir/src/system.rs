@@ -45,6 +45,8 @@ pub enum Needs {
     Databases,
     /// The last column holds the identifier of a sequence, which its last value replaces.
     LastValues,
+    /// The rows are the locks of the cluster.
+    Locks,
 }
 
 impl Relation {

@@ -5,6 +5,7 @@ mod objects;
 use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -197,7 +198,14 @@ pub trait Session: Send {
     ) -> BoxFuture<'_, SqlResult<Execution>>;
 
     /// The next statement is the only one of its transaction, unless a block is open: Sync follows.
+    /// [`Session::execute`] may then commit it, before the client gets any result.
     fn expect_sync(&mut self) {}
+
+    /// A flag that is set while a statement's own commit is on its way, and after it has succeeded.
+    /// Cancelling the statement then would tell the client that nothing has happened.
+    fn commit_flag(&self) -> Arc<AtomicBool> {
+        Arc::default()
+    }
 
     /// Reads up to `limit` rows of a portal, fewer if they are large; 0: as many as are at hand. At
     /// least one, unless they have ended.

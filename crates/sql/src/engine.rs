@@ -16,7 +16,8 @@
 //! | `locks` | makes holders of locks conflict |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `cached` | spares small transactions calls to the store |
-//! | `queues`, `turns` | orders contending commits; lets long transactions go before short ones |
+//! | `snapshots`, `history` | newer snapshots, and restarts of statements; what was written under which |
+//! | `contention` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
 //! | `bulk_load`, `loaded` | bulk loads into empty tables; keeps their rows during a replay |
 //! | `limits` | the limits of Aurora DSQL, for tests |
@@ -38,6 +39,7 @@ mod catalog_merge;
 mod client;
 mod commit;
 mod conflict;
+mod contention;
 mod copy;
 mod cursor;
 mod databases;
@@ -46,6 +48,7 @@ mod discards;
 mod explain;
 mod frame;
 mod garbage;
+mod history;
 mod limits;
 mod loaded;
 mod lock_table;
@@ -55,17 +58,16 @@ mod modes;
 mod plans;
 mod point_query;
 mod portal;
-mod queues;
 mod removals;
 mod replay;
 mod retained;
 mod schema_change;
 mod set;
+mod snapshots;
 mod startup;
 mod statement;
 mod subtransactions;
 mod transaction;
-mod turns;
 mod users;
 mod utility;
 mod verify;
@@ -80,16 +82,14 @@ use meridian_sql_ir::catalog::{Catalog, Job};
 use meridian_sql_ir::store::Store;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::roles::SharedDirectory;
-pub use meridian_sql_types::settings::SETTINGS;
+pub use meridian_sql_types::settings::{SETTINGS, check_default};
 use meridian_sql_types::{Oid, SqlResult};
 
 pub use client::EngineSession;
 pub use databases::Engines;
 pub(crate) use frame::{Frame, Nested};
-use queues::Queues;
 use removals::Removals;
-pub(crate) use set::setting_text;
-use turns::Turns;
+pub(crate) use set::{setting_text, zone_of_interval};
 
 /// Returns the time: microseconds since 2000-01-01 UTC.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -109,6 +109,9 @@ pub struct Options {
     pub load_rows: usize,
     /// The version of Meridian.
     pub version: String,
+    /// The settings with which the sessions of clients begin, unless their database, their role or
+    /// they themselves give other values. Each must pass [`check_default`].
+    pub settings: Vec<(String, String)>,
 }
 
 impl Default for Options {
@@ -119,6 +122,7 @@ impl Default for Options {
             index_rows: 4_000,
             load_rows: 1_000,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            settings: Vec::new(),
         }
     }
 }
@@ -132,9 +136,8 @@ pub struct Engine {
     directory: SharedDirectory,
     removals: Arc<Removals>,
     catalog: Mutex<Arc<Catalog>>,
+    numbers: Arc<crate::ddl::Numbers>,
     sequences: Arc<Sequences>,
-    turns: Turns,
-    queues: Queues,
     /// The schemas of temporary tables whose sessions have ended.
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
@@ -197,9 +200,8 @@ impl Engine {
             budget,
             directory,
             catalog: Mutex::new(Arc::new(Catalog::default())),
+            numbers: Arc::default(),
             sequences: Arc::new(Sequences::default()),
-            turns: Turns::default(),
-            queues: Queues::default(),
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
@@ -226,7 +228,7 @@ impl Engine {
             &self.known_catalog().database,
             user,
             address,
-            settings,
+            &startup::Startup::of_client(self, &[], settings),
         )
     }
 
@@ -246,15 +248,19 @@ impl Engine {
         ended.push(schema);
     }
 
-    fn session_locks(&self) -> Arc<SessionLocks> {
-        let locks = Arc::new(SessionLocks::new(self.left_locks.clone()));
+    fn session_locks(&self, session: u64) -> Arc<SessionLocks> {
+        let locks = Arc::new(SessionLocks::new(
+            self.store.clone(),
+            session,
+            self.left_locks.clone(),
+        ));
         let mut all = lock(&self.locks);
         all.push(Arc::downgrade(&locks));
         locks
     }
 
     /// Keeps the advisory locks of open sessions, and releases those of others. Must be called
-    /// every few seconds.
+    /// every second.
     pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut result = release_left(&*self.store, &self.left_locks).await;
@@ -263,8 +269,9 @@ impl Engine {
                 all.retain(|locks| locks.strong_count() > 0);
                 all.iter().filter_map(Weak::upgrade).collect()
             };
-            for locks in sessions {
-                result = result.and(locks.prolong(&*self.store, (self.clock)()).await);
+            let prolonged = sessions.iter().map(|locks| locks.prolong((self.clock)()));
+            for prolonged in futures::future::join_all(prolonged).await {
+                result = result.and(prolonged);
             }
             result.and(self.publish_sessions().await)
         })

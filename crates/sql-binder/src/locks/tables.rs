@@ -1,7 +1,7 @@
 //! Which tables LOCK TABLE locks.
 
-use meridian_sql_ir::catalog::Object;
-use meridian_sql_ir::plan::TableMode;
+use meridian_sql_ir::LockMode;
+use meridian_sql_ir::catalog::{Object, Table};
 use meridian_sql_ir::privileges::{Privilege, may, refusal, require};
 use meridian_sql_parser::ast::{self, LockMode as Mode};
 use meridian_sql_types::error::state;
@@ -9,27 +9,34 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::{Binder, Found};
 
+/// What LOCK TABLE locks.
+pub struct TableLocks {
+    /// The tables, also those behind views.
+    pub tables: Vec<Table>,
+    /// The mode.
+    pub mode: LockMode,
+    /// NOWAIT
+    pub is_nowait: bool,
+}
+
 impl Binder<'_> {
-    /// The tables that LOCK TABLE locks, by the numbers under which they are stored.
-    pub fn table_locks(&self, lock: &ast::Lock) -> SqlResult<Vec<(u32, TableMode)>> {
+    /// Binds LOCK TABLE.
+    pub fn table_locks(&self, lock: &ast::Lock) -> SqlResult<TableLocks> {
         use Privilege::{Delete, Insert, Select, Truncate, Update};
-        // No lock is waited for, and no table inherits from another.
-        let ast::Lock {
-            tables,
-            mode,
-            nowait: _,
-        } = lock;
+        let ast::Lock { tables, mode, nowait } = lock;
         let changes: &[Privilege] = &[Update, Delete, Truncate];
         let (mode, any_of): (_, &[Privilege]) = match mode {
-            Mode::AccessShare => (None, &[Select]),
-            Mode::RowShare => (Some(TableMode::RowExclusive), changes),
-            Mode::RowExclusive => (Some(TableMode::RowExclusive), &[Insert, Update, Delete, Truncate]),
-            Mode::ShareUpdateExclusive => (Some(TableMode::ShareUpdateExclusive), changes),
-            Mode::Share | Mode::ShareRowExclusive | Mode::Exclusive | Mode::AccessExclusive => {
-                (Some(TableMode::Exclusive), changes)
-            }
+            Mode::AccessShare => (LockMode::AccessShare, &[Select]),
+            Mode::RowShare => (LockMode::RowShare, changes),
+            Mode::RowExclusive => (LockMode::RowExclusive, &[Insert, Update, Delete, Truncate]),
+            Mode::ShareUpdateExclusive => (LockMode::ShareUpdateExclusive, changes),
+            Mode::Share => (LockMode::Share, changes),
+            Mode::ShareRowExclusive => (LockMode::ShareRowExclusive, changes),
+            Mode::Exclusive => (LockMode::Exclusive, changes),
+            Mode::AccessExclusive => (LockMode::AccessExclusive, changes),
         };
         let mut found = Vec::new();
+        // No table inherits from another.
         for ast::Relation {
             name: written,
             only: _,
@@ -44,7 +51,7 @@ impl Binder<'_> {
                 ..error
             })? {
                 // Only schema changes write these, and they conflict with each other anyway.
-                Found::System(_) if mode.is_none() => {}
+                Found::System(_) if mode == LockMode::AccessShare => {}
                 Found::System(_) if self.context.roles.is_superuser(&self.context.user) => {}
                 Found::System(_) => {
                     return Err(refusal(
@@ -63,7 +70,11 @@ impl Binder<'_> {
             }
         }
         let tables = found.into_iter().filter_map(|oid| self.catalog.table(oid));
-        Ok(tables.filter_map(|table| Some((table.storage, mode?))).collect())
+        Ok(TableLocks {
+            tables: tables.cloned().collect(),
+            mode,
+            is_nowait: *nowait,
+        })
     }
 
     /// Adds a table, or a view and all relations that it reads. The user needs one of the

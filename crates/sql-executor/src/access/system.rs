@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
+use meridian_sql_ir::catalog::role_settings::RoleSettings;
 use meridian_sql_ir::catalog::{Database, Job};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::privileges::inquiry::{Inquiry, SIGNATURES};
@@ -39,12 +40,20 @@ impl Run {
         let mut env = env.clone();
         match relation.needs {
             Needs::Nothing | Needs::LastValues => {}
+            Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,
             Needs::Jobs => {
                 let mut jobs = Job::load_all(&*self.txn).await?;
                 jobs.retain(|job| job.is_visible(&env.catalog, &env.context));
                 Arc::make_mut(&mut env.catalog).jobs = jobs;
             }
-            Needs::Databases => Arc::make_mut(&mut env.catalog).databases = self.databases(&env).await?,
+            Needs::Databases => {
+                let (databases, mut settings) =
+                    futures::future::try_join(self.databases(&env), RoleSettings::load_all(&*self.txn))
+                        .await?;
+                settings.retain(|record| record.applies(&env.context.roles));
+                let catalog = Arc::make_mut(&mut env.catalog);
+                (catalog.databases, catalog.role_settings) = (databases, settings);
+            }
         }
         let mut rows = (relation.rows)(&env)?;
         if relation.needs == Needs::LastValues {

@@ -130,7 +130,9 @@ impl Writer<'_> {
                 .hint("Insert at most one row for each value of the unique key."));
         }
         // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
-        run.transaction.locks.lock_row(self.table.storage, key.clone());
+        let mode = meridian_types::LockMode::ForNoKeyUpdate;
+        run.transaction.locks.lock_row(key.clone(), mode, run.since());
+        run.want_lock(&key, mode);
         let stored = run.txn.get(vec![key.clone()], false).await?.pop().flatten();
         let old = decode(
             &self.table,

@@ -8,6 +8,7 @@
 //! PREFIX 'c'                              the version of the catalog, and the format
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
+//! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
 //! PREFIX 'n'                              the next number for an object
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
 //! PREFIX 's' oid                          the last value of a sequence
@@ -19,11 +20,17 @@
 //! PREFIX 'j' index                        the job that builds an index
 //! PREFIX 'k' storage                      rows that are not to be deleted in spite of such a mark
 //! PREFIX 'l' kind number 'h'              the session that holds an advisory lock
-//! PREFIX 'l' kind number 'u'              until when it holds it, unless that is prolonged
+//! PREFIX 'l' kind number 'm' marker       deleted by transactions with the shared lock
+//! PREFIX 'l' kind number 'q'              never written: sessions queue for this key
+//! PREFIX 'l' kind number 's' session      a session that holds the shared lock
+//! PREFIX 'l' kind number 't' session      until when that one holds it
+//! PREFIX 'l' kind number 'u'              until when 'h' holds it, unless that is prolonged
 //! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
 //! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
+//! PREFIX 't' storage 0 'g' row            a guard key: deleted with the row, or when its key columns change
+//! PREFIX 't' storage 0 's' row kind marker  deleted by holders of shared row locks, so that exclusive ones notice them
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
 //! ```
 //! Numbers are four bytes, most significant first.
@@ -105,6 +112,11 @@ pub fn databases() -> (Bytes, Bytes) {
 /// The beginning of the keys of a database.
 pub fn within_database(number: u32) -> Vec<u8> {
     key(b'd', &[number])
+}
+
+/// The settings of a role. No database gets this number, and every release leaves such keys alone.
+pub fn role_settings(role: &str) -> Bytes {
+    [&within_database(u32::MAX), role.as_bytes()].concat().into()
 }
 
 /// Whether a key belongs to no single database.
@@ -211,13 +223,23 @@ pub fn sequence_restart(oid: Oid) -> Bytes {
     [&sequence(oid)[..], b"r"].concat().into()
 }
 
-/// A part of an advisory lock: `h`, `u` or `x`.
+/// A part of an advisory lock.
 pub fn advisory(lock: AdvisoryLock, part: u8) -> Bytes {
     let mut key = key(b'l', &[]);
     key.put_u8(lock.has_two_parts.into());
     key.put_i64(lock.number);
     key.put_u8(part);
     key.into()
+}
+
+/// The advisory lock to which a key belongs.
+pub fn advisory_lock(key: &[u8]) -> Option<AdvisoryLock> {
+    let (kind, rest) = key.strip_prefix(PREFIX)?.strip_prefix(b"l")?.split_first()?;
+    let number = i64::from_be_bytes(*rest.first_chunk()?);
+    (*kind <= 1).then_some(AdvisoryLock {
+        has_two_parts: *kind == 1,
+        number,
+    })
 }
 
 /// The beginning of the keys under which processes count their sessions.
@@ -300,6 +322,65 @@ pub fn lock_marker(storage: u32, marker: u64) -> Bytes {
 /// The range of all such keys.
 pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
     entries(storage, 0)
+}
+
+/// A key beside a row. Rows with very long keys may share one, which only adds conflicts.
+fn beside_row(row: &[u8], kind: u8) -> Vec<u8> {
+    const MAX_ROW_BYTES: usize = 512;
+    let mut key = index(storage(row).unwrap_or_default(), 0);
+    let rest = row.iter().skip(key.len()).take(MAX_ROW_BYTES);
+    key.put_u8(kind);
+    key.extend(rest);
+    key
+}
+
+/// For a guard key or a marker of a row: a key that begins like that of the row. `primary`: the
+/// index that holds the rows.
+pub fn row_beside(key: &[u8], primary: u32) -> Option<Bytes> {
+    let storage = storage(key)?;
+    let (kind, rest) = key.strip_prefix(index(storage, 0).as_slice())?.split_first()?;
+    // The markers of table locks have eight random bytes.
+    (matches!(kind, b'g' | b's') && rest.len() != 7).then(|| [&index(storage, primary), rest].concat().into())
+}
+
+/// The guard key of a row, which foreign keys check instead of the row itself.
+pub fn guard(row: &[u8]) -> Bytes {
+    beside_row(row, b'g').into()
+}
+
+/// A key that a holder of a shared lock on the row deletes.
+pub fn share_marker(row: &[u8], is_key_share: bool, marker: u64) -> Bytes {
+    let mut key = beside_row(row, b's');
+    key.put_u8(is_key_share.into());
+    key.put_u64(marker);
+    key.into()
+}
+
+/// The range of these keys: for FOR SHARE, and perhaps for FOR KEY SHARE.
+pub fn share_markers(row: &[u8], with_key_share: bool) -> (Bytes, Bytes) {
+    let start = beside_row(row, b's');
+    let end = [&start[..], &[1 + u8::from(with_key_share)]].concat();
+    (start.into(), end.into())
+}
+
+/// The range of these keys for all rows of a table.
+pub fn all_share_markers(storage: u32) -> (Bytes, Bytes) {
+    let with = |kind: u8| [&index(storage, 0)[..], &[kind]].concat().into();
+    (with(b's'), with(b's' + 1))
+}
+
+/// The index to which a key of a table belongs.
+pub fn index_of(key: &[u8]) -> Option<u32> {
+    let rest = key.strip_prefix(PREFIX)?.strip_prefix(b"t")?.get(4..)?;
+    Some(u32::from_be_bytes(*rest.first_chunk()?))
+}
+
+/// The number of the database to which a key of the store belongs, and the key within it.
+pub fn split_database(key: &Bytes) -> (u32, Bytes) {
+    match number(key, b'd') {
+        Some(database) => (database, inner(database, key)),
+        None => (0, key.clone()),
+    }
 }
 
 /// The ranges of everything but the content of tables and of other databases.

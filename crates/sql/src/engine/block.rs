@@ -14,26 +14,81 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::lock;
+use super::locks::changed_tables;
+use super::transaction::TransactionState;
 
-/// What a savepoint remembers besides the writes.
+/// What a savepoint remembers.
+#[derive(Clone)]
 pub(super) struct Savepoint {
     name: String,
-    /// Its name below the session, which no other savepoint has.
-    id: String,
+    pub(super) mark: Mark,
     pub(super) catalog: Arc<Catalog>,
-    /// How many changes the transaction had for the audit log.
-    changes: usize,
+    /// How many statements came before it.
+    pub(super) steps: usize,
     /// Portals and cursors with this number or a later one end with a rollback.
     next_portal: u64,
-    /// The same for row and table locks.
-    next_lock: usize,
+    /// The same for locks at the owners.
+    pub(super) next_lock: usize,
     context: Arc<Context>,
     pub(super) is_read_only: bool,
     constraints: ConstraintModes,
-    /// How many deferred checks there were. While a savepoint is open, none is removed.
+}
+
+/// A point to which a transaction can return: a savepoint, or the beginning of a statement.
+#[derive(Clone)]
+pub(super) struct Mark {
+    /// Its name below the session, which no other has.
+    pub(super) id: String,
+    /// How many changes the transaction had for the audit log.
+    changes: usize,
+    locks: [usize; 3],
+    /// How many checks waited. While a savepoint is open, none is removed.
     deferred: usize,
+    rechecks: usize,
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
+}
+
+impl TransactionState {
+    pub(super) async fn mark(&self, id: String) -> SqlResult<Mark> {
+        self.txn.savepoint(id.clone()).await?;
+        Ok(Mark {
+            id,
+            changes: self.changes.len(),
+            locks: self.scope.locks.mark(),
+            deferred: lock(&self.scope.deferred).len(),
+            rechecks: lock(&self.scope.rechecks).len(),
+            dropped_on_commit: self.dropped_on_commit.len(),
+        })
+    }
+
+    /// Forgets a mark and all later ones.
+    pub(super) async fn release(&self, mark: &Mark) -> SqlResult<()> {
+        self.bulk_load.release(&mark.id).await?;
+        self.history.release(&mark.id);
+        self.subtransactions.release(&mark.id)
+    }
+
+    /// Undoes everything since a mark, at which it had this catalog. Keeps the locks at the owners.
+    pub(super) async fn roll_back_to(&mut self, mark: &Mark, catalog: Arc<Catalog>) -> SqlResult<()> {
+        self.txn.rollback_to(mark.id.clone()).await?;
+        self.catalog = catalog;
+        let changed: Vec<u32> = changed_tables(&self.before, &self.catalog)
+            .map(|table| table.storage)
+            .collect();
+        self.scope
+            .locks
+            .retain_changed(|storage| changed.contains(&storage));
+        self.scope.locks.release_since(mark.locks);
+        self.changes.truncate(mark.changes);
+        self.dropped_on_commit.truncate(mark.dropped_on_commit);
+        lock(&self.scope.deferred).truncate(mark.deferred);
+        lock(&self.scope.rechecks).truncate(mark.rechecks);
+        // Their checks may be undone, so the next statement adds them again.
+        lock(&self.scope.kept_tables).clear();
+        lock(&self.scope.additions).clear();
+        Ok(())
+    }
 }
 
 impl EngineSession {
@@ -108,21 +163,17 @@ impl EngineSession {
         let (next_portal, is_read_only) = (self.next_portal, self.begin.read_only);
         let (context, constraints) = (self.context.clone(), self.constraints.clone());
         let open = self.transaction().await?;
-        let id = next_portal.to_string();
-        open.txn.savepoint(id.clone()).await?;
-        let deferred = lock(&open.scope.deferred).len();
+        let mark = open.mark(next_portal.to_string()).await?;
         open.savepoints.push(Savepoint {
             name,
-            id,
+            mark,
             catalog: open.catalog.clone(),
-            changes: open.changes.len(),
+            steps: open.steps.len(),
             next_portal,
-            next_lock: open.scope.locks.mark(),
+            next_lock: open.scope.held.mark(),
             context,
             is_read_only,
             constraints,
-            deferred,
-            dropped_on_commit: open.dropped_on_commit.len(),
         });
         Ok(())
     }
@@ -131,8 +182,7 @@ impl EngineSession {
         let Some(open) = &mut self.open else { return Ok(()) };
         let released = open.savepoints.drain(index..).next();
         if let Some(savepoint) = released {
-            open.bulk_load.release(&savepoint.id).await?;
-            open.subtransactions.release(&savepoint.id)?;
+            open.release(&savepoint.mark).await?;
             // As in PostgreSQL, the access mode of a subtransaction ends with it.
             self.set_read_only(savepoint.is_read_only);
         }
@@ -143,30 +193,23 @@ impl EngineSession {
         let Some(open) = &mut self.open else { return Ok(()) };
         open.is_replayable = false;
         open.savepoints.truncate(index + 1);
-        let Some(savepoint) = open.savepoints.last() else {
+        let Some(mut savepoint) = open.savepoints.last().cloned() else {
             return Ok(());
         };
-        open.txn.rollback_to(savepoint.id.clone()).await?;
-        open.catalog = savepoint.catalog.clone();
         // An older portal may still return rows that it has read ahead and locked since.
         let has_older = self.portals.range(..savepoint.next_portal).next().is_some();
-        open.scope.locks.release_since(match has_older {
-            true => open.scope.locks.mark(),
-            false => savepoint.next_lock,
-        });
-        open.changes.truncate(savepoint.changes);
-        open.dropped_on_commit.truncate(savepoint.dropped_on_commit);
-        lock(&open.scope.deferred).truncate(savepoint.deferred);
+        if has_older {
+            savepoint.mark.locks = open.scope.locks.mark();
+        }
+        open.roll_back_to(&savepoint.mark, savepoint.catalog).await?;
+        if !has_older {
+            open.scope.held.release_since(savepoint.next_lock).await;
+        }
         open.set_constraint_modes(&savepoint.constraints);
-        self.constraints.clone_from(&savepoint.constraints);
-        let (context, next_portal, is_read_only) = (
-            savepoint.context.clone(),
-            savepoint.next_portal,
-            savepoint.is_read_only,
-        );
-        self.restore(context);
-        self.set_read_only(is_read_only);
-        self.end_portals_since(next_portal);
+        self.constraints = savepoint.constraints;
+        self.restore(savepoint.context);
+        self.set_read_only(savepoint.is_read_only);
+        self.end_portals_since(savepoint.next_portal);
         self.status = TransactionStatus::Open;
         Ok(())
     }

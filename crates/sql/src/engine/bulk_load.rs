@@ -24,7 +24,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Begin, Hop, Pages, Scan, Store, Transaction};
+use meridian_sql_ir::store::{Begin, Hop, Pages, Scan, Store, Transaction, Validation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
@@ -45,7 +45,7 @@ const LEASE_MICROS: i64 = MAX_MICROS + 3_600_000_000;
 /// How often a number is tried to be taken if others do the same.
 const ATTEMPTS: usize = 100;
 /// Numbers of this kind begin here, above those of objects.
-const FIRST: u32 = 1 << 31;
+const FIRST: u32 = meridian_sql_ir::catalog::FIRST_AHEAD;
 
 /// A transaction that can commit rows ahead.
 pub(super) struct BulkLoad {
@@ -130,6 +130,12 @@ impl BulkLoad {
             state.storages.insert(storage, rows);
             state.began = state.began.min(began).or(began);
         }
+    }
+
+    /// Takes over all loads of a transaction that this one redoes.
+    pub(super) async fn take_over(&self, from: &Self) {
+        let state = std::mem::take(&mut *from.state.lock().await);
+        *self.state.lock().await = state;
     }
 
     async fn write(&self, storage: u32, key: Bytes, value: Option<Bytes>) -> SqlResult<()> {
@@ -378,6 +384,10 @@ impl Transaction for BulkLoad {
             Ok(Some(number))
         }
         .boxed()
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        self.main.validation()
     }
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {

@@ -1,6 +1,6 @@
 //! Spares a small transaction most of its calls to the store.
 //!
-//! A transaction reads one snapshot, so the value of a key changes only by its own writes. That
+//! While a transaction reads one snapshot, the value of a key changes only by its own writes. That
 //! allows three things:
 //!
 //! - What it has read or written is not read again.
@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
-use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
@@ -97,11 +97,6 @@ impl State {
         let value = |key| Some(self.entries.get(key)?.value.clone());
         keys.iter().map(value).collect()
     }
-
-    fn keys(&self, is_wanted: fn(&Entry) -> bool) -> Vec<Bytes> {
-        let wanted = self.entries.iter().filter(|(_, entry)| is_wanted(entry));
-        wanted.map(|(key, _)| key.clone()).collect()
-    }
 }
 
 impl Cached {
@@ -135,15 +130,19 @@ impl Cached {
     /// What another run of the same statements will probably need.
     pub(super) fn expected_again(&self) -> Expected {
         let state = self.state();
+        let read = state.entries.iter().filter(|(_, entry)| entry.is_read);
         Expected {
-            reads: state.keys(|entry| entry.is_read),
+            reads: read.map(|(key, _)| key.clone()).collect(),
             checks: state.checks.iter().cloned().collect(),
         }
     }
 
-    /// The keys that were written; none for a large transaction.
-    pub(super) fn written(&self) -> Vec<Bytes> {
-        self.state().keys(|entry| entry.is_written)
+    /// Forgets all values, because the transaction takes a new snapshot.
+    pub(super) fn forget(&self) {
+        let mut state = self.state();
+        state.entries.clear();
+        state.bytes = state.write_totals.1;
+        state.is_off = state.write_totals.0 >= MAX_KEYS;
     }
 
     /// Upper bounds for the keys and the bytes that count against the limits of the store.
@@ -249,6 +248,10 @@ impl Transaction for Cached {
 
     fn hops(&self) -> Vec<Hop> {
         self.inner.hops()
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        self.inner.validation()
     }
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {

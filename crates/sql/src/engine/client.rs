@@ -1,16 +1,17 @@
 //! A session: what the client has open, and how its transactions end.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_sql_executor::{ConstraintModes, SequenceState, SessionLocks};
+use meridian_sql_executor::{ConstraintModes, HeldLocks, SequenceState, SessionLocks};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::store::Begin;
 use meridian_sql_parser::ast::IsolationLevel;
+use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
@@ -19,16 +20,22 @@ use meridian_sql_types::session::{
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use super::Engine;
 use super::cached::Expected;
+use super::contention::Lost;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
 use super::limits;
 use super::plans::CachedPlan;
 use super::portal::OpenPortal;
 use super::replay::Step;
-use super::startup::initial_context;
+use super::startup::{Startup, initial_context};
 use super::transaction::TransactionState;
+use super::{Engine, lock};
+
+/// How often READ COMMITTED asks again whether the cluster has locks, and after how long. A node
+/// that has just started does not know the cluster version yet.
+const VERSION_ATTEMPTS: usize = 30;
+const VERSION_PAUSE_MS: u64 = 100;
 
 /// A session of a client.
 pub struct EngineSession {
@@ -42,6 +49,8 @@ pub struct EngineSession {
     pub(super) open: Option<TransactionState>,
     /// LOCK TABLE statements of a transaction that begins again with other modes.
     pub(super) pending_locks: Vec<Step>,
+    /// The locks of a transaction that has yet to begin.
+    pub(super) held: Option<Arc<HeldLocks>>,
     pub(super) begin: Begin,
     /// The isolation level that the client has named for the transaction.
     pub(super) isolation: Option<IsolationLevel>,
@@ -71,13 +80,18 @@ pub struct EngineSession {
     pub(super) copies: HashMap<u64, CopyOut>,
     pub(super) notices: Vec<Notice>,
     pub(super) sequences: Arc<Mutex<SequenceState>>,
-    has_failed_commit: bool,
+    /// What the last transaction has failed on.
+    pub(super) lost: Option<Lost>,
+    /// See [`Session::commit_flag`].
+    pub(super) is_committing: Arc<AtomicBool>,
     /// The indexes that the running statement builds.
     pub(super) building: Vec<Oid>,
     pub(super) locks: Arc<SessionLocks>,
     pub(super) plans: HashMap<usize, CachedPlan>,
     /// The next statement is the only one of its transaction.
     pub(super) is_alone: bool,
+    /// The running one is.
+    pub(super) is_autocommit: bool,
 }
 
 impl EngineSession {
@@ -86,12 +100,12 @@ impl EngineSession {
         database: &Database,
         user: &str,
         address: &str,
-        given: &[(String, String)],
+        given: &Startup<'_>,
     ) -> SqlResult<Self> {
         let (context, notices) = initial_context(&engine, database, user, address, given)?;
         engine.sessions.fetch_add(1, Ordering::Relaxed);
         let mut session = Self {
-            locks: engine.session_locks(),
+            locks: engine.session_locks(context.session_id),
             sending: engine.memory().hold(),
             engine,
             context: Arc::new(context),
@@ -100,6 +114,7 @@ impl EngineSession {
             reported: None,
             open: None,
             pending_locks: Vec::new(),
+            held: None,
             begin: Begin::default(),
             isolation: None,
             isolation_before: None,
@@ -119,10 +134,12 @@ impl EngineSession {
             copies: HashMap::new(),
             notices,
             sequences: Arc::default(),
-            has_failed_commit: false,
+            lost: None,
+            is_committing: Arc::default(),
             building: Vec::new(),
             plans: HashMap::new(),
             is_alone: false,
+            is_autocommit: false,
         };
         session.reset_modes();
         Ok(session)
@@ -173,22 +190,48 @@ impl EngineSession {
             context.transaction_time = context.statement_time;
         }
         self.keep_settings();
+        let held = self
+            .held
+            .take()
+            .unwrap_or_else(|| Arc::new(self.locks.new_holder()));
         let begin = Begin {
             read_only: self.refuses_all_writes(),
+            min_start: held.take_outdated(),
             ..self.begin
         };
-        let mut open = self.engine.open_for(begin, &self.locks, expected).await?;
+        let mut open = self.engine.open_for(begin, &self.locks, held, expected).await?;
+        if self.is_read_committed() {
+            if open.history.snapshot().is_none() {
+                open = Box::pin(self.wait_for_version(open)).await?;
+            }
+            (open.is_read_committed, open.locks_writes) = (true, !self.is_autocommit);
+        }
         open.subtransactions.set_read_only(begin.read_only);
         open.set_constraint_modes(&self.constraints);
         if self.has_limits() {
             open.limit();
         }
         for step in std::mem::take(&mut self.pending_locks) {
-            open.lock_tables(&step)?;
+            let frame = self.engine.frame_of(&step, &open, &self.sequences);
+            Box::pin(open.lock_tables(&frame)).await?;
             open.steps.push(step);
         }
         self.open = Some(open);
         Ok(())
+    }
+
+    /// Begins a transaction again until the cluster version allows READ COMMITTED.
+    async fn wait_for_version(&mut self, mut open: TransactionState) -> SqlResult<TransactionState> {
+        for _ in 0..VERSION_ATTEMPTS {
+            self.engine.store.sleep(VERSION_PAUSE_MS).await;
+            open = self.engine.reopen(&open).await?;
+            if open.history.snapshot().is_some() {
+                return Ok(open);
+            }
+        }
+        let what = "READ COMMITTED needs cluster version 3";
+        Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+            .hint("Upgrade all nodes and raise the cluster version, or SET meridian.read_committed = off."))
     }
 
     /// Ends a call of the protocol server.
@@ -203,8 +246,23 @@ impl EngineSession {
 
     /// Ends the transaction after an error.
     pub(super) async fn fail(&mut self) {
+        // As in PostgreSQL, the locks of the failed subtransaction end at once.
+        if let Some(open) = self
+            .open
+            .as_ref()
+            .filter(|_| self.status == TransactionStatus::Open)
+        {
+            match open.savepoints.last() {
+                Some(savepoint) if self.portals.is_empty() => {
+                    open.scope.held.release_since(savepoint.next_lock).await;
+                }
+                Some(_) => {}
+                None => open.release_locks().await,
+            }
+        }
         if let Some(open) = self.interrupt() {
             open.txn.rollback().await;
+            open.release_locks().await;
         }
     }
 
@@ -225,6 +283,9 @@ impl EngineSession {
         self.status = TransactionStatus::Failed;
         if let Some(open) = &mut self.open {
             open.is_replayable = false;
+            if open.savepoints.is_empty() {
+                open.scope.held.abandon();
+            }
         }
         None
     }
@@ -233,6 +294,7 @@ impl EngineSession {
     pub(super) async fn undo(&mut self) {
         if let Some(open) = self.abandon() {
             open.txn.rollback().await;
+            open.release_locks().await;
         }
     }
 
@@ -252,6 +314,8 @@ impl EngineSession {
     fn become_idle(&mut self) {
         self.context.take_requests();
         self.pending_locks.clear();
+        self.held = None;
+        self.is_autocommit = false;
         self.reset_modes();
         self.has_begun = false;
         self.has_snapshot = false;
@@ -262,48 +326,46 @@ impl EngineSession {
 
     /// Commits.
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
+        let committed = async {
+            self.before_commit().await?;
+            match self.open.is_some() {
+                true => Box::pin(self.commit_open()).await,
+                false => Ok(()),
+            }
+        };
+        if let Err(error) = committed.await {
+            self.undo().await;
+            return Err(error);
+        }
+        self.after_commit()
+    }
+
+    /// Does what must precede the first attempt to commit.
+    pub(super) async fn before_commit(&mut self) -> SqlResult<()> {
         // Rows that were not read to their end cannot be compared later.
         let has_unread = self.portals.values().any(|portal| portal.step.is_some());
         self.portals.clear();
         self.copies.clear();
-        if let Some(open) = &self.open {
-            // What the commit itself writes is not refused.
-            open.subtransactions.set_read_only(false);
-            self.begin.read_only = open.begin.read_only;
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.is_replayable &= !has_unread;
+        // What the commit itself writes is not refused.
+        open.subtransactions.set_read_only(false);
+        self.begin.read_only = open.begin.read_only;
+        let has_checks = !lock(&open.scope.deferred).is_empty() || !lock(&open.scope.rechecks).is_empty();
+        // The checks must see what was committed since the last statement.
+        if open.locks_writes && has_checks || open.is_refreshing {
+            Box::pin(self.refresh()).await?;
         }
         // Sync commits without beginning a statement.
-        if self.open.is_some()
-            && let Err(error) = self.follow_roles().await
-        {
-            self.undo().await;
-            return Err(error);
-        }
-        if let Some(schema) = self.context.temporary_schema
-            && let Err(error) = Box::pin(self.run_on_commit_actions(schema)).await
-        {
-            self.undo().await;
-            return Err(error);
-        }
-        let result = match self.open.take() {
+        self.follow_roles().await?;
+        match self.context.temporary_schema {
+            Some(schema) => Box::pin(self.run_on_commit_actions(schema)).await,
             None => Ok(()),
-            Some(mut open) => {
-                open.is_replayable &= !has_unread;
-                let committed = Box::pin(self.engine.commit(
-                    open,
-                    &self.context,
-                    &self.sequences,
-                    self.has_failed_commit,
-                    self.status == TransactionStatus::Open,
-                ))
-                .await;
-                self.has_failed_commit = committed.is_err();
-                committed
-            }
-        };
-        if result.is_err() {
-            self.undo().await;
-            return result;
         }
+    }
+
+    /// Ends a transaction that is committed.
+    pub(super) fn after_commit(&mut self) -> SqlResult<()> {
         self.end_cursors(true);
         self.context_before = None;
         if self.context.settings.has_local() {
@@ -359,7 +421,12 @@ impl Session for EngineSession {
     }
 
     fn expect_sync(&mut self) {
-        self.is_alone = self.open.is_none() && self.status == TransactionStatus::Idle;
+        // Describing the statement may have opened the transaction.
+        self.is_alone = !self.is_in_block() && (self.open.is_none() || !self.has_begun);
+    }
+
+    fn commit_flag(&self) -> Arc<AtomicBool> {
+        self.is_committing.clone()
     }
 
     fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
@@ -426,7 +493,9 @@ impl Session for EngineSession {
 
     fn abort(&mut self) {
         // Dropping the transaction rolls it back.
-        self.interrupt();
+        if let Some(open) = self.interrupt() {
+            open.scope.held.abandon();
+        }
     }
 
     fn revoked(&self) -> BoxFuture<'static, SqlError> {

@@ -1,168 +1,252 @@
-//! Commits a transaction, and decides when it runs again after a conflict.
+//! Commits a transaction, and decides how it goes on after a conflict.
+//!
+//! | the refusal | next |
+//! |---|---|
+//! | says nothing against what the transaction has done: a lock, an unrelated schema change, a check that can be repeated | [redo](super::history) its writes in a new transaction of the store |
+//! | is a real conflict of an autocommit statement | run the statement again |
+//! | is a real conflict of any other transaction | [replay](super::replay) its statements, and compare their results |
 
-use std::collections::BTreeSet;
-use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
-use futures::future::select;
 use meridian_sql_executor::SequenceState;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::store::{Begin, CommitOptions};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::session::TransactionStatus;
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
+use super::cached::Expected;
+use super::client::EngineSession;
 use super::conflict::explained;
-use super::queues::Place;
+use super::contention::{Conflict, Contender};
 use super::transaction::TransactionState;
-use super::turns::{self, Turn};
 use super::{Engine, lock};
 
-/// How often a transaction is run again.
-const REPLAYS: usize = 100;
+/// How often a commit may be refused. With locks, it is rarely more than twice.
+const REFUSALS: usize = 1_000;
+/// The same for refusals that name no key, as after a takeover.
+const DELAYS: usize = 100;
 /// The same for a load that lost against no other transaction, but took too long to be checked.
-const LOAD_REPLAYS: usize = 4;
+const LOAD_DELAYS: usize = 4;
 /// Transactions with more statements are not run again.
 const MAX_STEPS: usize = 1_000;
-/// After so many conflicts, the queue of one row has proved not to be enough.
-const QUEUED_REPLAYS: usize = 16;
-/// For how many locked rows a commit may queue.
-const QUEUED_LOCKS: usize = 64;
-
-/// How a transaction keeps others of this process out of its way.
-///
-/// Invariant: it has no turn while it waits in a queue, because those before it may wait for that.
-struct Contender<'a> {
-    engine: &'a Engine,
-    /// The tables that it writes.
-    tables: BTreeSet<u32>,
-    /// The keys for which it may queue.
-    keys: Vec<Bytes>,
-    place: Option<Place<'a>>,
-    turn: Option<Turn<'a>>,
-}
-
-impl Contender<'_> {
-    /// Waits for those that came earlier for this key, but not for long: one of them may be slow.
-    async fn queue_for(&mut self, key: &Bytes) {
-        self.turn = None;
-        let place = self.place.insert(self.engine.queues.join(key));
-        select(pin!(place.wait()), self.engine.store.wait()).await;
-        self.engine.turns.pass(&self.tables).await;
-    }
-
-    /// Waits for a good moment to run again. `lost`: the key of the last conflict.
-    async fn after_conflict(&mut self, conflicts: usize, lost: Option<&Bytes>) {
-        let engine = self.engine;
-        if let Some(lost) = lost.filter(|lost| conflicts <= QUEUED_REPLAYS && self.keys.contains(lost)) {
-            let is_best = |place: &Place<'_>| engine.queues.longest([lost, &place.key]) == Some(&place.key);
-            if !self.place.as_ref().is_some_and(is_best) {
-                self.queue_for(lost).await;
-            }
-            return;
-        }
-        self.place = None;
-        match turns::is_due(conflicts) {
-            false => self.turn = None,
-            true if self.turn.is_none() => self.turn = Some(engine.turns.take(&self.tables).await),
-            true => {}
-        }
-    }
-}
 
 impl TransactionState {
-    fn can_run_again(&self) -> bool {
+    pub(super) fn can_run_again(&self) -> bool {
         self.is_replayable && self.steps.len() <= MAX_STEPS
+    }
+
+    fn can_redo(&self) -> bool {
+        self.is_redoable && self.history.snapshot().is_some()
+    }
+
+    /// Whether a redone commit may pass where this one was refused. `newest`: the newest write of
+    /// the keys that it has queued for.
+    fn is_worth_redoing(&self, conflict: &Conflict, newest: u64) -> bool {
+        let Some(key) = conflict.key.as_ref().filter(|_| self.can_redo()) else {
+            return false;
+        };
+        let is_exempt =
+            *key == keys::catalog_version() || self.is_derived_key(key) && self.history.has_written(key);
+        let written_at = conflict.written_at.unwrap_or(newest);
+        is_exempt || self.history.since(key).is_none_or(|since| written_at <= since)
+    }
+}
+
+impl Contender {
+    fn is_exhausted(&self, is_load: bool) -> bool {
+        self.refusals >= REFUSALS || self.delays >= if is_load { LOAD_DELAYS } else { DELAYS }
+    }
+}
+
+impl EngineSession {
+    /// Commits the open transaction, if there is one. After a conflict it goes on as long as the
+    /// client cannot notice.
+    pub(super) async fn commit_open(&mut self) -> SqlResult<()> {
+        let (mut contender, is_block) = (Contender::default(), self.status == TransactionStatus::Open);
+        loop {
+            let Some(error) = self.try_commit(is_block).await? else {
+                return Ok(());
+            };
+            let Err(error) = Box::pin(self.go_on(error, &mut contender, is_block)).await else {
+                continue;
+            };
+            let Some(open) = self
+                .open
+                .as_ref()
+                .filter(|_| error.code == state::SERIALIZATION_FAILURE)
+            else {
+                return Err(error);
+            };
+            self.lost = contender.into_lost(open);
+            return Err(explained(error, open, &self.context));
+        }
+    }
+
+    /// Prepares the next attempt after a conflict, or returns the error for the client.
+    async fn go_on(&mut self, error: SqlError, contender: &mut Contender, is_block: bool) -> SqlResult<()> {
+        let (engine, conflict) = (&self.engine, Conflict::of(&error));
+        let Some(open) = &mut self.open else {
+            return Err(error);
+        };
+        let is_load = open.steps.iter().any(|step| step.is_load);
+        if contender.is_exhausted(is_load) || !open.can_redo() && !open.can_run_again() {
+            return Err(error);
+        }
+        if !open.can_run_again() && !conflict.is_locked() && !open.is_worth_redoing(&conflict, 0) {
+            contender.note(&conflict);
+            return Err(error);
+        }
+        let newest = contender.wait(engine, open, &conflict, &self.context).await?;
+        // The winner may have a timestamp in the future. Until then every run would lose.
+        open.begin.min_start = open
+            .begin
+            .min_start
+            .max(Some(newest).filter(|newest| *newest > 0));
+        let is_worth_redoing = open.is_worth_redoing(&conflict, newest);
+        if is_worth_redoing && engine.redo(open).await? {
+            return Ok(());
+        }
+        let failure = loop {
+            if !open.can_run_again() || contender.is_exhausted(is_load) {
+                break error;
+            }
+            match engine.replay(open, &self.sequences).await {
+                Ok(Some(again)) => {
+                    // Deletes rows that were committed ahead, unless the next run has them now.
+                    std::mem::replace(open, again).txn.rollback().await;
+                    return Ok(());
+                }
+                Ok(None) => {
+                    break error.hint(
+                        "Run the transaction again. The server could not do so, because a result that \
+                         it has sent would be different now.",
+                    );
+                }
+                Err(failed) if failed.code == state::SERIALIZATION_FAILURE => contender.delays += 1,
+                // Running it again would give the client this error.
+                Err(failed) if failed.code.starts_with("23") && (!is_block || open.is_read_committed) => {
+                    break failed;
+                }
+                Err(failed) if failed.code == state::DEADLOCK_DETECTED && open.is_read_committed => {
+                    break failed;
+                }
+                Err(failed) => {
+                    break error.hint(format!(
+                        "Run the transaction again. The server has tried to, and could not finish: {failed}"
+                    ));
+                }
+            }
+        };
+        // Only the store knows whether the holder of the lock has changed what matters here.
+        match conflict.is_locked() && !is_worth_redoing && open.can_redo() && engine.redo(open).await? {
+            true => Ok(()),
+            false => Err(failure),
+        }
+    }
+
+    /// Commits an autocommit statement whose result the client has not seen. Returns `false` after
+    /// a conflict: the statement must then run again, in the transaction that is open now.
+    pub(super) async fn commit_statement(
+        &mut self,
+        contender: &mut Contender,
+        is_load: bool,
+    ) -> SqlResult<bool> {
+        let context = self.context.clone();
+        self.apply_requested_settings()?;
+        self.before_commit().await?;
+        let Some(error) = self.try_commit(false).await? else {
+            return self.after_commit().map(|()| true);
+        };
+        let Some(open) = &mut self.open else {
+            return Err(error);
+        };
+        if contender.is_exhausted(is_load) {
+            return Err(explained(error, open, &self.context));
+        }
+        let newest = contender
+            .wait(&self.engine, open, &Conflict::of(&error), &context)
+            .await?;
+        open.scope.held.note_outdated(newest);
+        let again = self.engine.reopen(open).await?;
+        if let Some(before) = open.sequences_before.get() {
+            lock(&self.sequences).clone_from(before);
+        }
+        std::mem::replace(open, again).txn.rollback().await;
+        self.context = context;
+        Ok(false)
+    }
+
+    /// Makes one attempt to commit, and returns its conflict. After a success no transaction is
+    /// open.
+    async fn try_commit(&mut self, is_block: bool) -> SqlResult<Option<SqlError>> {
+        let Some(open) = &mut self.open else {
+            return Ok(None);
+        };
+        open.savepoints.clear();
+        self.engine
+            .prepare_commit(open, &self.context, &self.sequences, is_block)
+            .await?;
+        self.is_committing.store(true, Ordering::Relaxed);
+        let committed = super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await;
+        match committed {
+            Ok(()) => {}
+            Err(error) if error.code == state::SERIALIZATION_FAILURE => {
+                self.is_committing.store(false, Ordering::Relaxed);
+                return Ok(Some(error));
+            }
+            Err(error) => {
+                // It may be committed, so rows that were committed ahead must stay.
+                if let Some(open) = self.open.take() {
+                    open.release_locks().await;
+                }
+                return Err(error);
+            }
+        }
+        if let Some(open) = self.open.take() {
+            open.release_locks().await;
+            if open.changes_schema() {
+                Box::pin(self.engine.adopt_catalog(open)).await;
+            }
+        }
+        Ok(None)
     }
 }
 
 impl Engine {
-    /// Commits a transaction. After a conflict it is run again, if the client cannot notice.
-    ///
-    /// `is_retry`: the last commit of the session has failed. This one then goes ahead of the
-    /// queues, behind which a transaction that returns a contended value could never win.
-    /// `is_block`: the client has sent COMMIT.
-    pub(super) async fn commit(
-        self: &Arc<Self>,
-        mut open: TransactionState,
-        context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
-        is_retry: bool,
-        is_block: bool,
-    ) -> SqlResult<()> {
-        let mut contender = self.contender(&open);
-        let has_written = contender.tables.iter().any(|table| *table != turns::SCHEMA);
-        match self
-            .queues
-            .longest(&contender.keys)
-            .filter(|_| !is_retry)
-            .cloned()
-        {
-            None => self.turns.pass(&contender.tables).await,
-            // Those in the queue change the row first, so this run would lose.
-            Some(key) => {
-                contender.queue_for(&key).await;
-                match Box::pin(self.replay(&open, sequences)).await {
-                    // Dropping the first run rolls it back.
-                    Ok(Some(again)) => open = again,
-                    // Only the store knows whether the first run has a conflict.
-                    Ok(None) | Err(_) => {
-                        contender.place = None;
-                        contender.keys.clear();
-                    }
-                }
-            }
+    /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
+    /// `false` if the schema has changed in a way that only a replay can follow.
+    async fn redo(&self, open: &mut TransactionState) -> SqlResult<bool> {
+        let begin = Begin {
+            min_start: open.begin.min_start.max(open.history.next_start()),
+            ..open.begin
+        };
+        let locked = open.locks.all();
+        let layers = self.layers(begin, Expected::default()).await?;
+        let latest = layers.catalog;
+        // A serializable transaction has read the rows under the old number of such a table.
+        let has_moved = |table: &Table| {
+            open.scope.locks.has_read(table.storage)
+                && latest
+                    .table(table.oid)
+                    .is_none_or(|now| now.storage != table.storage)
+        };
+        if begin.serializable && open.before.tables().any(has_moved) {
+            return Ok(false);
         }
-        let mut late_loads = 0;
-        let mut replays = 0;
-        loop {
-            if let Err(error) = self
-                .prepare_commit(&open, context, sequences, has_written, is_block)
-                .await
-            {
-                open.txn.rollback().await;
-                return Err(error);
-            }
-            let conflict = match super::audit::recorded(context, &open.changes, open.txn.commit()).await {
-                Ok(()) => {
-                    if !Arc::ptr_eq(&open.before, &open.catalog) {
-                        Box::pin(self.adopt_catalog(open)).await;
-                    }
-                    return Ok(());
-                }
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => error,
-                Err(error) => return Err(error),
-            };
-            let lost = conflict.names.as_ref().and_then(|names| names.key.clone());
-            // The winner may have a timestamp in the future. Until then every run would lose.
-            open.begin.min_start = conflict.names.as_ref().and_then(|names| names.written_at);
-            late_loads += usize::from(lost.is_none() && open.steps.iter().any(|step| step.is_load));
-            let again = loop {
-                replays += 1;
-                if replays > REPLAYS || late_loads > LOAD_REPLAYS || !open.can_run_again() {
-                    break Err(conflict);
-                }
-                contender.after_conflict(replays, lost.as_ref()).await;
-                match Box::pin(self.replay(&open, sequences)).await {
-                    Ok(Some(again)) => break Ok(again),
-                    Ok(None) => {
-                        break Err(conflict.hint(
-                            "Run the transaction again. The server could not do so, because a \
-                             result that it has sent would be different now.",
-                        ));
-                    }
-                    Err(error) if error.code == state::SERIALIZATION_FAILURE => {}
-                    Err(error) => {
-                        break Err(conflict.hint(format!(
-                            "Run the transaction again. The server has tried to, and could not \
-                             finish: {error}"
-                        )));
-                    }
-                }
-            };
-            // Deletes rows that were committed ahead, unless the next run has taken them over.
-            open.txn.rollback().await;
-            open = again.map_err(|conflict| explained(conflict, &open, context))?;
+        layers.history.redo(&open.history).await?;
+        layers.bulk_load.take_over(&open.bulk_load).await;
+        open.txn = layers.bulk_load.clone();
+        (open.bulk_load, open.history) = (layers.bulk_load, layers.history);
+        (open.cached, open.subtransactions) = (layers.cached, layers.subtransactions);
+        open.locked = locked;
+        if !open.changes_schema() || open.follow_catalog(latest).await? {
+            return Ok(true);
         }
+        // Its next commit would overwrite the other change.
+        open.is_redoable = false;
+        Ok(false)
     }
 
     /// The checks and writes that come last in a transaction.
@@ -171,24 +255,41 @@ impl Engine {
         open: &TransactionState,
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
-        has_written: bool,
         is_block: bool,
     ) -> SqlResult<()> {
+        open.history.begin_commit();
         self.check_deferred(open, None, context, sequences).await?;
         if context.temporary_schema.is_some() {
             Box::pin(open.delete_rows_on_commit()).await?;
         }
-        if has_written {
-            open.locks.check(&*open.txn, &open.locked).await?;
-        }
         open.enforce_locks(is_block).await?;
+        open.write_catalog_version().await?;
         if !open.changes.is_empty() {
             Box::pin(open.check_removals(context)).await?;
         }
-        open.scope
-            .pending_sequences
-            .publish(&*open.txn, &open.before, &open.catalog)
-            .await
+        let pending = &open.scope.pending_sequences;
+        pending.publish(&*open.txn, &open.before, &open.catalog).await?;
+        if open.cached.write_totals().0 == 0 {
+            return Ok(());
+        }
+        open.locks.check(&*open.txn, &open.locked).await?;
+        // A refresh or a redo has compared the catalog, and the row protects its index entries.
+        let is_exempt = |key: &_, is_only_written| {
+            *key == keys::catalog_version() || is_only_written && open.is_derived_key(key)
+        };
+        open.history.check_earlier(is_exempt).await?;
+        if let Some(validation) = open.txn.validation() {
+            let mut additions = lock(&open.scope.additions).clone();
+            additions.retain(|added| !open.scope.locks.has_row(&added.key.0) && !open.changes_schema());
+            validation.set_commit_options(CommitOptions {
+                // The client knows the token, so only the store can try again.
+                fails_if_locked: open.is_redoable || !open.takes_locks,
+                addition_reads: open.history.independent(&mut additions),
+                additions,
+                ..open.scope.held.commit_options()
+            });
+        }
+        Ok(())
     }
 
     /// Lets the whole process use the catalog that a transaction has committed.
@@ -199,30 +300,5 @@ impl Engine {
         pending
             .settle(&self.sequences, &*self.store, &open.before, &open.catalog)
             .await;
-    }
-
-    fn contender(&self, open: &TransactionState) -> Contender<'_> {
-        let mut tables = lock(&open.scope.written_tables).clone();
-        let mut locked_rows = open.scope.locks.unwritten_rows();
-        tables.extend(locked_rows.iter().filter_map(|key| keys::storage(key)));
-        tables.extend(open.scope.locks.tables().into_iter().map(|(storage, _)| storage));
-        locked_rows.truncate(QUEUED_LOCKS);
-        let changes_schema = !Arc::ptr_eq(&open.catalog, &open.before);
-        if changes_schema {
-            tables.insert(turns::SCHEMA);
-        }
-        // Advisory locks must be checked for the run whose results the client has seen.
-        let may_queue = open.can_run_again() && !changes_schema && open.locked.is_empty();
-        Contender {
-            engine: self,
-            tables,
-            keys: if may_queue {
-                [open.cached.written(), locked_rows].concat()
-            } else {
-                Vec::new()
-            },
-            place: None,
-            turn: None,
-        }
     }
 }

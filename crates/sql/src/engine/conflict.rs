@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::{add_labels, may_read, shown};
+use meridian_sql_executor::{add_labels, has_firm_locks, may_read, shown};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::encoding::key::take;
@@ -15,6 +15,14 @@ use super::transaction::TransactionState;
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
 pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &Arc<Context>) -> SqlError {
+    if open.takes_locks && !has_firm_locks(context) {
+        let hint = error.hint.take().unwrap_or_default();
+        error.hint = Some(format!(
+            "{hint} To wait for other transactions instead, as PostgreSQL does: ALTER DATABASE {} SET \
+             meridian.read_committed = on, and connect again.",
+            crate::syntax::quoted(&context.database)
+        ));
+    }
     let key = error.names.as_deref().and_then(|names| names.key.clone());
     error.message.push_str(match &key {
         Some(key) if is_schema(key) => " (OC001)",
@@ -51,8 +59,14 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
         .locks
         .tables()
         .iter()
-        .any(|(known, _)| *known == table.storage);
-    let detail = if (start..end).contains(&key) {
+        .any(|known| known.storage == table.storage);
+    let detail = if let Some(locked) = keys::row_beside(&key, table.primary().map_or(0, |index| index.id)) {
+        let did = match key == keys::guard(&locked) {
+            true => "deleted or changed",
+            false => "locked",
+        };
+        changed_row(table, &locked, did, &env)
+    } else if (start..end).contains(&key) {
         format!("Another transaction has locked table \"{name}\".")
     } else if is_version && has_locked {
         format!("Another transaction has locked table \"{name}\" or changed its definition.")
@@ -63,16 +77,21 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
             true => "locked or changed",
             false => "changed",
         };
-        match row(table, &key, &env) {
-            Some(row) => format!("Another transaction has {did} the row with {row} of table \"{name}\"."),
-            None => format!("Another transaction has {did} a row of table \"{name}\"."),
-        }
+        changed_row(table, &key, did, &env)
     };
     error.detail(detail).names(ErrorNames {
         schema: Some(catalog.schema_name(table.schema).to_owned()),
         table: Some(name.clone()),
         ..ErrorNames::default()
     })
+}
+
+fn changed_row(table: &Table, key: &[u8], did: &str, env: &Env) -> String {
+    let name = &table.name;
+    match row(table, key, env) {
+        Some(row) => format!("Another transaction has {did} the row with {row} of table \"{name}\"."),
+        None => format!("Another transaction has {did} a row of table \"{name}\"."),
+    }
 }
 
 /// Whether a key belongs to the schema. Programs for Aurora DSQL tell conflicts about the schema

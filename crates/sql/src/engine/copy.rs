@@ -153,9 +153,12 @@ impl EngineSession {
                 ),
             );
         }
-        let frame = self.frame(prepared, params).await?;
+        let mut frame = self.frame(prepared, params.clone()).await?;
         match source {
             CopySource::Table { name, columns } if *is_from => {
+                while self.locks_outdated_table(&frame, name).await? {
+                    frame = self.frame(prepared, params.clone()).await?;
+                }
                 self.copy_from(frame, name, columns, filter.as_ref(), options)
                     .await
             }
@@ -169,6 +172,21 @@ impl EngineSession {
             }
             CopySource::Query(dml) => self.copy_to(&frame, Plannable::Dml(dml), &[], options).await,
         }
+    }
+
+    /// READ COMMITTED: locks the table first, because the data is sent only once. Returns whether
+    /// the transaction has moved to a snapshot with its new definition.
+    async fn locks_outdated_table(&mut self, frame: &Frame, name: &ast::QualifiedName) -> SqlResult<bool> {
+        if !self.open.as_ref().is_some_and(|open| open.is_read_committed) {
+            return Ok(false);
+        }
+        let table = frame.binder("").table(name)?;
+        frame.binder("").require(table.oid, Privilege::Insert)?;
+        let start = self.statement_start().await?;
+        let tables = [(table.storage, table.name.as_str())];
+        let mode = meridian_sql_ir::LockMode::RowExclusive;
+        frame.run.lock_tables(&tables, mode, false, &frame.env).await?;
+        self.restarts(start).await
     }
 
     /// `known`: all columns of the table.
@@ -360,6 +378,7 @@ impl EngineSession {
             .run
             .check(copy.frame.run.end_postponing(), &copy.frame.env)
             .await?;
+        self.lock_writes(&copy.frame).await?;
         self.keep_loaded(&copy).await;
         self.apply_requested_settings()?;
         Ok(format!("COPY {}", copy.count))

@@ -168,12 +168,11 @@ impl EngineSession {
             self.needs_block("DECLARE CURSOR")?;
         }
         self.engine.budget.check_room()?;
-        let frame = self.frame(prepared, params).await?;
-        let planned = self.plan(&frame, Plannable::Cursor(declare))?;
-        let (Some(plan), Execution::Rows(portal)) = (
-            &planned.properties.cursor,
-            self.run_plan(&frame, &planned, false).await?,
-        ) else {
+        self.is_autocommit = false;
+        let (planned, execution) = self
+            .run_planned(prepared, Plannable::Cursor(declare), params)
+            .await?;
+        let (Some(plan), Execution::Rows(portal)) = (&planned.properties.cursor, execution) else {
             return Err(SqlError::internal("the query of a cursor returns no rows"));
         };
         let declaration = CursorDeclaration {

@@ -34,6 +34,16 @@ impl EngineSession {
         statement: &Arc<Statement>,
         given: &[Oid],
     ) -> SqlResult<Prepared> {
+        let was_open = self.open.is_some();
+        match self.bind_types(statement, given).await {
+            Err(error) if was_open && Box::pin(self.finds_new_objects(&error)).await? => {
+                Box::pin(self.bind_types(statement, given)).await
+            }
+            result => result,
+        }
+    }
+
+    async fn bind_types(&mut self, statement: &Arc<Statement>, given: &[Oid]) -> SqlResult<Prepared> {
         self.check_not_failed(statement)?;
         let mut prepared = Prepared {
             statement: statement.clone(),
@@ -57,6 +67,7 @@ impl EngineSession {
         }
         self.follow_roles().await?;
         self.has_snapshot = true;
+        self.before_statement(statement).await?;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
         // Each execution checks the privileges that it needs.

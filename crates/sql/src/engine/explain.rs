@@ -60,6 +60,7 @@ impl EngineSession {
             let began = clock();
             nested.measure();
             Run::drain(nested.rows()?).await?;
+            self.lock_writes(&nested.frame).await?;
             self.apply_requested_settings()?;
             if is_alone {
                 self.commit().await?;

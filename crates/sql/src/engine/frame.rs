@@ -211,8 +211,9 @@ impl Frame {
             return Ok(Outcome::Done(command.tag(0, Some(&self.run))));
         }
         let rows = self.stream(plan.clone(), Destination::Client);
-        // All rows are written before the first one is returned, however many the client reads.
-        let rows = if properties.writes {
+        // All rows are written and locked before the first one is returned, however many the client
+        // reads. The statement can run again until then.
+        let rows = if properties.writes || properties.locks && self.run.locking.snapshot.is_some() {
             self.run.buffered(rows).await?
         } else {
             rows

@@ -73,7 +73,7 @@ impl TransactionState {
     /// Lets the limits hold for this transaction.
     pub(super) fn limit(&mut self) {
         self.txn = Arc::new(Counted::new(self.txn.clone(), self.catalog.clone()));
-        self.is_replayable = false;
+        (self.is_replayable, self.is_redoable, self.takes_locks) = (false, false, false);
     }
 }
 

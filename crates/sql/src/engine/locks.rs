@@ -1,12 +1,15 @@
-//! Makes transactions conflict whose locks would exclude each other in PostgreSQL.
+//! Makes transactions conflict whose locks would exclude each other in PostgreSQL. Usually one has
+//! waited for the other, but a lock at an owner can yield or be lost.
 //!
-//! Every writer of a table checks the table's version key at its commit. The holder of a lock adds:
+//! Every writer of a table checks the table's version key at its commit. The holder of a lock adds,
+//! from the snapshot in which it took the lock:
 //!
 //! | lock | writes | checks |
 //! |---|---|---|
-//! | a row | the row, unchanged | |
+//! | a row, exclusively | the row, unchanged | the row's markers |
+//! | a row, shared | a marker of the row | the row |
 //! | more rows than it can write | the version key | the rows |
-//! | ROW EXCLUSIVE, SHARE UPDATE EXCLUSIVE | a marker | the version key |
+//! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
 //! | SHARE and stronger modes | the version key | all rows and markers |
 //! | a schema change | the version key | all rows and markers, if it has read the table |
 //!
@@ -14,16 +17,18 @@
 //! not read its table has the same effect before and after a writer. Checking the rows would only
 //! let it starve on a busy table.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_sql_executor::{LockedRow, LockedTable, Waiting, table_lock};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
-use meridian_sql_ir::plan::TableMode;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::random::identifier;
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{LockMode, LockWait};
 
 use super::transaction::TransactionState;
 
@@ -32,6 +37,8 @@ const CHUNK: usize = 64;
 /// Locked rows leave this much room for what else the commit writes.
 const SPARE_KEYS: usize = 200;
 const SPARE_BYTES: usize = 64 << 10;
+/// With more locked rows, the markers of their tables are checked as a whole.
+const MARKED_ROWS: usize = 500;
 
 impl TransactionState {
     /// Adds the writes and checks that stand for the locks. `is_block`: the client has ended the
@@ -43,46 +50,72 @@ impl TransactionState {
         }
         // Locks from before SET TRANSACTION READ ONLY still count.
         self.subtransactions.set_read_only(self.begin.read_only);
-        let mut excluded = BTreeSet::new();
-        for (storage, mode) in self.scope.locks.tables() {
-            if self.shared_table(storage).is_none() {
-                continue;
+        let excluded = self.enforce_table_locks().await?;
+        for (storage, since) in &excluded {
+            if let Some(table) = self
+                .shared_table(*storage)
+                .filter(|_| !is_broken(Rule::TableLock))
+            {
+                for span in [keys::lock_markers(table.storage), rows_of(table)] {
+                    self.history.check_span_since(span, *since).await?;
+                }
             }
+        }
+        let mut rows = self.scope.locks.rows();
+        rows.retain(|row| {
+            let storage = keys::storage(&row.key);
+            let is_covered = |storage| excluded.get(&storage).is_some_and(|since| *since <= row.since);
+            storage.is_some_and(|storage| !is_covered(storage) && self.shared_table(storage).is_some())
+        });
+        self.check_share_markers(&rows).await?;
+        rows.retain(|row| !row.is_written);
+        self.enforce_row_locks(&rows).await?;
+        self.write_guards().await
+    }
+
+    /// Returns the tables whose rows must be unchanged, each since a snapshot.
+    async fn enforce_table_locks(&self) -> SqlResult<BTreeMap<u32, u64>> {
+        let mut excluded = BTreeMap::new();
+        let mut exclude = |storage: u32, since: u64| {
+            let known = excluded.entry(storage).or_insert(since);
+            *known = since.min(*known);
+        };
+        for LockedTable { storage, mode, since } in self.scope.locks.tables() {
             let marker = match mode {
-                TableMode::Exclusive => {
-                    self.write_version(storage).await?;
-                    excluded.insert(storage);
+                _ if self.shared_table(storage).is_none() => continue,
+                // A snapshot keeps what it reads.
+                LockMode::AccessShare => continue,
+                LockMode::RowShare | LockMode::RowExclusive => identifier().max(1),
+                LockMode::ShareUpdateExclusive => 0,
+                _ => {
+                    self.write_version(storage, since).await?;
+                    exclude(storage, since);
                     continue;
                 }
-                TableMode::ShareUpdateExclusive => 0,
-                TableMode::RowExclusive => meridian_sql_types::random::identifier().max(1),
             };
-            self.cached.delete(keys::lock_marker(storage, marker)).await?;
-            self.cached.check_at_commit(keys::table_version(storage)).await?;
+            self.history
+                .write_since(keys::lock_marker(storage, marker), None, since)
+                .await?;
+            self.history
+                .check_key_since(keys::table_version(storage), since)
+                .await?;
         }
-        if !Arc::ptr_eq(&self.before, &self.catalog) {
+        if self.changes_schema() {
+            let since = |table: &Table| {
+                let locked = self.scope.locks.changed_since(table.storage);
+                locked.unwrap_or(self.history.first_snapshot())
+            };
             let parents = new_parents(&self.before, &self.catalog);
             for parent in parents.iter().filter(|_| !is_broken(Rule::NewParent)) {
-                self.write_version(parent.storage).await?;
+                self.write_version(parent.storage, since(parent)).await?;
             }
             let changed = changed_tables(&self.before, &self.catalog).chain(parents);
             let read = changed.filter(|table| self.scope.locks.has_read(table.storage));
             let discarded = self.discarded().filter(|_| self.discardable.is_some());
-            excluded.extend(read.chain(discarded).map(|table| table.storage));
+            read.chain(discarded)
+                .for_each(|table| exclude(table.storage, since(table)));
         }
-        for table in excluded.iter().filter_map(|storage| self.shared_table(*storage)) {
-            if !is_broken(Rule::TableLock) {
-                for (start, end) in [keys::lock_markers(table.storage), rows_of(table)] {
-                    self.cached.check_range(start, end).await?;
-                }
-            }
-        }
-        let mut rows = self.scope.locks.unwritten_rows();
-        rows.retain(|key| {
-            let storage = keys::storage(key).filter(|storage| !excluded.contains(storage));
-            storage.is_some_and(|storage| self.shared_table(storage).is_some())
-        });
-        self.rewrite_rows(&rows).await
+        Ok(excluded)
     }
 
     /// The table that other transactions find under this number.
@@ -90,37 +123,130 @@ impl TransactionState {
         self.before.tables().find(|table| table.storage == storage)
     }
 
-    async fn write_version(&self, storage: u32) -> SqlResult<()> {
-        self.cached.put(keys::table_version(storage), Bytes::new()).await
+    async fn write_version(&self, storage: u32, since: u64) -> SqlResult<()> {
+        let version = keys::table_version(storage);
+        self.history.write_since(version, Some(Bytes::new()), since).await
     }
 
-    /// Writes locked rows back as they are, as long as they fit into the transaction.
-    async fn rewrite_rows(&self, rows: &[Bytes]) -> SqlResult<()> {
+    /// Whether the transaction has room for one more write of so many bytes.
+    fn has_room(&self, more: usize) -> bool {
+        let (keys, bytes) = self.cached.write_totals();
+        keys + SPARE_KEYS <= MAX_TXN_KEYS && bytes + more + SPARE_BYTES <= MAX_TXN_BYTES
+    }
+
+    /// Without the cluster version with locks, other nodes may not check markers, so a shared lock
+    /// is enforced like an exclusive one.
+    fn is_shared_lock(&self, row: &LockedRow) -> bool {
+        row.mode <= LockMode::ForShare && self.history.snapshot().is_some()
+    }
+
+    async fn check_share_markers(&self, rows: &[LockedRow]) -> SqlResult<()> {
+        let mut spans = BTreeMap::new();
+        let has_markers = self.history.snapshot().is_some();
+        for row in rows.iter().filter(|row| has_markers && !self.is_shared_lock(row)) {
+            let span = match rows.len() <= MARKED_ROWS {
+                true => keys::share_markers(&row.key, row.mode == LockMode::ForUpdate),
+                false => keys::all_share_markers(keys::storage(&row.key).unwrap_or_default()),
+            };
+            let since = spans.entry(span).or_insert(row.since);
+            *since = row.since.min(*since);
+        }
+        for (span, since) in spans {
+            self.history.check_span_since(span, since).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes locked rows back as they are, or their markers, as long as they fit.
+    async fn enforce_row_locks(&self, rows: &[LockedRow]) -> SqlResult<()> {
         let mut done = 0;
         'fitting: for chunk in rows.chunks(CHUNK).filter(|_| !is_broken(Rule::RowLock)) {
-            let values = self.cached.get(chunk.to_vec(), false).await?;
-            for (key, value) in chunk.iter().zip(values) {
-                // Without a value, the transaction has deleted the row.
-                if let Some(value) = value {
-                    let (keys, bytes) = self.cached.write_totals();
-                    let bytes = bytes + key.len() + value.len();
-                    if keys + SPARE_KEYS > MAX_TXN_KEYS || bytes + SPARE_BYTES > MAX_TXN_BYTES {
-                        break 'fitting;
+            let keys = chunk.iter().map(|row| row.key.clone()).collect();
+            for (row, value) in chunk.iter().zip(self.history.get(keys, false).await?) {
+                let LockedRow { key, since, .. } = row;
+                if !self.has_room(key.len() + value.as_ref().map_or(0, Bytes::len)) {
+                    break 'fitting;
+                }
+                if self.is_shared_lock(row) {
+                    let marker = keys::share_marker(key, row.mode == LockMode::ForKeyShare, identifier());
+                    if !is_broken(Rule::SharedMarker) {
+                        self.history.delete(marker).await?;
                     }
-                    self.cached.put(key.clone(), value).await?;
+                    self.history.check_key_since(key.clone(), *since).await?;
+                } else {
+                    // Without a value, this transaction or a later one has deleted the row.
+                    self.history.write_since(key.clone(), value, *since).await?;
                 }
                 done += 1;
             }
         }
-        let mut tables = BTreeSet::new();
-        for key in rows.iter().skip(done) {
-            self.cached.check_at_commit(key.clone()).await?;
-            tables.extend(keys::storage(key).filter(|_| !is_broken(Rule::RowLock)));
+        let mut tables = BTreeMap::new();
+        for row in rows.iter().skip(done) {
+            self.history.check_key_since(row.key.clone(), row.since).await?;
+            if let Some(storage) = keys::storage(&row.key).filter(|_| !is_broken(Rule::RowLock)) {
+                let since = tables.entry(storage).or_insert(row.since);
+                *since = row.since.min(*since);
+            }
         }
-        for storage in tables {
-            self.write_version(storage).await?;
+        for (storage, since) in tables {
+            self.write_version(storage, since).await?;
         }
         Ok(())
+    }
+
+    /// Where the guard keys do not fit, the version key serves: foreign keys check it too.
+    async fn write_guards(&self) -> SqlResult<()> {
+        if is_broken(Rule::GuardKey) {
+            return Ok(());
+        }
+        let (guards, mut tables) = self.scope.locks.guards();
+        for guard in guards {
+            match self.has_room(guard.len()) {
+                true => self.history.delete(guard).await?,
+                false => tables.extend(keys::storage(&guard)),
+            }
+        }
+        for storage in tables
+            .into_iter()
+            .filter(|storage| self.shared_table(*storage).is_some())
+        {
+            self.history
+                .put(keys::table_version(storage), Bytes::new())
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until no other transaction uses these tables, for a change of their descriptors by the
+    /// engine itself. Returns whether the snapshot is still current. If not, [`Engine::reopen`]
+    /// gives one that is.
+    ///
+    /// [`Engine::reopen`]: super::Engine::reopen
+    pub(super) async fn lock_for_change(&self, storages: &[u32]) -> SqlResult<bool> {
+        let Some(snapshot) = self.locking_snapshot() else {
+            return Ok(true);
+        };
+        let locks = storages
+            .iter()
+            .map(|storage| table_lock(*storage, LockMode::Exclusive));
+        let waiting = Waiting {
+            wait: LockWait::Briefly,
+            is_firm: true,
+            timeout_ms: 0,
+        };
+        let held = &self.scope.held;
+        let grant = held.take(locks.collect(), Vec::new(), waiting).await?;
+        held.prepare_commit(&*self.txn);
+        let outdated = grant
+            .map(|grant| grant.newest.0)
+            .filter(|newest| *newest > snapshot);
+        outdated.inspect(|newest| held.note_outdated(*newest));
+        Ok(outdated.is_none())
+    }
+
+    /// Releases its locks at the owners.
+    pub(super) async fn release_locks(&self) {
+        self.scope.held.release_all().await;
     }
 }
 
@@ -140,7 +266,7 @@ pub(super) fn changed_tables<'a>(before: &'a Catalog, after: &'a Catalog) -> imp
 
 /// The tables of `before` that new foreign keys refer to. Transactions that delete their rows
 /// meanwhile do not know that they must look for referring ones.
-fn new_parents<'a>(before: &'a Catalog, after: &Catalog) -> Vec<&'a Table> {
+pub(super) fn new_parents<'a>(before: &'a Catalog, after: &Catalog) -> Vec<&'a Table> {
     let mut parents = BTreeSet::new();
     for table in after.tables() {
         let known = before.table(table.oid).map(|old| old.foreign_keys.as_slice());

@@ -36,6 +36,16 @@ impl EngineSession {
             .unwrap_or_else(|| default_level(&self.context))
     }
 
+    /// Whether statements take their own snapshots. Otherwise READ COMMITTED is only a name.
+    pub(super) fn is_read_committed(&self) -> bool {
+        meridian_sql_executor::has_firm_locks(&self.context)
+            && matches!(
+                self.level(),
+                IsolationLevel::ReadCommitted | IsolationLevel::ReadUncommitted
+            )
+            && !self.has_limits()
+    }
+
     /// READ ONLY still allows writes to temporary tables. Without those, the store can enforce it,
     /// besides the check of each statement.
     pub(super) fn refuses_all_writes(&self) -> bool {
@@ -126,6 +136,7 @@ impl EngineSession {
             }
             // Nothing was read yet, so the transaction can begin again.
             self.pending_locks.clone_from(&open.steps);
+            self.held = Some(open.scope.held.clone());
             self.open = None;
         }
         (self.begin, self.isolation) = (begin, isolation);

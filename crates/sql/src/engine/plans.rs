@@ -3,9 +3,9 @@
 use std::sync::{Arc, Weak};
 
 use meridian_sql_binder::Binder;
-use meridian_sql_executor::Definitions;
+use meridian_sql_executor::{Definitions, is_lock_function};
 use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table};
-use meridian_sql_ir::expr::{Env, Expr};
+use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::logical;
 use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
 use meridian_sql_optimizer::{optimize, optimize_expr};
@@ -55,6 +55,8 @@ pub(super) struct Properties {
     pub(super) command: Command,
     /// Whether it changes rows.
     pub(super) writes: bool,
+    /// Whether it may wait for locks before it returns its first row.
+    pub(super) locks: bool,
     /// Its name if it changes or locks rows of a table that is not temporary.
     pub(super) permanent_write: Option<&'static str>,
     pub(super) cursor: Option<CursorPlan>,
@@ -124,9 +126,15 @@ impl Properties {
             }
             _ => {}
         });
+        let mut locks = false;
+        plan.visit(&mut |operator| locks |= matches!(operator, logical::Plan::Lock(..)));
+        plan.visit_exprs(&mut |node| {
+            locks |= matches!(node.kind, Kind::Call { function, .. } if is_lock_function(function));
+        });
         Self {
             command,
             writes,
+            locks,
             permanent_write,
             cursor: None,
         }
@@ -144,6 +152,9 @@ impl Frame {
             query = binder.shown_query(query)?;
         }
         if let Plannable::Cursor(declare) = body {
+            // Such a cursor takes rows from a queue one by one.
+            let skips = |clause: &ast::Locking| clause.wait == ast::LockWait::SkipLocked;
+            properties.locks &= !declare.query.locking.iter().any(skips);
             properties.cursor = Some(CursorPlan::new(
                 declare,
                 &mut query,

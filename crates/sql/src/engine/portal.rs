@@ -58,6 +58,11 @@ impl OpenPortal {
         Self::new(rows, command)
     }
 
+    /// Whether it may still read from the snapshot of its statement.
+    pub(super) fn is_reading(&self) -> bool {
+        self.command == Command::Select && self.run.is_some() && !self.has_ended && self.failure.is_none()
+    }
+
     /// The next rows, to be added to those that are ready. `None`: there are no more.
     async fn next(&mut self) -> SqlResult<Option<Vec<Vec<Datum>>>> {
         if let Some(failure) = self.failure.take() {
@@ -87,6 +92,21 @@ fn sending_bytes(rows: &[Vec<Datum>]) -> usize {
     longest
         .filter(|longest| *longest > BATCH_BYTES)
         .map_or(0, |longest| longest.saturating_mul(size::COPIES))
+}
+
+/// The same rows, once it is known that there is memory to send each. A statement that is committed
+/// must not fail afterwards.
+pub(super) async fn sendable(mut rows: Rows<'static>, run: &Run) -> SqlResult<Rows<'static>> {
+    let (mut all, mut held) = (Vec::new(), run.memory.hold());
+    while let Some(batch) = rows.try_next().await? {
+        held.add_rows(&batch)?;
+        run.memory.hold().set(sending_bytes(&batch))?;
+        all.extend(batch);
+    }
+    Ok(produce(move |mut out| async move {
+        out.send_held(all, &mut held).await;
+        Ok(())
+    }))
 }
 
 impl EngineSession {

@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, Weak};
 
 use futures::TryStreamExt;
-use meridian_sql_executor::{ConstraintModes, SequenceCall, SequenceState};
+use meridian_sql_executor::{ConstraintModes, Effects, SequenceState};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::session::Prepared;
@@ -33,8 +33,8 @@ pub(super) struct Step {
     pub(super) params: Arc<[Datum]>,
     pub(super) context: Arc<Context>,
     pub(super) search_path: Arc<[Oid]>,
-    /// The values that sequences have returned.
-    pub(super) sequence_calls: Vec<SequenceCall>,
+    /// What it has done with sequences and advisory locks.
+    pub(super) effects: Effects,
     pub(super) constraints: ConstraintModes,
     /// Of the tag and all rows.
     pub(super) checksum: u64,
@@ -53,7 +53,7 @@ impl Step {
             params: frame.env.params.clone(),
             context: frame.env.context.clone(),
             search_path: frame.search_path.clone(),
-            sequence_calls: Vec::new(),
+            effects: Effects::default(),
             constraints: ConstraintModes::default(),
             checksum: 0,
             is_load: false,
@@ -73,18 +73,15 @@ impl Engine {
         old: &TransactionState,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<Option<TransactionState>> {
-        let mut expected = old.cached.expected_again();
-        if old.begin.serializable {
-            // The commit would check these keys even if this run does not read them.
-            expected.reads.clear();
-        }
         // The session keeps its own values unless this run replaces the old one.
         let rewound = old.sequences_before.get().map_or_else(
             || sequences.clone(),
             |before| Arc::new(Mutex::new(before.clone())),
         );
-        let mut open = self.open_for(old.begin, &old.locks, expected).await?;
+        let mut open = self.reopen(old).await?;
         let repeated = self.repeat_steps(old, &mut open, &rewound).await;
+        // The commit finds out whether a row has changed that this run has locked.
+        open.scope.held.take_outdated();
         if !matches!(repeated, Ok(true)) {
             open.txn.rollback().await;
             return repeated.map(|_| None);
@@ -106,12 +103,18 @@ impl Engine {
         open: &mut TransactionState,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<bool> {
-        let mut loaded = old.loaded.iter().peekable();
+        let (mut loaded, mut savepoints) = (old.loaded.iter().peekable(), old.savepoints.iter().peekable());
         for index in 0..=old.steps.len() {
             while let Some(load) = loaded.next_if(|load| load.position == index) {
                 if !matches!(load.publish(old, open).await, Ok(true)) {
                     return Ok(false);
                 }
+            }
+            while let Some(savepoint) = savepoints.next_if(|savepoint| savepoint.steps == index) {
+                let mut savepoint = savepoint.clone();
+                savepoint.mark = open.mark(savepoint.mark.id).await?;
+                savepoint.catalog = open.catalog.clone();
+                open.savepoints.push(savepoint);
             }
             let Some(step) = old.steps.get(index) else { break };
             if step.is_load
@@ -136,20 +139,16 @@ impl Engine {
         Ok(true)
     }
 
-    /// Runs one statement again, and returns the checksum of its result.
-    async fn repeat(
+    /// The frame in which a statement runs again.
+    pub(super) fn frame_of(
         &self,
         step: &Step,
-        open: &mut TransactionState,
+        open: &TransactionState,
         sequences: &Arc<Mutex<SequenceState>>,
-    ) -> SqlResult<u64> {
-        if lock_table::lock_of(step).is_some() {
-            return open.lock_tables(step).map(|()| step.checksum);
-        }
-        open.set_constraint_modes(&step.constraints);
-        let mut run = self.new_run(open, sequences, step.sequence_calls.clone());
+    ) -> Frame {
+        let mut run = self.new_run(open, sequences, step.effects.clone());
         run.is_repeated = true;
-        let frame = Frame {
+        Frame {
             run: Arc::new(run),
             env: Arc::new(Env {
                 context: step.context.clone(),
@@ -160,7 +159,21 @@ impl Engine {
             search_path: step.search_path.clone(),
             prepared: step.prepared.clone(),
             depth: 0,
-        };
+        }
+    }
+
+    /// Runs one statement again, and returns the checksum of its result.
+    async fn repeat(
+        &self,
+        step: &Step,
+        open: &mut TransactionState,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<u64> {
+        open.set_constraint_modes(&step.constraints);
+        let frame = self.frame_of(step, open, sequences);
+        if lock_table::lock_of(step).is_some() {
+            return open.lock_tables(&frame).await.map(|()| step.checksum);
+        }
         let Some(body) = step.body() else {
             let recorded = open.changes.len();
             let done = open.change_catalog(&frame, false).await?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use meridian_sql_executor::Effects;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::store::{Transaction, read_range};
 use meridian_sql_parser::ast;
@@ -76,12 +77,7 @@ impl EngineSession {
         self.refresh_roles().await?;
         self.read_ahead().await;
         let may_build = self.may_build(&prepared.statement);
-        let frame = self.frame(prepared, params).await?;
-        let done = self
-            .transaction()
-            .await?
-            .change_catalog(&frame, may_build)
-            .await?;
+        let (frame, done) = self.change_schema(prepared, params, may_build).await?;
         if self.status == TransactionStatus::Open {
             let engine = self.engine.clone();
             engine.note_discards(self.transaction().await?).await?;
@@ -98,6 +94,45 @@ impl EngineSession {
         match done.building.is_empty() {
             true => Ok(Execution::Done(done.tag)),
             false => self.build(prepared, done.building, done.tag).await,
+        }
+    }
+
+    /// Runs DDL until it has seen the latest state of the tables that it has locked.
+    async fn change_schema(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        params: Vec<Datum>,
+        may_build: bool,
+    ) -> SqlResult<(Frame, Done)> {
+        let (mut earlier, mut may_be_old) = (Effects::default(), self.open.is_some());
+        self.transaction().await?;
+        loop {
+            let frame = self.frame_after(prepared, params.clone(), earlier, 0)?;
+            let start = self.statement_start().await?;
+            let open = self.transaction().await?;
+            let (before, changes) = (open.catalog.clone(), open.changes.len());
+            let writes = open.cached.write_totals().0;
+            let done = match open.change_catalog(&frame, may_build).await {
+                Ok(done) => done,
+                Err(error) => {
+                    // Writes of the failed attempt would stay if only the catalog grew.
+                    let is_clean = open.cached.write_totals().0 == writes && open.changes.len() == changes;
+                    if is_clean && std::mem::take(&mut may_be_old) && self.finds_new_objects(&error).await? {
+                        earlier = frame.run.take_effects();
+                        continue;
+                    }
+                    return Err(error);
+                }
+            };
+            if open.is_read_committed {
+                open.lock_changed_tables(&frame, &before).await?;
+                self.lock_writes(&frame).await?;
+            }
+            if !self.restarts(start).await? {
+                return Ok((frame, done));
+            }
+            self.context.take_requests();
+            earlier = frame.run.take_effects();
         }
     }
 
@@ -162,7 +197,7 @@ impl TransactionState {
         let Some(ast::Statement::Ddl(tree)) = syntax::tree(statement) else {
             return Err(SqlError::internal("the statement is not DDL"));
         };
-        let mut done = Box::pin(Ddl::run(frame, statement, tree, may_build)).await?;
+        let mut done = Box::pin(Ddl::run(frame, &self.numbers, statement, tree, may_build)).await?;
         if done.has_changed {
             self.changes.push(syntax::redacted(statement));
         }
@@ -263,6 +298,7 @@ fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::AlterSequence(_) => "ALTER SEQUENCE",
         ast::Ddl::AlterEnum(_) => "ALTER TYPE",
         ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
+        ast::Ddl::AlterRole(_) => "ALTER ROLE",
         ast::Ddl::UpdateExtension { .. } => "ALTER EXTENSION",
         ast::Ddl::Truncate(_) => "TRUNCATE TABLE",
         ast::Ddl::Comment(_) => "COMMENT",

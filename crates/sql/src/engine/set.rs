@@ -74,7 +74,7 @@ impl EngineSession {
         let open = self.transaction().await?;
         // A replay would be another transaction, and the client would be told that this one is not
         // committed.
-        open.is_replayable = false;
+        (open.is_replayable, open.is_redoable) = (false, false);
         open.txn
             .token()
             .ok_or_else(|| SqlError::unsupported("the commit token of this store"))
@@ -102,7 +102,7 @@ impl EngineSession {
                 self.change_setting(name, Some(&self.context.current_setting(name)?), is_local)
             }
             ast::Setting::TimeZoneInterval(offset) => {
-                self.change_setting("timezone", Some(&self.zone_of_interval(offset, text)?), is_local)
+                self.change_setting("timezone", Some(&zone_of_interval(offset, text)?), is_local)
             }
             ast::Setting::Transaction(modes) => self.transaction_modes(modes),
             ast::Setting::SessionCharacteristics(modes) => modes.iter().try_for_each(|mode| {
@@ -110,28 +110,6 @@ impl EngineSession {
                 self.change_setting(&format!("default_{name}"), Some(value), is_local)
             }),
             ast::Setting::TransactionSnapshot(_) => Err(SqlError::unsupported("SET TRANSACTION SNAPSHOT")),
-        }
-    }
-
-    /// The value of TimeZone for an offset east of UTC. It is a constant, so any catalog will do.
-    fn zone_of_interval(&self, offset: &ast::Expr, text: &str) -> SqlResult<String> {
-        let env = Env {
-            context: Arc::default(),
-            catalog: Arc::new(Catalog::new(0, [])),
-            params: Arc::new([]),
-            outer: Vec::new(),
-        };
-        let mut binder = crate::binder(&env.catalog, &env.context, &[], text, Vec::new());
-        match bind_argument(
-            &mut binder,
-            offset,
-            Oid::TEXT,
-            Clause::Standalone("EXECUTE parameters"),
-        )?
-        .eval(&[], &env)?
-        {
-            Datum::Text(interval) => Ok(format!("interval '{interval}'")),
-            _ => Err(SqlError::internal("a cast to text gave another type")),
         }
     }
 
@@ -207,6 +185,7 @@ impl EngineSession {
 
     /// Drops the notices below `client_min_messages`.
     pub(super) fn filter_notices(&mut self) {
+        self.notices.extend(self.locks.take_warnings());
         let settings = &self.context.settings;
         self.notices.retain(|notice| {
             !matches!(
@@ -214,6 +193,28 @@ impl EngineSession {
                 ("NOTICE", "warning" | "error") | ("WARNING", "error")
             )
         });
+    }
+}
+
+/// The value of TimeZone for an offset east of UTC. It is a constant, so any catalog will do.
+pub(crate) fn zone_of_interval(offset: &ast::Expr, text: &str) -> SqlResult<String> {
+    let env = Env {
+        context: Arc::default(),
+        catalog: Arc::new(Catalog::new(0, [])),
+        params: Arc::new([]),
+        outer: Vec::new(),
+    };
+    let mut binder = crate::binder(&env.catalog, &env.context, &[], text, Vec::new());
+    match bind_argument(
+        &mut binder,
+        offset,
+        Oid::TEXT,
+        Clause::Standalone("EXECUTE parameters"),
+    )?
+    .eval(&[], &env)?
+    {
+        Datum::Text(interval) => Ok(format!("interval '{interval}'")),
+        _ => Err(SqlError::internal("a cast to text gave another type")),
     }
 }
 

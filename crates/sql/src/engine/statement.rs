@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meridian_sql_executor::{Rows, Run, SequenceCall};
+use meridian_sql_executor::{Effects, Rows, Run};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
@@ -12,11 +12,13 @@ use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionSta
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
+use super::contention::Contender;
 use super::frame::Frame;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan};
-use super::portal::OpenPortal;
+use super::portal::{OpenPortal, sendable};
 use super::replay::{Step, checksum_of};
+use super::transaction::TransactionState;
 use crate::syntax;
 
 /// What a statement returns.
@@ -72,7 +74,7 @@ impl EngineSession {
         params: Vec<Datum>,
         depth: usize,
     ) -> SqlResult<Execution> {
-        let is_alone = std::mem::take(&mut self.is_alone);
+        self.is_autocommit = std::mem::take(&mut self.is_alone);
         let Some(tree) = syntax::tree(&prepared.statement) else {
             return Ok(Execution::Done(String::new()));
         };
@@ -81,11 +83,22 @@ impl EngineSession {
         self.begin_statement().await?;
         self.check_limits(tree)?;
         self.has_snapshot |= takes_snapshot(tree);
+        if takes_snapshot(tree) || matches!(tree, ast::Statement::Lock(_)) {
+            self.before_statement(&prepared.statement).await?;
+        }
         match tree {
-            ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params, is_alone).await,
+            ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params).await,
             // Boxed, because every query would otherwise allocate and move their large futures.
             _ => Box::pin(self.run_utility(&prepared, tree, params)).await,
         }
+    }
+
+    /// Prepares the snapshot of a statement that is described or run.
+    pub(super) async fn before_statement(&mut self, statement: &Statement) -> SqlResult<()> {
+        if let Some(lost) = self.lost.take() {
+            Box::pin(self.queue_for_retry(lost, statement)).await;
+        }
+        self.next_snapshot().await
     }
 
     pub(super) fn check_not_failed(&self, statement: &Statement) -> SqlResult<()> {
@@ -99,15 +112,16 @@ impl EngineSession {
     /// The frame of a statement, in a transaction that begins now if there is none.
     pub(super) async fn frame(&mut self, prepared: &Arc<Prepared>, params: Vec<Datum>) -> SqlResult<Frame> {
         self.transaction().await?;
-        self.frame_after(prepared, params, Vec::new())
+        self.frame_after(prepared, params, Effects::default(), 0)
     }
 
-    /// `earlier`: the sequence calls of an attempt that was undone.
-    fn frame_after(
+    /// `earlier`: the effects of the attempts that were undone, which were so many.
+    pub(super) fn frame_after(
         &self,
         prepared: &Arc<Prepared>,
         params: Vec<Datum>,
-        earlier: Vec<SequenceCall>,
+        earlier: Effects,
+        attempt: usize,
     ) -> SqlResult<Frame> {
         let open = self
             .open
@@ -122,7 +136,7 @@ impl EngineSession {
             outer: Vec::new(),
         };
         let mut run = self.engine.new_run(open, &self.sequences, earlier);
-        run.is_read_only = self.begin.read_only;
+        (run.is_read_only, run.attempt) = (self.begin.read_only, attempt);
         Ok(Frame {
             run: Arc::new(run),
             env: Arc::new(env),
@@ -132,26 +146,36 @@ impl EngineSession {
         })
     }
 
-    /// `is_alone`: it is the only statement of its transaction.
     pub(super) async fn run_dml(
         &mut self,
         prepared: &Arc<Prepared>,
         dml: &ast::Dml,
         params: Vec<Datum>,
-        is_alone: bool,
     ) -> SqlResult<Execution> {
         if !self.portals.is_empty() {
             // Many small results that stay open must not use up what is kept for other sessions.
             self.engine.budget.check_room()?;
         }
-        if is_alone
+        if self.is_autocommit
+            && self.open.is_none()
             && matches!(dml, ast::Dml::Query(_))
             && let Some(execution) = self.run_point_query(prepared, &params).await?
         {
             return Ok(execution);
         }
-        let body = Plannable::Dml(dml);
+        Ok(self.run_planned(prepared, Plannable::Dml(dml), params).await?.1)
+    }
+
+    /// Plans a statement and starts it, again if it is outdated. An autocommit statement that
+    /// writes is committed too, so that it can run again after a conflict whatever its result is.
+    pub(super) async fn run_planned(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        body: Plannable<'_>,
+        params: Vec<Datum>,
+    ) -> SqlResult<(Arc<StatementPlan>, Execution)> {
         let has_fresh_snapshot = self.open.is_none() && !self.begin.serializable;
+        let mut may_be_old = self.open.is_some();
         if self.open.is_none() {
             let mut expected = self.expected(prepared, &params).unwrap_or_default();
             if let Some(table) = body.inserted_table().filter(|_| has_fresh_snapshot) {
@@ -159,32 +183,118 @@ impl EngineSession {
             }
             Box::pin(self.begin_transaction(expected)).await?;
         }
-        let frame = self.frame_after(prepared, params, Vec::new())?;
-        frame.run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot;
-        let plan = self.plan(&frame, body)?;
-        match self.run_plan(&frame, &plan, false).await {
-            Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
-                Box::pin(self.retry_as_bulk_load(frame, body)).await?.ok_or(error)
+        let (mut earlier, mut attempt, mut contender) = (Effects::default(), 0, Contender::default());
+        loop {
+            let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
+            frame.run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot && attempt == 0;
+            let plan = match self.plan(&frame, body) {
+                Err(error)
+                    if std::mem::take(&mut may_be_old)
+                        && Box::pin(self.finds_new_objects(&error)).await? =>
+                {
+                    continue;
+                }
+                plan => plan?,
+            };
+            if !plan.properties.writes && !plan.properties.locks {
+                let outcome = frame.start(&plan).await?;
+                let execution = self.finish_plan(&frame, &plan, outcome, false)?;
+                return Ok((plan, execution));
             }
-            result => result,
+            let attempted = Box::pin(self.attempt(frame, plan, body, &mut earlier, &mut contender));
+            if let Some(done) = attempted.await? {
+                return Ok(done);
+            }
+            self.context.take_requests();
+            attempt += 1;
         }
     }
 
-    pub(super) async fn run_plan(
+    /// Runs a statement that writes or locks. `None`: it must run again, with the effects that are
+    /// in `earlier` then.
+    async fn attempt(
         &mut self,
-        frame: &Frame,
-        plan: &Arc<StatementPlan>,
-        is_load: bool,
-    ) -> SqlResult<Execution> {
+        mut frame: Frame,
+        mut plan: Arc<StatementPlan>,
+        body: Plannable<'_>,
+        earlier: &mut Effects,
+        contender: &mut Contender,
+    ) -> SqlResult<Option<(Arc<StatementPlan>, Execution)>> {
         if plan.properties.writes && !self.portals.is_empty() {
-            Box::pin(self.read_ahead()).await;
+            self.read_ahead().await;
         }
+        let start = self.statement_start().await?;
+        let (mut result, mut is_load) = (self.start_plan(&frame, &plan, false).await, false);
+        if matches!(&result, Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED)
+            && let Some(again) = Box::pin(self.retry_as_bulk_load(&frame, body)).await?
+        {
+            // Frees the memory of the first attempt.
+            frame = again;
+            plan = self.plan(&frame, body)?;
+            (result, is_load) = (self.start_plan(&frame, &plan, true).await, true);
+        }
+        // An error may be due to an outdated row, unless it has ended a wait.
+        let may_restart = result.as_ref().err().is_none_or(|error| {
+            ![
+                state::DEADLOCK_DETECTED,
+                state::LOCK_NOT_AVAILABLE,
+                state::PROGRAM_LIMIT_EXCEEDED,
+            ]
+            .contains(&error.code)
+        });
+        if may_restart && !is_load && self.restarts(start).await? {
+            frame.run.release_unreported().await?;
+            *earlier = frame.run.take_effects();
+            return Ok(None);
+        }
+        frame.run.release_unreported().await?;
+        let outcome = result?;
+        let may_commit = |open: &TransactionState| open.can_run_again() && open.is_redoable;
+        if !(self.is_autocommit && plan.properties.writes && self.open.as_ref().is_some_and(may_commit)) {
+            let execution = self.finish_plan(&frame, &plan, outcome, is_load)?;
+            return Ok(Some((plan, execution)));
+        }
+        let outcome = match outcome {
+            Outcome::Rows(rows, command) => Outcome::Rows(sendable(rows, &frame.run).await?, command),
+            done => done,
+        };
+        if !self.commit_statement(contender, is_load).await? {
+            *earlier = frame.run.take_effects();
+            return Ok(None);
+        }
+        let execution = self.finish_plan(&frame, &plan, outcome, is_load)?;
+        Ok(Some((plan, execution)))
+    }
+
+    /// Starts a plan, and takes the locks for what it has written.
+    async fn start_plan(&mut self, frame: &Frame, plan: &StatementPlan, is_load: bool) -> SqlResult<Outcome> {
         let run = &frame.run;
         let outcome = frame.start(plan).await?;
         if !is_load && plan.properties.command == Command::Insert && run.txn.may_overflow(0, 0) {
             // Reports now if there were too many writes, while the statement can still run again.
             run.txn.get(vec![keys::catalog_version()], false).await?;
         }
+        self.lock_writes(frame).await.map(|()| outcome)
+    }
+
+    /// READ COMMITTED: waits for the locks on what a statement has written.
+    pub(super) async fn lock_writes(&mut self, frame: &Frame) -> SqlResult<()> {
+        let Some(open) = self.open.as_ref().filter(|open| open.locks_writes) else {
+            return Ok(());
+        };
+        let is_shared = |storage| open.is_open_to_others(storage);
+        frame.run.lock_writes(&frame.env, is_shared).await
+    }
+
+    /// Logs a statement, and hands its result to the client.
+    fn finish_plan(
+        &mut self,
+        frame: &Frame,
+        plan: &Arc<StatementPlan>,
+        outcome: Outcome,
+        is_load: bool,
+    ) -> SqlResult<Execution> {
+        let run = &frame.run;
         self.apply_requested_settings()?;
         let step = Step {
             plan: Some((Arc::downgrade(plan), Arc::downgrade(&frame.env.catalog))),
@@ -208,13 +318,9 @@ impl EngineSession {
         }
     }
 
-    /// Replays the transaction up to an INSERT that has too many rows, and runs that as a bulk
-    /// load. `None`: this is not possible.
-    async fn retry_as_bulk_load(
-        &mut self,
-        failed: Frame,
-        body: Plannable<'_>,
-    ) -> SqlResult<Option<Execution>> {
+    /// Replays the transaction up to an INSERT that has too many rows, and returns the frame in
+    /// which that is a bulk load. `None`: this is not possible.
+    async fn retry_as_bulk_load(&mut self, failed: &Frame, body: Plannable<'_>) -> SqlResult<Option<Frame>> {
         let open = self
             .open
             .as_ref()
@@ -222,10 +328,6 @@ impl EngineSession {
         let (Some(open), Some(table)) = (open, body.inserted_table()) else {
             return Ok(None);
         };
-        let earlier = std::mem::take(&mut failed.run.sequence_calls().made);
-        let (prepared, params) = (failed.prepared.clone(), failed.env.params.clone());
-        // Frees the memory of the first attempt.
-        drop(failed);
         self.context.take_requests();
         let mut again = match self.engine.replay(open, &self.sequences).await {
             Ok(Some(again)) => again,
@@ -244,10 +346,9 @@ impl EngineSession {
         if let Some(old) = self.open.replace(again) {
             old.txn.rollback().await;
         }
-        let mut frame = self.frame_after(&prepared, Vec::new(), earlier)?;
-        Arc::make_mut(&mut frame.env).params = params;
-        let plan = self.plan(&frame, body)?;
-        self.run_plan(&frame, &plan, true).await.map(Some)
+        let mut frame = self.frame_after(&failed.prepared, Vec::new(), failed.run.take_effects(), 0)?;
+        Arc::make_mut(&mut frame.env).params = failed.env.params.clone();
+        Ok(Some(frame))
     }
 
     /// Logs a statement of the transaction, and returns its index.
@@ -263,7 +364,7 @@ impl EngineSession {
         let steps = self.open.as_mut().map(|open| &mut open.steps);
         if let Some(step) = steps.and_then(|steps| steps.get_mut(index)) {
             step.checksum = checksum;
-            step.sequence_calls.append(&mut run.sequence_calls().made);
+            step.effects.append(run.take_effects());
         }
     }
 }

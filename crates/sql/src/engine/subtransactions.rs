@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction, Validation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -365,6 +365,10 @@ impl Transaction for Subtransactions {
 
     fn hops(&self) -> Vec<Hop> {
         self.0.inner.hops()
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        self.0.inner.validation()
     }
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {

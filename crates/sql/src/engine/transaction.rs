@@ -3,10 +3,9 @@
 use std::sync::{Arc, Mutex, OnceLock};
 
 use meridian_sql_executor::{
-    ConstraintModes, PendingCheck, Run, SequenceCall, SequenceState, SessionLocks, SessionScope,
-    TransactionScope,
+    ConstraintModes, Effects, HeldLocks, Locking, PendingCheck, Run, SequenceState, SessionLock,
+    SessionLocks, SessionScope, TransactionScope,
 };
-use meridian_sql_ir::catalog::keys::AdvisoryLock;
 use meridian_sql_ir::catalog::{self, Catalog};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction};
@@ -16,6 +15,7 @@ use super::block::Savepoint;
 use super::bulk_load::BulkLoad;
 use super::cached::{Cached, Expected};
 use super::discards::Discardable;
+use super::history::History;
 use super::loaded::Loaded;
 use super::plans::StoredDefinitions;
 use super::replay::Step;
@@ -28,14 +28,18 @@ pub(super) struct TransactionState {
     pub(super) txn: Arc<dyn Transaction>,
     /// The same, to keep rows while the transaction runs again.
     pub(super) bulk_load: Arc<BulkLoad>,
+    /// The same, for its snapshots and what it has written under them.
+    pub(super) history: Arc<History>,
     /// The same, for the keys that it has used.
     pub(super) cached: Arc<Cached>,
     /// The same, to release savepoints.
     pub(super) subtransactions: Subtransactions,
     pub(super) begin: Begin,
     pub(super) catalog: Arc<Catalog>,
-    /// The catalog at the beginning.
+    /// The committed catalog of its snapshot.
     pub(super) before: Arc<Catalog>,
+    /// The numbers for new objects, which the transactions of the process share.
+    pub(super) numbers: Arc<crate::ddl::Numbers>,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
     /// For a transaction block that drops or empties tables.
@@ -46,6 +50,17 @@ pub(super) struct TransactionState {
     pub(super) loaded: Vec<Loaded>,
     /// Whether the steps are everything that has happened.
     pub(super) is_replayable: bool,
+    /// Whether another transaction of the store may commit its writes. Not so if the client knows
+    /// its token, or expects the conflicts of DSQL.
+    pub(super) is_redoable: bool,
+    /// It takes locks at the owners, if the cluster has them.
+    pub(super) takes_locks: bool,
+    /// Its statements take their own snapshots.
+    pub(super) is_read_committed: bool,
+    /// It has left a snapshot without reaching the next, because a statement was cancelled.
+    pub(super) is_refreshing: bool,
+    /// Its statements lock what they write.
+    pub(super) locks_writes: bool,
     pub(super) savepoints: Vec<Savepoint>,
     /// Its changes of the schema and of privileges, for the audit log.
     pub(super) changes: Vec<String>,
@@ -53,8 +68,8 @@ pub(super) struct TransactionState {
     pub(super) dropped_on_commit: Vec<Oid>,
     /// The advisory locks of the session.
     pub(super) locks: Arc<SessionLocks>,
-    /// Those that it held when the transaction began.
-    pub(super) locked: Vec<AdvisoryLock>,
+    /// Those that it held when the snapshot was taken.
+    pub(super) locked: Vec<SessionLock>,
     /// What `currval` and `lastval` knew before its first statement.
     pub(super) sequences_before: OnceLock<SequenceState>,
 }
@@ -63,23 +78,66 @@ impl TransactionState {
     pub(super) fn set_constraint_modes(&self, modes: &ConstraintModes) {
         lock(&self.scope.constraints).clone_from(modes);
     }
+
+    /// Whether it has changed the catalog.
+    pub(super) fn changes_schema(&self) -> bool {
+        !Arc::ptr_eq(&self.before, &self.catalog)
+    }
+
+    /// The snapshot with which its statements compare what they lock.
+    pub(super) fn locking_snapshot(&self) -> Option<u64> {
+        self.history.snapshot().filter(|_| self.takes_locks)
+    }
+
+    /// Gives a further run of a transaction the modes of the last one.
+    pub(super) fn inherit_modes(&mut self, old: &Self) {
+        self.takes_locks = old.takes_locks;
+        self.is_read_committed = old.is_read_committed;
+        self.locks_writes = old.locks_writes;
+    }
+}
+
+/// A transaction of the store under the layers of the engine, with the catalog of its snapshot.
+pub(super) struct Layers {
+    pub(super) bulk_load: Arc<BulkLoad>,
+    pub(super) history: Arc<History>,
+    pub(super) cached: Arc<Cached>,
+    pub(super) subtransactions: Subtransactions,
+    pub(super) catalog: Arc<Catalog>,
 }
 
 impl Engine {
     /// Begins a transaction of the engine's own.
     pub(super) async fn open(&self, begin: Begin) -> SqlResult<TransactionState> {
-        let locks = Arc::new(SessionLocks::new(self.left_locks.clone()));
-        self.open_for(begin, &locks, Expected::default()).await
+        let session = meridian_sql_types::random::identifier().max(1);
+        let locks = Arc::new(SessionLocks::new(
+            self.store.clone(),
+            session,
+            self.left_locks.clone(),
+        ));
+        let held = Arc::new(locks.new_holder());
+        self.open_for(begin, &locks, held, Expected::default()).await
     }
 
-    /// Begins a transaction of a session, which has these advisory locks.
-    pub(super) async fn open_for(
-        &self,
-        begin: Begin,
-        locks: &Arc<SessionLocks>,
-        mut expected: Expected,
-    ) -> SqlResult<TransactionState> {
-        let locked = locks.all();
+    /// Begins a transaction anew, with its locks, in a snapshot that shows what it has locked.
+    pub(super) async fn reopen(&self, old: &TransactionState) -> SqlResult<TransactionState> {
+        let held = old.scope.held.clone();
+        let begin = Begin {
+            min_start: old.begin.min_start.max(held.take_outdated()),
+            ..old.begin
+        };
+        let mut expected = old.cached.expected_again();
+        if begin.serializable {
+            // The commit would check these keys even if this run does not read them.
+            expected.reads.clear();
+        }
+        let mut open = self.open_for(begin, &old.locks, held, expected).await?;
+        open.inherit_modes(old);
+        open.scope.held.prepare_commit(&*open.txn);
+        Ok(open)
+    }
+
+    pub(super) async fn layers(&self, begin: Begin, mut expected: Expected) -> SqlResult<Layers> {
         let subtransactions = Subtransactions::new(self.store.begin(begin).await?);
         let cached = Arc::new(Cached::new(Box::new(subtransactions.clone()), begin.read_only));
         let version = catalog::keys::catalog_version();
@@ -87,28 +145,56 @@ impl Engine {
             expected.reads.insert(0, version);
         }
         cached.fetch(expected).await?;
-        let bulk_load = Arc::new(BulkLoad::new(
-            cached.clone(),
-            self.store.clone(),
-            self.clock.clone(),
-        ));
-        let txn: Arc<dyn Transaction> = bulk_load.clone();
-        let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
+        let catalog = catalog::load(&*cached, &self.known_catalog()).await?;
         self.learn(&catalog);
-        Ok(TransactionState {
-            txn,
+        let history = Arc::new(History::new(cached.clone(), begin.serializable, begin.read_only));
+        let bulk_load = BulkLoad::new(history.clone(), self.store.clone(), self.clock.clone());
+        Ok(Layers {
+            bulk_load: Arc::new(bulk_load),
+            history,
+            cached,
+            subtransactions,
+            catalog,
+        })
+    }
+
+    /// Begins a transaction of a session, which has these advisory locks.
+    pub(super) async fn open_for(
+        &self,
+        begin: Begin,
+        locks: &Arc<SessionLocks>,
+        held: Arc<HeldLocks>,
+        expected: Expected,
+    ) -> SqlResult<TransactionState> {
+        let locked = locks.all();
+        let Layers {
             bulk_load,
+            history,
+            cached,
+            subtransactions,
+            catalog,
+        } = self.layers(begin, expected).await?;
+        Ok(TransactionState {
+            txn: bulk_load.clone(),
+            bulk_load,
+            history,
             cached,
             subtransactions,
             begin,
             before: catalog.clone(),
+            numbers: self.numbers.clone(),
             catalog,
-            scope: Arc::default(),
+            scope: Arc::new(TransactionScope::new(held)),
             discardable: None,
             steps: Vec::new(),
             step_memory: StepMemory::new(&self.memory()),
             loaded: Vec::new(),
             is_replayable: true,
+            is_redoable: true,
+            takes_locks: true,
+            is_read_committed: false,
+            is_refreshing: false,
+            locks_writes: false,
             savepoints: Vec::new(),
             changes: Vec::new(),
             dropped_on_commit: Vec::new(),
@@ -118,12 +204,12 @@ impl Engine {
         })
     }
 
-    /// The executor's state for one statement. `earlier`: its sequence calls in an earlier run.
+    /// The executor's state for one statement. `earlier`: what an earlier run of it has done.
     pub(super) fn new_run(
         &self,
         open: &TransactionState,
         state: &Arc<Mutex<SequenceState>>,
-        earlier: Vec<SequenceCall>,
+        earlier: Effects,
     ) -> Run {
         open.sequences_before.get_or_init(|| lock(state).clone());
         let session = SessionScope {
@@ -134,26 +220,22 @@ impl Engine {
             clock: self.clock.clone(),
             definitions: &StoredDefinitions,
         };
-        Run::new(
+        let mut run = Run::new(
             open.txn.clone(),
             session,
             open.scope.clone(),
             self.memory(),
             earlier,
-        )
+        );
+        run.locking = Locking {
+            snapshot: open.locking_snapshot(),
+            locks_writes: open.locks_writes,
+        };
+        run.is_read_only = open.begin.read_only;
+        run
     }
 
-    /// The same, to be shared.
-    pub(super) fn run(
-        &self,
-        open: &TransactionState,
-        state: &Arc<Mutex<SequenceState>>,
-        earlier: Vec<SequenceCall>,
-    ) -> Arc<Run> {
-        Arc::new(self.new_run(open, state, earlier))
-    }
-
-    /// Runs the deferred checks: those that these modes no longer defer, or all.
+    /// Runs the deferred checks: those that these modes no longer defer, or at the commit all.
     pub(super) async fn check_deferred(
         &self,
         open: &TransactionState,
@@ -161,15 +243,18 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
-        let checks: Vec<PendingCheck> = {
+        let mut checks: Vec<PendingCheck> = {
             let mut waiting = lock(&open.scope.deferred);
             let is_due = |check: &PendingCheck| modes.is_none_or(|modes| !modes.defers(check, &open.catalog));
-            match open.savepoints.is_empty() {
+            match open.savepoints.is_empty() && modes.is_some() {
                 true => waiting.extract_if(.., |check| is_due(check)).collect(),
-                // A rollback may undo what satisfies them now, so the commit checks them again.
+                // A rollback may undo what satisfies them now, and a commit may be redone.
                 false => waiting.iter().filter(|check| is_due(check)).cloned().collect(),
             }
         };
+        if modes.is_none() {
+            checks.extend_from_slice(&lock(&open.scope.rechecks));
+        }
         if checks.is_empty() {
             return Ok(());
         }
@@ -179,6 +264,9 @@ impl Engine {
             params: Arc::new([]),
             outer: Vec::new(),
         });
-        self.run(open, sequences, Vec::new()).check(checks, &env).await
+        let mut run = self.new_run(open, sequences, Effects::default());
+        // The commit follows at once, and validates what they read.
+        run.locking.locks_writes &= modes.is_some();
+        run.check(checks, &env).await
     }
 }

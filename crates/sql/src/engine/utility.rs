@@ -26,7 +26,7 @@ impl EngineSession {
         let statement = &prepared.statement;
         // Large futures are boxed, so that BEGIN and COMMIT do not pay for them.
         let tag = match tree {
-            Tree::Dml(dml) => return Box::pin(self.run_dml(prepared, dml, params, false)).await,
+            Tree::Dml(dml) => return Box::pin(self.run_dml(prepared, dml, params)).await,
             Tree::Ddl(ddl) => return Box::pin(self.run_ddl(prepared, ddl, params)).await,
             Tree::CreateDatabase(_) if self.begin.read_only => return Err(read_only("CREATE DATABASE")),
             Tree::DropDatabase(_) if self.begin.read_only => return Err(read_only("DROP DATABASE")),
@@ -119,6 +119,7 @@ impl EngineSession {
         let has_called_sequence = !frame.run.sequence_calls().made.is_empty();
         self.transaction().await?.is_replayable &= !has_called_sequence;
         self.apply_requested_settings()?;
+        self.is_alone = self.is_autocommit && !has_called_sequence;
         let mut running = pin!(self.run_statement(inner.prepared, inner.env.params.to_vec(), inner.depth));
         // A statement of the protocol may be an EXECUTE itself.
         poll_fn(|task| with_stack(|| running.as_mut().poll(task))).await
@@ -144,7 +145,7 @@ impl EngineSession {
             self.reset(None)?;
             self.reset(Some("role"))?;
             self.deallocate(None)?;
-            self.locks.leave_all();
+            self.locks.release_all().await?;
         }
         if matches!(what, All | Plans) {
             self.plans.clear();
@@ -253,14 +254,8 @@ impl EngineSession {
                 "the job must not be null",
             ));
         };
-        let is_unused = |open: &mut super::transaction::TransactionState| {
-            open.is_replayable
-                && open.steps.is_empty()
-                && open.loaded.is_empty()
-                && open.savepoints.is_empty()
-        };
         // The job may outlast a transaction, and later statements should see its index.
-        if let Some(unused) = self.open.take_if(is_unused) {
+        if let Some(unused) = self.open.take_if(|open| open.is_unused()) {
             unused.txn.rollback().await;
         }
         self.wait_for_job(&job).await.map(|()| "CALL")

@@ -192,7 +192,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         backend_xid: text, backend_xmin: text, query_id: int8, query: text, backend_type: text,
     },
     relation! {
-        PG_CATALOG.pg_locks = 12073;
+        PG_CATALOG.pg_locks = 12073, needs = Needs::Locks;
         empty;
         locktype: text, database: oid, relation: oid, page: int4, tuple: int2, virtualxid: text,
         transactionid: text, classid: oid, objid: oid, objsubid: int2, virtualtransaction: text,

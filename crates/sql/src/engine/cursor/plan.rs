@@ -32,7 +32,7 @@ impl CursorPlan {
         let (mut locked, mut keys) = (Vec::new(), Vec::new());
         if !declare.query.locking.is_empty() {
             check_locking(declare)?;
-            for RowLock { table, key } in outermost_locks(&query.plan) {
+            for RowLock { table, key, .. } in outermost_locks(&query.plan) {
                 let start = query.columns.len();
                 for value in key {
                     let id = binder.new_column();

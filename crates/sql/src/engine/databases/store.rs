@@ -1,5 +1,6 @@
 //! Puts the number of a database in front of the keys of its engine.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,8 +8,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
-use meridian_sql_ir::store::{Begin, Hop, KeyValue, Outcome, Pages, Scan, Store, Transaction};
+use meridian_sql_ir::store::{
+    Begin, CommitOptions, Hop, KeyValue, Locker, Outcome, Pages, Scan, Store, Transaction, Validation,
+};
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::{Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 
 /// The part of a store that belongs to one database.
 pub(super) struct DatabaseStore {
@@ -30,6 +34,15 @@ impl Store for DatabaseStore {
     fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
         let outer = |key| keys::outer(self.database.number, key);
         self.inner.read(keys.iter().map(outer).collect())
+    }
+
+    fn locker(&self, id: LockerId) -> Option<Arc<dyn Locker>> {
+        let (inner, number) = (self.inner.locker(id)?, self.database.number);
+        Some(Arc::new(DatabaseLocker { inner, number }))
+    }
+
+    fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
+        self.inner.locks()
     }
 
     fn wait(&self) -> BoxFuture<'_, ()> {
@@ -57,6 +70,11 @@ impl DatabaseTransaction {
 
     fn outer_range(&self, start: &Bytes, end: &Bytes) -> (Bytes, Bytes) {
         keys::outer_range(self.database.number, start, end)
+    }
+
+    fn inner_validation(&self) -> SqlResult<&dyn Validation> {
+        let validation = self.inner.validation();
+        validation.ok_or_else(|| SqlError::internal("this store has one snapshot for each transaction"))
     }
 
     /// Lets an error name the key as the engine knows it.
@@ -107,7 +125,7 @@ impl Transaction for DatabaseTransaction {
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            if key == keys::catalog_version() {
+            if key == keys::catalog_version() || key == keys::next_oid() {
                 self.check_exists().await?;
             }
             let put = self.inner.put(self.outer(&key), value);
@@ -155,6 +173,10 @@ impl Transaction for DatabaseTransaction {
         self.inner.hops()
     }
 
+    fn validation(&self) -> Option<&dyn Validation> {
+        self.inner.validation().map(|_| self as &dyn Validation)
+    }
+
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             let committed = self.inner.commit().await;
@@ -165,6 +187,78 @@ impl Transaction for DatabaseTransaction {
 
     fn rollback(&self) -> BoxFuture<'_, ()> {
         self.inner.rollback()
+    }
+}
+
+impl Validation for DatabaseTransaction {
+    fn snapshot(&self) -> Option<u64> {
+        self.inner.validation()?.snapshot()
+    }
+
+    fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>> {
+        async move { self.inner_validation()?.refresh(min_start).await }.boxed()
+    }
+
+    fn check_since(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<()>> {
+        let keys = keys.iter().map(|key| self.outer(key)).collect();
+        let ranges = ranges
+            .iter()
+            .map(|(start, end)| self.outer_range(start, end))
+            .collect();
+        async move { self.inner_validation()?.check_since(since, keys, ranges).await }.boxed()
+    }
+
+    fn set_commit_options(&self, mut options: CommitOptions) {
+        let added = options.additions.iter_mut().map(|addition| &mut addition.key.0);
+        for key in added.chain(&mut options.addition_reads) {
+            *key = self.outer(key);
+        }
+        if let Some(inner) = self.inner.validation() {
+            inner.set_commit_options(options);
+        }
+    }
+}
+
+struct DatabaseLocker {
+    inner: Arc<dyn Locker>,
+    number: u32,
+}
+
+impl DatabaseLocker {
+    fn move_out(&self, locks: &mut [Lock]) {
+        for lock in locks {
+            lock.key.0 = keys::outer(self.number, &lock.key.0);
+        }
+    }
+}
+
+impl Locker for DatabaseLocker {
+    fn lock(&self, mut request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>> {
+        self.move_out(&mut request.locks);
+        for range in &mut request.watched {
+            let end = range.end.take().map(|end| end.0).unwrap_or_default();
+            let (start, end) = keys::outer_range(self.number, &range.start.0, &end);
+            *range = KeyRange::new(Key(start), Key(end));
+        }
+        self.inner.lock(request)
+    }
+
+    fn unlock(&self, mut locks: Vec<Lock>) -> BoxFuture<'_, ()> {
+        self.move_out(&mut locks);
+        self.inner.unlock(locks)
+    }
+
+    fn unlock_all(&self) -> BoxFuture<'_, ()> {
+        self.inner.unlock_all()
+    }
+
+    fn handle(&self) -> &dyn Any {
+        self.inner.handle()
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
-use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction};
+use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction, Validation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -121,6 +121,10 @@ impl Transaction for Counted {
 
     fn hops(&self) -> Vec<Hop> {
         self.inner.hops()
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        self.inner.validation()
     }
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {

@@ -1,0 +1,402 @@
+//! The advisory locks of a session.
+//!
+//! They often protect work outside of the database, so they must outlast the loss of an owner. A
+//! session therefore also records each in the store. Its process prolongs the record every few
+//! seconds, so the lock of a process that has died ends soon after.
+//!
+//! ```text
+//! take      holder = session, until = now + LEASE     one transaction, which conflicts with others
+//! prolong   until = now + LEASE                       if the holder is still the session
+//! release   neither
+//! ```
+//! A process may stand still for so long that another session gets the lock. Therefore each
+//! transaction of a session that changes data also checks at its commit that no other session has
+//! taken the session's locks.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
+use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
+use meridian_sql_types::error::state;
+use meridian_sql_types::random::Random;
+use meridian_sql_types::session::Notice;
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::{KeyRange, Lock, LockMode, LockWait, LockerId};
+
+use crate::locks::{HeldLocks, Waiting, lock_on};
+use crate::run::lock;
+
+/// How long a lock is held after it was taken or prolonged.
+const LEASE_MICROS: i64 = 7_000_000;
+/// It is prolonged when less than this is left.
+const PROLONG_MICROS: i64 = 5_500_000;
+/// The clocks of processes may differ by so much.
+const MARGIN_MICROS: i64 = 2_000_000;
+/// How many records one transaction prolongs or deletes.
+const CHUNK: usize = 1_000;
+/// How many warnings wait for the client.
+const MAX_WARNINGS: usize = 100;
+
+/// An advisory lock in one of its two modes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SessionLock {
+    pub(super) name: AdvisoryLock,
+    pub(super) is_shared: bool,
+}
+
+/// A random number, which names a session in records.
+type Owner = [u8; 16];
+
+impl SessionLock {
+    pub(super) fn at_owner(self) -> Lock {
+        let mode = if self.is_shared {
+            LockMode::Share
+        } else {
+            LockMode::Exclusive
+        };
+        lock_on(keys::advisory(self.name, b'q'), mode)
+    }
+
+    /// The keys of its record: the holder, and the end of the lease.
+    fn record_keys(self, owner: &[u8]) -> [Bytes; 2] {
+        match self.is_shared {
+            true => [b's', b't'].map(|part| [&keys::advisory(self.name, part), owner].concat().into()),
+            false => [b'h', b'u'].map(|part| keys::advisory(self.name, part)),
+        }
+    }
+}
+
+/// The locks of a session.
+pub struct SessionLocks {
+    store: Arc<dyn Store>,
+    session: u64,
+    /// Of the next locker: each transaction has one, and each advisory lock of the session.
+    next_scope: AtomicU64,
+    owner: Owner,
+    held: Mutex<BTreeMap<SessionLock, Held>>,
+    warnings: Mutex<Vec<Notice>>,
+    /// Where locks go that the session has not released when it ends.
+    left: Arc<Mutex<Vec<LeftLock>>>,
+}
+
+/// How often a session has taken a lock, and until when it has it.
+struct Held {
+    count: u64,
+    until: i64,
+    at_owner: HeldLocks,
+}
+
+/// A lock at the owner that has no record yet. Dropping it releases the lock.
+pub(super) struct Place {
+    at_owner: HeldLocks,
+    /// The newest write of an earlier holder.
+    newest: u64,
+}
+
+/// A lock of a session that has ended.
+pub struct LeftLock {
+    owner: Owner,
+    lock: SessionLock,
+}
+
+/// Whether a lease that ends at this time is certainly over.
+fn has_expired(until: Option<&Bytes>, now: i64) -> bool {
+    let until = until.and_then(|until| until.as_ref().try_into().ok());
+    until.map_or(0, i64::from_be_bytes).saturating_add(MARGIN_MICROS) < now
+}
+
+fn lease(now: i64) -> Bytes {
+    now.saturating_add(LEASE_MICROS).to_be_bytes().to_vec().into()
+}
+
+/// Returns `false` after a conflict.
+async fn commit(txn: &dyn Transaction) -> SqlResult<bool> {
+    match txn.commit().await {
+        Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+impl SessionLocks {
+    /// For a new session. `left`: where its locks go when it ends.
+    pub fn new(store: Arc<dyn Store>, session: u64, left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
+        Self {
+            store,
+            session,
+            next_scope: AtomicU64::new(1),
+            owner: Random::default().bytes(),
+            held: Mutex::default(),
+            warnings: Mutex::default(),
+            left,
+        }
+    }
+
+    /// A further holder of locks for this session.
+    pub fn new_holder(&self) -> HeldLocks {
+        let id = LockerId {
+            session: self.session,
+            scope: self.next_scope.fetch_add(1, Ordering::Relaxed),
+        };
+        HeldLocks::new(self.store.clone(), id)
+    }
+
+    /// The locks that the session holds now.
+    pub fn all(&self) -> Vec<SessionLock> {
+        lock(&self.held).keys().copied().collect()
+    }
+
+    pub(super) fn warn(&self, notice: Notice) {
+        let mut warnings = lock(&self.warnings);
+        if warnings.len() < MAX_WARNINGS {
+            warnings.push(notice);
+        }
+    }
+
+    /// The warnings for the client since the last call.
+    pub fn take_warnings(&self) -> Vec<Notice> {
+        std::mem::take(&mut lock(&self.warnings))
+    }
+
+    pub(super) fn holder_key(&self, named: SessionLock) -> Bytes {
+        let [holder, _] = named.record_keys(&self.owner);
+        holder
+    }
+
+    /// Fails if another session has taken one of these locks from this one.
+    pub async fn check(&self, txn: &dyn Transaction, locks: &[SessionLock]) -> SqlResult<()> {
+        let keys: Vec<Bytes> = {
+            let held = lock(&self.held);
+            let still_held = locks.iter().filter(|named| held.contains_key(named));
+            still_held.map(|named| self.holder_key(*named)).collect()
+        };
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let holders = txn.get(keys, true).await?;
+        match holders
+            .iter()
+            .all(|holder| holder.as_deref() == Some(&self.owner[..]))
+        {
+            true => Ok(()),
+            false => Err(SqlError::new(
+                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "another session has got an advisory lock of this one",
+            )
+            .detail("This server could not reach the cluster for too long to keep the lock.")
+            .hint("Begin again with a new connection.")),
+        }
+    }
+
+    /// Takes a lock once more, if the session holds it.
+    pub(super) fn take_again(&self, named: SessionLock) -> bool {
+        lock(&self.held)
+            .get_mut(&named)
+            .map(|held| held.count += 1)
+            .is_some()
+    }
+
+    /// Takes the lock at its owner. `None`: it is not free.
+    pub(super) async fn queue(
+        &self,
+        named: SessionLock,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<Option<Place>> {
+        let at_owner = self.new_holder();
+        let grant = at_owner.take(vec![named.at_owner()], watched, waiting).await?;
+        let is_busy = matches!(waiting.wait, LockWait::Never { .. })
+            && grant.as_ref().is_some_and(|grant| grant.taken.is_empty());
+        let newest = grant.map_or(0, |grant| grant.newest.0);
+        Ok((!is_busy).then_some(Place { at_owner, newest }))
+    }
+
+    pub(super) async fn leave(&self, place: Place) {
+        place.at_owner.release_all().await;
+    }
+
+    /// Keeps a lock that has its record. Returns the newest write of an earlier holder.
+    pub(super) fn hold(&self, named: SessionLock, place: Place, now: i64) -> u64 {
+        let held = Held {
+            count: 1,
+            // The record is a little older.
+            until: now.saturating_add(LEASE_MICROS - 500_000),
+            at_owner: place.at_owner,
+        };
+        lock(&self.held).insert(named, held);
+        place.newest
+    }
+
+    /// The keys of the expired records that are in the way. `None`: one has not expired.
+    async fn obstacles(
+        &self,
+        txn: &dyn Transaction,
+        named: SessionLock,
+        now: i64,
+    ) -> SqlResult<Option<Vec<Bytes>>> {
+        let [exclusive, shared] = [false, true].map(|is_shared| SessionLock { is_shared, ..named });
+        let part = |part| keys::advisory(named.name, part);
+        let (mut expired, record) = (Vec::new(), exclusive.record_keys(&[]));
+        if let [Some(holder), until] = txn.get(record.to_vec(), false).await?.as_slice()
+            && **holder != self.owner
+        {
+            if !has_expired(until.as_ref(), now) {
+                return Ok(None);
+            }
+            expired.extend(record);
+        }
+        if named.is_shared {
+            return Ok(Some(expired));
+        }
+        for (key, until) in read_range(txn, (part(b't'), part(b'u'))).await? {
+            let holder = key.get(part(b't').len()..).unwrap_or_default();
+            if *holder != self.owner {
+                if !has_expired(Some(&until), now) {
+                    return Ok(None);
+                }
+                expired.extend(shared.record_keys(holder));
+            }
+        }
+        Ok(Some(expired))
+    }
+
+    /// Whether no other session has a record that excludes this lock.
+    pub(super) async fn is_free(&self, named: SessionLock, now: i64) -> SqlResult<bool> {
+        let txn = self.store.begin(Begin::default()).await?;
+        Ok(self.obstacles(&*txn, named, now).await?.is_some())
+    }
+
+    /// Writes the record of a lock. Returns whether it was free.
+    pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<bool> {
+        let part = |part| keys::advisory(named.name, part);
+        loop {
+            let txn = self.store.begin(Begin::default()).await?;
+            let Some(expired) = self.obstacles(&*txn, named, now).await? else {
+                return Ok(false);
+            };
+            for key in expired {
+                txn.delete(key).await?;
+            }
+            match named.is_shared {
+                true => txn.check_at_commit(part(b'h')).await?,
+                false => txn.check_range(part(b's'), part(b't')).await?,
+            }
+            let [holder, until] = named.record_keys(&self.owner);
+            txn.put(holder, self.owner.to_vec().into()).await?;
+            txn.put(until, lease(now)).await?;
+            if commit(&*txn).await? {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Gives a lock back once. Returns whether the session had it.
+    pub(super) async fn release(&self, named: SessionLock) -> SqlResult<bool> {
+        let released = {
+            let mut held = lock(&self.held);
+            let Some(found) = held.get_mut(&named) else {
+                return Ok(false);
+            };
+            found.count -= 1;
+            if found.count > 0 {
+                return Ok(true);
+            }
+            held.remove_entry(&named)
+        };
+        self.end(released.into_iter().collect()).await.map(|()| true)
+    }
+
+    /// Gives all locks back.
+    pub async fn release_all(&self) -> SqlResult<()> {
+        let held = std::mem::take(&mut *lock(&self.held));
+        self.end(held).await
+    }
+
+    /// The records go first, so that the next in the queue finds none.
+    async fn end(&self, locks: BTreeMap<SessionLock, Held>) -> SqlResult<()> {
+        let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
+        change_records(&*self.store, &records, None).await?;
+        futures::future::join_all(locks.values().map(|held| held.at_owner.release_all())).await;
+        Ok(())
+    }
+
+    /// Prolongs the locks that would end soon.
+    pub async fn prolong(&self, now: i64) -> SqlResult<()> {
+        let due: Vec<_> = {
+            let held = lock(&self.held);
+            let due = held.iter().filter(|(_, held)| held.until < now + PROLONG_MICROS);
+            due.map(|(named, _)| (self.owner, *named)).collect()
+        };
+        change_records(&*self.store, &due, Some(lease(now))).await?;
+        let mut held = lock(&self.held);
+        for (_, named) in due {
+            if let Some(held) = held.get_mut(&named) {
+                held.until = now.saturating_add(LEASE_MICROS);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for SessionLocks {
+    fn drop(&mut self) {
+        let (held, owner) = (std::mem::take(&mut *lock(&self.held)), self.owner);
+        lock(&self.left).extend(held.into_keys().map(|lock| LeftLock { owner, lock }));
+    }
+}
+
+/// Gives records a new lease, or deletes them. Leaves those alone that another session has taken:
+/// the transactions of the first one find out at their commit.
+async fn change_records(
+    store: &dyn Store,
+    records: &[(Owner, SessionLock)],
+    lease: Option<Bytes>,
+) -> SqlResult<()> {
+    for chunk in records.chunks(CHUNK) {
+        let keys: Vec<[Bytes; 2]> = chunk
+            .iter()
+            .map(|(owner, named)| named.record_keys(owner))
+            .collect();
+        loop {
+            let txn = store.begin(Begin::default()).await?;
+            // Taking a record over writes both of its keys, so that conflicts with this.
+            let holders = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
+            for (((owner, _), [holder, until]), found) in chunk.iter().zip(&keys).zip(holders.await?) {
+                match &lease {
+                    _ if found.as_deref() != Some(&owner[..]) => {}
+                    Some(lease) => txn.put(until.clone(), lease.clone()).await?,
+                    None => {
+                        txn.delete(holder.clone()).await?;
+                        txn.delete(until.clone()).await?;
+                    }
+                }
+            }
+            if commit(&*txn).await? {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Releases the locks of sessions that have ended. After an error, they end with their leases.
+pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
+    let left = std::mem::take(&mut *lock(left));
+    let records: Vec<_> = left.into_iter().map(|left| (left.owner, left.lock)).collect();
+    change_records(store, &records, None).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locks_end_after_their_lease() {
+        let until = lease(100);
+        assert!(!has_expired(Some(&until), 0));
+        assert!(!has_expired(Some(&until), 100 + LEASE_MICROS + MARGIN_MICROS));
+        assert!(has_expired(Some(&until), 101 + LEASE_MICROS + MARGIN_MICROS));
+    }
+}

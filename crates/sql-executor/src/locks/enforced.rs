@@ -1,0 +1,261 @@
+//! The locks that the commit of one run of a transaction enforces.
+//!
+//! It turns them into writes and checked reads, so that transactions whose locks exclude each other
+//! conflict even if they have not waited for each other (`engine::locks`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_types::LockMode;
+use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
+
+use crate::run::lock;
+
+/// Beyond these, row locks escalate to table locks. The commit must be able to check every locked
+/// row, each with two bounds, beside the keys that it checks for other reasons.
+const MAX_ROWS: usize = MAX_TXN_READS / 10 * 9;
+const MAX_KEY_BYTES: usize = MAX_TXN_READ_BYTES / 3;
+/// The same for the referenced rows of foreign keys that are validated.
+const MAX_PARENTS: usize = MAX_TXN_READS / 2;
+
+/// What a transaction has locked, and which tables it has read.
+#[derive(Default)]
+pub struct Locks(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// In the order in which they were taken. A stronger lock on the same row is a further entry.
+    rows: Vec<LockedRow>,
+    /// The position of the last entry for each row.
+    strongest: BTreeMap<Bytes, usize>,
+    key_bytes: usize,
+    tables: Vec<LockedTable>,
+    /// The guard keys to write.
+    guards: Vec<Bytes>,
+    /// The tables with more of them than a transaction can write.
+    guarded_tables: BTreeSet<u32>,
+    /// The snapshot from which a schema change has had each table to itself.
+    changed: BTreeMap<u32, u64>,
+    read: BTreeSet<u32>,
+    /// How many referenced rows the validation of foreign keys has had checked one by one.
+    parents: usize,
+}
+
+/// A lock on a row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockedRow {
+    /// The key of the row.
+    pub key: Bytes,
+    /// The mode.
+    pub mode: LockMode,
+    /// The snapshot in which it was first locked.
+    pub since: u64,
+    /// The transaction has written the row since, which conflicts like the lock.
+    pub is_written: bool,
+}
+
+/// A lock on a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LockedTable {
+    /// The number under which it is stored.
+    pub storage: u32,
+    /// The mode.
+    pub mode: LockMode,
+    /// The snapshot in which it was locked.
+    pub since: u64,
+}
+
+impl State {
+    fn lock_table(&mut self, storage: u32, mode: LockMode, since: u64) {
+        let is_same = |known: &LockedTable| (known.storage, known.mode) == (storage, mode);
+        if !self.tables.iter().any(is_same) {
+            self.tables.push(LockedTable { storage, mode, since });
+        }
+    }
+
+    fn row(&mut self, key: &Bytes) -> Option<&mut LockedRow> {
+        self.rows.get_mut(*self.strongest.get(key)?)
+    }
+}
+
+impl Locks {
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.0)
+    }
+
+    /// Locks the table that is stored under this number.
+    pub fn lock_table(&self, storage: u32, mode: LockMode, since: u64) {
+        self.state().lock_table(storage, mode, since);
+    }
+
+    /// Locks a row. Returns `false` if there are too many, and its table is locked instead.
+    pub(crate) fn lock_row(&self, key: Bytes, mode: LockMode, since: u64) -> bool {
+        let mut state = self.state();
+        let row = match state.row(&key).cloned() {
+            Some(known) if known.mode >= mode => return true,
+            Some(known) => LockedRow { mode, ..known },
+            None if state.strongest.len() >= MAX_ROWS || state.key_bytes + key.len() > MAX_KEY_BYTES => {
+                state.lock_table(
+                    keys::storage(&key).unwrap_or_default(),
+                    LockMode::Exclusive,
+                    since,
+                );
+                return false;
+            }
+            None => {
+                state.key_bytes += key.len();
+                LockedRow {
+                    key,
+                    mode,
+                    since,
+                    is_written: false,
+                }
+            }
+        };
+        let position = state.rows.len();
+        state.strongest.insert(row.key.clone(), position);
+        state.rows.push(row);
+        true
+    }
+
+    /// The transaction has deleted a row that foreign keys may refer to, or changed its key.
+    pub(crate) fn note_guard(&self, guard: Bytes) {
+        let mut state = self.state();
+        match state.guards.len() < MAX_TXN_KEYS {
+            true => state.guards.push(guard),
+            false => state.guarded_tables.extend(keys::storage(&guard)),
+        }
+    }
+
+    /// The guard keys to write, and the tables that have too many of them.
+    pub fn guards(&self) -> (Vec<Bytes>, BTreeSet<u32>) {
+        let state = self.state();
+        (state.guards.clone(), state.guarded_tables.clone())
+    }
+
+    /// A schema change has locked the table, and has seen it in this snapshot.
+    pub fn note_changed(&self, storage: u32, since: u64) {
+        self.state().changed.entry(storage).or_insert(since);
+    }
+
+    /// That snapshot.
+    pub fn changed_since(&self, storage: u32) -> Option<u64> {
+        self.state().changed.get(&storage).copied()
+    }
+
+    /// Whether the commit can check so many more referenced rows one by one.
+    pub fn admit_parents(&self, count: usize) -> bool {
+        let mut state = self.state();
+        let fits = state.parents + count <= MAX_PARENTS;
+        state.parents += if fits { count } else { 0 };
+        fits
+    }
+
+    /// The transaction has written the row with this key.
+    pub(crate) fn note_written(&self, key: &Bytes) {
+        if let Some(row) = self.state().row(key) {
+            row.is_written = true;
+        }
+    }
+
+    /// The transaction reads rows of this table.
+    pub(crate) fn note_read(&self, storage: u32) {
+        self.state().read.insert(storage);
+    }
+
+    /// Whether the transaction has read rows of this table, also before a rollback to a savepoint:
+    /// its client has seen them.
+    pub fn has_read(&self, storage: u32) -> bool {
+        self.state().read.contains(&storage)
+    }
+
+    /// Whether the row with this key is locked.
+    pub fn has_row(&self, key: &Bytes) -> bool {
+        self.state().strongest.contains_key(key)
+    }
+
+    /// The strongest lock on each row.
+    pub fn rows(&self) -> Vec<LockedRow> {
+        let state = self.state();
+        let rows = state.strongest.values().filter_map(|at| state.rows.get(*at));
+        rows.cloned().collect()
+    }
+
+    /// The locks on tables.
+    pub fn tables(&self) -> Vec<LockedTable> {
+        self.state().tables.clone()
+    }
+
+    /// What a savepoint keeps for [`Self::release_since`].
+    pub fn mark(&self) -> [usize; 3] {
+        let state = self.state();
+        [state.rows.len(), state.tables.len(), state.guards.len()]
+    }
+
+    /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
+    pub fn release_since(&self, [rows, tables, guards]: [usize; 3]) {
+        let state = &mut *self.state();
+        state.rows.truncate(rows);
+        state.tables.truncate(tables);
+        state.guards.truncate(guards);
+        state.strongest.clear();
+        for (position, row) in state.rows.iter_mut().enumerate() {
+            row.is_written = false;
+            state.strongest.insert(row.key.clone(), position);
+        }
+        state.key_bytes = state.strongest.keys().map(Bytes::len).sum();
+    }
+
+    /// Forgets the schema changes of tables that are no longer changed after a rollback.
+    pub fn retain_changed(&self, is_changed: impl Fn(u32) -> bool) {
+        self.state().changed.retain(|storage, _| is_changed(*storage));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(storage: u32, name: &str) -> Bytes {
+        [&keys::index(storage, 1), name.as_bytes()].concat().into()
+    }
+
+    #[test]
+    fn a_rollback_releases_later_locks_and_forgets_writes() {
+        let locks = Locks::default();
+        locks.lock_row(row(1, "early"), LockMode::ForShare, 5);
+        locks.lock_table(2, LockMode::RowExclusive, 5);
+        let (mark, rows, tables) = (locks.mark(), locks.rows(), locks.tables());
+        locks.lock_row(row(1, "early"), LockMode::ForUpdate, 6);
+        locks.lock_row(row(1, "late"), LockMode::ForUpdate, 6);
+        locks.lock_table(2, LockMode::RowExclusive, 6);
+        locks.lock_table(2, LockMode::Exclusive, 6);
+        locks.note_written(&row(1, "early"));
+        let seen = |row: LockedRow| (row.mode, row.since, row.is_written);
+        assert_eq!(
+            locks.rows().into_iter().map(seen).collect::<Vec<_>>(),
+            [(LockMode::ForUpdate, 5, true), (LockMode::ForUpdate, 6, false)]
+        );
+        locks.release_since(mark);
+        assert_eq!((locks.rows(), locks.tables()), (rows, tables));
+    }
+
+    #[test]
+    fn too_many_row_locks_become_a_table_lock() {
+        let locks = Locks::default();
+        for number in 0..MAX_ROWS {
+            assert!(locks.lock_row(row(1, &number.to_string()), LockMode::ForUpdate, 0));
+        }
+        assert_eq!(locks.tables(), []);
+        assert!(!locks.lock_row(row(7, "one more"), LockMode::ForUpdate, 3));
+        let escalated = LockedTable {
+            storage: 7,
+            mode: LockMode::Exclusive,
+            since: 3,
+        };
+        assert_eq!(locks.tables(), [escalated]);
+        assert_eq!(locks.rows().len(), MAX_ROWS);
+    }
+}

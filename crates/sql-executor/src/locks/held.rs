@@ -1,0 +1,230 @@
+//! The locks that a transaction or a session holds at the owners of their keys (R23).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use futures::future::{Either, select};
+use meridian_sql_ir::store::{CommitOptions, Locker, Store, Transaction};
+use meridian_sql_types::context::backend_pid;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, LockerId};
+
+use crate::run::lock;
+
+/// How a request waits.
+#[derive(Clone, Copy, Debug)]
+pub struct Waiting {
+    /// What it does about the locks of others.
+    pub wait: LockWait,
+    /// Its own locks never yield.
+    pub is_firm: bool,
+    /// It fails with 55P03 after this time; 0: never.
+    pub timeout_ms: u64,
+}
+
+impl Waiting {
+    /// By default a session does not wait for long, because programs for Meridian may hold a lock
+    /// in one session while they use another. One that sets `lock_timeout` has said how long.
+    pub fn of(context: &Context) -> Self {
+        let is_firm = super::has_firm_locks(context);
+        let timeout_ms = context.settings.integer("lock_timeout").unsigned_abs();
+        Self {
+            wait: match is_firm || timeout_ms > 0 {
+                true => LockWait::Patiently,
+                false => LockWait::Briefly,
+            },
+            is_firm,
+            timeout_ms,
+        }
+    }
+}
+
+/// Locks that end together. They outlive the runs of a transaction, and end when this is dropped.
+pub struct HeldLocks {
+    store: Arc<dyn Store>,
+    id: LockerId,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Made for the first request.
+    locker: Option<Arc<dyn Locker>>,
+    /// With the number of the request that took each.
+    held: BTreeMap<Lock, usize>,
+    next: usize,
+    outdated: Option<u64>,
+}
+
+impl HeldLocks {
+    /// No locks yet.
+    pub fn new(store: Arc<dyn Store>, id: LockerId) -> Self {
+        Self {
+            store,
+            id,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Whether it holds this lock.
+    pub fn has(&self, wanted: &Lock) -> bool {
+        lock(&self.state).held.contains_key(wanted)
+    }
+
+    /// Takes locks. Sends nothing if it holds all of them. `None`: the cluster has no locks.
+    pub async fn take(
+        &self,
+        mut locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<Option<Grant>> {
+        let may_skip = matches!(waiting.wait, LockWait::Never { .. });
+        let locker = {
+            let mut state = lock(&self.state);
+            if !may_skip {
+                let mut seen = BTreeSet::new();
+                locks.retain(|wanted| !state.held.contains_key(wanted) && seen.insert(wanted.clone()));
+            }
+            if locks.is_empty() {
+                return Ok(Some(Grant::default()));
+            }
+            if state.locker.is_none() {
+                state.locker = self.store.locker(self.id);
+            }
+            state.locker.clone()
+        };
+        let Some(locker) = locker else { return Ok(None) };
+        let request = LockRequest {
+            locks: locks.clone(),
+            watched,
+            wait: waiting.wait,
+            is_firm: waiting.is_firm,
+        };
+        let timeout = async {
+            match waiting.timeout_ms {
+                millis @ 1.. if !may_skip => self.store.sleep(millis).await,
+                _ => std::future::pending().await,
+            }
+        };
+        let outcome = match select(locker.lock(request), pin!(timeout)).await {
+            Either::Left((outcome, _)) => outcome?,
+            Either::Right(_) => return Err(lock_timeout()),
+        };
+        let grant = match outcome {
+            LockOutcome::Granted(grant) => grant,
+            LockOutcome::Deadlock { cycle } => return Err(deadlock(&cycle)),
+            LockOutcome::Unsupported => return Ok(None),
+        };
+        if may_skip {
+            locks = grant
+                .taken
+                .iter()
+                .filter_map(|at| locks.get(*at))
+                .cloned()
+                .collect();
+        }
+        let state = &mut *lock(&self.state);
+        for taken in locks {
+            state.held.entry(taken).or_insert(state.next);
+        }
+        state.next += 1;
+        Ok(Some(grant))
+    }
+
+    /// A statement has locked something that was written at this timestamp, after its snapshot.
+    pub fn note_outdated(&self, newest: u64) {
+        let mut state = lock(&self.state);
+        state.outdated = state.outdated.max(Some(newest));
+    }
+
+    /// The timestamp that a snapshot needs in order to show what was locked since the last call.
+    pub fn take_outdated(&self) -> Option<u64> {
+        lock(&self.state).outdated.take()
+    }
+
+    /// What a savepoint keeps for [`Self::release_since`].
+    pub fn mark(&self) -> usize {
+        lock(&self.state).next
+    }
+
+    /// Releases the locks that were first taken after a mark.
+    pub async fn release_since(&self, mark: usize) {
+        self.release_if(|_, number| number >= mark).await;
+    }
+
+    /// Releases those of these locks that were first taken after a mark.
+    pub async fn release(&self, locks: &[Lock], mark: usize) {
+        let locks: BTreeSet<&Lock> = locks.iter().collect();
+        self.release_if(|held, number| number >= mark && locks.contains(held))
+            .await;
+    }
+
+    async fn release_if(&self, is_released: impl Fn(&Lock, usize) -> bool) {
+        let (locker, released) = {
+            let mut state = lock(&self.state);
+            let released = state
+                .held
+                .extract_if(.., |held, number| is_released(held, *number));
+            let released: Vec<Lock> = released.map(|(held, _)| held).collect();
+            (state.locker.clone(), released)
+        };
+        if let Some(locker) = locker.filter(|_| !released.is_empty()) {
+            locker.unlock(released).await;
+        }
+    }
+
+    /// Releases all locks. Others can take them when this returns.
+    pub async fn release_all(&self) {
+        if let Some(locker) = self.take_locker() {
+            locker.unlock_all().await;
+        }
+    }
+
+    /// Releases all locks in the background.
+    pub fn abandon(&self) {
+        self.take_locker();
+    }
+
+    fn take_locker(&self) -> Option<Arc<dyn Locker>> {
+        let mut state = lock(&self.state);
+        state.held.clear();
+        state.locker.take()
+    }
+
+    /// The options with which a commit passes these locks.
+    pub fn commit_options(&self) -> CommitOptions {
+        CommitOptions {
+            locker: lock(&self.state).locker.clone(),
+            ..CommitOptions::default()
+        }
+    }
+
+    /// Lets the commit of a transaction pass these locks.
+    pub fn prepare_commit(&self, txn: &dyn Transaction) {
+        if let Some(validation) = txn.validation() {
+            validation.set_commit_options(self.commit_options());
+        }
+    }
+}
+
+pub(crate) fn lock_timeout() -> SqlError {
+    SqlError::new(
+        state::LOCK_NOT_AVAILABLE,
+        "canceling statement due to lock timeout",
+    )
+}
+
+fn deadlock(cycle: &[u64]) -> SqlError {
+    let edges = cycle.iter().zip(cycle.iter().cycle().skip(1));
+    let lines: Vec<String> = edges
+        .map(|(waiter, holder)| {
+            let (waiter, holder) = (backend_pid(*waiter), backend_pid(*holder));
+            format!("Process {waiter} waits for a lock; blocked by process {holder}.")
+        })
+        .collect();
+    SqlError::new(state::DEADLOCK_DETECTED, "deadlock detected")
+        .detail(lines.join("\n"))
+        .hint("Run the transaction again. Transactions that lock rows in the same order do not deadlock.")
+}

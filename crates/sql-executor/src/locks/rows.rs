@@ -1,0 +1,274 @@
+//! The operator for FOR UPDATE and its kin, with NOWAIT and SKIP LOCKED.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::expr::{Env, Row, eval_all};
+use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
+use meridian_sql_types::{Datum, SqlResult};
+use meridian_types::{KeyRange, Lock, LockMode};
+
+use super::{lock_on, not_available, span, table_lock};
+use crate::rows::row_key;
+use crate::{BATCH, Rows, Run, produce};
+
+/// How many candidates SKIP LOCKED offers the owner beyond those that it wants.
+const SPARE_CANDIDATES: usize = 32;
+/// With more rows in one request, their table's markers are watched as a whole.
+const WATCHED_ROWS: usize = 16;
+
+/// One locking clause for one table.
+struct Clause<'a> {
+    lock: &'a RowLock,
+    /// The lock on each row's guard key, through which foreign keys and the clause meet.
+    guard: Option<LockMode>,
+    /// No other session can see the table.
+    is_private: bool,
+}
+
+impl<'a> Clause<'a> {
+    fn new(lock: &'a RowLock, env: &Env) -> Self {
+        let guard = match lock.mode {
+            LockMode::ForUpdate => Some(LockMode::Exclusive),
+            LockMode::ForKeyShare => Some(LockMode::RowShare),
+            _ => None,
+        };
+        Self {
+            lock,
+            guard: guard.filter(|_| env.catalog.references_to(lock.table.oid).next().is_some()),
+            is_private: Some(lock.table.schema) == env.context.temporary_schema,
+        }
+    }
+
+    /// `None`: the row of an outer join is missing.
+    fn key(&self, row: &Row, env: &Env) -> SqlResult<Option<Bytes>> {
+        let values = eval_all(&self.lock.key, row, env)?;
+        Ok((!values.iter().any(Datum::is_null)).then(|| row_key(&self.lock.table, &values)))
+    }
+
+    fn locks(&self, key: &Bytes) -> impl Iterator<Item = Lock> + use<> {
+        let guard = self.guard.map(|mode| lock_on(keys::guard(key), mode));
+        [lock_on(key.clone(), self.lock.mode)].into_iter().chain(guard)
+    }
+
+    /// Holders of shared locks do not write the row, but what they did counts for an exclusive one.
+    fn watched(&self, rows: &[Bytes]) -> Vec<KeyRange> {
+        let with_key_share = self.lock.mode == LockMode::ForUpdate;
+        match rows.len() {
+            _ if self.lock.mode < LockMode::ForNoKeyUpdate => Vec::new(),
+            ..=WATCHED_ROWS => rows
+                .iter()
+                .map(|row| span(keys::share_markers(row, with_key_share)))
+                .collect(),
+            _ => vec![span(keys::all_share_markers(self.lock.table.storage))],
+        }
+    }
+
+    fn intention(&self) -> Lock {
+        table_lock(self.lock.table.storage, LockMode::RowShare)
+    }
+}
+
+impl Run {
+    pub(crate) fn lock_rows<'a>(&'a self, input: &'a Plan, locks: &'a [RowLock], env: Arc<Env>) -> Rows<'a> {
+        if locks.iter().all(|lock| lock.wait != LockWait::Skip) {
+            return produce(move |mut out| async move {
+                let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, &env)).collect();
+                let mut input = self.rows(input, env.clone());
+                while let Some(batch) = input.try_next().await? {
+                    for clause in &clauses {
+                        self.lock_all(clause, &batch, &env).await?;
+                    }
+                    out.send(batch).await;
+                }
+                Ok(())
+            });
+        }
+        match input {
+            // Skipped rows do not count against LIMIT.
+            Plan::Limit(input, limit) => self.limit_of(limit, env.clone(), move |wanted| {
+                self.skip_locked(input, locks, wanted, env)
+            }),
+            input => self.skip_locked(input, locks, None, env),
+        }
+    }
+
+    /// Locks the rows of a batch, or fails.
+    async fn lock_all(&self, clause: &Clause<'_>, rows: &[Row], env: &Env) -> SqlResult<()> {
+        let RowLock {
+            table, mode, wait, ..
+        } = clause.lock;
+        self.keep_definition(table).await?;
+        let (mut keys, mut locks, mut watched) = (Vec::new(), vec![clause.intention()], Vec::new());
+        let mut is_escalated = false;
+        for row in rows {
+            let Some(key) = clause.key(row, env)? else {
+                continue;
+            };
+            if self.transaction.locks.lock_row(key.clone(), *mode, self.since()) {
+                locks.extend(clause.locks(&key));
+                keys.push(key);
+            } else if !std::mem::replace(&mut is_escalated, true) {
+                locks.push(table_lock(table.storage, LockMode::Exclusive));
+                watched.push(span(keys::table(table.storage)));
+            }
+        }
+        watched.extend(clause.watched(&keys));
+        if clause.is_private {
+            return Ok(());
+        }
+        if *wait == LockWait::Wait {
+            return self.wait_for(locks, watched, env).await;
+        }
+        // As in PostgreSQL, NOWAIT and SKIP LOCKED do wait for the lock on the table.
+        let all = locks.len();
+        let mut taken = self
+            .try_for(locks.clone(), watched, (all, false), env)
+            .await?
+            .taken;
+        if taken.first() != Some(&0) {
+            self.wait_for(vec![clause.intention()], Vec::new(), env).await?;
+            taken = self.try_for(locks, Vec::new(), (all, false), env).await?.taken;
+        }
+        match taken.len() == all {
+            true => Ok(()),
+            false => Err(not_available("row in relation", &table.name)),
+        }
+    }
+
+    /// The rows that can be locked at once. `wanted`: how many of them will be read, if that is
+    /// known. Otherwise it locks few at first, in case the reader stops.
+    fn skip_locked<'a>(
+        &'a self,
+        input: &'a Plan,
+        locks: &'a [RowLock],
+        wanted: Option<u64>,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, &env)).collect();
+            let (skipping, others): (Vec<_>, Vec<_>) = clauses
+                .iter()
+                .partition(|clause| clause.lock.wait == LockWait::Skip);
+            let shared = skipping.iter().filter(|clause| !clause.is_private);
+            let intentions = shared.map(|clause| clause.intention()).collect();
+            self.wait_for(intentions, Vec::new(), &env).await?;
+            let mut input = self.rows(input, env.clone());
+            let (mut candidates, mut sent, mut newest_skipped) = (VecDeque::new(), 0, 0);
+            loop {
+                if candidates.is_empty() {
+                    let Some(batch) = input.try_next().await? else {
+                        break;
+                    };
+                    candidates = VecDeque::from(batch);
+                }
+                let left = wanted.map_or(sent, |wanted| {
+                    usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(sent)
+                });
+                let (free, newest) = self
+                    .take_free(&skipping, &mut candidates, left.clamp(1, BATCH), &env)
+                    .await?;
+                newest_skipped = newest_skipped.max(newest);
+                if free.is_empty() {
+                    continue;
+                }
+                for clause in &others {
+                    self.lock_all(clause, &free, &env).await?;
+                }
+                sent += free.len();
+                out.send(free).await;
+            }
+            // A row that has changed since the snapshot may be free and still wanted.
+            if newest_skipped > 0 && self.attempt < 2 {
+                self.transaction.held.note_outdated(newest_skipped);
+            }
+            Ok(())
+        })
+    }
+
+    /// Locks up to `wanted` of the first candidates, and removes those that it has tried. Also
+    /// returns the newest write among those that were skipped as outdated.
+    async fn take_free(
+        &self,
+        clauses: &[&Clause<'_>],
+        candidates: &mut VecDeque<Row>,
+        wanted: usize,
+        env: &Env,
+    ) -> SqlResult<(Vec<Row>, u64)> {
+        // The owner chooses by the first lock of each row. The others are nearly always free then.
+        let mut offered: Vec<Vec<Lock>> = Vec::new();
+        for row in candidates.iter().take(wanted + SPARE_CANDIDATES) {
+            let mut locks = Vec::new();
+            for clause in clauses.iter().filter(|clause| !clause.is_private) {
+                locks.extend(clause.key(row, env)?.iter().flat_map(|key| clause.locks(key)));
+            }
+            if locks.is_empty() && !offered.is_empty() {
+                break;
+            }
+            let has_none = locks.is_empty();
+            offered.push(locks);
+            if has_none {
+                break;
+            }
+        }
+        let held = &self.transaction.held;
+        let mark = held.mark();
+        let firsts: Vec<Lock> = offered
+            .iter()
+            .filter_map(|locks| locks.first())
+            .cloned()
+            .collect();
+        let mut watched = Vec::new();
+        for clause in clauses.iter().filter(|clause| !clause.is_private) {
+            if clause.lock.mode >= LockMode::ForNoKeyUpdate {
+                watched.push(span(keys::all_share_markers(clause.lock.table.storage)));
+            }
+        }
+        let (mut chosen, mut newest) = (vec![0], 0);
+        if !firsts.is_empty() {
+            let grant = self.try_for(firsts, watched, (wanted, true), env).await?;
+            (chosen, newest) = (grant.taken, grant.newest_skipped.0);
+        }
+        let tried = match chosen.last() {
+            Some(last) if chosen.len() >= wanted => last + 1,
+            _ => offered.len(),
+        };
+        let locks_of = |at: &usize| offered.get(*at).into_iter().flatten();
+        let rest: Vec<Lock> = chosen
+            .iter()
+            .flat_map(|at| locks_of(at).skip(1))
+            .cloned()
+            .collect();
+        if !rest.is_empty() {
+            let grant = self
+                .try_for(rest.clone(), Vec::new(), (rest.len(), true), env)
+                .await?;
+            newest = newest.max(grant.newest_skipped.0);
+            let taken: BTreeSet<&Lock> = grant.taken.iter().filter_map(|at| rest.get(*at)).collect();
+            let is_busy = |at: &mut usize| locks_of(at).skip(1).any(|lock| !taken.contains(lock));
+            let busy: Vec<usize> = chosen.extract_if(.., is_busy).collect();
+            let kept: BTreeSet<&Lock> = chosen.iter().flat_map(locks_of).collect();
+            let unused = busy.iter().flat_map(locks_of).filter(|lock| !kept.contains(lock));
+            let unused: Vec<Lock> = unused.cloned().collect();
+            held.release(&unused, mark).await;
+        }
+        let tried = candidates.drain(..tried.min(candidates.len())).enumerate();
+        let free: Vec<Row> = tried
+            .filter_map(|(at, row)| chosen.binary_search(&at).is_ok().then_some(row))
+            .collect();
+        for clause in clauses.iter().filter(|_| !free.is_empty()) {
+            self.keep_definition(&clause.lock.table).await?;
+            for row in &free {
+                if let Some(key) = clause.key(row, env)? {
+                    self.transaction
+                        .locks
+                        .lock_row(key, clause.lock.mode, self.since());
+                }
+            }
+        }
+        Ok((free, newest))
+    }
+}

@@ -1,0 +1,260 @@
+//! Queues a transaction that has lost a conflict, so that its next run wins.
+//!
+//! It locks the keys that it writes at their owners, where the losers of all processes and regions
+//! wait in one order. Other commits of these keys are then refused, and join the queue (R24).
+//!
+//! | after | it locks |
+//! |---|---|
+//! | the first conflict | the key, and all rows that it writes if they are few. Additions share their locks |
+//! | the second | the same, exclusively |
+//! | more, or with a schema change | also the table of the key |
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_executor::{Waiting, has_firm_locks, lock_on, table_lock};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::Statement;
+use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_types::{Lock, LockMode, LockWait};
+
+use super::client::EngineSession;
+use super::transaction::TransactionState;
+use super::{Engine, lock};
+use crate::syntax;
+
+/// A transaction with more writes locks only the keys on which it has lost.
+const FEW_WRITES: usize = 48;
+/// After so many conflicts, locks on single keys have proved not to be enough.
+const PATIENCE: usize = 3;
+/// COMMIT cannot be cancelled, so it waits no longer than a transaction may last.
+const LONGEST_WAIT_MS: u64 = 300_000;
+/// How long the next transaction of a session waits for the keys on which the last one failed.
+const RETRY_WAIT_MS: u64 = 10_000;
+/// Without locks, the random pause before the next run doubles up to 2 to this power.
+const MAX_BACKOFF_SHIFT: usize = 7;
+
+/// What a refused commit says about its cause.
+pub(super) struct Conflict {
+    pub(super) key: Option<Bytes>,
+    /// The timestamp of the other write. `None`: the key was locked, or there is none.
+    pub(super) written_at: Option<u64>,
+}
+
+impl Conflict {
+    pub(super) fn of(error: &SqlError) -> Self {
+        let names = error.names.as_deref();
+        Self {
+            key: names.and_then(|names| names.key.clone()),
+            written_at: names.and_then(|names| names.written_at).filter(|at| *at > 0),
+        }
+    }
+
+    pub(super) fn is_locked(&self) -> bool {
+        self.key.is_some() && self.written_at.is_none()
+    }
+}
+
+/// The conflicts of one transaction, and the locks that it has taken because of them.
+#[derive(Default)]
+pub(super) struct Contender {
+    /// How often its commit was refused.
+    pub(super) refusals: usize,
+    /// How often that was for a committed write.
+    losses: usize,
+    /// How often it had taken too long to be checked.
+    pub(super) delays: usize,
+    lost: BTreeSet<Bytes>,
+    locks: Vec<Lock>,
+    /// The transaction's own locks come before this.
+    mark: Option<usize>,
+}
+
+/// The rows on which a transaction has failed, and the text of its first statement.
+pub(super) struct Lost {
+    locks: Vec<Lock>,
+    first: Arc<Statement>,
+}
+
+impl Contender {
+    pub(super) fn note(&mut self, conflict: &Conflict) {
+        self.refusals += 1;
+        self.losses += usize::from(conflict.written_at.is_some());
+        self.delays += usize::from(conflict.key.is_none());
+        self.lost.extend(conflict.key.clone());
+    }
+
+    /// Waits until the next run can win. Returns the newest write that this run must see.
+    pub(super) async fn wait(
+        &mut self,
+        engine: &Engine,
+        open: &TransactionState,
+        conflict: &Conflict,
+        context: &Context,
+    ) -> SqlResult<u64> {
+        self.note(conflict);
+        let written_at = conflict.written_at.unwrap_or_default();
+        if conflict.key.is_none() {
+            return Ok(written_at);
+        }
+        if open.locking_snapshot().is_none() {
+            self.back_off(engine).await;
+            return Ok(written_at);
+        }
+        let held = &open.scope.held;
+        let wanted = self.wanted(open);
+        if wanted.iter().all(|lock| held.has(lock)) {
+            if conflict.is_locked() {
+                // The owner has lost these locks, and given one to another session.
+                self.back_off(engine).await;
+            }
+            return Ok(written_at);
+        }
+        // Holding some of them while it waits for the others could deadlock.
+        held.release(&self.locks, *self.mark.get_or_insert(held.mark()))
+            .await;
+        self.locks = wanted;
+        let session = Waiting::of(context);
+        let waiting = Waiting {
+            wait: if session.timeout_ms > 0 {
+                LockWait::Patiently
+            } else {
+                LockWait::Together
+            },
+            // A long run would lose its locks again and again.
+            is_firm: session.is_firm || self.losses > 1,
+            timeout_ms: if session.timeout_ms > 0 {
+                session.timeout_ms
+            } else {
+                LONGEST_WAIT_MS
+            },
+        };
+        match held.take(self.locks.clone(), Vec::new(), waiting).await {
+            Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
+            Err(error) if error.code == state::LOCK_NOT_AVAILABLE => Err(error),
+            Err(error) if error.code == state::DEADLOCK_DETECTED => Err(match has_firm_locks(context) {
+                true => error,
+                // Programs that have not chosen PostgreSQL's locks know only conflicts.
+                false => SqlError {
+                    code: state::SERIALIZATION_FAILURE,
+                    ..error
+                },
+            }),
+            // The commit decides without the locks.
+            Ok(None) | Err(_) => {
+                self.back_off(engine).await;
+                Ok(written_at)
+            }
+        }
+    }
+
+    async fn back_off(&self, engine: &Engine) {
+        let longest = 1 << self.refusals.min(MAX_BACKOFF_SHIFT);
+        engine
+            .store
+            .sleep(meridian_sql_types::random::identifier() % longest)
+            .await;
+    }
+
+    /// The locks for the next run, in the order of their keys.
+    fn wanted(&self, open: &TransactionState) -> Vec<Lock> {
+        let written = open.history.few_written(FEW_WRITES).unwrap_or_default();
+        let contended = written.iter().filter(|key| open.is_unique_key(key));
+        let additions = lock(&open.scope.additions);
+        let mode = |key: &Bytes| {
+            let is_table = keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage));
+            let is_guard = keys::index_of(key) == Some(0);
+            match (open.history.has_written(key), is_table || is_guard) {
+                (true, true) => LockMode::Exclusive,
+                (false, true) if is_table => LockMode::RowExclusive,
+                (false, true) => LockMode::RowShare,
+                (true, false) if self.losses < 2 && additions.iter().any(|added| added.key.0 == *key) => {
+                    LockMode::ForAddition
+                }
+                (true, false) => LockMode::ForNoKeyUpdate,
+                (false, false) => LockMode::ForShare,
+            }
+        };
+        let keys = contended.chain(&self.lost);
+        let mut locks: BTreeSet<Lock> = keys.map(|key| lock_on(key.clone(), mode(key))).collect();
+        for key in &self.lost {
+            let Some(storage) = keys::storage(key) else {
+                continue;
+            };
+            let version = keys::table_version(storage);
+            if open.history.has_written(&version) {
+                locks.insert(table_lock(storage, LockMode::Exclusive));
+            } else if self.losses > PATIENCE && *key != version {
+                locks.insert(table_lock(storage, LockMode::ShareRowExclusive));
+            }
+        }
+        locks.into_iter().collect()
+    }
+
+    /// What the session remembers if the transaction fails.
+    pub(super) fn into_lost(self, open: &TransactionState) -> Option<Lost> {
+        let mut locks = self.wanted(open);
+        locks.retain(|lock| self.lost.contains(&lock.key.0) && lock.mode >= LockMode::ForAddition);
+        locks
+            .iter_mut()
+            .for_each(|lock| lock.mode = LockMode::ForNoKeyUpdate);
+        let first = open
+            .steps
+            .first()
+            .filter(|_| open.takes_locks)?
+            .prepared
+            .statement
+            .clone();
+        (!locks.is_empty()).then_some(Lost { locks, first })
+    }
+}
+
+impl TransactionState {
+    /// Whether a key is a row or an entry of a unique index.
+    fn is_unique_key(&self, key: &Bytes) -> bool {
+        self.index_with(key)
+            .is_some_and(|(position, is_unique)| position == 0 || is_unique)
+    }
+
+    /// Whether only the writers of one row and the builder of its index write a key.
+    pub(super) fn is_derived_key(&self, key: &Bytes) -> bool {
+        self.index_with(key)
+            .is_some_and(|(position, is_unique)| position > 0 && !is_unique)
+    }
+
+    /// The position of the index to which a key belongs, and whether that is unique.
+    fn index_with(&self, key: &Bytes) -> Option<(usize, bool)> {
+        let (table, id) = (self.shared_table(keys::storage(key)?)?, keys::index_of(key)?);
+        let (position, index) = table
+            .indexes
+            .iter()
+            .enumerate()
+            .find(|(_, index)| index.id == id)?;
+        Some((position, index.is_unique))
+    }
+}
+
+impl EngineSession {
+    /// A client that runs a failed transaction again queues before it reads. Otherwise it could
+    /// never win against transactions that the server replays, or against those of a nearer region.
+    pub(super) async fn queue_for_retry(&mut self, lost: Lost, statement: &Statement) {
+        if self.open.is_some() || syntax::source(&lost.first) != syntax::source(statement) {
+            return;
+        }
+        let held = self
+            .held
+            .get_or_insert_with(|| Arc::new(self.locks.new_holder()))
+            .clone();
+        let waiting = Waiting {
+            wait: LockWait::Together,
+            is_firm: false,
+            timeout_ms: RETRY_WAIT_MS,
+        };
+        // Without the locks it runs as any other transaction.
+        if let Ok(Some(grant)) = held.take(lost.locks, Vec::new(), waiting).await {
+            held.note_outdated(grant.newest.0);
+        }
+    }
+}

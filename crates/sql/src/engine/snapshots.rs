@@ -1,0 +1,224 @@
+//! Moves an open transaction to a newer snapshot, and restarts statements there.
+//!
+//! A statement is *outdated* if something that it has locked was written after its snapshot. The
+//! client has seen nothing of it yet, so it runs again, and keeps its locks meanwhile:
+//!
+//! | isolation | how the snapshot advances |
+//! |---|---|
+//! | READ COMMITTED | the statement is undone, and the transaction takes a new snapshot |
+//! | the others | the earlier statements are replayed. If a result differs, the snapshot stays, and the commit decides |
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::{self, Catalog, keys};
+use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
+
+use super::Engine;
+use super::block::Mark;
+use super::client::EngineSession;
+use super::portal::OpenPortal;
+use super::transaction::TransactionState;
+
+/// The state of a transaction before a statement, if it can return there without a replay.
+pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>)>);
+
+impl Engine {
+    /// Takes a new snapshot. Returns `false` if the transaction's schema changes do not fit with
+    /// those in it. The transaction can then only be replayed.
+    pub(super) async fn refresh(&self, open: &mut TransactionState) -> SqlResult<bool> {
+        let min_start = open.scope.held.take_outdated().unwrap_or_default();
+        (open.locked, open.is_refreshing) = (open.locks.all(), true);
+        open.cached.forget();
+        open.history.refresh(min_start, keys::catalog_version()).await?;
+        let latest = match open.changes_schema() {
+            // Its own writes hide the committed catalog.
+            true => self.catalog_at(open.history.snapshot(), &open.before).await?.0,
+            false => self.load_catalog(&*open.cached, &open.before).await?,
+        };
+        open.is_refreshing = latest.version != open.before.version && !open.follow_catalog(latest).await?;
+        Ok(!open.is_refreshing)
+    }
+
+    /// The committed catalog at a timestamp or now, and that timestamp.
+    async fn catalog_at(
+        &self,
+        at: Option<u64>,
+        likely: &Arc<Catalog>,
+    ) -> SqlResult<(Arc<Catalog>, Option<u64>)> {
+        let begin = Begin {
+            read_only: true,
+            at,
+            ..Begin::default()
+        };
+        let txn = self.store.begin(begin).await?;
+        let catalog = self.load_catalog(&*txn, likely).await?;
+        Ok((
+            catalog,
+            txn.validation().and_then(|validation| validation.snapshot()),
+        ))
+    }
+
+    async fn load_catalog(&self, txn: &dyn Transaction, likely: &Arc<Catalog>) -> SqlResult<Arc<Catalog>> {
+        let known = self.known_catalog();
+        let catalog = catalog::load(
+            txn,
+            if known.version > likely.version {
+                &known
+            } else {
+                likely
+            },
+        )
+        .await?;
+        self.learn(&catalog);
+        Ok(catalog)
+    }
+}
+
+impl EngineSession {
+    /// READ COMMITTED: gives the next statement its snapshot.
+    pub(super) async fn next_snapshot(&mut self) -> SqlResult<()> {
+        let is_read_committed = self.is_read_committed();
+        let locks_writes = is_read_committed && !self.is_autocommit;
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.is_read_committed = is_read_committed && open.locking_snapshot().is_some();
+        open.locks_writes = locks_writes && open.is_read_committed;
+        if !open.is_refreshing && (!open.is_read_committed || is_broken(Rule::StatementSnapshot)) {
+            return Ok(());
+        }
+        Box::pin(self.refresh()).await.map(drop)
+    }
+
+    /// Takes a new snapshot, unless a large result is still being read from this one.
+    pub(super) async fn refresh(&mut self) -> SqlResult<bool> {
+        if !self.portals.is_empty() {
+            self.read_ahead().await;
+        }
+        if self.portals.values().any(OpenPortal::is_reading) {
+            return Ok(false);
+        }
+        let Some(open) = &mut self.open else {
+            return Ok(false);
+        };
+        if self.engine.refresh(open).await? || self.advance().await? {
+            return Ok(true);
+        }
+        // Its catalog no longer fits its snapshot, so not even a savepoint helps.
+        if let Some(open) = self.open.take() {
+            open.txn.rollback().await;
+            open.release_locks().await;
+        }
+        let what = "could not serialize access due to concurrent update (OC001)";
+        Err(SqlError::new(state::SERIALIZATION_FAILURE, what)
+            .detail("Another transaction has changed the same parts of the schema.")
+            .hint("Run the transaction again."))
+    }
+
+    /// Replays the transaction on a newer snapshot. Returns whether all results were the same.
+    async fn advance(&mut self) -> SqlResult<bool> {
+        let has_unread = self.portals.values().any(|portal| portal.step.is_some());
+        let Some(open) = self
+            .open
+            .as_ref()
+            .filter(|open| open.can_run_again() && !has_unread)
+        else {
+            return Ok(false);
+        };
+        let again = match Box::pin(self.engine.replay(open, &self.sequences)).await {
+            Ok(Some(again)) => again,
+            Err(error) if [state::DEADLOCK_DETECTED, state::LOCK_NOT_AVAILABLE].contains(&error.code) => {
+                return Err(error);
+            }
+            Ok(None) | Err(_) => return Ok(false),
+        };
+        again.set_constraint_modes(&self.constraints);
+        again.subtransactions.set_read_only(self.refuses_all_writes());
+        if let Some(old) = self.open.replace(again) {
+            old.txn.rollback().await;
+        }
+        Ok(true)
+    }
+
+    /// Comes before a statement that may lock.
+    pub(super) async fn statement_start(&mut self) -> SqlResult<StatementStart> {
+        self.next_portal += 1;
+        let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed) else {
+            return Ok(StatementStart(None));
+        };
+        // Without earlier statements a replay only begins the transaction again.
+        if open.is_unused() && self.portals.is_empty() {
+            return Ok(StatementStart(None));
+        }
+        let mark = open.mark(self.next_portal.to_string()).await?;
+        Ok(StatementStart(Some((mark, open.catalog.clone()))))
+    }
+
+    /// Comes after it. Returns whether it was outdated, and must run again in the snapshot that the
+    /// transaction has now.
+    pub(super) async fn restarts(&mut self, start: StatementStart) -> SqlResult<bool> {
+        let is_reading = self.portals.values().any(OpenPortal::is_reading);
+        let Some(open) = &mut self.open else {
+            return Ok(false);
+        };
+        let outdated = open.scope.held.take_outdated().filter(|_| !is_reading);
+        outdated.inspect(|newest| open.scope.held.note_outdated(*newest));
+        let Some((mark, catalog)) = start.0 else {
+            let has_advanced = outdated.is_some() && Box::pin(self.advance()).await?;
+            self.open
+                .iter()
+                .for_each(|open| _ = open.scope.held.take_outdated());
+            return Ok(has_advanced);
+        };
+        if outdated.is_some() {
+            open.roll_back_to(&mark, catalog).await?;
+        }
+        open.release(&mark).await?;
+        if outdated.is_some() {
+            Box::pin(self.refresh()).await?;
+        }
+        Ok(outdated.is_some())
+    }
+
+    /// After an error of the binder: as in PostgreSQL, a transaction finds the objects that were
+    /// created since its snapshot. Returns whether it knows more now.
+    pub(super) async fn finds_new_objects(&mut self, error: &SqlError) -> SqlResult<bool> {
+        let missing = [
+            state::UNDEFINED_TABLE,
+            state::UNDEFINED_COLUMN,
+            state::UNDEFINED_OBJECT,
+            state::INVALID_SCHEMA_NAME,
+        ];
+        let may_be_old = |open: &&TransactionState| {
+            missing.contains(&error.code) && !open.is_read_committed && open.takes_locks
+        };
+        let Some(open) = self.open.as_ref().filter(may_be_old) else {
+            return Ok(false);
+        };
+        let (latest, snapshot) = self.engine.catalog_at(None, &open.before).await?;
+        if latest.version <= open.before.version {
+            return Ok(false);
+        }
+        if self.advance().await? {
+            return Ok(true);
+        }
+        // Their rows stay invisible. Only a redone commit can pass their creation.
+        let Some(open) = &mut self.open else {
+            return Ok(false);
+        };
+        let added = open.adopt_new_objects(&latest);
+        for storage in &added {
+            open.history
+                .set_floor(keys::table_version(*storage), snapshot.unwrap_or_default());
+        }
+        Ok(!added.is_empty())
+    }
+}
+
+impl TransactionState {
+    /// Whether no statement has run in it.
+    pub(super) fn is_unused(&self) -> bool {
+        self.is_replayable && self.steps.is_empty() && self.loaded.is_empty() && self.savepoints.is_empty()
+    }
+}

@@ -59,6 +59,7 @@ pub struct Config {
     /// The most bytes of write sets of one stream that wait for a decision.
     pub queue_bytes: usize,
     /// The most open commit requests of one connection. With more, the connection is not read.
+    /// Half as many requests may wait for locks or turns, in all connections together.
     pub connection_requests: usize,
     /// About how many bytes one message to a journal node has; it holds at least one entry.
     pub append_batch_bytes: usize,

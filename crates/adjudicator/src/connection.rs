@@ -1,5 +1,5 @@
-//! One query processor's connection for commit requests: a task reads them, checks them and hands
-//! them to the streams' tasks.
+//! One query processor's connection for commits and locks: a task reads the requests, checks them
+//! and hands them to the streams' tasks.
 
 mod check;
 
@@ -15,9 +15,9 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use crate::context::Context;
 use crate::registry::Registry;
-use crate::request::{ReplyTo, overloaded, wrong_epoch};
+use crate::request::{LockWork, ReplyTo, Work, overloaded, wrong_epoch};
 use crate::request_trace::RequestTrace;
-use check::{Checked, check_decide, check_prepare};
+use check::{Checked, check_decide, check_locks, check_prepare};
 
 /// When to try again after the queue was full, in milliseconds.
 const QUEUE_FULL_DELAY_MS: u64 = 50;
@@ -53,6 +53,22 @@ pub(crate) async fn run(
                 return;
             }
         };
+        for request in batch.locks {
+            let Some(reply) = reserve(&ctx, &answers, request.id, false, true).await else {
+                return;
+            };
+            match check_locks(&ctx, request) {
+                Ok((stream, question)) => {
+                    enqueue(
+                        &registry,
+                        stream,
+                        Work::Locks(LockWork { question, reply }),
+                        &region,
+                    );
+                }
+                Err(refused) => reply.locks_refused(refused),
+            }
+        }
         for request in batch.requests {
             let Some(reply) = reserve(&ctx, &answers, request.id, request.trace, is_near).await else {
                 return;
@@ -89,27 +105,27 @@ async fn reserve(
     })
 }
 
-/// Hands a checked request to its stream's task.
+/// Passes a commit request on, or refuses it if it has failed its checks.
 fn admit(registry: &Registry, checked: Result<(StreamId, Checked), Refused>, reply: ReplyTo, region: &str) {
-    let (stream, checked) = match checked {
-        Ok(checked) => checked,
-        Err(refused) => {
-            reply.refused(refused);
-            return;
-        }
-    };
+    match checked {
+        Ok((stream, checked)) => enqueue(registry, stream, Work::Commit(checked.into_work(reply)), region),
+        Err(refused) => reply.refused(refused),
+    }
+}
+
+/// Hands a request to its stream's task.
+fn enqueue(registry: &Registry, stream: StreamId, work: Work, region: &str) {
     let Some(stream) = registry.stream(stream) else {
-        reply.refused(wrong_epoch(None));
-        return;
+        return work.refuse(wrong_epoch(None));
     };
-    let bytes = checked.bytes;
+    let bytes = work.bytes();
     if !stream.budget.reserve(bytes) {
         let what = "too many bytes wait to be decided";
-        reply.refused(overloaded(what, QUEUE_FULL_DELAY_MS));
-        return;
+        return work.refuse(overloaded(what, QUEUE_FULL_DELAY_MS));
     }
-    let work = checked.into_work(reply);
-    stream.meter.count(&work, region);
+    if let Work::Commit(commit) = &work {
+        stream.meter.count(commit, region);
+    }
     let (work, refused) = match stream.commits.try_send(work) {
         Ok(()) => return,
         Err(TrySendError::Full(work)) => (
@@ -119,5 +135,5 @@ fn admit(registry: &Registry, checked: Result<(StreamId, Checked), Refused>, rep
         Err(TrySendError::Closed(work)) => (work, wrong_epoch(None)),
     };
     stream.budget.release(bytes);
-    work.reply.refused(refused);
+    work.refuse(refused);
 }

@@ -39,8 +39,9 @@ pub(crate) struct Context {
     pub(crate) metrics: Arc<Metrics>,
     /// Permits for planned moves: this process makes a limited number at a time.
     pub(crate) moves: Arc<Semaphore>,
-    /// Places for transactions that wait for their turn or have it, in all ranges of this process.
-    pub(crate) turns: Arc<Semaphore>,
+    /// Places for requests that wait for locks or turns, in all ranges of this process: half of
+    /// those of one connection.
+    pub(crate) parked: Arc<Semaphore>,
     /// When the process began. Its ranges close at the same times, counted from there.
     pub(crate) started: Instant,
     /// Cancelled for a clean shutdown.

@@ -11,6 +11,8 @@ use meridian_rpc::internal::{
 use meridian_types::{Attempt, Key, KeyRange, Lsn, StreamId, Timestamp};
 use prost::Message;
 
+use crate::lock_messages;
+
 /// About how many bytes of one kind are in a part.
 const PART_BYTES: usize = 1 << 20;
 
@@ -56,6 +58,11 @@ pub(crate) fn to_parts(handed: &HandedOver) -> Vec<HandOverPart> {
     let votes = handed.votes.iter().map(vote_to_wire);
     parts.extend(chunks(votes).map(|votes| HandOverPart {
         votes,
+        ..HandOverPart::default()
+    }));
+    let locks = handed.locks.iter().map(lock_messages::to_wire);
+    parts.extend(chunks(locks).map(|locks| HandOverPart {
+        locks,
         ..HandOverPart::default()
     }));
     parts.push(HandOverPart {
@@ -132,6 +139,9 @@ impl Assembly {
         for vote in part.votes {
             handed.votes.push(vote_from_wire(vote)?);
         }
+        for request in part.locks {
+            handed.locks.push(lock_messages::from_wire(request)?);
+        }
         Ok(if part.is_last { self.handed.take() } else { None })
     }
 }
@@ -153,6 +163,7 @@ fn head_from_wire(head: HandOverHead) -> KvResult<HandedOver> {
         dependencies: head.dependencies.into_iter().map(lsn).collect(),
         raise_floor: Timestamp(head.raise_floor),
         raised: head.raised.into_iter().map(floor).collect(),
+        locks: Vec::new(),
     })
 }
 
@@ -178,7 +189,8 @@ fn vote_from_wire(vote: internal::HandedVote) -> KvResult<HandedVote> {
 
 #[cfg(test)]
 mod tests {
-    use meridian_types::{Epoch, Position, TxnId};
+    use meridian_protocol::locks::{LockAction, LockerRequest};
+    use meridian_types::{Epoch, Lock, LockMode, LockWait, LockerId, Position, TxnId};
 
     use super::*;
 
@@ -219,6 +231,18 @@ mod tests {
             dependencies: vec![(StreamId(2), Lsn(3))],
             raise_floor: Timestamp(13),
             raised: [(StreamId(2), Timestamp(12))].into(),
+            locks: vec![LockerRequest {
+                locker: LockerId {
+                    session: 14,
+                    scope: 15,
+                },
+                action: LockAction::Take(LockWait::Together),
+                locks: vec![Lock {
+                    key: Key::from("d"),
+                    mode: LockMode::ForShare,
+                }],
+                is_firm: true,
+            }],
         }
     }
 

@@ -20,6 +20,7 @@ mod exchange;
 mod handover_parts;
 mod journals;
 mod link;
+mod lock_messages;
 mod log_ahead;
 mod maintenance;
 mod meta;
@@ -102,7 +103,7 @@ async fn launch(
         outdated: Outdated::default(),
         moves: Arc::new(Semaphore::new(MOVES_AT_ONCE)),
         // A refusal that waits is an open request. Most of each connection stays free for others.
-        turns: Arc::new(Semaphore::new(config.connection_requests / 4)),
+        parked: Arc::new(Semaphore::new(config.connection_requests / 2)),
         config,
         env,
         map,

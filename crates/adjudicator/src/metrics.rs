@@ -7,6 +7,7 @@ use meridian_rpc::internal::refused::Reason;
 #[derive(Debug)]
 pub(crate) struct Metrics {
     answers: Counters,
+    lock_answers: Counters,
     takeovers: Counters,
     epochs: Counters,
     /// Lease records appended.
@@ -21,6 +22,7 @@ impl Default for Metrics {
     fn default() -> Self {
         Self {
             answers: Counters::new(&names::ADJUDICATOR_ANSWERS, &[], names::ANSWERS),
+            lock_answers: Counters::new(&names::ADJUDICATOR_LOCKS, &[], names::LOCK_ANSWERS),
             takeovers: Counters::new(&names::ADJUDICATOR_TAKEOVERS, &[], names::TAKEOVERS),
             epochs: Counters::new(&names::ADJUDICATOR_EPOCHS, &[], names::EPOCHS),
             leases: names::ADJUDICATOR_LEASES.counter(&[]),
@@ -39,6 +41,11 @@ impl Metrics {
     /// Counts a refused commit request.
     pub(crate) fn count_refusal(&self, reason: Reason) {
         self.answers.count(reason.as_str_name());
+    }
+
+    /// Counts an answer to a request about locks: one of [`names::LOCK_ANSWERS`].
+    pub(crate) fn count_lock_answer(&self, answer: &'static str) {
+        self.lock_answers.count(answer);
     }
 
     /// Counts a takeover by its result: one of [`names::TAKEOVERS`].

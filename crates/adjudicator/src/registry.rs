@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::balancer::Meter;
 use crate::exchange::PeerMessage;
 use crate::log_ahead::LogAhead;
-use crate::request::{Budget, CommitWork, KnownOwner, Question};
+use crate::request::{Budget, KnownOwner, Question, Work};
 
 /// One message of a stream's owner to a journal node.
 pub(crate) enum LinkMessage {
@@ -75,7 +75,7 @@ pub(crate) enum LinkEvent {
 pub(crate) struct StreamHandle {
     pub(crate) link_events: mpsc::Sender<LinkEvent>,
     pub(crate) questions: mpsc::Sender<Question>,
-    pub(crate) commits: mpsc::Sender<CommitWork>,
+    pub(crate) commits: mpsc::Sender<Work>,
     /// Votes and decisions from other adjudicators.
     pub(crate) peer_messages: mpsc::Sender<PeerMessage>,
     pub(crate) budget: Arc<Budget>,

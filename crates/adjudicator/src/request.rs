@@ -1,5 +1,7 @@
 //! Requests to a stream's task, and the way back for the answers.
 
+mod locks;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,16 +10,54 @@ use crate::meta::MapChangeRequest;
 use crate::metrics::Metrics;
 use crate::request_trace::RequestTrace;
 use bytes::Bytes;
-use meridian_protocol::adjudication::{HandedOver, Refusal};
+use meridian_protocol::adjudication::{
+    Additions, CommitExtras, CommitRequest, EarlierCheck, HandedOver, Refusal,
+};
+use meridian_protocol::locks::CommitKeys;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{
     ChangeResponse, CloseThroughResponse, Committed, Decided, Decision, HandOverAnswer, LocateResponse,
-    OutcomeAnswer, RaiseFloorResponse, Refused, Unknown, Voted, VoterTrace, decision,
+    OutcomeAnswer, RaiseFloorResponse, Refused, Unknown, Voted, VoterTrace, WriteSet, decision,
 };
-use meridian_types::{Attempt, CommitToken, Epoch, Key, KeyRange, Lsn, NodeName, StreamId, Timestamp};
+use meridian_types::{
+    Attempt, CommitToken, Epoch, Key, KeyRange, LockerId, Lsn, NodeName, StreamId, Timestamp, Write,
+};
 use tokio::sync::mpsc::OwnedPermit;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+
+pub(crate) use locks::{LockCall, LockQuestion, LockWork};
+
+/// A request of a query processor. All go through one queue, so a lock that is released before a
+/// commit is sent does not hold that commit up.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most are commits, and a box would cost each an allocation"
+)]
+pub(crate) enum Work {
+    Commit(CommitWork),
+    Locks(LockWork),
+}
+
+impl Work {
+    /// The part of the queue's memory that it uses.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Commit(work) => work.bytes,
+            Self::Locks(work) => match &work.question {
+                LockQuestion::Apply(call) => call.bytes,
+                LockQuestion::List { .. } => 0,
+            },
+        }
+    }
+
+    pub(crate) fn refuse(self, refused: Refused) {
+        match self {
+            Self::Commit(work) => work.reply.refused(refused),
+            Self::Locks(work) => work.reply.locks_refused(refused),
+        }
+    }
+}
 
 /// A commit attempt, or the part of one in this range, that waits for a decision.
 pub(crate) struct CommitWork {
@@ -30,12 +70,54 @@ pub(crate) struct CommitWork {
     pub(crate) reads: Vec<KeyRange>,
     /// The ranges that the transaction deletes in this range.
     pub(crate) deleted: Vec<KeyRange>,
+    /// R24: its locks do not hold the commit up.
+    pub(crate) locker: Option<LockerId>,
+    /// R25: what is checked from earlier snapshots in this range.
+    pub(crate) earlier: Vec<EarlierCheck>,
     pub(crate) role: RangeRole,
     /// The part of the queue's memory that it uses.
     pub(crate) bytes: usize,
     /// The client does not wait for the answer after this.
     pub(crate) deadline: Option<Instant>,
     pub(crate) reply: ReplyTo,
+}
+
+impl CommitWork {
+    fn home(&self) -> Option<&HomeData> {
+        match &self.role {
+            RangeRole::Home(home) => Some(home),
+            RangeRole::Participant(_) => None,
+        }
+    }
+
+    /// What locks can hold up.
+    pub(crate) fn keys(&self) -> CommitKeys<'_> {
+        let adding = self.home().and_then(|home| home.adding.as_ref());
+        CommitKeys {
+            locker: self.locker,
+            written: &self.written,
+            added: adding.map_or(&[], |adding| &adding.keys),
+            deleted: &self.deleted,
+            reads: &self.reads,
+        }
+    }
+
+    /// The request to the adjudication. `locked`: a key on which a lock holds it up.
+    pub(crate) fn request<'a>(&'a self, locked: Option<&'a Key>) -> CommitRequest<'a> {
+        CommitRequest {
+            attempt: self.attempt,
+            start: self.start,
+            is_blind: self.is_blind,
+            written: &self.written,
+            reads: &self.reads,
+            deleted: &self.deleted,
+            extras: CommitExtras {
+                locked,
+                earlier: &self.earlier,
+                first_start: self.home().and_then(|home| home.first_start),
+            },
+        }
+    }
 }
 
 /// The role of this range in the attempt.
@@ -59,6 +141,29 @@ pub(crate) struct HomeData {
     pub(crate) participants: BTreeMap<StreamId, NodeName>,
     /// After a conflict, the client runs the transaction again when it gets its turn.
     pub(crate) waits_for_turn: bool,
+    /// R25: its first snapshot, if it has taken several.
+    pub(crate) first_start: Option<Timestamp>,
+    pub(crate) adding: Option<Box<AddingWrites>>,
+}
+
+/// The writes of a commit that has additions (R26).
+pub(crate) struct AddingWrites {
+    /// The keys of the additions, sorted.
+    pub(crate) keys: Vec<Key>,
+    pub(crate) additions: Additions,
+    pub(crate) set: WriteSet,
+}
+
+impl AddingWrites {
+    /// The payload with the values of the repeated additions, which are sorted by key.
+    pub(crate) fn into_payload(mut self, repeated: &[Write]) -> Bytes {
+        for write in &mut self.set.writes {
+            if let Ok(position) = repeated.binary_search_by(|other| other.key.0.cmp(&write.key)) {
+                write.value.clone_from(&repeated[position].value);
+            }
+        }
+        meridian_rpc::write_set::encode(&self.set)
+    }
 }
 
 /// The way back for the answer to one request: a reserved place in its connection's outgoing queue,
@@ -280,6 +385,10 @@ pub(crate) fn to_wire(refused: &Refusal, node: &NodeName) -> Refused {
             key: key.0.clone(),
             with: with.0,
             ..refusal(if *is_final { Reason::Conflict } else { Reason::Held }, message)
+        },
+        Refusal::Locked { key } => Refused {
+            key: key.0.clone(),
+            ..refusal(Reason::Locked, message)
         },
         Refusal::AskHome => Refused {
             is_repeated: true,

@@ -17,11 +17,11 @@ mod lifecycle;
 mod log;
 mod map_reports;
 mod owner;
+mod parked;
 mod pending_answers;
 mod range_status;
 mod replica_link;
 mod task;
-mod turns;
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! Decides whether a transaction commits, and at which timestamp (R2, R11 to R13, R18 to R20).
+//! Decides whether a transaction commits, and at which timestamp (R2, R11 to R13, R18 to R20,
+//! R24 to R26).
 //!
 //! ```text
 //! request ──> decide ──> Commit{commit, lsn} ──> append the record at lsn ──quorum──> wait (R3) ──> "committed"
@@ -16,6 +17,7 @@
 //! Caveat: nothing here is durable. An answer that names an lsn may be sent only after that lsn is
 //! committed in this epoch. If another owner takes over first, the outcome is *unknown*.
 
+mod additions;
 mod attempts;
 mod close;
 mod decide;
@@ -32,14 +34,16 @@ use std::time::Duration;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Epoch, Interval, Lsn, Position, RangeId, StreamId, Timestamp, TxnId};
 
+pub use additions::Additions;
 pub use attempts::{AttemptAnswer, OutcomeAnswer};
 pub use close::RaiseAnswer;
-pub use decide::{CommitRequest, Decision};
+pub use decide::{CommitExtras, CommitRequest, Decision, EarlierCheck};
 pub use hand_over::{HandedOver, HandedVote};
 pub use home::{HomeRequest, HomeStep};
 pub use participant::{AttemptEnd, OpenPrepare, PrepareRequest, PrepareTerms, Vote};
 pub use refusal::{ReadLimit, Refusal};
 
+use additions::AddedValues;
 use attempts::BarredAttempts;
 use close::RaisedFloors;
 use prepares::Prepares;
@@ -124,6 +128,7 @@ pub struct Adjudication {
     lease_end: Timestamp,
     last_lsn: Lsn,
     recent: RecentWrites,
+    added: AddedValues,
     outcomes: Outcomes,
     own_commits: OwnCommits,
     dependencies: Dependencies,
@@ -156,6 +161,7 @@ impl Adjudication {
             lease_end: opening.lease_end,
             last_lsn: opening.opened,
             recent: RecentWrites::new(limits.recent_writes_bytes, window_low),
+            added: AddedValues::default(),
             outcomes: Outcomes::new(limits.outcomes, opening.outcome_low),
             own_commits: OwnCommits::new(opening.floor, opening.opened, limits.recent_commits),
             dependencies: Dependencies::default(),
@@ -242,7 +248,7 @@ impl Adjudication {
         self.last_lsn
     }
 
-    /// The recent writes, for metrics.
+    /// The recent writes.
     pub fn recent(&self) -> &RecentWrites {
         &self.recent
     }
@@ -318,6 +324,11 @@ impl Adjudication {
     /// good: their home stays this stream, so no retry can commit anywhere.
     pub fn seal_stream(&mut self) {
         self.sealed = true;
+    }
+
+    /// Whether other streams order the keys now.
+    pub fn is_sealed(&self) -> bool {
+        self.sealed
     }
 
     /// Promises that no further record of this stream commits at or below `y`.

@@ -11,12 +11,15 @@
 mod deletions;
 mod entry;
 mod holds;
+mod newest;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
+
+pub use newest::NewestWrite;
 
 use deletions::Deletions;
 use entry::Entry;
@@ -92,6 +95,11 @@ impl Conflict {
                 ..
             }
         )
+    }
+
+    /// The one of these that the client needs to know.
+    pub(crate) fn worst(conflicts: impl IntoIterator<Item = Self>) -> Option<Self> {
+        conflicts.into_iter().max_by_key(Self::rank)
     }
 
     /// Orders conflicts by what the client needs to know: committed writes before open votes, and
@@ -294,6 +302,24 @@ impl RecentWrites {
             .max_by_key(Conflict::rank)
     }
 
+    /// Like [`Self::check`] for a transaction that has only read these keys and ranges.
+    pub fn check_reads(
+        &self,
+        txn: TxnId,
+        start: Timestamp,
+        keys: &[Key],
+        ranges: &[KeyRange],
+    ) -> Option<Conflict> {
+        let in_keys = keys
+            .iter()
+            .filter_map(|key| self.by_key.get(key)?.conflict(txn, start, key));
+        let in_ranges = ranges
+            .iter()
+            .filter_map(|range| self.check_range(txn, start, false, range));
+        let with_deletions = self.deletions.check(txn, start, false, keys, [ranges, &[]]);
+        Conflict::worst(in_keys.chain(in_ranges).chain(with_deletions))
+    }
+
     /// Returns a conflict in the range, if there is one.
     ///
     /// Walks over the keys of the range and over the writes newer than `start` in lockstep. The
@@ -406,6 +432,11 @@ impl RecentWrites {
     /// The write of a key that counts in checks.
     pub fn get(&self, key: &Key) -> Option<RecentWrite> {
         self.by_key.get(key)?.recent()
+    }
+
+    /// The timestamp of the newest committed write of a key, if that is remembered.
+    pub fn committed_at(&self, key: &Key) -> Option<Timestamp> {
+        Some(self.by_key.get(key)?.committed()?.0)
     }
 
     /// Changes the entry of a key, or creates it.

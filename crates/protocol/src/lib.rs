@@ -14,6 +14,7 @@
 //! | [`conflict`] | which recent writes conflict with a transaction | adjudicator |
 //! | [`outcomes`] | whether a recent transaction committed | adjudicator |
 //! | [`adjudication`] | whether and when a transaction commits | adjudicator |
+//! | [`locks`] | which requests for locks and which commits wait | adjudicator |
 //! | [`closing`] | up to which timestamp a range is complete, and when a subscriber may rely on it | adjudicator, journal, storage |
 //! | [`lease`], [`lead`], [`idle_lead`] | when to renew a lease, how far ahead to commit and to close | adjudicator |
 //! | [`visibility`] | what a read returns, what retention drops | storage |
@@ -37,6 +38,7 @@ pub mod idle_lead;
 mod key_segments;
 pub mod lead;
 pub mod lease;
+pub mod locks;
 pub mod outcomes;
 pub mod quorum;
 pub mod replication;

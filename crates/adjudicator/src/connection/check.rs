@@ -1,21 +1,27 @@
 //! Checks commit requests before they reach a stream's task. The query processor has checked the
 //! limits already, but a record that breaks them would burden every journal and storage node.
 
+mod extras;
+mod locks;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_protocol::adjudication::EarlierCheck;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{
     AttemptName, DecideRequest, DeletedRange, Participant, PrepareRequest, ReadRange, Refused, WriteRecord,
     WriteSet,
 };
 use meridian_rpc::write_set;
-use meridian_types::{Attempt, Key, KeyRange, NodeName, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::{Attempt, Key, KeyRange, LockerId, NodeName, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::Instant;
 
 use crate::context::Context;
 use crate::request::{CommitWork, HomeData, RangeRole, ReplyTo, refusal, wrong_epoch};
+
+pub(super) use locks::check_locks;
 
 /// The memory for a key, or for a read to check, beside its bytes.
 const KEY_OVERHEAD_BYTES: usize = 80;
@@ -28,8 +34,10 @@ pub(super) struct Checked {
     written: Vec<Key>,
     reads: Vec<KeyRange>,
     deleted: Vec<KeyRange>,
+    locker: Option<LockerId>,
+    earlier: Vec<EarlierCheck>,
     role: RangeRole,
-    pub(super) bytes: usize,
+    bytes: usize,
     deadline: Option<Instant>,
 }
 
@@ -42,6 +50,8 @@ impl Checked {
             written: self.written,
             reads: self.reads,
             deleted: self.deleted,
+            locker: self.locker,
+            earlier: self.earlier,
             role: self.role,
             bytes: self.bytes,
             deadline: self.deadline,
@@ -70,12 +80,12 @@ fn deadline(timeout_ms: u64) -> Option<Instant> {
 /// Checks a request to the home of a transaction, which may touch other ranges as well.
 pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(StreamId, Checked), Refused> {
     let attempt = attempt(request.attempt.as_ref())?;
-    let WriteSet { writes, deleted } = write_set::decode(request.write_set.clone())
+    let set = write_set::decode(request.write_set.clone())
         .map_err(|error| invalid(format!("the write set cannot be read: {error}")))?;
-    if writes.is_empty() && deleted.is_empty() {
+    if set.writes.is_empty() && set.deleted.is_empty() {
         return Err(invalid("a transaction that writes nothing needs no decision"));
     }
-    if !deleted.is_empty()
+    if !set.deleted.is_empty()
         && let Some(node) = ctx.outdated.any()
     {
         return Err(invalid(format!("node {node} is not upgraded")));
@@ -85,7 +95,15 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
         return Err(wrong_epoch(None));
     };
     let participants = participants(&map, attempt.home, request.participants)?;
-    check_sizes(&writes)?;
+    check_sizes(&set.writes)?;
+    let (earlier, earlier_bytes) = extras::earlier(range, request.earlier)?;
+    let addition_bytes: usize = request
+        .addition_reads
+        .iter()
+        .map(|key| key.len() + KEY_OVERHEAD_BYTES)
+        .sum();
+    let adding = extras::additions(range, &set, request.additions, request.addition_reads)?;
+    let WriteSet { writes, deleted } = set;
     let (reads, read_bytes) = check_reads(range, request.reads)?;
     let keys = writes.into_iter().map(|write| Key(write.key));
     let (written, elsewhere): (Vec<Key>, Vec<Key>) = keys.partition(|key| range.contains(key.as_ref()));
@@ -122,13 +140,17 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
         written,
         reads,
         deleted,
-        bytes: request.write_set.len() + read_bytes,
+        locker: extras::locker(request.locker)?,
+        earlier,
+        bytes: request.write_set.len() + read_bytes + earlier_bytes + addition_bytes,
         role: RangeRole::Home(HomeData {
             payload: request.write_set,
             elsewhere,
             all_deleted,
             participants,
             waits_for_turn: request.waits_for_turn,
+            first_start: (request.first_start != 0).then_some(Timestamp(request.first_start)),
+            adding,
         }),
         deadline: deadline(request.timeout_ms),
     };
@@ -178,6 +200,7 @@ pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(S
         .map(|range| bound_bytes(range) + KEY_OVERHEAD_BYTES)
         .sum::<usize>();
     let (reads, read_bytes) = check_reads(range, request.reads)?;
+    let (earlier, earlier_bytes) = extras::earlier(range, request.earlier)?;
     let checked = Checked {
         attempt,
         start: Timestamp(request.start),
@@ -185,7 +208,9 @@ pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(S
         written: request.keys.into_iter().map(Key).collect(),
         reads,
         deleted,
-        bytes: bytes + read_bytes,
+        locker: extras::locker(request.locker)?,
+        earlier,
+        bytes: bytes + read_bytes + earlier_bytes,
         role: RangeRole::Participant(NodeName(request.home_node)),
         deadline: deadline(request.timeout_ms),
     };
@@ -269,12 +294,17 @@ fn check_reads(keys: &KeyRange, reads: Vec<ReadRange>) -> Result<(Vec<KeyRange>,
     let mut bytes = 0;
     let mut ranges = Vec::with_capacity(reads.len());
     for read in reads {
-        bytes += read.start.len() + read.end.len() + KEY_OVERHEAD_BYTES;
         let range = KeyRange::from(read);
-        if !range.is_empty() && keys.intersection(&range).as_ref() != Some(&range) {
-            return Err(invalid("a read to check is not in the owner's range"));
-        }
+        bytes += check_span(keys, &range)?;
         ranges.push(range);
     }
     Ok((ranges, bytes))
+}
+
+/// The bytes of a span whose writes the owner has to know.
+fn check_span(keys: &KeyRange, span: &KeyRange) -> Result<usize, Refused> {
+    if !keys.includes(span) {
+        return Err(invalid("a read to check is not in the owner's range"));
+    }
+    Ok(span.start.0.len() + span.end.as_ref().map_or(0, |end| end.0.len()) + KEY_OVERHEAD_BYTES)
 }

@@ -10,7 +10,7 @@
 //! | [`Adjudication`] | the rules: which transactions commit, and when |
 //! | [`OwnerLog`] | the records, and how far they are replicated |
 //! | [`PendingAnswers`] | answers that wait for records |
-//! | [`Turns`] | refusals that wait until their transactions may run again |
+//! | [`LockTable`], [`ParkedRequests`] | locks and turns, and the requests that wait for them |
 //! | [`Lifecycle`], [`LeaseKeeper`] | the phase, and the lease |
 //! | [`Closing`] | how far the range is closed, and the reads that wait for that |
 //! | [`PendingCommits`], [`OpenVotes`] | commits across ranges: as their home, and as a participant |
@@ -24,6 +24,8 @@ mod commit;
 mod home;
 mod inherited_bars;
 mod lease;
+mod lock_events;
+mod locks;
 mod open;
 mod outcomes;
 mod participant;
@@ -33,12 +35,12 @@ mod range_map;
 mod release;
 mod replication;
 mod status;
-mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_protocol::adjudication::Adjudication;
+use meridian_protocol::locks::LockTable;
 use meridian_rpc::internal::ExchangeMessage;
 use meridian_types::{Epoch, NodeName, RangeMap, RangeMapEntry, StreamId, limits};
 use tokio::time::Instant;
@@ -48,11 +50,10 @@ use super::closing::Closing;
 use super::cross::{NamedMaps, OpenVotes, PendingCommits};
 use super::lifecycle::{InheritedBars, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
 use super::log::OwnerLog;
+use super::parked::ParkedRequests;
 use super::pending_answers::PendingAnswers;
 use super::replica_link::ReplicaLink;
-use super::turns::Turns;
 use crate::context::Context;
-use crate::request::ReplyTo;
 
 /// Added to waits for a clock's reading: a timer that fires too early would fire again and again.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(1);
@@ -69,7 +70,8 @@ pub(super) struct Owner {
     adjudication: Adjudication,
     log: OwnerLog,
     answers: PendingAnswers,
-    turns: Turns<ReplyTo>,
+    locks: LockTable,
+    parked: ParkedRequests,
     lifecycle: Lifecycle,
     lease: LeaseKeeper,
     lease_queue: LeaseQueue,
@@ -131,9 +133,8 @@ impl Owner {
         }
         self.decide_waiting();
         self.end_stalled_waits();
-        self.turns.expire(at);
-        self.send_due_refusals();
         self.advance_attempts(at);
+        self.advance_locks(at);
         self.answer_waiting_questions();
         self.close_periodically(at, links);
         self.answer_waiting_reads(at);
@@ -160,7 +161,7 @@ impl Owner {
             stall,
             renewal.map(|due| at + due.since(self.ctx.now().latest) + TIMER_GRANULARITY),
             self.attempts_due(at),
-            self.turns.next_due(),
+            self.locks_due(),
         ];
         due.into_iter().flatten().min()
     }

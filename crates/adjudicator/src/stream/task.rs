@@ -26,7 +26,7 @@ use super::replica_link::ReplicaLink;
 use crate::context::Context;
 use crate::exchange::PeerMessage;
 use crate::registry::{Connection, LinkEvent, StreamHandle};
-use crate::request::{CommitWork, KnownOwner, Question, wrong_epoch};
+use crate::request::{KnownOwner, Question, Work, wrong_epoch};
 use crate::takeover::{StandbyLog, Verdict};
 
 /// Events of one kind that are taken from a queue before records are sent again.
@@ -41,7 +41,7 @@ pub(super) struct Inbox {
     pub(super) link_events: mpsc::Receiver<LinkEvent>,
     pub(super) questions: mpsc::Receiver<Question>,
     pub(super) peer_messages: mpsc::Receiver<PeerMessage>,
-    pub(super) commits: mpsc::Receiver<CommitWork>,
+    pub(super) commits: mpsc::Receiver<Work>,
 }
 
 /// What this process is to the stream.
@@ -91,7 +91,7 @@ enum Event {
     Question(Question),
     Peer(PeerMessage),
     CallResult(CallResult),
-    Commit(CommitWork),
+    Commit(Work),
     Map,
     /// The successor has accepted the state, or has not.
     Transferred(bool),
@@ -367,14 +367,17 @@ impl Task {
         self.handle.ahead.left(&self.ctx).is_some()
     }
 
-    fn on_commit(&mut self, work: CommitWork) {
-        self.handle.budget.release(work.bytes);
+    fn on_commit(&mut self, work: Work) {
+        self.handle.budget.release(work.bytes());
         if let Role::Owner(owner) = &mut self.role {
+            let is_commit = matches!(work, Work::Commit(_));
             owner.on_request(work);
-            owner.note_unsent("adjudicator: decided");
+            if is_commit {
+                owner.note_unsent("adjudicator: decided");
+            }
             return;
         }
-        work.reply.refused(wrong_epoch(self.known_owner.as_ref()));
+        work.refuse(wrong_epoch(self.known_owner.as_ref()));
         let now = Instant::now();
         let looked_lately = self
             .looked_at
@@ -428,7 +431,7 @@ impl Task {
         self.publish_status();
         self.inbox.commits.close();
         while let Ok(work) = self.inbox.commits.try_recv() {
-            work.reply.refused(wrong_epoch(None));
+            work.refuse(wrong_epoch(None));
         }
         self.inbox.questions.close();
         while let Ok(question) = self.inbox.questions.try_recv() {

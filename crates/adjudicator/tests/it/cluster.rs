@@ -519,6 +519,11 @@ impl Decider {
     }
 
     pub async fn send(&mut self, txn: &Txn) -> u64 {
+        self.send_with(txn, DecideRequest::default()).await
+    }
+
+    /// Takes the fields that a [`Txn`] lacks from `rest`.
+    pub async fn send_with(&mut self, txn: &Txn, rest: DecideRequest) -> u64 {
         self.next += 1;
         let record = |(key, value): &(&'static str, Bytes)| WriteRecord {
             key: Bytes::from_static(key.as_bytes()),
@@ -536,9 +541,8 @@ impl Decider {
             write_set: writes.encode_to_vec().into(),
             reads: txn.reads.iter().cloned().map(Into::into).collect(),
             timeout_ms: txn.timeout_ms,
-            participants: Vec::new(),
-            trace: false,
             waits_for_turn: txn.waits_for_turn,
+            ..rest
         };
         let requests = vec![request];
         self.requests

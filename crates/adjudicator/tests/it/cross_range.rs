@@ -9,11 +9,13 @@ use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::*;
+use meridian_rpc::v1::lock_request::Action;
 use meridian_types::{Attempt, Epoch, Key, KeyRange, StreamId, TxnId};
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, Decider, Txn};
+use super::locks::{ask, locked, request};
 
 /// The home: keys before "m".
 const HOME: u64 = 1;
@@ -125,9 +127,8 @@ impl World {
             keys,
             reads,
             home_node: "a1".to_owned(),
-            timeout_ms: 0,
             trace: true,
-            deleting: None,
+            ..PrepareRequest::default()
         };
         let batch = |id| DecideBatch {
             prepares: vec![request(id)],
@@ -472,4 +473,34 @@ async fn a_home_that_dies_leaves_no_prepare_open() {
         Outcome::Aborted => {}
         other => panic!("{other:?}: {end:?}"),
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_home_reports_a_lock_of_another_range() {
+    let mut world = World::start().await;
+    let id = ask(&mut world.other, OTHER, request(1, Action::WaitPatiently, "x")).await;
+    locked(&mut world.other, id).await;
+    let txn = world.txn("a", "x");
+    let (decision::Result::Refused(refused), _) = world.try_commit(&txn).await else {
+        panic!("not refused");
+    };
+    assert_eq!((refused.reason(), refused.key), (Reason::Locked, "x".into()));
+    let id = ask(&mut world.other, OTHER, request(1, Action::Release, "x")).await;
+    locked(&mut world.other, id).await;
+    world.commit(&CrossTxn { number: 2, ..txn }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_waits_for_the_open_vote_on_its_key() {
+    let mut world = World::start().await;
+    let txn = world.txn("a", "x");
+    let at_other = world.send_other(&txn).await;
+    world.other.answer(at_other).await;
+    let id = ask(&mut world.other, OTHER, request(1, Action::WaitPatiently, "x")).await;
+    sleep(Duration::from_millis(5)).await;
+    let at_home = world.send_home(&txn).await;
+    let decision::Result::Committed(committed) = world.home.answer(at_home).await else {
+        panic!("not committed");
+    };
+    assert_eq!(locked(&mut world.other, id).await.newest, committed.commit);
 }

@@ -13,6 +13,7 @@ mod fake_journal;
 mod handovers;
 mod journal_faults;
 mod leases;
+mod locks;
 mod map;
 mod outcomes;
 mod real_journal;

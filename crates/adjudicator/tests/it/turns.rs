@@ -86,13 +86,15 @@ async fn a_wait_ends_when_the_turn_before_it_is_not_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_refusals_leave_most_of_a_connection_free() {
+async fn waiting_refusals_leave_half_of_a_connection_free() {
     let config = Config {
-        connection_requests: 8,
+        connection_requests: 2,
         ..Config::default()
     };
     let mut range = Contended::start(config).await;
-    let (_, second) = (range.lose(true).await, range.lose(true).await);
+    let first = range.lose(true).await;
+    assert_eq!(range.has_turn(first, 10).await, Some(true));
+    let second = range.lose(true).await;
     for _ in 0..10 {
         let further = range.lose(true).await;
         assert_eq!(range.has_turn(further, 10).await, Some(false));
@@ -107,4 +109,16 @@ async fn an_owner_that_stops_sends_the_refusals_that_wait() {
     assert_eq!(range.has_turn(second, 20).await, None);
     range.cluster.stop("a1").await;
     assert_eq!(range.has_turn(second, 1).await, Some(false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_with_little_time_left_takes_no_turn() {
+    let mut range = Contended::start(Config::default()).await;
+    let hurried = Txn {
+        waits_for_turn: true,
+        timeout_ms: 999,
+        ..Txn::writing(range.cluster.new_txn(), range.start, "k")
+    };
+    let id = range.decider.send(&hurried).await;
+    assert_eq!(range.has_turn(id, 20).await, Some(false));
 }

@@ -1,13 +1,13 @@
 //! Decides transactions that touch one range, and holds the checks that all transactions must pass
-//! (R2, R20).
+//! (R2, R20, R24, R25).
 
 use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Attempt, Interval, Key, KeyRange, Lsn, Timestamp, TxnId};
+use meridian_types::{Attempt, Interval, Key, KeyRange, Lsn, Timestamp, TxnId, Write, limits};
 
 use super::attempts::has_attempt_of;
-use super::{Adjudication, ReadLimit, Refusal};
+use super::{Additions, Adjudication, ReadLimit, Refusal};
 use crate::clock_rules::is_too_far_ahead;
 use crate::conflict::{Conflict, RecentWrite};
 use crate::outcomes::Outcome;
@@ -30,6 +30,40 @@ pub struct CommitRequest<'a> {
     /// The ranges here whose keys it deletes, all of them. At the commit timestamp, `written`
     /// counts after these deletions.
     pub deleted: &'a [KeyRange],
+    /// What follows from locks and from earlier snapshots.
+    pub extras: CommitExtras<'a>,
+}
+
+impl CommitRequest<'_> {
+    /// The oldest snapshot that the transaction has read.
+    pub(super) fn oldest_snapshot(&self) -> Timestamp {
+        let earlier = self.extras.earlier.iter().map(|check| check.since);
+        earlier
+            .chain(self.extras.first_start)
+            .fold(self.start, Timestamp::min)
+    }
+}
+
+/// The parts of a [`CommitRequest`] that most transactions do not have.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommitExtras<'a> {
+    /// R24: a key on which another session's lock holds up the commit.
+    pub locked: Option<&'a Key>,
+    /// R25: what it wrote or checked under earlier snapshots.
+    pub earlier: &'a [EarlierCheck],
+    /// R25: its first snapshot, if it has taken several.
+    pub first_start: Option<Timestamp>,
+}
+
+/// R25: keys that are checked from an earlier snapshot than the start.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EarlierCheck {
+    /// That snapshot.
+    pub since: Timestamp,
+    /// Single keys.
+    pub keys: Vec<Key>,
+    /// Ranges of keys.
+    pub ranges: Vec<KeyRange>,
 }
 
 /// The decision on a [`CommitRequest`].
@@ -58,30 +92,73 @@ impl Adjudication {
     ///
     /// `lead` is how far past the present it commits at least (R2).
     pub fn decide(&mut self, request: &CommitRequest<'_>, now: Interval, lead: Duration) -> Decision {
+        self.decide_with_additions(request, &Additions::default(), now, lead)
+            .0
+    }
+
+    /// Like [`Self::decide`]. Also returns the writes that must replace the request's own in the
+    /// record, sorted by key (R26).
+    pub fn decide_with_additions(
+        &mut self,
+        request: &CommitRequest<'_>,
+        additions: &Additions,
+        now: Interval,
+        lead: Duration,
+    ) -> (Decision, Vec<Write>) {
         let attempt = &request.attempt;
+        let refused = |refusal| (Decision::Refused(refusal), Vec::new());
         match self.outcomes.get(attempt.txn) {
-            Some(Outcome::Committed { commit, lsn }) => return Decision::Known { commit, lsn },
-            Some(Outcome::Barred { lsn }) => return Decision::Refused(Refusal::Barred { lsn }),
+            Some(Outcome::Committed { commit, lsn }) => return (Decision::Known { commit, lsn }, Vec::new()),
+            Some(Outcome::Barred { lsn }) => return refused(Refusal::Barred { lsn }),
             None => {}
         }
         if self.barred.contains(attempt) {
-            return Decision::Refused(Refusal::GaveUp);
+            return refused(Refusal::GaveUp);
         }
-        let decided = self
-            .admit_as_home(attempt, request.start, now)
-            .and_then(|()| self.check(request, now))
-            .and_then(|()| self.commit_timestamp(request, now, lead));
-        let commit = match decided {
-            Ok(commit) => commit,
-            Err(refusal) => return Decision::Refused(refusal),
+        let (commit, repeated) = match self.choose_commit(request, additions, now, lead) {
+            Ok(chosen) => chosen,
+            Err(refusal) => {
+                // I9: these refusals are definite, but a late copy of the request could find the
+                // lock released, or a value on which the addition can be repeated.
+                let may_change = match &refusal {
+                    Refusal::Conflict { key, is_final, .. } => *is_final && additions.has(key),
+                    other => matches!(other, Refusal::Locked { .. }),
+                };
+                if may_change {
+                    self.bar_attempt(*attempt, request.start);
+                }
+                return refused(refusal);
+            }
         };
         debug_assert!(commit > request.start, "R2");
         self.recent.commit(request.written, attempt.txn, commit);
         if !request.deleted.is_empty() {
             self.recent.commit_deletions(request.deleted, attempt.txn, commit);
         }
+        self.added.commit(additions, &repeated, commit);
         let lsn = self.record_commit(attempt.txn, commit);
-        Decision::Commit { commit, lsn }
+        (Decision::Commit { commit, lsn }, repeated)
+    }
+
+    /// The commit timestamp and the repeated additions, if the request passes all checks.
+    fn choose_commit(
+        &self,
+        request: &CommitRequest<'_>,
+        additions: &Additions,
+        now: Interval,
+        lead: Duration,
+    ) -> Result<(Timestamp, Vec<Write>), Refusal> {
+        self.admit_as_home(request, now)?;
+        self.admit_keys(request, now)?;
+        let repeated = match self.check_conflicts(request) {
+            Ok(()) => Vec::new(),
+            Err(conflict @ Refusal::Conflict { is_final: true, .. }) if !additions.writes.is_empty() => {
+                self.repeat_additions(request, additions, conflict)?
+            }
+            Err(refusal) => return Err(refusal),
+        };
+        check_locks(request)?;
+        Ok((self.commit_timestamp(request, now, lead)?, repeated))
     }
 
     /// Records the decision to commit, and assigns the lsn of the record.
@@ -98,13 +175,15 @@ impl Adjudication {
     /// checks matters. *Forgotten* comes before any answer that could be taken for *aborted*. A
     /// wrong epoch, which says something about the attempt, comes before the checks of this owner's
     /// own state.
-    pub(super) fn admit_as_home(
-        &self,
-        attempt: &Attempt,
-        start: Timestamp,
-        now: Interval,
-    ) -> Result<(), Refusal> {
-        if start < self.outcomes.outcome_low() {
+    pub(super) fn admit_as_home(&self, request: &CommitRequest<'_>, now: Interval) -> Result<(), Refusal> {
+        let (attempt, start) = (&request.attempt, request.start);
+        let first_start = request
+            .extras
+            .first_start
+            .filter(|_| !is_broken(Rule::FirstStart));
+        if start < self.outcomes.outcome_low()
+            || first_start.is_some_and(|first| self.may_be_forgotten(first, now))
+        {
             return Err(Refusal::Forgotten);
         }
         self.admit_name(attempt)?;
@@ -139,9 +218,24 @@ impl Adjudication {
         Ok(())
     }
 
-    /// Checks the part of a transaction that touches this range for conflicts, and whether its
-    /// start can be checked.
+    /// R25: whether a commit or a bar of a transaction with this first start may be forgotten. A
+    /// forgotten bar raises only `window_low`, which a later snapshot passes.
+    fn may_be_forgotten(&self, first_start: Timestamp, now: Interval) -> bool {
+        let latest = now.latest.saturating_add(self.limits.max_clock_error);
+        first_start < self.outcomes.outcome_low()
+            || first_start < latest.saturating_sub(limits::OUTCOME_RETENTION)
+    }
+
+    /// Checks the part of a transaction that touches this range. A conflict is reported rather than
+    /// a lock, because waiting would not help then.
     pub(super) fn check(&self, request: &CommitRequest<'_>, now: Interval) -> Result<(), Refusal> {
+        self.admit_keys(request, now)?;
+        self.check_conflicts(request)?;
+        check_locks(request)
+    }
+
+    /// Whether the keys of the request can be checked for conflicts.
+    fn admit_keys(&self, request: &CommitRequest<'_>, now: Interval) -> Result<(), Refusal> {
         let start = request.start;
         if self.sealed {
             let window_low = self.opening.floor;
@@ -150,9 +244,14 @@ impl Adjudication {
         if is_too_far_ahead(start, now, self.limits.max_clock_error) {
             return Err(Refusal::StartTooFarAhead { latest: now.latest });
         }
+        let can_check = |check: &EarlierCheck| {
+            self.recent
+                .can_check(check.since, &check.keys, [&check.ranges, &[]])
+        };
         if !self
             .recent
             .can_check(start, request.written, [request.reads, request.deleted])
+            || !earlier_checks(request).iter().all(can_check)
         {
             return Err(Refusal::SnapshotTooOld {
                 window_low: self.recent.window_low(),
@@ -167,31 +266,31 @@ impl Adjudication {
         if has_attempt_of(&self.prepares.open, request.attempt.txn) && request.attempt.home == self.stream() {
             return Err(Refusal::AskHome);
         }
+        Ok(())
+    }
+
+    pub(super) fn check_conflicts(&self, request: &CommitRequest<'_>) -> Result<(), Refusal> {
         let reads = if is_broken(Rule::ReadCheck) {
             &[]
         } else {
             request.reads
         };
-        match self
-            .recent
-            .check(
-                request.attempt.txn,
-                start,
-                request.is_blind && request.reads.is_empty(),
-                request.written,
-                reads,
-                request.deleted,
-            )
-            .filter(|_| !is_broken(Rule::ConflictCheck))
-        {
-            None => Ok(()),
-            Some(Conflict::SameTxn) => Err(Refusal::AskHome),
-            Some(Conflict::With { key, with }) => Err(Refusal::Conflict {
-                key,
-                with: with.timestamp(),
-                is_final: matches!(with, RecentWrite::Committed { .. }),
-            }),
-        }
+        let txn = request.attempt.txn;
+        let is_blind = request.is_blind && request.reads.is_empty();
+        let from_start = self.recent.check(
+            txn,
+            request.start,
+            is_blind,
+            request.written,
+            reads,
+            request.deleted,
+        );
+        let earlier = earlier_checks(request).iter();
+        let earlier = earlier.filter_map(|check| {
+            self.recent
+                .check_reads(txn, check.since, &check.keys, &check.ranges)
+        });
+        refusal_of(Conflict::worst(earlier.chain(from_start)).filter(|_| !is_broken(Rule::ConflictCheck)))
     }
 
     /// R2: `max(floor + 1, start + 1, now.latest + lead)`.
@@ -206,6 +305,32 @@ impl Adjudication {
         let after_floor = after_floor.min(unless_broken(Rule::CommitOrder));
         let after_start = after_start.min(unless_broken(Rule::CommitAfterStart));
         Ok(after_floor.max(after_start).max(now.latest.saturating_add(lead)))
+    }
+}
+
+pub(super) fn earlier_checks<'a>(request: &CommitRequest<'a>) -> &'a [EarlierCheck] {
+    match is_broken(Rule::EarlierChecks) {
+        true => &[],
+        false => request.extras.earlier,
+    }
+}
+
+fn check_locks(request: &CommitRequest<'_>) -> Result<(), Refusal> {
+    match request.extras.locked.filter(|_| !is_broken(Rule::LockedCommit)) {
+        Some(key) => Err(Refusal::Locked { key: key.clone() }),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn refusal_of(conflict: Option<Conflict>) -> Result<(), Refusal> {
+    match conflict {
+        None => Ok(()),
+        Some(Conflict::SameTxn) => Err(Refusal::AskHome),
+        Some(Conflict::With { key, with }) => Err(Refusal::Conflict {
+            key,
+            with: with.timestamp(),
+            is_final: matches!(with, RecentWrite::Committed { .. }),
+        }),
     }
 }
 

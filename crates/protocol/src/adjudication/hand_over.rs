@@ -20,9 +20,10 @@ use meridian_types::{Key, KeyRange, Lsn, Position, StreamId, Timestamp};
 
 use super::close::RaisedFloors;
 use super::prepares::TouchedKeys;
-use super::{Adjudication, AdjudicationLimits, CommitRequest, OpenPrepare, Opening};
+use super::{Adjudication, AdjudicationLimits, CommitExtras, CommitRequest, OpenPrepare, Opening};
 use crate::closing::Dependencies;
 use crate::conflict::{CommittedWrite, RecentWrites};
+use crate::locks::LockerRequest;
 
 /// The state in memory of an owner that has released its stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub struct HandedOver {
     pub raise_floor: Timestamp,
     /// R19: how far each of them has.
     pub raised: BTreeMap<StreamId, Timestamp>,
+    /// R23: the locks and the waits for them, from [`crate::locks::LockTable::hand_over`].
+    pub locks: Vec<LockerRequest>,
 }
 
 /// An open vote, with the keys that it protects.
@@ -91,6 +94,7 @@ impl Adjudication {
             dependencies: self.dependencies.iter().collect(),
             raise_floor,
             raised: raised.clone(),
+            locks: Vec::new(),
         }
     }
 
@@ -154,6 +158,7 @@ impl Adjudication {
             written: &vote.written,
             reads: &vote.reads,
             deleted: &vote.deleted,
+            extras: CommitExtras::default(),
         });
         self.promise(&attempt, &touched, start, promise);
         self.prepares.insert(vote.prepare.clone(), touched);

@@ -67,7 +67,7 @@ impl Adjudication {
         if self.is_waiting(&attempt) {
             return HomeStep::Waiting;
         }
-        if let Err(refusal) = self.admit_as_home(&attempt, start, now) {
+        if let Err(refusal) = self.admit_as_home(&request.prepare, now) {
             return HomeStep::Refused(refusal);
         }
         let touched = TouchedKeys::of(&request.prepare);
@@ -180,6 +180,11 @@ impl Adjudication {
         self.pending_commits.contains(attempt)
     }
 
+    /// Whether the attempt protects keys here, at its home or with a vote.
+    pub fn is_open(&self, attempt: &Attempt) -> bool {
+        self.is_waiting(attempt) || self.open_prepare(attempt).is_some()
+    }
+
     /// How many attempts wait for votes here.
     pub fn waiting_homes(&self) -> usize {
         self.pending_commits.len()
@@ -227,7 +232,7 @@ impl Adjudication {
     }
 
     /// Bars the attempt before any node is notified. The reason is reported as it is if another
-    /// attempt would fail for the same reason.
+    /// attempt would fail for the same reason, or has to wait for a lock.
     fn gave_up(&mut self, attempt: Attempt, start: Timestamp, why: Refusal) -> HomeStep {
         self.bar_attempt(attempt, start);
         if let Some(known) = self
@@ -238,6 +243,7 @@ impl Adjudication {
         }
         HomeStep::GaveUp(match why {
             Refusal::Conflict { is_final: true, .. }
+            | Refusal::Locked { .. }
             | Refusal::SnapshotTooOld { .. }
             | Refusal::ReadsTooLarge { .. }
             | Refusal::StartTooFarAhead { .. }

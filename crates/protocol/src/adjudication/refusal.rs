@@ -86,6 +86,13 @@ pub enum Refusal {
         /// may be tried again.
         is_final: bool,
     },
+    /// R24: another session has locked a key. From a home: the attempt never commits, but another
+    /// attempt may.
+    #[error("another session has locked key {key}")]
+    Locked {
+        /// The key.
+        key: Key,
+    },
     /// Another attempt of the same transaction is open here, or has committed. Ask its home.
     #[error("an attempt of the same transaction is open; its home knows the outcome")]
     AskHome,
@@ -122,6 +129,7 @@ impl Refusal {
     pub fn is_definite_abort(&self, epoch: Epoch) -> bool {
         match self {
             Self::SnapshotTooOld { .. } | Self::Barred { .. } | Self::GaveUp | Self::Repeated => true,
+            Self::Locked { .. } => true,
             Self::Conflict { is_final, .. } => *is_final,
             Self::WrongEpoch { current } => *current > epoch,
             Self::Forgotten

@@ -48,6 +48,7 @@ fn a_barred_transaction_whose_start_was_ahead_of_the_clock_never_commits() {
         written: std::slice::from_ref(&key),
         reads: &[],
         deleted: &[],
+        extras: Default::default(),
     };
     for later in 0..4 {
         let cutoff = begun.saturating_add(limits.max_clock_error / 2 * later + Duration::from_nanos(1));

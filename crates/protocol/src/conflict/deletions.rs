@@ -27,6 +27,17 @@ impl Deletions {
         self.newest
     }
 
+    /// No committed deletion of a key in the range is above this.
+    pub(super) fn newest_in(&self, range: &KeyRange) -> Timestamp {
+        let deleted = self.committed.in_range(range);
+        deleted.map(|(_, (at, _))| at).max().unwrap_or_default()
+    }
+
+    /// The open attempts that may delete a key of the range.
+    pub(super) fn promised_in(&self, range: &KeyRange) -> impl Iterator<Item = Attempt> {
+        self.promised.overlapping(range)
+    }
+
     /// Whether any range was deleted or promised above this.
     pub(super) fn reach_beyond(&self, since: Timestamp) -> bool {
         self.newest > since || self.promised.reach_beyond(since)

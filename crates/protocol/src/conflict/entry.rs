@@ -41,6 +41,12 @@ impl Entry {
         self.committed
     }
 
+    /// The open attempts that may write the key after this timestamp.
+    pub(super) fn promised_after(&self, at: Timestamp) -> impl Iterator<Item = Attempt> {
+        let later = self.promised.iter().filter(move |(_, promise)| *promise > at);
+        later.map(|(attempt, _)| *attempt)
+    }
+
     fn all(&self) -> impl Iterator<Item = RecentWrite> {
         let committed = self.committed.map(|(at, txn)| RecentWrite::Committed { at, txn });
         let promised = self.promised.iter().copied();

@@ -101,6 +101,20 @@ impl Holds {
         })
     }
 
+    /// The attempts that protect a key of the range.
+    pub(super) fn overlapping(&self, range: &KeyRange) -> impl Iterator<Item = Attempt> {
+        let of_points = self
+            .points
+            .range::<[u8], _>(range.bounds())
+            .flat_map(|(_, attempts)| attempts);
+        let overlaps = |held: &KeyRange| held.intersection(range).is_some();
+        let of_ranges = self
+            .ranges
+            .iter()
+            .filter(move |(_, held)| held.iter().any(overlaps));
+        of_points.chain(of_ranges.map(|(attempt, _)| attempt)).copied()
+    }
+
     fn check_ranges(&self, txn: TxnId, start: Timestamp, written: &[Key]) -> Option<Conflict> {
         if self.ranges.is_empty() {
             return None;

@@ -74,6 +74,13 @@ impl Summary {
             .any(|span| span.newest > start)
     }
 
+    /// No key of the range was written after this.
+    pub(super) fn newest_in(&self, range: &KeyRange) -> Timestamp {
+        self.spans_from(&range.start)
+            .take_while(|span| range.end.as_ref().is_none_or(|end| span.first < *end))
+            .fold(Timestamp::ZERO, |newest, span| newest.max(span.newest))
+    }
+
     fn spans_from(&self, key: &Key) -> impl Iterator<Item = &Span> {
         self.spans
             .range::<Key, _>((Included(key), Unbounded))

@@ -66,6 +66,7 @@ fn request<'a>(attempt: Attempt, start: u64, written: &'a [Key], reads: &'a [Key
         written,
         reads,
         deleted: &[],
+        extras: Default::default(),
     }
 }
 

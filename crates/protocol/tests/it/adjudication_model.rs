@@ -175,6 +175,7 @@ impl World {
             written: &txn.written,
             reads: &txn.reads,
             deleted: &txn.deleted,
+            extras: Default::default(),
         };
         let floor_before = owner.real.floor();
         let full = !owner.real.outcomes().has_room(0, now.latest);

@@ -52,6 +52,7 @@ fn commit_all(owner: &mut Adjudication, keys: &[u8]) -> Vec<(Lsn, Key)> {
             written: &written,
             reads: &[],
             deleted: &[],
+            extras: Default::default(),
         };
         let now = Interval {
             earliest: Timestamp(now),

@@ -4,12 +4,14 @@
 //! `MERIDIAN_SEEDS=<n>` runs that many.
 
 mod across_ranges;
+mod additions;
 mod adjudication_model;
 mod broken_rules;
 mod conflict;
 mod golden;
 mod in_flight;
 mod journal;
+mod locks;
 mod properties;
 mod ranges_model;
 mod replica_log;

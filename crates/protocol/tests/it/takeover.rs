@@ -368,6 +368,7 @@ fn decide(owner: &mut Adjudication, number: u128, now: Interval) -> Decision {
         written: &[Key::from("x")],
         reads: &[],
         deleted: &[],
+        extras: Default::default(),
     };
     owner.decide(&request, now, Duration::ZERO)
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_types::{Attempt, Key, KeyRange, NodeName, StreamId, Timestamp};
+use meridian_protocol::adjudication::EarlierCheck;
+use meridian_types::{Attempt, Key, KeyRange, LockerId, NodeName, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use super::deadlines::Deadlines;
@@ -19,6 +20,10 @@ pub(in crate::stream) struct PendingCommit {
     /// The ranges of keys that it deletes, wherever they are.
     pub(in crate::stream) deleted: Vec<KeyRange>,
     pub(in crate::stream) reads: Vec<KeyRange>,
+    /// Its locks in this range end with the decision to commit.
+    pub(in crate::stream) locker: Option<LockerId>,
+    pub(in crate::stream) earlier: Vec<EarlierCheck>,
+    pub(in crate::stream) first_start: Option<Timestamp>,
     pub(in crate::stream) payload: Bytes,
     /// The other ranges' streams, and the nodes that get the decision.
     pub(in crate::stream) participants: BTreeMap<StreamId, NodeName>,

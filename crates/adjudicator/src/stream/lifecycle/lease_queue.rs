@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::request::{CommitWork, Question};
+use crate::request::{Question, Work};
 
 /// Questions that may wait.
 const MAX_QUESTIONS: usize = 1_024;
@@ -10,9 +10,9 @@ const MAX_QUESTIONS: usize = 1_024;
 /// The requests that one owner cannot answer without a valid lease.
 #[derive(Default)]
 pub(in crate::stream) struct LeaseQueue {
-    /// The commit request that was read when the lease had run out. Later ones stay in the stream's
-    /// queue.
-    commit: Option<CommitWork>,
+    /// The commit or lock request that was read when the lease had run out. Later ones stay in the
+    /// stream's queue.
+    commit: Option<Work>,
     questions: VecDeque<Question>,
 }
 
@@ -25,11 +25,11 @@ impl LeaseQueue {
         self.commit.is_some()
     }
 
-    pub(in crate::stream) fn set_commit(&mut self, work: CommitWork) {
+    pub(in crate::stream) fn set_commit(&mut self, work: Work) {
         self.commit = Some(work);
     }
 
-    pub(in crate::stream) fn take_commit(&mut self) -> Option<CommitWork> {
+    pub(in crate::stream) fn take_commit(&mut self) -> Option<Work> {
         self.commit.take()
     }
 

@@ -1,17 +1,19 @@
 //! Commit requests: which are read now, and the decision about a transaction of one range.
 
 use meridian_clock::Interval;
-use meridian_protocol::adjudication::{CommitRequest, Decision, Refusal};
+use meridian_protocol::adjudication::{Decision, Refusal};
 use meridian_protocol::events;
 use meridian_rpc::internal::Decided;
+use meridian_types::{Lsn, Timestamp, Write};
 use tokio::time::Instant;
 
 use super::Owner;
+use super::lock_events::spans;
 use crate::records;
-use crate::request::{CommitWork, HomeData, RangeRole, ReplyTo, not_ready, to_wire, wrong_epoch};
+use crate::request::{AddingWrites, CommitWork, RangeRole, ReplyTo, Work, not_ready, to_wire, wrong_epoch};
 use crate::stream::lifecycle::Phase;
+use crate::stream::parked::LostConflict;
 use crate::stream::pending_answers::Answer;
-use crate::stream::turns::{Conflict, Loser};
 
 /// Answers that may wait for records.
 const MAX_PENDING_ANSWERS: usize = 131_072;
@@ -66,32 +68,41 @@ impl Owner {
         }
         self.answers.abandon();
         if let Some(work) = self.lease_queue.take_commit() {
-            work.reply.refused(not_ready("the journal does not answer"));
+            work.refuse(not_ready("the journal does not answer"));
         }
         for question in self.lease_queue.take_questions() {
             question.not_owner(self.stream.0, None);
         }
     }
 
-    /// A commit request. The answer comes later unless it is refused now.
-    pub(in crate::stream) fn on_request(&mut self, work: CommitWork) {
+    /// A request of a query processor. The answer comes later unless it is refused now.
+    pub(in crate::stream) fn on_request(&mut self, work: Work) {
         if self.phase() == Phase::Opening {
-            work.reply.refused(wrong_epoch(None));
-            return;
+            return work.refuse(wrong_epoch(None));
         }
         let now = self.ctx.now();
-        self.note_use(now);
+        let needs_lease = !matches!(&work, Work::Locks(locks) if !locks.needs_lease());
+        if needs_lease {
+            self.note_use(now);
+        }
         if self.ends_waits() {
-            work.reply.refused(not_ready("the journal does not answer"));
-        } else if self.adjudication.is_deciding(now) {
-            self.decide(work, now);
+            work.refuse(not_ready("the journal does not answer"));
+        } else if !needs_lease || self.adjudication.is_deciding(now) {
+            self.carry_out(work, now);
         } else {
             // The renewal begins with the next step. Requests behind this one stay in the queue.
             self.lease_queue.set_commit(work);
         }
     }
 
-    pub(super) fn decide(&mut self, mut work: CommitWork, now: Interval) {
+    pub(super) fn carry_out(&mut self, work: Work, now: Interval) {
+        match work {
+            Work::Commit(work) => self.decide(work, now),
+            Work::Locks(work) => self.on_locks(work),
+        }
+    }
+
+    fn decide(&mut self, mut work: CommitWork, now: Interval) {
         if let Some(trace) = &mut work.reply.trace {
             trace.on_dequeued();
         } else if self.are_journals_near {
@@ -111,78 +122,82 @@ impl Owner {
 
     /// Decides a transaction that touches this range only.
     fn decide_alone(&mut self, work: CommitWork, now: Interval) {
-        let CommitWork {
-            attempt,
-            start,
-            is_blind,
-            written,
-            reads,
-            deleted,
-            role:
-                RangeRole::Home(HomeData {
-                    payload,
-                    waits_for_turn,
-                    ..
-                }),
-            deadline,
-            mut reply,
-            ..
-        } = work
-        else {
+        let RangeRole::Home(home) = &work.role else {
             return;
         };
-        let request = CommitRequest {
-            attempt,
-            start,
-            is_blind,
-            written: &written,
-            reads: &reads,
-            deleted: &deleted,
-        };
+        let locked = self.locked_key(&work.keys());
+        let request = work.request(locked.as_ref());
         let lead = self.closing.lead(now).commit;
-        let txn = attempt.txn;
-        match self.adjudication.decide(&request, now, lead) {
+        let (decision, repeated) = match &home.adding {
+            Some(adding) => self
+                .adjudication
+                .decide_with_additions(&request, &adding.additions, now, lead),
+            None => (self.adjudication.decide(&request, now, lead), Vec::new()),
+        };
+        if let Decision::Refused(refused) = &decision {
+            tracing::trace!(txn = %work.attempt.txn, stream = %self.stream, %refused, "refused");
+        }
+        match decision {
             Decision::Commit { commit, lsn } => {
                 self.closing.on_write(now);
-                if !self.turns.is_empty() {
-                    self.turns.on_commit(&written, commit, Instant::now());
-                }
-                tracing::trace!(
-                    target: events::TARGET, event = "decided", stream = self.stream.0,
-                    epoch = self.log.epoch().0, lsn = lsn.0, txn = txn.0.as_u128(), attempt = attempt.number,
-                    start = start.0, blind = is_blind, commit = commit.0, ?written, ?deleted, checked = ?reads
+                self.commit_alone(work, &repeated, commit, lsn);
+            }
+            Decision::Known { commit, lsn } => self.answer_committed(work.reply, commit, lsn),
+            Decision::Refused(Refusal::Conflict {
+                key,
+                with,
+                is_final: true,
+            }) if home.waits_for_turn => {
+                // The next run begins after a commit that may lie ahead.
+                let run_time = now.latest.since(work.start) + lead;
+                let written = work.written;
+                self.refuse_in_turn(
+                    LostConflict { written, key, with },
+                    run_time,
+                    work.deadline,
+                    work.reply,
                 );
-                let record = |at| records::commit(at, txn, commit, payload);
-                match reply.early {
-                    Some(_) => self.log.append(lsn, record),
-                    None => self.log.append_unwatched(lsn, record),
-                }
-                if let Some(trace) = &mut reply.trace {
-                    trace.on_appended();
-                }
-                reply.decided(Decided {
-                    commit: commit.0,
-                    lsn: lsn.0,
-                    epoch: self.log.epoch().0,
-                });
-                self.answer_committed(reply, commit, lsn);
             }
-            Decision::Known { commit, lsn } => self.answer_committed(reply, commit, lsn),
-            Decision::Refused(refused) => {
-                tracing::trace!(%txn, stream = %self.stream, %refused, "refused");
-                let loser = Conflict::of(&refused).map(|conflict| Loser {
-                    written: &written,
-                    conflict,
-                    // The next run begins after a commit that may lie ahead.
-                    run_time: now.latest.since(start) + lead,
-                    deadline,
-                });
-                match loser.filter(|_| waits_for_turn) {
-                    Some(loser) => self.refuse_in_turn(&loser, reply, &refused),
-                    None => self.refuse(reply, &refused),
-                }
-            }
+            Decision::Refused(refused) => self.refuse(work.reply, &refused),
         }
+    }
+
+    /// Appends the record of a transaction that touches this range only.
+    fn commit_alone(&mut self, work: CommitWork, repeated: &[Write], commit: Timestamp, lsn: Lsn) {
+        self.log_locks_passed(&work.attempt, &work.keys());
+        let RangeRole::Home(home) = work.role else {
+            return;
+        };
+        let (txn, mut reply) = (work.attempt.txn, work.reply);
+        let addition_reads = |adding: &AddingWrites| adding.additions.reads.clone();
+        tracing::trace!(
+            target: events::TARGET, event = "decided", stream = self.stream.0, epoch = self.log.epoch().0,
+            lsn = lsn.0, txn = txn.0.as_u128(), attempt = work.attempt.number, start = work.start.0,
+            blind = work.is_blind, commit = commit.0, written = ?work.written, deleted = ?work.deleted,
+            checked = ?work.reads, earlier = ?spans(&work.earlier),
+            first_start = home.first_start.unwrap_or_default().0,
+            repeated = ?repeated.iter().map(|write| &write.key).collect::<Vec<_>>(),
+            addition_reads = ?home.adding.as_deref().and_then(addition_reads).unwrap_or_default()
+        );
+        let payload = match home.adding {
+            Some(adding) if !repeated.is_empty() => adding.into_payload(repeated),
+            _ => home.payload,
+        };
+        let record = |at| records::commit(at, txn, commit, payload);
+        match reply.early {
+            Some(_) => self.log.append(lsn, record),
+            None => self.log.append_unwatched(lsn, record),
+        }
+        if let Some(trace) = &mut reply.trace {
+            trace.on_appended();
+        }
+        reply.decided(Decided {
+            commit: commit.0,
+            lsn: lsn.0,
+            epoch: self.log.epoch().0,
+        });
+        self.answer_committed(reply, commit, lsn);
+        self.end_locks_of_commit(work.locker, &work.written);
     }
 
     /// Answers why the transaction does not commit. If it is barred, the answer waits until the bar

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use meridian_clock::Interval;
-use meridian_protocol::adjudication::{HomeRequest, HomeStep, PrepareRequest, Refusal, Vote};
+use meridian_protocol::adjudication::{HomeRequest, HomeStep, Refusal, Vote};
 use meridian_protocol::events;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{Decided, Refused};
@@ -12,6 +12,7 @@ use meridian_types::{Attempt, Epoch, Key, Lsn, NodeName, Position, StreamId, Tim
 use tokio::time::Instant;
 
 use super::Owner;
+use super::lock_events::spans;
 use crate::exchange::{PeerContent, PeerMessage, PeerVote};
 use crate::records;
 use crate::request::{CommitWork, RangeRole, overloaded};
@@ -20,7 +21,7 @@ use crate::stream::cross::PendingCommit;
 impl Owner {
     /// A request to decide an attempt that touches several ranges.
     pub(super) fn begin_pending(&mut self, work: CommitWork, now: Interval) {
-        let RangeRole::Home(home) = work.role else {
+        let RangeRole::Home(home) = &work.role else {
             return;
         };
         let attempt = work.attempt;
@@ -32,18 +33,19 @@ impl Owner {
         }
         let streams: Vec<StreamId> = home.participants.keys().copied().collect();
         let terms = self.prepare_terms(None, now);
+        let locked = self.locked_key(&work.keys());
         let request = HomeRequest {
-            prepare: PrepareRequest {
-                attempt,
-                start: work.start,
-                is_blind: work.is_blind,
-                written: &work.written,
-                reads: &work.reads,
-                deleted: &work.deleted,
-            },
+            prepare: work.request(locked.as_ref()),
             participants: &streams,
         };
+        let is_repeated = self.adjudication.is_waiting(&attempt);
         let step = self.adjudication.begin_home(&request, now, &terms);
+        if matches!(step, HomeStep::Waiting | HomeStep::Commit { .. }) && !is_repeated {
+            self.log_locks_passed(&attempt, &work.keys());
+        }
+        let RangeRole::Home(home) = work.role else {
+            return;
+        };
         let patience = Instant::now() + self.ctx.config.prepare_timeout() / 2;
         let deadline = work.deadline.map_or(patience, |deadline| deadline.min(patience));
         let mut written = work.written;
@@ -54,6 +56,9 @@ impl Owner {
             written,
             deleted: home.all_deleted,
             reads: work.reads,
+            locker: work.locker,
+            earlier: work.earlier,
+            first_start: home.first_start,
             payload: home.payload,
             participants: home.participants,
             deadline,
@@ -156,6 +161,9 @@ impl Owner {
             written,
             deleted,
             reads,
+            locker,
+            earlier,
+            first_start,
             payload,
             participants,
             mut reply,
@@ -168,7 +176,8 @@ impl Owner {
         tracing::trace!(
             target: events::TARGET, event = "decided", stream = self.stream.0, epoch = epoch.0, lsn = lsn.0,
             txn = txn.0.as_u128(), attempt = attempt.number, start = start.0, blind = is_blind,
-            commit = commit.0, ?written, ?deleted, checked = ?reads, participants = ?participants.keys().collect::<Vec<_>>()
+            commit = commit.0, ?written, ?deleted, checked = ?reads, earlier = ?spans(&earlier),
+            first_start = first_start.unwrap_or_default().0, participants = ?participants.keys().collect::<Vec<_>>()
         );
         self.closing.on_write(self.ctx.now());
         self.log
@@ -190,6 +199,7 @@ impl Owner {
             &participants,
             &PeerContent::Decided { commit, at },
         );
+        self.end_locks_of_commit(locker, &written);
     }
 
     /// The attempt will never commit: the participants and the query processor learn of it.
@@ -247,8 +257,8 @@ impl Owner {
     }
 }
 
-/// Why another owner voted no. What is final for the transaction is passed on; anything else may
-/// differ for the next attempt.
+/// Why another owner voted no. A lock, and what is final for the transaction, are passed on;
+/// anything else may differ for the next attempt.
 fn from_wire(refused: Refused) -> Refusal {
     let with = Timestamp(refused.with);
     match refused.reason() {
@@ -256,6 +266,9 @@ fn from_wire(refused: Refused) -> Refusal {
             key: Key(refused.key),
             with,
             is_final: true,
+        },
+        Reason::Locked => Refusal::Locked {
+            key: Key(refused.key),
         },
         Reason::SnapshotTooOld => Refusal::SnapshotTooOld { window_low: with },
         _ if refused.is_repeated => Refusal::AskHome,

@@ -56,7 +56,7 @@ impl Owner {
         self.pending.request_check();
     }
 
-    /// The lease was renewed: decides the commit request that waited for it.
+    /// The lease was renewed: carries out the request that waited for it.
     pub(super) fn decide_waiting(&mut self) {
         if !self.is_serving() || !self.lease_queue.has_commit() {
             return;
@@ -65,7 +65,7 @@ impl Owner {
         if self.adjudication.is_deciding(now)
             && let Some(work) = self.lease_queue.take_commit()
         {
-            self.decide(work, now);
+            self.carry_out(work, now);
         }
     }
 

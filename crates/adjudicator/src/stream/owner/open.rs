@@ -5,11 +5,12 @@ use std::sync::Arc;
 use meridian_protocol::adjudication::{Adjudication, HandedOver, Opening};
 use meridian_protocol::events;
 use meridian_protocol::lease::Lease;
+use meridian_protocol::locks::LockTable;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{RangeMap, RangeMapEntry, StreamId, Timestamp};
 use tokio::time::Instant;
 
-use super::Owner;
+use super::{Owner, locks};
 use crate::context::Context;
 use crate::records;
 use crate::stream::calls::PendingCalls;
@@ -17,8 +18,8 @@ use crate::stream::closing::Closing;
 use crate::stream::cross::{NamedMaps, OpenVotes, PendingCommits, other_streams};
 use crate::stream::lifecycle::{InheritedBars, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
 use crate::stream::log::OwnerLog;
+use crate::stream::parked::ParkedRequests;
 use crate::stream::pending_answers::PendingAnswers;
-use crate::stream::turns::Turns;
 use crate::takeover::{Fence, Won};
 
 /// What an owner knows at the beginning of an epoch.
@@ -131,6 +132,7 @@ impl Owner {
                 ..known_map.as_ref().clone()
             },
         });
+        let logs_events = tracing::event_enabled!(target: events::TARGET, tracing::Level::TRACE);
         let mut owner = Self {
             stream,
             range,
@@ -138,7 +140,8 @@ impl Owner {
             adjudication,
             log,
             answers: PendingAnswers::default(),
-            turns: Turns::default(),
+            locks: LockTable::new(locks::TABLE_BYTES, logs_events),
+            parked: ParkedRequests::default(),
             lifecycle: Lifecycle::new(recovered.sealed),
             lease: LeaseKeeper::new(policy, lease_end, now),
             lease_queue: LeaseQueue::default(),
@@ -156,6 +159,9 @@ impl Owner {
         };
         owner.resume_votes();
         owner.append_opened(&fence, lease_end, &known_map, knowledge);
+        if let Some(handed) = handed.filter(|_| knowledge == Knowledge::HandedOver) {
+            owner.resume_locks(&handed.locks);
+        }
         owner
     }
 

@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use meridian_clock::Interval;
-use meridian_protocol::adjudication::{AttemptEnd, PrepareRequest, PrepareTerms, Vote};
+use meridian_protocol::adjudication::{AttemptEnd, PrepareTerms, Vote};
 use meridian_protocol::events;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
@@ -11,6 +11,7 @@ use meridian_types::{Attempt, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use super::Owner;
+use super::lock_events::spans;
 use crate::exchange::{PeerContent, PeerMessage, PeerVote};
 use crate::request::{CommitWork, RangeRole, to_wire};
 use crate::stream::calls;
@@ -35,17 +36,19 @@ impl Owner {
         };
         let home_node = home_node.clone();
         let attempt = work.attempt;
-        let request = PrepareRequest {
-            attempt,
-            start: work.start,
-            is_blind: work.is_blind,
-            written: &work.written,
-            reads: &work.reads,
-            deleted: &work.deleted,
-        };
+        let locked = self.locked_key(&work.keys());
         let terms = self.prepare_terms(Some(attempt.home), now);
-        match self.adjudication.prepare(&request, now, &terms) {
-            Vote::Yes { lower, promise } => self.vote_yes(work, &home_node, lower, promise),
+        let is_repeated = self.adjudication.is_open(&attempt);
+        match self
+            .adjudication
+            .prepare(&work.request(locked.as_ref()), now, &terms)
+        {
+            Vote::Yes { lower, promise } => {
+                if !is_repeated {
+                    self.log_locks_passed(&attempt, &work.keys());
+                }
+                self.vote_yes(work, &home_node, lower, promise);
+            }
             Vote::No(refused) => {
                 tracing::trace!(txn = %attempt.txn, stream = %self.stream, %refused, "voted no");
                 let wire = to_wire(&refused, &self.ctx.env.node);
@@ -61,6 +64,7 @@ impl Owner {
             written,
             deleted,
             reads,
+            earlier,
             reply,
             ..
         } = work;
@@ -68,7 +72,7 @@ impl Owner {
             target: events::TARGET, event = "voted", stream = self.stream.0, epoch = self.log.epoch().0,
             txn = attempt.txn.0.as_u128(), attempt = attempt.number, home = attempt.home.0,
             home_epoch = attempt.home_epoch.0, start = start.0, lower = lower.0, promise = promise.0, ?written,
-            ?deleted, checked = ?reads
+            ?deleted, checked = ?reads, earlier = ?spans(&earlier)
         );
         self.closing.on_write(self.ctx.now());
         self.votes.add(attempt, start);

@@ -3,9 +3,8 @@
 use meridian_protocol::adjudication::HandedOver;
 use meridian_protocol::events;
 use meridian_types::{MAX_CARRIED_BARS, StreamEnd};
-use tokio::time::Instant;
 
-use super::Owner;
+use super::{Owner, locks};
 use crate::records;
 use crate::request::wrong_epoch;
 use crate::stream::lifecycle::{LastRecord, Phase};
@@ -52,7 +51,10 @@ impl Owner {
 
     /// What a successor needs. The last record must be committed.
     pub(in crate::stream) fn state_to_hand_over(&self) -> HandedOver {
-        self.adjudication.hand_over(self.ctx.config.hand_over_bytes)
+        HandedOver {
+            locks: self.locks.hand_over(locks::MESSAGE_BYTES),
+            ..self.adjudication.hand_over(self.ctx.config.hand_over_bytes)
+        }
     }
 
     /// How the stream ended, if it has.
@@ -75,13 +77,12 @@ impl Owner {
         self.adjudication.stop();
         self.log_stopped();
         self.answers.abandon();
-        self.turns.clear(Instant::now());
-        self.send_due_refusals();
+        self.drop_locks();
         self.abort_all_pending();
         self.send_outbox();
         self.closing.drop_waiting();
         if let Some(work) = self.lease_queue.take_commit() {
-            work.reply.refused(wrong_epoch(None));
+            work.refuse(wrong_epoch(None));
         }
         for question in self.lease_queue.take_questions() {
             question.not_owner(self.stream.0, None);

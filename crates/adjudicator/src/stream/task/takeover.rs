@@ -188,8 +188,8 @@ impl Task {
         self.known_owner = successor;
         // No request in the queue was decided: the senders try the next owner.
         while let Ok(work) = self.inbox.commits.try_recv() {
-            self.handle.budget.release(work.bytes);
-            work.reply.refused(wrong_epoch(self.known_owner.as_ref()));
+            self.handle.budget.release(work.bytes());
+            work.refuse(wrong_epoch(self.known_owner.as_ref()));
         }
     }
 

@@ -145,6 +145,7 @@ impl Owner {
             written: &written,
             reads: &reads,
             deleted: &[],
+            extras: Default::default(),
         };
         match real.decide(&request, now, lead) {
             Decision::Commit { commit, lsn } => format!("commit {commit} at lsn {lsn}"),

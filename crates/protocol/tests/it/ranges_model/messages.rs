@@ -175,6 +175,7 @@ impl World {
             written: &written,
             reads: &reads,
             deleted: &deleted,
+            extras: Default::default(),
         };
         let others = meaning.others();
         if !others.is_empty() {
@@ -223,6 +224,7 @@ impl World {
             written: &written,
             reads: &reads,
             deleted: &deleted,
+            extras: Default::default(),
         };
         let before = owner.real.open_prepare(&attempt).cloned();
         let lease_end = owner.real.lease_end();

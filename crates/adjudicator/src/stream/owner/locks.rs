@@ -1,0 +1,274 @@
+//! Serves the lock table (R23): answers requests when their waits end, and holds back the refusals
+//! of transactions that wait for their turn to run again.
+//!
+//! ```text
+//! request ──> table ──done──> no open vote on its keys ──> DONE, with the newest write
+//!               └──queued──> parked ──granted──> table again
+//!                              └──its deadline, or no room──> WAITING; the place in the queue stays
+//! ```
+
+use std::time::Duration;
+
+use meridian_protocol::adjudication::Refusal;
+use meridian_protocol::conflict::NewestWrite;
+use meridian_protocol::locks::{CommitKeys, LONGEST_TURN_WAIT, LockAction, LockStep, LockerRequest};
+use meridian_rpc::internal::Refused;
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Grant, Key, LockWait, LockerId, Timestamp};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::Owner;
+use crate::request::{LockCall, LockQuestion, LockWork, ReplyTo, to_wire, wrong_epoch};
+use crate::stream::parked::{Granted, LostConflict, Parked, Queued};
+
+/// The memory for the locks of a range: about 150,000 of them.
+pub(super) const TABLE_BYTES: usize = 64 << 20;
+/// The size of a listing, and of the locks that are handed over. Their lockers restore the rest.
+pub(super) const MESSAGE_BYTES: usize = 4 << 20;
+/// A parked request needs one more place for each so many of its bytes.
+const BYTES_PER_PLACE: usize = 32 << 10;
+/// When to ask again if the request cannot wait here.
+const PAUSE: Duration = Duration::from_millis(25);
+/// With less time left a transaction takes no turn. A refusal that arrived after its deadline would
+/// leave the client with an unknown outcome.
+const LEAST_TIME_FOR_TURN: Duration = LONGEST_TURN_WAIT.saturating_mul(2);
+
+impl Owner {
+    /// A request about locks. The owner has a lease if it [needs one](LockWork::needs_lease).
+    pub(super) fn on_locks(&mut self, LockWork { question, reply }: LockWork) {
+        if self.adjudication.is_sealed() {
+            return reply.locks_refused(wrong_epoch(None));
+        }
+        self.update_locks();
+        match question {
+            LockQuestion::Apply(call) => {
+                self.apply_locks(call, reply);
+                self.answer_ended_waits();
+            }
+            LockQuestion::List { only_waiting } => reply.listed(self.locks.list(only_waiting, MESSAGE_BYTES)),
+        }
+    }
+
+    /// Brings the table to the present.
+    fn update_locks(&mut self) {
+        self.locks.advance(self.ctx.started.elapsed());
+        self.answer_ended_waits();
+    }
+
+    fn apply_locks(&mut self, call: LockCall, reply: ReplyTo) {
+        let recent = self.adjudication.recent();
+        let step = self
+            .locks
+            .apply(&call.request, |key| recent.newest([key], &[]).at);
+        self.log_lock_changes();
+        match step {
+            LockStep::Done(grant) => self.answer_when_voted(call, grant, reply),
+            LockStep::Deadlock(cycle) => reply.deadlock(cycle),
+            LockStep::Full => reply.waiting(4 * PAUSE),
+            LockStep::Queued(id) => {
+                if let Some(repeated) = self.parked.take_queued(id) {
+                    repeated.reply.waiting(PAUSE);
+                }
+                if let Some((reply, _room)) = self.room_to_wait(&call, reply) {
+                    let what = Queued::Locks(call);
+                    self.parked.add_queued(id, Parked { what, reply, _room });
+                }
+            }
+        }
+    }
+
+    /// Answers WAITING if the request cannot be parked.
+    fn room_to_wait(&self, call: &LockCall, reply: ReplyTo) -> Option<(ReplyTo, OwnedSemaphorePermit)> {
+        let places = u32::try_from(1 + call.bytes / BYTES_PER_PLACE).unwrap_or(u32::MAX);
+        match self.ctx.parked.clone().try_acquire_many_owned(places) {
+            Ok(room) if call.deadline > Instant::now() => return Some((reply, room)),
+            _ => reply.waiting(PAUSE),
+        }
+        None
+    }
+
+    fn answer_when_voted(&mut self, call: LockCall, grant: Grant, reply: ReplyTo) {
+        if !matches!(call.request.action, LockAction::Take(_)) {
+            return reply.done(&Grant::default());
+        }
+        let NewestWrite { at, open } = self.newest_write(&call, &grant);
+        if open.is_empty() {
+            self.answer_done(&call, grant, at, reply);
+        } else if let Some((reply, _room)) = self.room_to_wait(&call, reply) {
+            let what = Granted { call, grant, open };
+            self.parked.add_granted(Parked { what, reply, _room });
+        }
+    }
+
+    fn newest_write(&self, call: &LockCall, grant: &Grant) -> NewestWrite {
+        match is_broken(Rule::GrantNewest) {
+            true => NewestWrite::default(),
+            false => self
+                .adjudication
+                .recent()
+                .newest(granted_keys(&call.request, grant), &call.watched),
+        }
+    }
+
+    fn answer_done(&self, call: &LockCall, grant: Grant, newest: Timestamp, reply: ReplyTo) {
+        self.log_lock_answer(call, granted_keys(&call.request, &grant), newest);
+        reply.done(&Grant { newest, ..grant });
+    }
+
+    /// Continues the requests whose waits the table has ended.
+    fn answer_ended_waits(&mut self) {
+        self.log_lock_changes();
+        loop {
+            let ended = self.locks.take_ended();
+            if ended.is_empty() {
+                return;
+            }
+            for (id, is_granted) in ended {
+                let Some(Parked { what, reply, .. }) = self.parked.take_queued(id) else {
+                    continue;
+                };
+                match what {
+                    Queued::Locks(call) if is_granted => self.apply_locks(call, reply),
+                    Queued::Locks(_) => reply.waiting(Duration::ZERO),
+                    Queued::Turn(lost) => self.refuse_after_wait(lost, is_granted, reply),
+                }
+            }
+        }
+    }
+
+    /// Does what follows from the time, and from the votes that have ended.
+    pub(super) fn advance_locks(&mut self, at: Instant) {
+        if self.locks.is_empty() && self.parked.is_empty() {
+            return;
+        }
+        if !self.locks.is_empty() && self.ctx.env.happens("adjudicator: locks lost") {
+            self.locks.clear();
+            self.log_locks_dropped();
+        }
+        self.update_locks();
+        while let Some(overdue) = self.parked.take_overdue(at) {
+            overdue.reply.waiting(Duration::ZERO);
+        }
+        let has_voted = |granted: &Granted| {
+            !granted
+                .open
+                .iter()
+                .any(|attempt| self.adjudication.is_open(attempt))
+        };
+        for Parked { what, reply, .. } in self.parked.take_granted(has_voted) {
+            let newest = self.newest_write(&what.call, &what.grant).at;
+            self.answer_done(&what.call, what.grant, newest, reply);
+        }
+        for overdue in self.parked.take_granted(|granted| granted.call.deadline <= at) {
+            overdue.reply.waiting(Duration::ZERO);
+        }
+    }
+
+    /// When [`Self::advance_locks`] has something to do.
+    pub(super) fn locks_due(&self) -> Option<Instant> {
+        let table = self.locks.next_due().map(|due| self.ctx.started + due);
+        table.into_iter().chain(self.parked.next_deadline()).min()
+    }
+
+    /// R24: a key on which another session's lock holds up a commit.
+    pub(super) fn locked_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {
+        if self.locks.is_empty() {
+            return None;
+        }
+        self.update_locks();
+        let locked = self.locks.locked_key(commit);
+        self.log_lock_changes();
+        locked
+    }
+
+    /// The decision to commit ends the locks of the commit's locker, and the turns of its keys.
+    pub(super) fn end_locks_of_commit(&mut self, locker: Option<LockerId>, written: &[Key]) {
+        if self.locks.is_empty() {
+            return;
+        }
+        self.update_locks();
+        self.locks.end_turns(written);
+        if let Some(locker) = locker {
+            self.locks.release_all(locker);
+        }
+        self.answer_ended_waits();
+    }
+
+    /// Refuses a commit when its turn has come, or at once if it cannot take one. `run_time`: how
+    /// long its next run should take.
+    pub(super) fn refuse_in_turn(
+        &mut self,
+        lost: LostConflict,
+        run_time: Duration,
+        deadline: Option<Instant>,
+        reply: ReplyTo,
+    ) {
+        self.update_locks();
+        let has_time = deadline.is_none_or(|deadline| deadline >= Instant::now() + LEAST_TIME_FOR_TURN);
+        if has_time
+            && let Ok(_room) = self.ctx.parked.clone().try_acquire_owned()
+            && let Some(id) = self.locks.join_turn(&lost.written, &lost.key, run_time)
+        {
+            // The request's keys share their memory with all of its values.
+            let copy = |key: &Key| Key::from(key.as_ref());
+            let what = Queued::Turn(LostConflict {
+                written: lost.written.iter().map(copy).collect(),
+                key: copy(&lost.key),
+                with: lost.with,
+            });
+            self.parked.add_queued(id, Parked { what, reply, _room });
+            self.answer_ended_waits();
+        } else {
+            reply.refused(self.conflict(lost.key, lost.with));
+        }
+    }
+
+    /// Names the newest write of the transaction's keys, so that its next run begins after that.
+    fn refuse_after_wait(&self, lost: LostConflict, has_turn: bool, reply: ReplyTo) {
+        let write = |key: Key| Some((self.adjudication.recent().committed_at(&key)?, key));
+        let writes = lost.written.into_iter().filter_map(write);
+        let (with, key) = writes.fold((lost.with, lost.key), Ord::max);
+        reply.refused(Refused {
+            has_turn,
+            ..self.conflict(key, with)
+        });
+    }
+
+    fn conflict(&self, key: Key, with: Timestamp) -> Refused {
+        let is_final = true;
+        to_wire(&Refusal::Conflict { key, with, is_final }, &self.ctx.env.node)
+    }
+
+    /// Takes over the locks that the previous owner has handed over.
+    pub(super) fn resume_locks(&mut self, handed: &[LockerRequest]) {
+        self.update_locks();
+        for request in handed {
+            self.locks.apply(request, |_| Timestamp::ZERO);
+        }
+        self.answer_ended_waits();
+    }
+
+    /// The owner stops: the requests that wait for locks have to find the next one.
+    pub(super) fn drop_locks(&mut self) {
+        for Parked { what, reply, .. } in self.parked.take_all_queued() {
+            match what {
+                Queued::Locks(_) => reply.locks_refused(wrong_epoch(None)),
+                Queued::Turn(lost) => self.refuse_after_wait(lost, false, reply),
+            }
+        }
+        for granted in self.parked.take_granted(|_| true) {
+            granted.reply.locks_refused(wrong_epoch(None));
+        }
+        self.locks.clear();
+        self.log_locks_dropped();
+    }
+}
+
+/// The keys that a request has locked.
+fn granted_keys<'a>(request: &'a LockerRequest, grant: &'a Grant) -> impl Iterator<Item = &'a Key> {
+    let has_all = !matches!(request.action, LockAction::Take(LockWait::Never { .. }));
+    let locks = request.locks.iter().enumerate();
+    let taken = locks.filter(move |(position, _)| has_all || grant.taken.binary_search(position).is_ok());
+    taken.map(|(_, lock)| &lock.key)
+}

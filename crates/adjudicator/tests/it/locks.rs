@@ -1,0 +1,312 @@
+//! Locks, earlier checks and additions through the RPC (R23 to R26).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_adjudicator::Config;
+use meridian_rpc::internal::entry::Kind;
+use meridian_rpc::internal::range_lock_request::Request;
+use meridian_rpc::internal::refused::Reason;
+use meridian_rpc::internal::{DecideBatch, DecideRequest, EarlierCheck, RangeLockRequest, decision};
+use meridian_rpc::v1::lock_request::Action;
+use meridian_rpc::v1::lock_response::Status;
+use meridian_rpc::v1::{self, ListLocksRequest, LockRequest, LockResponse, Locker};
+use meridian_rpc::write_set;
+use meridian_types::{LOCK_LEASE, LOCK_YIELDS_AFTER};
+use tokio::time::{sleep, timeout};
+
+use super::cluster::{Cluster, Decider, STREAM, Txn};
+
+const SOON: Duration = Duration::from_millis(50);
+
+/// A request for a firm `FOR UPDATE`.
+pub fn request(session: u64, action: Action, key: &'static str) -> LockRequest {
+    LockRequest {
+        locker: Some(Locker { session, scope: 0 }),
+        action: action.into(),
+        locks: vec![v1::Lock {
+            key: key.into(),
+            mode: v1::lock::Mode::ForUpdate.into(),
+        }],
+        is_firm: true,
+        wanted: 1,
+        ..LockRequest::default()
+    }
+}
+
+async fn send(decider: &mut Decider, stream: u64, request: Request) -> u64 {
+    let batch = |id| DecideBatch {
+        locks: vec![RangeLockRequest {
+            id,
+            stream,
+            wait_ms: 60_000,
+            request: Some(request),
+        }],
+        ..DecideBatch::default()
+    };
+    decider.send_part(batch).await
+}
+
+pub async fn ask(decider: &mut Decider, stream: u64, request: LockRequest) -> u64 {
+    send(decider, stream, Request::Lock(request)).await
+}
+
+pub async fn locked(decider: &mut Decider, id: u64) -> LockResponse {
+    match decider.answer(id).await {
+        decision::Result::Locked(response) => response,
+        other => panic!("{other:?}"),
+    }
+}
+
+struct Range {
+    cluster: Cluster,
+    decider: Decider,
+}
+
+impl Range {
+    /// A range in which session 1 has locked `k`.
+    async fn start(config: Config) -> Self {
+        let cluster = Cluster::start_with(&["a1", "a2"], config).await;
+        let decider = cluster.decider("a1").await;
+        let mut range = Self { cluster, decider };
+        let id = range.wait(1).await;
+        assert_eq!(range.status(id, SOON).await, Some(Status::Done));
+        range
+    }
+
+    async fn ask(&mut self, request: LockRequest) -> u64 {
+        ask(&mut self.decider, STREAM, request).await
+    }
+
+    async fn wait(&mut self, session: u64) -> u64 {
+        self.ask(request(session, Action::WaitPatiently, "k")).await
+    }
+
+    /// The answer, if it arrives within this time.
+    async fn status(&mut self, id: u64, time: Duration) -> Option<Status> {
+        Some(timeout(time, locked(&mut self.decider, id)).await.ok()?.status())
+    }
+
+    async fn refusal(&mut self, id: u64) -> Reason {
+        match self.decider.answer(id).await {
+            decision::Result::Refused(refused) => refused.reason(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The sessions of the waits and then of the locks, each with those that it waits for.
+    async fn list(&mut self) -> Vec<(u64, Vec<u64>)> {
+        let id = send(
+            &mut self.decider,
+            STREAM,
+            Request::List(ListLocksRequest::default()),
+        )
+        .await;
+        let decision::Result::Locks(listed) = self.decider.answer(id).await else {
+            panic!("no listing");
+        };
+        let entries = listed.entries.into_iter();
+        entries
+            .map(|entry| (entry.locker.unwrap().session, entry.waits_for))
+            .collect()
+    }
+
+    fn txn(&mut self, key: &'static str) -> Txn {
+        Txn::writing(self.cluster.new_txn(), self.cluster.now(), key)
+    }
+
+    async fn commit_with(&mut self, txn: &Txn, rest: DecideRequest) -> u64 {
+        let id = self.decider.send_with(txn, rest).await;
+        match self.decider.answer(id).await {
+            decision::Result::Committed(committed) => committed.commit,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_holders_commit_passes_the_lock_on_with_its_timestamp() {
+    let mut range = Range::start(Config::default()).await;
+    let (second, third) = (range.wait(2).await, range.wait(3).await);
+    assert_eq!(range.list().await, [(2, vec![1]), (3, vec![1, 2]), (1, vec![])]);
+    let (stranger, holder) = (range.txn("k"), range.txn("k"));
+    assert_eq!(range.decider.refusal(&stranger).await.0, Reason::Locked);
+    assert_eq!(range.decider.refusal(&stranger).await.0, Reason::GaveUp);
+    let rest = DecideRequest {
+        locker: Some(Locker { session: 1, scope: 0 }),
+        ..DecideRequest::default()
+    };
+    let commit = range.commit_with(&holder, rest).await;
+    let granted = locked(&mut range.decider, second).await;
+    assert_eq!((granted.status(), granted.newest), (Status::Done, commit));
+    assert_eq!(range.status(third, SOON).await, None);
+    range.ask(request(3, Action::Release, "k")).await;
+    assert_eq!(range.status(third, SOON).await, Some(Status::Waiting));
+    assert_eq!(range.list().await, [(2, vec![])]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_keeps_asking_outlives_a_silent_holder() {
+    let mut range = Range::start(Config::default()).await;
+    sleep(SOON).await;
+    for status in [Status::Waiting, Status::Waiting, Status::Done] {
+        let id = range.wait(2).await;
+        assert_eq!(range.status(id, LOCK_LEASE).await, Some(status));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_not_firm_yields_without_a_further_request() {
+    let mut range = Range::start(Config::default()).await;
+    let brief = |session| LockRequest {
+        is_firm: false,
+        ..request(session, Action::WaitBriefly, "b")
+    };
+    let (_, second) = (range.ask(brief(2)).await, range.ask(brief(3)).await);
+    assert_eq!(range.status(second, LOCK_YIELDS_AFTER - SOON).await, None);
+    assert_eq!(range.status(second, 2 * SOON).await, Some(Status::Done));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_request_that_closes_a_cycle_is_refused() {
+    let mut range = Range::start(Config::default()).await;
+    range.ask(request(2, Action::Try, "l")).await;
+    range.wait(2).await;
+    let id = range.ask(request(1, Action::WaitPatiently, "l")).await;
+    let answer = locked(&mut range.decider, id).await;
+    assert_eq!((answer.status(), answer.cycle), (Status::Deadlock, vec![1, 2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_leave_room_for_commits_and_keep_their_places_without_it() {
+    let config = Config {
+        connection_requests: 4,
+        ..Config::default()
+    };
+    let mut range = Range::start(config).await;
+    range.wait(2).await;
+    range.wait(3).await;
+    for session in 4..10 {
+        let id = range.wait(session).await;
+        let answer = locked(&mut range.decider, id).await;
+        assert!(answer.status() == Status::Waiting && answer.pause_ms > 0);
+    }
+    let txn = range.txn("free");
+    timeout(SOON, range.decider.commit(&txn)).await.unwrap();
+    assert_eq!(range.list().await.len(), 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_range_renews_its_lease_for_a_lock() {
+    let mut range = Range::start(Config::default()).await;
+    sleep(Duration::from_secs(120)).await;
+    assert_eq!(range.list().await, []);
+    let id = range.wait(2).await;
+    assert_eq!(range.status(id, SOON).await, Some(Status::Done));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handover_carries_locks_and_queues_and_redirects_the_waiters() {
+    let mut range = Range::start(Config::default()).await;
+    let second = range.wait(2).await;
+    range.wait(3).await;
+    let before = range.list().await;
+    range.cluster.stop("a1").await;
+    assert_eq!(range.refusal(second).await, Reason::WrongEpoch);
+    range.decider = range.cluster.decider("a2").await;
+    assert_eq!(range.list().await, before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_refuses_and_a_renewal_restores_the_lock_after_a_takeover() {
+    let mut range = Range::start(Config::default()).await;
+    range.decider = range.cluster.open("a2", 0).await;
+    let id = range.wait(2).await;
+    assert_eq!(range.refusal(id).await, Reason::WrongEpoch);
+    sleep(Duration::from_secs(1)).await;
+    range.cluster.kill("a1").await;
+    range.decider = range.cluster.decider("a2").await;
+    assert_eq!(range.list().await, []);
+    range.ask(request(1, Action::Renew, "k")).await;
+    assert_eq!(range.list().await, [(1, vec![])]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn malformed_requests_are_refused() {
+    let mut range = Range::start(Config::default()).await;
+    range.cluster.keep_only_keys_before("m");
+    let watches_all = LockRequest {
+        watched: vec![v1::KeySpan::default()],
+        ..request(2, Action::Try, "a")
+    };
+    for malformed in [
+        request(0, Action::Try, "a"),
+        request(2, Action::Unspecified, "a"),
+        request(2, Action::Try, ""),
+        request(2, Action::Try, "x"),
+        watches_all,
+    ] {
+        let id = range.ask(malformed).await;
+        assert_eq!(range.refusal(id).await, Reason::Invalid);
+    }
+    let txn = range.txn("a");
+    for rest in [add_one("unwritten"), checking(1, "x")] {
+        let id = range.decider.send_with(&txn, rest).await;
+        assert_eq!(range.refusal(id).await, Reason::Invalid);
+    }
+}
+
+fn checking(since: u64, key: &'static str) -> DecideRequest {
+    DecideRequest {
+        first_start: since,
+        earlier: vec![EarlierCheck {
+            since,
+            keys: vec![key.into()],
+            ranges: Vec::new(),
+        }],
+        ..DecideRequest::default()
+    }
+}
+
+fn add_one(key: &'static str) -> DecideRequest {
+    DecideRequest {
+        additions: vec![v1::Addition {
+            key: key.into(),
+            encoding: v1::addition::Encoding::Text.into(),
+            operation: v1::AtomicOperation::Add.into(),
+            operand: 1,
+            high: i64::MAX,
+            ..v1::Addition::default()
+        }],
+        ..DecideRequest::default()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_conflicts_with_a_write_between_its_snapshots() {
+    let mut range = Range::start(Config::default()).await;
+    let other = range.txn("a");
+    range.decider.commit(&other).await;
+    let txn = range.txn("a");
+    let id = range.decider.send_with(&txn, checking(other.start.0, "a")).await;
+    assert_eq!(range.refusal(id).await, Reason::Conflict);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_journal_holds_the_values_of_repeated_additions() {
+    let mut range = Range::start(Config::default()).await;
+    let txns = ["a", "b", "c"].map(|key| range.txn(key));
+    for mut txn in txns {
+        txn.writes.push(("n", "9".into()));
+        range.commit_with(&txn, add_one("n")).await;
+    }
+    let entries = range.cluster.journals[0].entries_of(STREAM).into_iter();
+    let sets = entries
+        .filter(|entry| entry.kind() == Kind::Commit)
+        .map(|entry| write_set::decode(entry.payload).unwrap());
+    let values: Vec<Bytes> = sets
+        .flat_map(|set| set.writes)
+        .filter_map(|write| write.value)
+        .collect();
+    assert_eq!(values, ["value", "9", "value", "10", "value", "11"]);
+}

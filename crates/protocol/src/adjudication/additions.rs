@@ -1,0 +1,155 @@
+//! R26: repeats additions on the newest values of their keys, instead of refusing the commit.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Addition, Key, Timestamp, Write};
+
+use super::decide::{earlier_checks, refusal_of};
+use super::{Adjudication, CommitExtras, CommitRequest, EarlierCheck, Refusal};
+
+/// The memory for values. One that is written again before half of this is used up stays.
+const MAX_BYTES: usize = 8 << 20;
+/// Larger values are not remembered.
+const MAX_VALUE_BYTES: usize = 64 << 10;
+/// The memory for a value beside its own and its key's bytes.
+const VALUE_OVERHEAD_BYTES: usize = 160;
+
+/// The additions of a commit in one range.
+#[derive(Clone, Debug, Default)]
+pub struct Additions {
+    /// Each with the value that the commit writes for its key. No key is there twice.
+    pub writes: Vec<(Addition, Bytes)>,
+    /// The keys that are checked only if an addition is repeated. `None` if this owner cannot check
+    /// them; then none is repeated.
+    pub reads: Option<Vec<Key>>,
+}
+
+impl Additions {
+    pub(super) fn has(&self, key: &Key) -> bool {
+        self.writes.iter().any(|(addition, _)| addition.key == *key)
+    }
+}
+
+/// The values that recent commits with additions wrote, with their commit timestamps. Hash tables,
+/// because no result depends on their order.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AddedValues {
+    newer: HashMap<Key, (Timestamp, Bytes)>,
+    newer_bytes: usize,
+    older: HashMap<Key, (Timestamp, Bytes)>,
+}
+
+impl AddedValues {
+    /// Notes the values of a commit. `repeated` is sorted by key.
+    pub(super) fn commit(&mut self, additions: &Additions, repeated: &[Write], at: Timestamp) {
+        for (Addition { key, .. }, own) in &additions.writes {
+            let position = repeated.binary_search_by_key(&key, |write| &write.key).ok();
+            let value = position
+                .and_then(|position| repeated[position].value.as_ref())
+                .unwrap_or(own);
+            if value.len() > MAX_VALUE_BYTES {
+                continue;
+            }
+            if self.newer_bytes > MAX_BYTES / 2 {
+                std::mem::swap(&mut self.older, &mut self.newer);
+                self.newer.clear();
+                self.newer_bytes = 0;
+            }
+            // Copies, because both are slices of the whole request.
+            self.newer
+                .insert(Key::from(key.as_ref()), (at, Bytes::copy_from_slice(value)));
+            self.newer_bytes += key.0.len() + value.len() + VALUE_OVERHEAD_BYTES;
+        }
+    }
+
+    /// The value that the key got at this timestamp.
+    fn get(&self, key: &Key, at: Timestamp) -> Option<&Bytes> {
+        let (written, value) = self.newer.get(key).or_else(|| self.older.get(key))?;
+        (*written == at || is_broken(Rule::AdditionLatest)).then_some(value)
+    }
+}
+
+impl Adjudication {
+    /// The values with which a request can commit in spite of `conflict`, sorted by key.
+    pub(super) fn repeat_additions(
+        &self,
+        request: &CommitRequest<'_>,
+        additions: &Additions,
+        conflict: Refusal,
+    ) -> Result<Vec<Write>, Refusal> {
+        let outdated = self.outdated_keys(request, additions);
+        let Some(reads) = additions.reads.as_ref().filter(|_| !outdated.is_empty()) else {
+            return Err(conflict);
+        };
+        let txn = request.attempt.txn;
+        let others = |keys: &[Key]| -> Vec<Key> {
+            let others = keys.iter().filter(|key| !outdated.contains_key(key));
+            others.cloned().collect()
+        };
+        let earlier = request.extras.earlier.iter().map(|check| EarlierCheck {
+            since: check.since,
+            keys: others(&check.keys),
+            ranges: check.ranges.clone(),
+        });
+        self.check_conflicts(&CommitRequest {
+            written: &others(request.written),
+            extras: CommitExtras {
+                earlier: &earlier.collect::<Vec<_>>(),
+                ..request.extras
+            },
+            ..*request
+        })?;
+        if !reads.is_empty() && !is_broken(Rule::AdditionReads) {
+            let since = request.oldest_snapshot();
+            if !self.recent.can_check(since, reads, [&[], &[]]) {
+                return Err(conflict);
+            }
+            refusal_of(self.recent.check_reads(txn, since, reads, &[]))?;
+        }
+        let mut repeated = Vec::with_capacity(outdated.len());
+        for (addition, own) in &additions.writes {
+            let Some(at) = outdated.get(&addition.key) else {
+                continue;
+            };
+            // Open votes and deleted ranges count as if the transaction had begun after that write.
+            let key = addition.key.clone();
+            refusal_of(
+                self.recent
+                    .check(txn, *at, false, std::slice::from_ref(&key), &[], &[]),
+            )?;
+            let latest = self.added.get(&key, *at);
+            let Some(value) = latest.and_then(|latest| addition.repeat(own, latest)) else {
+                return Err(conflict);
+            };
+            let value = Some(value);
+            repeated.push(Write { key, value });
+        }
+        repeated.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        Ok(repeated)
+    }
+
+    /// The keys with additions that were written after the snapshot from which their values were
+    /// computed, each with the timestamp of its newest write.
+    fn outdated_keys<'a>(
+        &self,
+        request: &CommitRequest<'_>,
+        additions: &'a Additions,
+    ) -> BTreeMap<&'a Key, Timestamp> {
+        let keys = additions
+            .writes
+            .iter()
+            .map(|(addition, _)| (&addition.key, request.start));
+        let mut snapshots: BTreeMap<&Key, Timestamp> = keys.collect();
+        for check in earlier_checks(request) {
+            for key in &check.keys {
+                if let Some(snapshot) = snapshots.get_mut(key) {
+                    *snapshot = check.since.min(*snapshot);
+                }
+            }
+        }
+        let newer = |(key, snapshot)| Some((key, self.recent.committed_at(key).filter(|at| *at > snapshot)?));
+        snapshots.into_iter().filter_map(newer).collect()
+    }
+}

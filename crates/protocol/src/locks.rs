@@ -1,0 +1,357 @@
+//! The locks of one range, and the queues for them (R23, R24).
+//!
+//! ```text
+//! apply ──free──> held ──release, commit, or silence for a lease──> the next in the queue
+//!   └──> a place in the queue ──> held; the wait is in `take_ended`, and the request is applied again
+//!             └── closes a cycle ──> Deadlock
+//! ```
+//! A lock only decides what waits. Conflict checks never rely on one, so the table may be lost at
+//! any time, and a full table grants without recording.
+//!
+//! The table has no clock: call [`LockTable::advance`] before anything else in a step.
+
+mod commits;
+mod deadlock;
+mod holders;
+mod listing;
+mod queues;
+mod turns;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use meridian_types::{Grant, Key, LOCK_LEASE, Lock, LockMode, LockWait, LockerId, Timestamp};
+
+pub use commits::CommitKeys;
+pub use queues::OVERTAKEN_FOR;
+pub use turns::{LONGEST_TURN_WAIT, MAX_TURN_KEYS};
+
+use holders::Holders;
+use queues::{Requester, Wait};
+
+/// The memory for a lock or a place in a queue beside its key's bytes.
+const LOCK_OVERHEAD_BYTES: usize = 400;
+/// A locker with more locks leaves a quarter of the table to the others.
+const MANY_LOCKS: usize = 1_024;
+
+/// What a locker asks of one range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockerRequest {
+    /// The locker. Its session is not 0.
+    pub locker: LockerId,
+    /// What to do with the locks.
+    pub action: LockAction,
+    /// The locks.
+    pub locks: Vec<Lock>,
+    /// Those that it takes never yield.
+    pub is_firm: bool,
+}
+
+/// See [`LockerRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockAction {
+    /// Takes the locks.
+    Take(LockWait),
+    /// Takes those again that were lost, unless another session has them.
+    Renew,
+    /// Ends the locks and the waits for them; all of the locker if none is named.
+    Release,
+}
+
+/// What became of a [`LockerRequest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LockStep {
+    /// It is done. The table does not know [`Grant::newest`].
+    Done(Grant),
+    /// It waits. When that wait is granted, apply the request again.
+    Queued(WaitId),
+    /// It has to wait, but there is no memory for a place in the queue.
+    Full,
+    /// It would close this cycle of sessions, which begins with its own.
+    Deadlock(Vec<u64>),
+}
+
+/// Numbers the waits of a table in the order of their arrival.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaitId(u64);
+
+/// A change of the table, for the checks of the simulation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockEvent {
+    /// The holder or waiter.
+    pub locker: LockerId,
+    /// Its lock.
+    pub lock: Lock,
+    /// What happened.
+    pub change: LockChange,
+}
+
+/// See [`LockEvent`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LockChange {
+    /// It has a place in the queue.
+    Queued,
+    /// It has left the queue without the lock.
+    Left,
+    /// It holds the lock.
+    Granted {
+        /// The lock never yields.
+        is_firm: bool,
+        /// It was entitled to pass earlier waiters.
+        is_ahead: bool,
+    },
+    /// The lock has let a request or a commit pass.
+    Yielded,
+    /// It does not hold the lock any more.
+    Released,
+    /// Its wait closes this cycle of sessions.
+    Deadlock(Vec<u64>),
+}
+
+/// What one locker has in the table.
+#[derive(Debug, Default)]
+struct Locker {
+    held: BTreeSet<Lock>,
+    waits: Vec<WaitId>,
+    expires: Duration,
+}
+
+/// The locks of one range. Times count from any fixed moment.
+///
+/// Invariants: `holders` and `lockers` name the same locks, and `queues`, `waits` and `lockers` the
+/// same waits. No entry of a map is empty. Between calls, `changed` is empty and no wait can be
+/// granted.
+#[derive(Debug, Default)]
+pub struct LockTable {
+    holders: BTreeMap<Key, Holders>,
+    queues: BTreeMap<Key, BTreeSet<(WaitId, LockMode)>>,
+    waits: BTreeMap<WaitId, Wait>,
+    lockers: BTreeMap<LockerId, Locker>,
+    expiries: BTreeSet<(Duration, LockerId)>,
+    /// When something yields that holds up a wait.
+    retries: BTreeSet<(Duration, WaitId)>,
+    /// The keys whose queues may be able to move.
+    changed: BTreeSet<Key>,
+    ended: Vec<(WaitId, bool)>,
+    events: Option<Vec<LockEvent>>,
+    last_wait: WaitId,
+    size_bytes: usize,
+    limit_bytes: usize,
+    now: Duration,
+}
+
+impl LockTable {
+    /// An empty table of about `limit_bytes`. With `records_events`, call [`Self::take_events`]
+    /// after each step.
+    pub fn new(limit_bytes: usize, records_events: bool) -> Self {
+        Self {
+            limit_bytes,
+            events: records_events.then(Vec::new),
+            ..Self::default()
+        }
+    }
+
+    /// Whether nothing is held or waited for.
+    pub fn is_empty(&self) -> bool {
+        self.lockers.is_empty()
+    }
+
+    /// About how many bytes are in use; at most the limit.
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    /// Sets the time: silent lockers lose everything, and locks yield.
+    pub fn advance(&mut self, now: Duration) {
+        self.now = self.now.max(now);
+        while let Some(&(_, locker)) = self.expiries.first().filter(|(at, _)| *at <= self.now) {
+            self.end_waits_behind_turn(locker);
+            self.remove_locker(locker);
+        }
+        self.note_retries();
+        self.move_queues();
+    }
+
+    /// When [`Self::advance`] has something to do.
+    pub fn next_due(&self) -> Option<Duration> {
+        let expiry = self.expiries.first().map(|(at, _)| *at);
+        let retry = self.retries.first().map(|(at, _)| *at);
+        expiry.into_iter().chain(retry).min()
+    }
+
+    /// Carries out a request, which also renews the lease of its locker. `written` gives the newest
+    /// write of a key.
+    pub fn apply(&mut self, request: &LockerRequest, written: impl Fn(&Key) -> Timestamp) -> LockStep {
+        let (locker, locks) = (request.locker, &request.locks);
+        let mut requester = Requester {
+            locker,
+            is_patient: true,
+            is_firm: request.is_firm,
+            since: self.now,
+            goes_ahead: false,
+        };
+        let mut step = LockStep::Done(Grant::default());
+        match request.action {
+            LockAction::Take(LockWait::Never {
+                wanted,
+                unchanged_since,
+            }) => {
+                let newer =
+                    |key: &Key| unchanged_since.and_then(|since| Some(written(key)).filter(|at| *at > since));
+                step = LockStep::Done(self.take_free(requester, locks, wanted, newer));
+            }
+            LockAction::Take(wait) => {
+                requester.is_patient = wait == LockWait::Patiently;
+                let at_once = if wait == LockWait::Together {
+                    locks.len().max(1)
+                } else {
+                    1
+                };
+                let mut parts = locks.chunks(at_once);
+                step = parts.find_map(|part| self.take(requester, part)).unwrap_or(step);
+            }
+            LockAction::Renew => {
+                requester.goes_ahead = true;
+                self.take_free(requester, locks, locks.len(), |_| None);
+            }
+            LockAction::Release if locks.is_empty() => self.remove_locker(locker),
+            LockAction::Release => self.release(locker, locks),
+        }
+        self.expire_after(locker, LOCK_LEASE);
+        self.move_queues();
+        step
+    }
+
+    /// Ends all locks and waits of a locker.
+    pub fn release_all(&mut self, locker: LockerId) {
+        self.remove_locker(locker);
+        self.move_queues();
+    }
+
+    /// Loses everything. All waits end without their locks.
+    pub fn clear(&mut self) {
+        let mut ended = std::mem::take(&mut self.ended);
+        ended.extend(self.waits.keys().map(|id| (*id, false)));
+        *self = Self {
+            ended,
+            events: self.events.take(),
+            last_wait: self.last_wait,
+            limit_bytes: self.limit_bytes,
+            now: self.now,
+            ..Self::default()
+        };
+    }
+
+    /// The waits that have ended since the last call, and whether each has got its locks.
+    pub fn take_ended(&mut self) -> Vec<(WaitId, bool)> {
+        std::mem::take(&mut self.ended)
+    }
+
+    /// The changes since the last call, if they are recorded.
+    pub fn take_events(&mut self) -> Vec<LockEvent> {
+        self.events.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Takes the first `wanted` locks that are free, except where `newer` names a write.
+    fn take_free(
+        &mut self,
+        requester: Requester,
+        locks: &[Lock],
+        wanted: usize,
+        newer: impl Fn(&Key) -> Option<Timestamp>,
+    ) -> Grant {
+        let mut grant = Grant::default();
+        for (position, lock) in locks.iter().enumerate() {
+            if grant.taken.len() >= wanted {
+                break;
+            }
+            if !self.holds(requester.locker, lock) {
+                let one = std::slice::from_ref(lock);
+                let requester = self.as_upgrade(requester, one);
+                if self.blocked_until(WaitId::NEW, requester, lock).is_some() {
+                    continue;
+                }
+                if let Some(at) = newer(&lock.key) {
+                    grant.newest_skipped = grant.newest_skipped.max(at);
+                    continue;
+                }
+                self.hold(requester, lock);
+            }
+            grant.taken.push(position);
+        }
+        grant
+    }
+
+    fn release(&mut self, locker: LockerId, locks: &[Lock]) {
+        let waits = self.lockers.get(&locker).map(|locker| locker.waits.clone());
+        for id in waits.unwrap_or_default() {
+            if locks.iter().any(|lock| self.has_place(id, lock)) {
+                self.leave(id);
+            }
+        }
+        for lock in locks {
+            self.unhold(locker, lock);
+        }
+    }
+
+    fn remove_locker(&mut self, id: LockerId) {
+        let Some(locker) = self.lockers.get(&id) else {
+            return;
+        };
+        let (waits, held) = (locker.waits.clone(), locker.held.clone());
+        waits.into_iter().for_each(|wait| self.leave(wait));
+        held.iter().for_each(|lock| self.unhold(id, lock));
+        self.expire_after(id, Duration::ZERO);
+    }
+
+    /// Sets the end of a locker's lease, or forgets the locker if it has nothing.
+    fn expire_after(&mut self, id: LockerId, lease: Duration) {
+        let Some(locker) = self.lockers.get_mut(&id) else {
+            return;
+        };
+        self.expiries.remove(&(locker.expires, id));
+        if locker.held.is_empty() && locker.waits.is_empty() {
+            self.lockers.remove(&id);
+        } else {
+            locker.expires = self.now.saturating_add(lease);
+            self.expiries.insert((locker.expires, id));
+        }
+    }
+
+    fn has_room(&self, locker: LockerId, locks: &[Lock]) -> bool {
+        let held = self.lockers.get(&locker).map_or(0, |locker| locker.held.len());
+        let reserved = if held + locks.len() > MANY_LOCKS {
+            self.limit_bytes / 4
+        } else {
+            0
+        };
+        self.size_bytes + locks.iter().map(lock_bytes).sum::<usize>() <= self.limit_bytes - reserved
+    }
+
+    fn log(&mut self, locker: LockerId, lock: &Lock, change: LockChange) {
+        if let Some(events) = self.events.as_mut().filter(|_| !turns::is_turn(locker)) {
+            let lock = lock.clone();
+            events.push(LockEvent { locker, lock, change });
+        }
+    }
+}
+
+/// Whether what `other` holds or waits for can hold up `locker`. A turn holds up only turns.
+fn obstructs(other: LockerId, locker: LockerId) -> bool {
+    match turns::is_turn(other) {
+        true => turns::is_turn(locker) && other != locker,
+        false => other.session != locker.session,
+    }
+}
+
+fn lock_bytes(lock: &Lock) -> usize {
+    lock.key.0.len() + LOCK_OVERHEAD_BYTES
+}
+
+/// The key of a request is a slice of the whole message, and would keep that alive.
+fn copy(lock: &Lock) -> Lock {
+    Lock {
+        key: Key::from(lock.key.as_ref()),
+        mode: lock.mode,
+    }
+}

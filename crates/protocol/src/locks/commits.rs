@@ -1,0 +1,81 @@
+//! R24: the locks that hold up a commit.
+
+use meridian_types::{Key, KeyRange, LockMode, LockerId};
+
+use super::LockTable;
+use super::turns::is_turn;
+
+/// What a commit touches in one range.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommitKeys<'a> {
+    /// The locker of the commit, if it has one.
+    pub locker: Option<LockerId>,
+    /// The keys that it writes.
+    pub written: &'a [Key],
+    /// Those of them that have an addition, sorted.
+    pub added: &'a [Key],
+    /// The ranges that it deletes.
+    pub deleted: &'a [KeyRange],
+    /// What it checks.
+    pub reads: &'a [KeyRange],
+}
+
+impl LockTable {
+    /// A key on which another session's lock holds up the commit. All such locks that are not firm
+    /// begin to yield.
+    pub fn locked_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {
+        if self.holders.is_empty() {
+            return None;
+        }
+        let in_range = |range: &KeyRange| self.holders.range::<[u8], _>(range.bounds());
+        let deleted = commit.deleted.iter().flat_map(in_range);
+        let deleted: Vec<Key> = deleted.map(|(key, _)| key.clone()).collect();
+        let locker = commit.locker.unwrap_or_default();
+        let mut locked = None;
+        for key in commit.written.iter().chain(&deleted) {
+            // Holders of ForAddition would wait for each other if their commits had lost the hint,
+            // as those across ranges do.
+            let adds = commit.added.binary_search(key).is_ok()
+                || self.has_mode(commit, key, |mode| mode == LockMode::ForAddition);
+            let excludes =
+                |mode: LockMode| mode.excludes_writes() && !(adds && mode == LockMode::ForAddition);
+            if !self.has_mode(commit, key, LockMode::permits_writes) && self.meets(locker, key, excludes) {
+                locked.get_or_insert(key);
+            }
+        }
+        for KeyRange { start: key, .. } in commit.reads.iter().filter(|read| is_one_key(read)) {
+            if !self.has_mode(commit, key, LockMode::excludes_writes)
+                && self.meets(locker, key, LockMode::excludes_checks)
+            {
+                locked.get_or_insert(key);
+            }
+        }
+        locked.cloned()
+    }
+
+    /// Whether the session of the commit holds the key in such a mode.
+    fn has_mode(&self, commit: &CommitKeys<'_>, key: &Key, is_wanted: impl Fn(LockMode) -> bool) -> bool {
+        commit.locker.is_some_and(|locker| {
+            let holders = self.holders.get(key);
+            holders.is_some_and(|holders| holders.modes_of(locker.session).any(is_wanted))
+        })
+    }
+
+    /// Whether another session holds the key in such a mode, and that lock has not yielded.
+    fn meets(&mut self, locker: LockerId, key: &Key, is_wanted: impl Fn(LockMode) -> bool) -> bool {
+        let now = self.now;
+        let Some(holders) = self.holders.get_mut(key) else {
+            return false;
+        };
+        let others = holders.of_mut(&is_wanted);
+        let others = others.filter(|hold| !is_turn(hold.locker) && hold.locker.session != locker.session);
+        let until = others.map(|hold| hold.meet(now)).max();
+        self.log_yielded(locker, key, is_wanted);
+        until.is_some_and(|until| until > now)
+    }
+}
+
+fn is_one_key(range: &KeyRange) -> bool {
+    let end = range.end.as_ref().and_then(|end| end.0.split_last());
+    end == Some((&0, range.start.as_ref()))
+}

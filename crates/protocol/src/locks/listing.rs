@@ -1,0 +1,129 @@
+//! The content of the table, for operators, for deadlocks across ranges, and for a successor.
+
+use meridian_types::{Lock, LockEntry, LockWait, LockWaiting, LockerId};
+
+use super::holders::Hold;
+use super::queues::Requester;
+use super::turns::is_turn;
+use super::{LockAction, LockTable, LockerRequest, WaitId, obstructs};
+
+/// A wait names so many of the waiters ahead of it, or a listing would grow with the square of a
+/// queue's length. The others are reached through those.
+const NEAREST: usize = 16;
+/// The size of an entry in a message beside its key and sessions.
+const ENTRY_BYTES: usize = 48;
+
+impl LockTable {
+    /// The waits, and then the locks that are held, up to about `max_bytes`.
+    pub fn list(&self, only_waiting: bool, max_bytes: usize) -> Vec<LockEntry> {
+        let waits = self.waits.iter().filter(|(_, wait)| wait.turn.is_none());
+        let waiting = waits.flat_map(|(id, wait)| {
+            wait.locks.iter().map(|lock| LockEntry {
+                lock: lock.clone(),
+                locker: wait.requester.locker,
+                waiting: Some(self.waiting(*id, wait.requester, lock)),
+            })
+        });
+        let held = self
+            .held()
+            .take_while(|_| !only_waiting)
+            .map(|(lock, hold)| LockEntry {
+                lock,
+                locker: hold.locker,
+                waiting: None,
+            });
+        let mut bytes = 0;
+        let fits = |entry: &LockEntry| {
+            let sessions = entry
+                .waiting
+                .as_ref()
+                .map_or(0, |waiting| waiting.blocked_by.len());
+            bytes += ENTRY_BYTES + entry.lock.key.0.len() + 16 * sessions;
+            bytes <= max_bytes
+        };
+        waiting.chain(held).take_while(fits).collect()
+    }
+
+    fn held(&self) -> impl Iterator<Item = (Lock, &Hold)> {
+        let all = self.holders.iter().flat_map(|(key, holders)| {
+            holders.of(|_| true).map(|(mode, hold)| {
+                let key = key.clone();
+                (Lock { key, mode }, hold)
+            })
+        });
+        all.filter(|(_, hold)| !is_turn(hold.locker))
+    }
+
+    fn waiting(&self, id: WaitId, requester: Requester, lock: &Lock) -> LockWaiting {
+        let end = if requester.goes_ahead {
+            WaitId::default()
+        } else {
+            id
+        };
+        let ahead = self
+            .places_between(WaitId::default(), end, requester.locker, lock)
+            .rev();
+        let ahead = ahead.map(|wait| (wait.requester.locker, wait.requester.is_firm));
+        let mut others: Vec<(LockerId, bool)> = ahead.take(NEAREST).collect();
+        let most_holders = if others.len() < NEAREST {
+            usize::MAX
+        } else {
+            NEAREST
+        };
+        let holders = self.holders.get(&lock.key).into_iter();
+        let holders = holders
+            .flat_map(|holders| holders.of(|mode| mode.conflicts_with(lock.mode)))
+            .filter(|(_, hold)| obstructs(hold.locker, requester.locker))
+            .filter(|(_, hold)| requester.is_patient || !hold.has_yielded(self.now));
+        others.extend(
+            holders
+                .map(|(_, hold)| (hold.locker, hold.is_firm))
+                .take(most_holders),
+        );
+        let sessions = |only_firm: bool| {
+            let wanted = others.iter().filter(|(_, is_firm)| *is_firm || !only_firm);
+            let mut sessions: Vec<u64> = wanted.map(|(locker, _)| locker.session).collect();
+            sessions.sort_unstable();
+            sessions.dedup();
+            sessions
+        };
+        LockWaiting {
+            waited: self.now.saturating_sub(requester.since),
+            blocked_by: sessions(false),
+            waits_for: sessions(!requester.is_patient),
+        }
+    }
+
+    /// Requests of about `max_bytes` at most that rebuild the table when they are applied in their
+    /// order. Turns are left out. A lock that has yielded is lost if another session has taken it.
+    pub fn hand_over(&self, max_bytes: usize) -> Vec<LockerRequest> {
+        let mut held: Vec<(Lock, &Hold)> = self.held().collect();
+        held.sort_by_key(|(_, hold)| hold.has_yielded(self.now));
+        let held = held.into_iter().map(|(lock, hold)| LockerRequest {
+            locker: hold.locker,
+            action: LockAction::Renew,
+            locks: vec![lock],
+            is_firm: hold.is_firm,
+        });
+        let waits = self.waits.values().filter(|wait| wait.turn.is_none());
+        let waits = waits.map(|wait| LockerRequest {
+            locker: wait.requester.locker,
+            action: LockAction::Take(match wait.requester.is_patient {
+                true => LockWait::Patiently,
+                false => LockWait::Together,
+            }),
+            locks: wait.locks.clone(),
+            is_firm: wait.requester.is_firm,
+        });
+        let mut bytes = 0;
+        let fits = |request: &LockerRequest| {
+            bytes += request
+                .locks
+                .iter()
+                .map(|lock| ENTRY_BYTES + lock.key.0.len())
+                .sum::<usize>();
+            bytes <= max_bytes
+        };
+        held.chain(waits).take_while(fits).collect()
+    }
+}

@@ -10,14 +10,24 @@
 //! |---|---|---|---|
 //! | `booted` | query processor | | it starts, without any transaction |
 //! | `started` | query processor | txn, start, present | a start is fixed (R1); `present` is false if the client asked for an older one |
+//! | `refreshed` | query processor | txn, start | a later snapshot is fixed (R25) |
+//! | `deadlock` | query processor | session, cycle | a waiter gives up, for a cycle across ranges |
 //! | `ended` | query processor | txn, start, outcome, commit | it reports how a transaction ended, after the wait of R3 |
 //! | `told` | query processor | txn, outcome, commit | it answers a client's question about an outcome, after the wait of R3 |
 //! | `opening` | adjudicator | stream, epoch, lsn, adopted_epoch, adopted_lsn, floor, lease_end, map, resumed, handed | it has won a fence and appends `Opened`, which names version `map` of the range map, to the adopted log; `resumed`: it was the owner already and keeps its memory; `handed`: it continues with the state that its predecessor sent |
 //! | `serving` | adjudicator | stream, epoch, floor, window_low, lease_end | its `Opened` is committed |
 //! | `leased` | adjudicator | stream, epoch, lease_end | a `Lease` record is committed: the owner may rely on it |
-//! | `decided` | adjudicator | stream, epoch, lsn, txn, attempt, start, blind, commit, written, deleted, checked, participants | a transaction commits if the record at `lsn` does (R2); `blind`: it has read nothing; `written` and `deleted` name the keys, and the deleted ranges of keys, of all ranges, `checked` those of this one, `participants` the streams of the others, if any |
-//! | `voted` | adjudicator | stream, epoch, txn, attempt, home, home_epoch, start, lower, promise, written, deleted, checked | it votes yes on an attempt whose home is another stream, possibly again |
+//! | `decided` | adjudicator | stream, epoch, lsn, txn, attempt, start, blind, commit, written, deleted, checked, earlier, first_start, repeated, addition_reads, participants | a transaction commits if the record at `lsn` does (R2); `blind`: it has read nothing; `written` and `deleted` name the keys, and the deleted ranges of keys, of all ranges, `checked` those of this one, `participants` the streams of the others, if any; `earlier` has pairs of a snapshot and a span of this range (R25); without participants, `repeated` names the keys whose additions were repeated (R26) |
+//! | `voted` | adjudicator | stream, epoch, txn, attempt, home, home_epoch, start, lower, promise, written, deleted, checked, earlier | it votes yes on an attempt whose home is another stream, possibly again |
 //! | `prepare_ended` | adjudicator | stream, epoch, txn, attempt, home, home_epoch, outcome, commit, lsn | it applies the outcome of an attempt that it has voted on; `unknown`: the home has forgotten it |
+//! | `lock_queued`, `lock_left` | adjudicator | stream, epoch, session, scope, key, mode | a locker gets a place in the queue of a key, or leaves it without the lock (R23); turns log nothing |
+//! | `lock_granted` | adjudicator | stream, epoch, session, scope, key, mode, firm, ahead | a lock is recorded, which ends its place; `ahead`: it was entitled to pass earlier waiters |
+//! | `lock_yielded` | adjudicator | stream, epoch, session, scope, key, mode | this lock lets the following grant or commit pass |
+//! | `lock_released` | adjudicator | stream, epoch, session, scope, key, mode | a lock ends |
+//! | `lock_deadlock` | adjudicator | stream, epoch, session, scope, cycle | a wait has closed a cycle, and leaves its queues next |
+//! | `lock_answered` | adjudicator | stream, epoch, session, scope, keys, watched, newest | it answers that a request has its locks |
+//! | `locks_passed` | adjudicator | stream, epoch, txn, attempt, session, written, deleted, checked, added | a commit, a vote or an attempt at its home passes R24 while the table is not empty; keys of this range, and session 0 for no locker |
+//! | `locks_dropped` | adjudicator | stream, epoch | its table is empty: it stops, or the fault `adjudicator: locks lost` has happened |
 //! | `raised` | adjudicator | stream, epoch, floor, lsn | it promises that nothing commits at or below `floor` after `lsn`, once that is committed (R19) |
 //! | `barred` | adjudicator | stream, epoch, lsn, txn | no attempt of the transaction ever commits if the record at `lsn` is committed |
 //! | `given_up` | adjudicator | stream, epoch, txn, attempt, home_epoch | it answers that an attempt will never commit |

@@ -89,7 +89,7 @@ pub enum NumberEncoding {
 
 impl NumberEncoding {
     /// The digits and the scale of the number that `bytes` are; the scale is 0 except for
-    /// [`Self::Numeric`]. `None` if they are anything else, or if the digits need more than 64 bits.
+    /// [`Self::Numeric`]. `None` if they are anything else, or if the digits exceed 64 bits.
     pub fn decode(self, mut bytes: &[u8]) -> Option<(i64, i64)> {
         match self {
             Self::Text => Some((std::str::from_utf8(bytes).ok()?.parse().ok()?, 0)),

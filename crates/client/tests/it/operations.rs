@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use meridian_client::fake::{FakeCluster, Fault};
-use meridian_client::{Client, KeyRange, KvError, Predicate, ScanOptions, TxnOptions};
+use meridian_client::{
+    Client, Execute, KeyRange, KvError, LockOutcome, LockRequest, LockWait, LockerId, Predicate, ScanOptions,
+    Txn, TxnOptions,
+};
 
 use crate::over_tcp;
 
@@ -201,4 +204,40 @@ async fn an_operation_without_a_slot_is_not_sent_if_its_caller_gives_up() {
     client.put("d", "1").await.unwrap();
     assert_eq!(cluster.counters().commits, 3, "the third was sent");
     assert_eq!(client.get("c").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn add_min_and_max_keep_their_order_among_writes() {
+    let client = FakeCluster::new().client();
+    let execute = Execute::new()
+        .add("n", 100)
+        .put("n", "5")
+        .max("n", 6)
+        .min("m", -1);
+    client.execute(&execute).await.unwrap();
+    let work = |txn: Txn| async move {
+        txn.add("n", 1).await?;
+        txn.max("m", -3).await?;
+        txn.batch_get_for_update(["n", "m"]).await
+    };
+    assert_eq!(
+        client.transact(work).await.unwrap(),
+        [Some("7".into()), Some("-1".into())]
+    );
+    let overflow = client.add("n", i64::MAX).await.unwrap_err();
+    assert_eq!(overflow.kv().map(KvError::reason), Some("INVALID"));
+}
+
+#[tokio::test]
+async fn a_cluster_without_locks_says_so() {
+    let client = FakeCluster::new().client();
+    let request = LockRequest {
+        locks: Vec::new(),
+        watched: vec![KeyRange::all()],
+        wait: LockWait::Patiently,
+        is_firm: true,
+    };
+    let locker = client.locker(LockerId { session: 1, scope: 0 });
+    assert_eq!(locker.lock(request).await.unwrap(), LockOutcome::Unsupported);
+    assert_eq!(client.locks().await.unwrap(), []);
 }

@@ -10,9 +10,10 @@ use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::{
     AttemptQuery, CloseThroughRequest, CloseThroughResponse, DecideBatch, DecideRequest, Decided,
     Decision as Reply, DecisionBatch, ExchangeBatch, ExchangeEnd, LocateRequest, LocateResponse,
-    OutcomeAnswer, OutcomeQuery, PrepareRequest, RaiseFloorRequest, RaiseFloorResponse, Refused, Unknown,
-    Voted, decision, refused::Reason,
+    OutcomeAnswer, OutcomeQuery, PrepareRequest, RaiseFloorRequest, RaiseFloorResponse, RangeLockRequest,
+    Refused, Unknown, Voted, decision, range_lock_request, refused::Reason,
 };
+use meridian_rpc::v1::{ListLocksResponse, LockResponse, lock_request::Action, lock_response};
 use meridian_types::{Attempt, CommitToken, Key, KeyRange, StreamId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -47,6 +48,7 @@ impl FakeAdjudicator {
         let script = {
             let mut core = self.world.core();
             core.attempts.push((attempt, Timestamp(request.start)));
+            core.requests.0.push(request.clone());
             if core.owners[&attempt.home] != self.name {
                 return drop(answers.send(Ok(self.not_owner(&core, attempt.home))));
             }
@@ -139,8 +141,12 @@ impl FakeAdjudicator {
                 if no.is_some() || Instant::now() >= until {
                     core.barred_attempts.insert(attempt);
                     let gave_up = core.refused(Reason::GaveUp);
-                    let is_final =
-                        |no: &Refused| matches!(no.reason(), Reason::Conflict | Reason::SnapshotTooOld);
+                    let is_final = |no: &Refused| {
+                        matches!(
+                            no.reason(),
+                            Reason::Conflict | Reason::SnapshotTooOld | Reason::Locked
+                        )
+                    };
                     return Err(no.filter(is_final).unwrap_or(gave_up));
                 }
             }
@@ -154,6 +160,7 @@ impl FakeAdjudicator {
         let stream = StreamId(request.stream);
         let mut core = self.world.core();
         core.prepares.push((attempt, stream, self.name));
+        core.requests.1.push(request.clone());
         assert_ne!(request.home_node, "");
         if core.owners[&stream] != self.name {
             return drop(answers.send(Ok(self.not_owner(&core, stream))));
@@ -192,6 +199,41 @@ impl FakeAdjudicator {
             Some(VoteScript::Silent) => return,
         };
         let _ = answers.send(answer);
+    }
+
+    /// The answer to a request about locks, and how long it is held back. `newest` is the number of
+    /// the stream.
+    fn lock_one(&self, request: RangeLockRequest) -> (decision::Result, Duration) {
+        let stream = StreamId(request.stream);
+        let mut core = self.world.core();
+        if core.owners[&stream] != self.name {
+            return (self.not_owner(&core, stream), Duration::ZERO);
+        }
+        let Some(range_lock_request::Request::Lock(lock)) = request.request else {
+            let entries = core.listed.get(&stream).cloned().unwrap_or_default();
+            return (
+                decision::Result::Locks(ListLocksResponse { entries }),
+                Duration::ZERO,
+            );
+        };
+        core.locks.push((stream, lock.clone()));
+        let free = (0..)
+            .zip(&lock.locks)
+            .filter(|(_, lock)| !core.locked.contains(&lock.key));
+        let free: Vec<u32> = free.map(|(position, _)| position).collect();
+        let mut response = LockResponse {
+            newest: stream.0,
+            ..LockResponse::default()
+        };
+        response.set_status(lock_response::Status::Done);
+        let mut wait = Duration::ZERO;
+        if lock.action() == Action::Try {
+            response.taken = free.into_iter().take(lock.wanted as usize).collect();
+        } else if lock.action() != Action::Release && free.len() < lock.locks.len() {
+            response.set_status(lock_response::Status::Waiting);
+            wait = Duration::from_millis(request.wait_ms);
+        }
+        (decision::Result::Locked(response), wait)
     }
 
     /// Runs one request and sends each answer in a message of its own.
@@ -257,6 +299,15 @@ impl Adjudicator for FakeAdjudicator {
                     let (answers, answered) = mpsc::unbounded_channel();
                     tokio::spawn(Self::answer(request.id, answered, sender.clone()));
                     node.prepare_one(request, &answers);
+                }
+                for request in batch.locks {
+                    let (answers, answered) = mpsc::unbounded_channel();
+                    tokio::spawn(Self::answer(request.id, answered, sender.clone()));
+                    let (answer, wait) = node.lock_one(request);
+                    tokio::spawn(async move {
+                        tokio::time::sleep(wait).await;
+                        let _ = answers.send(Ok(answer));
+                    });
                 }
             }
         });

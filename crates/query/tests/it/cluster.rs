@@ -14,7 +14,7 @@ use meridian_rpc::v1::{self, BeginRequest, BeginResponse, Row};
 use meridian_rpc::{
     CommittedWatch, Env, Identity, KvError, LocalNodes, Network, Started, TcpDialer, Transport,
 };
-use meridian_types::{ClusterId, KeyRange, NodeName, RangeMap, Timestamp};
+use meridian_types::{ClusterId, ClusterVersion, KeyRange, NodeName, RangeMap, Timestamp};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -152,6 +152,13 @@ impl Cluster {
         }
     }
 
+    /// Raises the cluster version to one with locks.
+    pub fn with_locks(self) -> Self {
+        let raised = self.map.borrow().with_cluster_version(ClusterVersion::LOCKS);
+        self.map.send_replace(Arc::new(raised.unwrap()));
+        self
+    }
+
     pub fn client(&self) -> Client {
         KvClient::new(self.client.transport(&"qp".into()))
             .max_decoding_message_size(16 << 20)
@@ -263,6 +270,16 @@ impl Txn {
             prefix: Bytes::copy_from_slice(prefix.as_bytes()),
         };
         self.client.clear_range(request).await.map_err(error).map(drop)
+    }
+
+    pub async fn add(&mut self, key: &str, operand: i64) -> Result<(), KvError> {
+        let request = v1::AtomicRequest {
+            transaction: self.handle(),
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            operation: v1::AtomicOperation::Add.into(),
+            operand,
+        };
+        self.client.atomic(request).await.map_err(error).map(drop)
     }
 
     pub async fn savepoint(&mut self, name: &str) -> Result<(), KvError> {

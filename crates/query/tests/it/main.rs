@@ -3,11 +3,14 @@
 #![allow(missing_docs, clippy::unwrap_used)]
 
 mod adjudicator;
+mod atomics;
 mod cluster;
 mod commits;
 mod limits;
+mod locks;
 mod ranges;
 mod reads;
+mod refreshes;
 mod scans;
 mod session_client;
 mod sessions;

@@ -16,9 +16,9 @@ use meridian_rpc::KvError;
 use meridian_rpc::convert::range_from_bytes;
 use meridian_rpc::internal::storage_server::Storage;
 use meridian_rpc::internal::{
-    CheckpointPart, CheckpointRequest, ClosedAnswer, Committed, DecideRequest, GetKeys, GotKeys, Refused,
-    ScanKeys, ScannedPage, StorageRead, StorageReadBatch, StorageReadReply, StorageReadReplyBatch, WriteSet,
-    decision, refused::Reason, storage_read, storage_read_reply,
+    CheckpointPart, CheckpointRequest, ClosedAnswer, Committed, DecideRequest, GetKeys, GotKeys,
+    PrepareRequest, Refused, ScanKeys, ScannedPage, StorageRead, StorageReadBatch, StorageReadReply,
+    StorageReadReplyBatch, WriteSet, decision, refused::Reason, storage_read, storage_read_reply,
 };
 use meridian_rpc::v1::predicate::Op;
 use meridian_rpc::v1::{self, GetResponse, Row};
@@ -124,6 +124,14 @@ pub struct Core {
     pub asked: Vec<(Attempt, usize)>,
     /// Every attempt received, with its start.
     pub attempts: Vec<(Attempt, Timestamp)>,
+    /// The requests of those attempts, and of all prepares.
+    pub requests: (Vec<DecideRequest>, Vec<PrepareRequest>),
+    /// Every request for locks that an owner has received.
+    pub locks: Vec<(StreamId, v1::LockRequest)>,
+    /// Keys for which requests wait. All others are granted.
+    pub locked: BTreeSet<Bytes>,
+    /// What each range lists.
+    pub listed: BTreeMap<StreamId, Vec<v1::LockEntry>>,
     /// The number of applied records.
     pub records: usize,
     /// If set, the region is cut off, and nothing beyond this timestamp is closed.
@@ -218,6 +226,7 @@ impl Core {
             written: &written,
             reads: &reads,
             deleted: &deleted,
+            extras: Default::default(),
         };
         match self.adjudication.decide(&commit_request, clock.now(), self.lead) {
             Decision::Commit { commit, lsn } => {
@@ -514,6 +523,10 @@ pub fn new_core() -> Core {
         delays: BTreeMap::new(),
         asked: Vec::new(),
         attempts: Vec::new(),
+        requests: Default::default(),
+        locks: Vec::new(),
+        locked: BTreeSet::new(),
+        listed: BTreeMap::new(),
         records: 0,
         cut_at: None,
         page_rows: 3,

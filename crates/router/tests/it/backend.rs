@@ -371,7 +371,7 @@ impl Kv for Backend {
         Ok(Response::new(v1::CommitResponse {
             commit_timestamp: 7,
             token: None,
-            trace: None,
+            ..v1::CommitResponse::default()
         }))
     }
 
@@ -399,6 +399,9 @@ impl Kv for Backend {
         not_here()
     }
     async fn clear_range(&self, _: Request<v1::ClearRangeRequest>) -> Answer<v1::ClearRangeResponse> {
+        not_here()
+    }
+    async fn atomic(&self, _: Request<v1::AtomicRequest>) -> Answer<v1::AtomicResponse> {
         not_here()
     }
     async fn savepoint(&self, _: Request<v1::SavepointRequest>) -> Answer<v1::WriteResponse> {

@@ -1,0 +1,237 @@
+//! Requests for locks (R23), and commits that meet locks (R24).
+
+use meridian_query::Config;
+use meridian_rpc::KvError;
+use meridian_rpc::internal::refused::Reason;
+use meridian_rpc::v1::lock::Mode;
+use meridian_rpc::v1::lock_request::Action;
+use meridian_rpc::v1::lock_response::Status;
+use meridian_rpc::v1::session_op::Op;
+use meridian_rpc::v1::session_reply::Reply;
+use meridian_rpc::v1::{
+    CommitRequest, KeySpan, ListLocksRequest, Lock, LockEntry, LockRequest, LockResponse, Locker,
+};
+use meridian_types::{StreamId, Timestamp};
+
+use crate::cluster::{Cluster, test_config};
+use crate::session_client::{Session, begin, error, get, put};
+use crate::world::{Script, VoteScript};
+
+fn locker(session: u64) -> Option<Locker> {
+    Some(Locker { session, scope: 0 })
+}
+
+fn lock(key: &'static str) -> Lock {
+    Lock {
+        key: key.into(),
+        mode: Mode::ForUpdate.into(),
+    }
+}
+
+fn request(session: u64, action: Action, keys: &[&'static str]) -> LockRequest {
+    LockRequest {
+        locker: locker(session),
+        action: action.into(),
+        locks: keys.iter().copied().map(lock).collect(),
+        ..LockRequest::default()
+    }
+}
+
+async fn answer(session: &mut Session) -> LockResponse {
+    match session.reply().await.1 {
+        Reply::Locked(response) => response,
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn ask(session: &mut Session, request: LockRequest) -> LockResponse {
+    session.send_one(0, Op::Lock(request)).await;
+    answer(session).await
+}
+
+/// What the owners have received since the last call: the stream, and its keys joined.
+fn received(cluster: &Cluster) -> Vec<(u64, String)> {
+    let locks = std::mem::take(&mut cluster.world.core().locks);
+    let text = |lock: &Lock| String::from_utf8_lossy(&lock.key).into_owned();
+    let shown =
+        |(stream, request): (StreamId, LockRequest)| (stream.0, request.locks.iter().map(text).collect());
+    locks.into_iter().map(shown).collect()
+}
+
+#[tokio::test]
+async fn locks_go_to_their_owners_in_order_and_watched_keys_afterwards() {
+    let cluster = Cluster::with_ranges(&["g", "p"]).await.with_locks();
+    let mut session = Session::open(cluster.client()).await;
+    let mut wanted = request(1, Action::WaitPatiently, &["h", "a", "b"]);
+    wanted.watched = vec![KeySpan {
+        start: "x".into(),
+        end: "y".into(),
+    }];
+    let granted = ask(&mut session, wanted).await;
+    assert_eq!((granted.status(), granted.newest), (Status::Done, 3));
+    assert_eq!(
+        received(&cluster),
+        [(2, "h".into()), (1, "ab".into()), (3, String::new())]
+    );
+
+    cluster.world.core().owners.insert(StreamId(2), "adj-3");
+    cluster.world.core().locked.insert("a".into());
+    let waiting = ask(&mut session, request(1, Action::WaitPatiently, &["h", "a", "x"])).await;
+    assert_eq!((waiting.status(), waiting.taken), (Status::Waiting, vec![0]));
+    assert_eq!(received(&cluster), [(2, "h".into()), (1, "a".into())]);
+}
+
+#[tokio::test]
+async fn a_try_stops_when_it_has_enough() {
+    let cluster = Cluster::with_ranges(&["g", "p"]).await.with_locks();
+    cluster.world.core().locked.insert("a".into());
+    let mut session = Session::open(cluster.client()).await;
+    let mut wanted = request(1, Action::Try, &["a", "b", "h", "i", "x"]);
+    wanted.wanted = 2;
+    assert_eq!(ask(&mut session, wanted).await.taken, [1, 2]);
+    assert_eq!(received(&cluster), [(1, "ab".into()), (2, "hi".into())]);
+}
+
+#[tokio::test]
+async fn a_release_interrupts_the_earlier_request_of_its_locker() {
+    let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
+    let mut session = Session::open(cluster.client()).await;
+    let ops =
+        [Action::WaitPatiently, Action::Release].map(|action| (0, Op::Lock(request(1, action, &["a", "z"]))));
+    session.send(ops.into()).await;
+    assert_eq!(answer(&mut session).await.status(), Status::Waiting);
+    assert_eq!(answer(&mut session).await.status(), Status::Done);
+    let locks = cluster.world.core().locks.clone();
+    let mut from_release = locks
+        .iter()
+        .skip_while(|(_, request)| request.action() != Action::Release);
+    assert_eq!(from_release.clone().count(), 2);
+    assert!(from_release.all(|(_, request)| request.action() == Action::Release));
+}
+
+#[tokio::test]
+async fn waiters_leave_room_for_other_operations() {
+    let config = Config {
+        session_operations: 8,
+        ..test_config()
+    };
+    let cluster = Cluster::with(config).await.with_locks();
+    cluster.world.core().locked.insert("a".into());
+    let mut session = Session::open(cluster.client()).await;
+    let waits = (1..=20).map(|locker| (0, Op::Lock(request(locker, Action::WaitPatiently, &["a"]))));
+    session
+        .send(waits.chain([(1, begin()), (1, get("a"))]).collect())
+        .await;
+    let mut pauses = Vec::new();
+    for _ in 0..22 {
+        if let Reply::Locked(response) = session.reply().await.1 {
+            assert_eq!(response.status(), Status::Waiting);
+            pauses.push(response.pause_ms);
+        }
+    }
+    assert_eq!(
+        pauses.iter().filter(|pause| **pause == 0).count(),
+        2,
+        "{pauses:?}"
+    );
+}
+
+#[tokio::test]
+async fn the_last_waiter_of_a_cycle_across_ranges_leaves_its_queue() {
+    let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
+    for (stream, key, session, waited_ms, holder) in [(1, "a", 1, 1_000, 2), (2, "z", 2, 3_000, 1)] {
+        let wait = LockEntry {
+            lock: Some(lock(key)),
+            locker: locker(session),
+            is_waiting: true,
+            waited_ms,
+            blocked_by: vec![holder],
+            waits_for: vec![holder],
+        };
+        cluster.world.core().listed.insert(StreamId(stream), vec![wait]);
+    }
+    let mut session = Session::open(cluster.client()).await;
+    let seeking = |session, key| LockRequest {
+        seeks_deadlock: true,
+        ..request(session, Action::WaitPatiently, &[key])
+    };
+    assert_eq!(ask(&mut session, seeking(2, "z")).await.status(), Status::Done);
+    let refused = ask(&mut session, seeking(1, "a")).await;
+    assert_eq!((refused.status(), refused.cycle), (Status::Deadlock, vec![1, 2]));
+    let last = cluster.world.core().locks.pop().unwrap();
+    assert_eq!(last, (StreamId(1), request(1, Action::Release, &["a"])));
+
+    session
+        .send_one(0, Op::ListLocks(ListLocksRequest::default()))
+        .await;
+    assert!(matches!(session.reply().await.1, Reply::Locks(listed) if listed.entries.len() == 2));
+}
+
+#[tokio::test]
+async fn malformed_requests_and_old_cluster_versions_reach_no_owner() {
+    let cluster = Cluster::start().await;
+    let mut session = Session::open(cluster.client()).await;
+    let answer = ask(&mut session, request(1, Action::WaitBriefly, &["a"])).await;
+    assert_eq!(answer.status(), Status::Unsupported);
+    let cluster = cluster.with_locks();
+    for (malformed, reason) in [
+        (request(0, Action::Try, &["a"]), "INVALID"),
+        (request(1, Action::Unspecified, &["a"]), "INVALID"),
+        (request(1, Action::Try, &[""]), "INVALID"),
+        (request(1, Action::Try, &["a"; 10_001]), "LIMIT_EXCEEDED"),
+    ] {
+        session.send_one(0, Op::Lock(malformed)).await;
+        assert_eq!(error(session.reply().await.1).reason(), reason);
+    }
+    assert_eq!(received(&cluster), []);
+}
+
+/// The last reply to a commit of these keys.
+async fn commit(cluster: &Cluster, keys: &[&str], fails_if_locked: bool) -> Reply {
+    let mut session = Session::open(cluster.client()).await;
+    let commit = Op::Commit(CommitRequest {
+        locker: locker(7),
+        fails_if_locked,
+        ..CommitRequest::default()
+    });
+    let ops = [begin()]
+        .into_iter()
+        .chain(keys.iter().map(|key| put(key, "1")))
+        .chain([commit]);
+    session.send(ops.map(|op| (1, op)).collect()).await;
+    session.reply().await;
+    session.reply().await;
+    session.reply().await.1
+}
+
+#[tokio::test]
+async fn a_commit_that_meets_a_lock_makes_new_attempts_or_fails_at_once() {
+    let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
+    let locked = KvError::Conflict {
+        key: "held".into(),
+        with: Timestamp::ZERO,
+    };
+    cluster.world.script([Reason::Locked; 3].map(Script::Refuse));
+    assert_eq!(error(commit(&cluster, &["a"], true).await), locked);
+    let Reply::Committed(committed) = commit(&cluster, &["a"], false).await else {
+        panic!("not committed");
+    };
+    assert_eq!(committed.unlocked.unwrap().end, "m");
+    let attempts = std::mem::take(&mut cluster.world.core().attempts);
+    let numbers: Vec<_> = attempts.iter().map(|(attempt, _)| attempt.number).collect();
+    assert_eq!(numbers, [1, 1, 2, 3]);
+
+    let votes = [VoteScript::No(Reason::Locked); 2];
+    cluster
+        .world
+        .core()
+        .vote_scripts
+        .insert(StreamId(2), votes.into());
+    assert_eq!(error(commit(&cluster, &["a", "z"], true).await), locked);
+    assert!(matches!(
+        commit(&cluster, &["a", "z"], false).await,
+        Reply::Committed(_)
+    ));
+    let (decides, prepares) = cluster.world.core().requests.clone();
+    assert_eq!((decides[0].locker, prepares[0].locker), (locker(7), locker(7)));
+}

@@ -5,6 +5,7 @@
 //! an event that cannot be read fails the run.
 
 mod fields;
+mod locks;
 mod read;
 mod show;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use meridian_protocol::closing::Closure;
 use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeMap, StreamId, Timestamp, TxnId};
 
 pub use fields::Fields;
+pub use locks::{Claim, Cycle, LockEvent, Passed, ShortSession};
 pub use read::read;
 pub use show::{Seconds, Short};
 
@@ -56,7 +58,7 @@ pub struct Decided {
     pub txn: TxnId,
     /// The number of the attempt.
     pub attempt: u32,
-    /// Its snapshot.
+    /// Its snapshot; the last one if it has taken several.
     pub start: Timestamp,
     /// It read nothing, so it counts as begun just before its commit.
     pub is_blind: bool,
@@ -68,11 +70,22 @@ pub struct Decided {
     pub deleted: Vec<KeyRange>,
     /// What it read in this stream's range and wants checked at commit.
     pub checked: Vec<KeyRange>,
+    /// What it wants checked in this stream's range from earlier snapshots on (R25).
+    pub earlier: Vec<(Timestamp, KeyRange)>,
+    /// The written keys whose additions the owner has repeated on newer values (R26).
+    pub repeated: Vec<Key>,
+    /// What it wants checked in that case.
+    pub addition_reads: Vec<Key>,
     /// The other ranges of the transaction, whose owners voted.
     pub participants: Vec<StreamId>,
 }
 
 impl Decided {
+    /// Whether the owner has repeated an addition to this key.
+    pub fn has_repeated(&self, key: &[u8]) -> bool {
+        self.repeated.iter().any(|repeated| repeated.as_ref() == key)
+    }
+
     /// Whether it writes or deletes one of these keys.
     pub fn writes_in(&self, keys: &KeyRange) -> bool {
         let is_in = |key: &Key| keys.contains(key.as_ref());
@@ -108,6 +121,8 @@ pub struct Voted {
     pub deleted: Vec<KeyRange>,
     /// What it read in this range and wants checked at commit.
     pub checked: Vec<KeyRange>,
+    /// What it wants checked in this range from earlier snapshots on (R25).
+    pub earlier: Vec<(Timestamp, KeyRange)>,
 }
 
 /// One variant for each event; the table at [`meridian_protocol::events`] says when each is logged.
@@ -119,6 +134,19 @@ pub enum Event {
         txn: TxnId,
         start: Timestamp,
         present: bool,
+    },
+    Refreshed {
+        txn: TxnId,
+        start: Timestamp,
+    },
+    Deadlock {
+        session: u64,
+        cycle: Vec<u64>,
+    },
+    Lock {
+        stream: StreamId,
+        epoch: Epoch,
+        event: LockEvent,
     },
     Ended {
         txn: TxnId,
@@ -294,6 +322,9 @@ impl Event {
         match self {
             Self::Booted => "booted",
             Self::Started { .. } => "started",
+            Self::Refreshed { .. } => "refreshed",
+            Self::Deadlock { .. } => "deadlock",
+            Self::Lock { event, .. } => event.name(),
             Self::Ended { .. } => "ended",
             Self::Told { .. } => "told",
             Self::Opening { .. } => "opening",
@@ -354,6 +385,7 @@ impl Event {
     pub fn txn(&self) -> Option<TxnId> {
         match self {
             Self::Started { txn, .. }
+            | Self::Refreshed { txn, .. }
             | Self::Ended { txn, .. }
             | Self::Told { txn, .. }
             | Self::Voted(Voted { txn, .. })

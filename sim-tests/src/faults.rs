@@ -18,6 +18,7 @@ use crate::seams::derive;
 mod clocks;
 mod disks;
 mod links;
+mod locks;
 mod older_disks;
 mod points;
 mod processes;
@@ -25,6 +26,7 @@ mod regions;
 
 pub use clocks::FARTHEST;
 use links::{Cut, Links};
+use locks::LockLosses;
 use older_disks::OlderDisks;
 use regions::RepeatedCut;
 
@@ -92,6 +94,7 @@ pub struct Faults {
     /// A storage node's disk was lost. One per run.
     has_lost_storage: bool,
     older_disks: OlderDisks,
+    lock_losses: LockLosses,
     /// How many faults of each kind there were.
     counts: BTreeMap<String, u64>,
 }
@@ -106,6 +109,7 @@ impl Faults {
             down: vec![false; cluster.nodes.len()],
             rng,
             older_disks: OlderDisks::new(&shared.plan),
+            lock_losses: LockLosses::new(&shared.plan),
             shared,
             next: BTreeMap::new(),
             repairs: Vec::new(),
@@ -122,6 +126,8 @@ impl Faults {
         let mut counts = self.counts.clone();
         counts.extend(self.shared.messages.counts());
         counts.extend(self.shared.changes());
+        let losses = self.shared.points.lock_losses();
+        counts.extend((losses > 0).then(|| ("LockLoss".to_owned(), losses)));
         counts
     }
 
@@ -206,6 +212,7 @@ impl Faults {
             self.inject(kind, sim, cluster);
         }
         self.step_older_disks(sim, cluster);
+        self.lose_locks();
     }
 
     fn flush_stores(&mut self, cluster: &Cluster) {

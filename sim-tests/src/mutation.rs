@@ -181,6 +181,19 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::RecycledHeader => "journal: a recycled segment gets its name before its header is durable",
         Rule::ThinVisible => "storage: a thin checkpoint lacks the versions that are visible at its horizon",
         Rule::ThinWait => "storage: a thin checkpoint counts while reads still need what it lacks",
+        Rule::EarlierChecks => "R25: keys are checked only from the last snapshot of a transaction",
+        Rule::FirstStart => "R25: the last snapshot is compared with `outcome_low`",
+        Rule::LockedCommit => "R24: commits pass the locks of other sessions",
+        Rule::LockQueue => "R23: requests overtake those that wait for a conflicting lock",
+        Rule::LockExclusion => "R23: conflicting locks are granted together",
+        Rule::GrantNewest => "R23: a grant does not name the newest write of its keys",
+        Rule::DeadlockCycle => "R23: a long wait counts as a deadlock",
+        Rule::AdditionLatest => "R26: an addition builds on a value that was overwritten",
+        Rule::AdditionBounds => "R26: a repeated addition may leave its bounds",
+        Rule::AdditionReads => "R26: the other reads are not checked if an addition is repeated",
+        Rule::StatementSnapshot => "SQL: READ COMMITTED keeps its first snapshot",
+        Rule::GuardKey => "SQL: parents are deleted without writing their guard keys",
+        Rule::SharedMarker => "SQL: exclusive holders of a row miss shared holders that commit first",
     }
 }
 

@@ -312,6 +312,8 @@ impl Simulation {
             unreadable: &unreadable,
         };
         self.violations.extend(invariants::check(&evidence));
+        let additions = self.workload.additions.check(&self.shared.plan, &stores);
+        self.violations.extend(additions);
         if is_done {
             let (log, values) = (Log::new(&events, &map), values(&self.cluster.nodes));
             for files in [&self.archive_in_chaos, &self.shared.archived] {

@@ -14,7 +14,7 @@ pub mod versions;
 pub mod wire;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use meridian_archive::objects::MemoryObjects;
 use meridian_journal::{DiskIdentity, disk as registration};
-use meridian_types::{ClusterId, DiskId, NodeName, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, DiskId, NodeName, RangeMap};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -74,6 +74,8 @@ pub struct Shared {
     alarms: Mutex<Vec<String>>,
     /// The newest range map that any node has learnt.
     newest_map: RefCell<Arc<RangeMap>>,
+    /// The nodes that have learnt of a cluster version with locks.
+    knowing_locks: RefCell<BTreeSet<String>>,
     /// How many range changes the operator made, by kind.
     changes: RefCell<BTreeMap<String, u64>>,
     /// Whether a journal node was started on an older copy of its disk.
@@ -100,6 +102,7 @@ impl Shared {
             archived: MemoryObjects::default(),
             alarms: Mutex::default(),
             newest_map: RefCell::new(Arc::new(first_map)),
+            knowing_locks: RefCell::default(),
             changes: RefCell::default(),
             has_older_journal: Cell::new(false),
         })
@@ -111,7 +114,10 @@ impl Shared {
     }
 
     /// Records that a node learnt this range map.
-    pub fn learnt(&self, map: &Arc<RangeMap>) {
+    pub fn learnt(&self, node: &str, map: &Arc<RangeMap>) {
+        if map.cluster_version >= ClusterVersion::LOCKS {
+            self.knowing_locks.borrow_mut().insert(node.to_owned());
+        }
         let mut newest = self.newest_map.borrow_mut();
         if map.version > newest.version {
             if let Some(note) = map
@@ -125,6 +131,14 @@ impl Shared {
             }
             newest.clone_from(map);
         }
+    }
+
+    /// Whether all nodes that locks depend on have learnt the cluster version of the plan. After a
+    /// restart they must learn it again.
+    pub fn is_version_known(&self) -> bool {
+        let roles = [Role::Query, Role::Adjudicator].into_iter();
+        let mut names = roles.flat_map(|role| self.names(role));
+        !self.plan.has_locks || names.all(|name| self.knowing_locks.borrow().contains(&name.0))
     }
 
     /// The newest range map that any node has learnt.

@@ -337,7 +337,7 @@ impl Node {
             tokio::select! {
                 biased;
                 ended = &mut started.stopped => break ended,
-                Ok(()) = learnt.changed() => self.shared.learnt(&learnt.borrow_and_update()),
+                Ok(()) = learnt.changed() => self.shared.learnt(self.name(), &learnt.borrow_and_update()),
             }
         };
         served.cancel();
@@ -398,7 +398,10 @@ impl Node {
                 meridian_query::start(config, env, owners, committed, storage, stop).await
             }
             Role::Router => {
-                let config = meridian_router::Config::default();
+                let config = meridian_router::Config {
+                    raises_version: self.shared.plan.has_locks,
+                    ..meridian_router::Config::default()
+                };
                 let queries = self.in_region(Role::Query);
                 meridian_router::start(config, env, queries, all_nodes(&self.shared), map, stop).await
             }

@@ -1,6 +1,6 @@
 //! Fault points: named places in the code of services where a fault can be injected.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -31,6 +31,9 @@ pub const PLACES: [&str; 17] = [
 
 /// A new owner has sent its `Opened` record, which is not committed yet.
 pub const OPENED: &str = "adjudicator: opened";
+
+/// The fault for which an owner asks while it has locks.
+const LOCKS_LOST: &str = "adjudicator: locks lost";
 
 const MAX_ARMED: usize = 4;
 
@@ -93,6 +96,9 @@ struct PointsState {
     reached: BTreeMap<&'static str, u64>,
     /// The node that reached [`OPENED`] last.
     opened: Option<String>,
+    /// The nodes on which the next owner with locks drops them.
+    losing_locks: BTreeSet<String>,
+    lock_losses: u64,
 }
 
 impl Points {
@@ -107,9 +113,21 @@ impl Points {
         }
     }
 
+    /// Makes the next owner on this node that has locks drop them.
+    pub fn arm_lock_loss(&self, node: &str) {
+        self.lock().losing_locks.insert(node.to_owned());
+    }
+
+    /// How often an owner has dropped its locks.
+    pub fn lock_losses(&self) -> u64 {
+        self.lock().lock_losses
+    }
+
     /// Disarms all places.
     pub fn disarm(&self) {
-        self.lock().armed.clear();
+        let mut state = self.lock();
+        state.armed.clear();
+        state.losing_locks.clear();
     }
 
     /// Takes the processes that reached an armed place since the last call.
@@ -146,6 +164,13 @@ struct NodePoints {
 }
 
 impl FaultPoints for NodePoints {
+    fn happens(&self, fault: &'static str) -> bool {
+        let mut state = self.points.lock();
+        let is_armed = fault == LOCKS_LOST && state.losing_locks.remove(&self.node);
+        state.lock_losses += u64::from(is_armed);
+        is_armed
+    }
+
     fn reached(&self, place: &'static str) -> Option<BoxFuture<'static, ()>> {
         let mut state = self.points.lock();
         *state.reached.entry(place).or_default() += 1;

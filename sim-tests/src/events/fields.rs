@@ -34,6 +34,11 @@ impl Fields {
         read(value).ok_or_else(|| format!("field {name} is {value:?} in {self}"))
     }
 
+    /// Whether the field is there.
+    pub fn has(&self, name: &str) -> bool {
+        self.values.iter().any(|(field, _)| *field == name)
+    }
+
     /// A number.
     pub fn number(&self, name: &str) -> Result<u64, String> {
         self.find(name, |value| match value {
@@ -77,7 +82,7 @@ impl Fields {
 
     /// A key, if the field is there.
     pub fn key_if_any(&self, name: &str) -> Result<Option<Key>, String> {
-        if self.values.iter().any(|(field, _)| *field == name) {
+        if self.has(name) {
             self.key(name).map(Some)
         } else {
             Ok(None)
@@ -135,7 +140,7 @@ impl Fields {
 
     /// A list of key ranges; empty if the field is missing.
     pub fn ranges_if_any(&self, name: &str) -> Result<Vec<KeyRange>, String> {
-        match self.values.iter().any(|(field, _)| *field == name) {
+        match self.has(name) {
             true => self.ranges(name),
             false => Ok(Vec::new()),
         }
@@ -143,11 +148,44 @@ impl Fields {
 
     /// A list of streams; empty if the field is missing.
     pub fn streams_if_any(&self, name: &str) -> Result<Vec<StreamId>, String> {
-        if !self.values.iter().any(|(field, _)| *field == name) {
+        if !self.has(name) {
             return Ok(Vec::new());
         }
-        let numbers = numbers(name, self.text(name)?)?;
-        Ok(numbers.into_iter().map(StreamId).collect())
+        Ok(self.numbers(name)?.into_iter().map(StreamId).collect())
+    }
+
+    /// A list of numbers.
+    pub fn numbers(&self, name: &str) -> Result<Vec<u64>, String> {
+        numbers(name, self.text(name)?)
+    }
+
+    /// A list of keys; empty if the field is missing.
+    pub fn keys_if_any(&self, name: &str) -> Result<Vec<Key>, String> {
+        match self.has(name) {
+            true => self.keys(name),
+            false => Ok(Vec::new()),
+        }
+    }
+
+    /// The field `earlier`, a list of timestamps with key ranges; empty if it is missing.
+    pub fn earlier(&self) -> Result<Vec<(Timestamp, KeyRange)>, String> {
+        if !self.has("earlier") {
+            return Ok(Vec::new());
+        }
+        let text = self.text("earlier")?;
+        // The text before each range ends with its timestamp.
+        let since = |before: &str| {
+            before
+                .rsplit('(')
+                .next()?
+                .trim_end_matches([',', ' '])
+                .parse()
+                .ok()
+        };
+        let pairs = text.split("KeyRange {").zip(self.ranges("earlier")?);
+        let pairs = pairs.map(|(before, keys)| Some((Timestamp(since(before)?), keys)));
+        let pairs: Option<Vec<_>> = pairs.collect();
+        pairs.ok_or_else(|| format!("earlier is {text}, not a list of timestamps with key ranges"))
     }
 
     /// The positions that a closure depends on.

@@ -3,7 +3,7 @@
 use meridian_protocol::closing::Closure;
 use meridian_types::{Epoch, KeyRange, Lsn, Position, RangeId, StreamId, Timestamp};
 
-use super::{Decided, Event, Fields, Outcome, Voted};
+use super::{Decided, Event, Fields, Outcome, Voted, locks};
 
 /// Reads the event from its fields.
 pub fn read(fields: &Fields) -> Result<Event, String> {
@@ -15,6 +15,15 @@ pub fn read(fields: &Fields) -> Result<Event, String> {
             start: fields.timestamp("start")?,
             present: fields.flag("present")?,
         }),
+        "refreshed" => Ok(Event::Refreshed {
+            txn: fields.txn()?,
+            start: fields.timestamp("start")?,
+        }),
+        "deadlock" => Ok(Event::Deadlock {
+            session: fields.number("session")?,
+            cycle: fields.numbers("cycle")?,
+        }),
+        name if name.starts_with("lock") => locks::read(name, fields),
         "ended" => Ok(Event::Ended {
             txn: fields.txn()?,
             start: fields.timestamp("start")?,
@@ -99,6 +108,9 @@ fn adjudicator(name: &str, fields: &Fields) -> Result<Event, String> {
             written: fields.keys("written")?,
             deleted: fields.ranges_if_any("deleted")?,
             checked: fields.ranges("checked")?,
+            earlier: fields.earlier()?,
+            repeated: fields.keys_if_any("repeated")?,
+            addition_reads: fields.keys_if_any("addition_reads")?,
             participants: fields.streams_if_any("participants")?,
         }),
         "barred" => Event::Barred {
@@ -174,6 +186,7 @@ fn across_ranges(name: &str, fields: &Fields) -> Result<Event, String> {
             written: fields.keys("written")?,
             deleted: fields.ranges_if_any("deleted")?,
             checked: fields.ranges("checked")?,
+            earlier: fields.earlier()?,
         }),
         _ => Event::PrepareEnded {
             stream,

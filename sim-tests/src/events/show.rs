@@ -5,7 +5,7 @@ use std::fmt;
 use meridian_protocol::closing::Closure;
 use meridian_types::{Key, KeyRange, Timestamp, TxnId};
 
-use super::{Event, LoggedEvent, Outcome};
+use super::{Cycle, Event, LoggedEvent, Outcome, ShortSession};
 use crate::cluster::time::SimTime;
 
 /// Seconds since the run began, to the nanosecond: order can depend on a single one.
@@ -30,7 +30,7 @@ impl fmt::Display for Short {
     }
 }
 
-struct Keys<'a>(&'a [Key]);
+pub(super) struct Keys<'a>(pub(super) &'a [Key]);
 
 impl fmt::Display for Keys<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -41,7 +41,7 @@ impl fmt::Display for Keys<'_> {
     }
 }
 
-struct Ranges<'a>(&'a [KeyRange]);
+pub(super) struct Ranges<'a>(pub(super) &'a [KeyRange]);
 
 impl fmt::Display for Ranges<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,7 +50,7 @@ impl fmt::Display for Ranges<'_> {
     }
 }
 
-struct Range<'a>(&'a KeyRange);
+pub(super) struct Range<'a>(pub(super) &'a KeyRange);
 
 impl fmt::Display for Range<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -109,6 +109,9 @@ impl fmt::Display for Event {
                 let how = if *present { "" } else { ", an older snapshot" };
                 write!(f, "{} at {}{how}", Short(*txn), Seconds(*start))
             }
+            Self::Refreshed { txn, start } => write!(f, "{} at {}", Short(*txn), Seconds(*start)),
+            Self::Deadlock { session, cycle } => write!(f, "{} {}", ShortSession(*session), Cycle(cycle)),
+            Self::Lock { stream, epoch, event } => write!(f, "{epoch} of {stream} {event}"),
             Self::Ended { txn, start, outcome } => {
                 write!(f, "{} (start {}) {outcome}", Short(*txn), Seconds(*start))
             }
@@ -128,6 +131,12 @@ impl fmt::Display for Event {
                     " attempt {attempt} writes{how}{keys}{}",
                     Ranges(&decided.deleted)
                 )?;
+                if !decided.repeated.is_empty() {
+                    write!(f, " repeats{}", Keys(&decided.repeated))?;
+                }
+                for (since, keys) in &decided.earlier {
+                    write!(f, " checks {} since {}", Range(keys), Seconds(*since))?;
+                }
                 let mut checked = decided.checked.iter();
                 checked.try_for_each(|range| write!(f, " checks {}", Range(range)))
             }

@@ -40,11 +40,13 @@ fn keys_and_ranges_of_any_bytes_are_read_back() {
         KeyRange::new(Key::from("a, end: None"), Key::from("b")),
     ];
     let deleted = vec![KeyRange::prefix(Key::from("p"))];
+    let earlier = vec![(1_u64, KeyRange::point("(7, ".into())), (2, KeyRange::all())];
     let (txn, number) = (u128::MAX - 5, 3_u32);
     let read = logged(|| {
         tracing::trace!(
             target: TARGET, event = "decided", stream = 1_u64, epoch = 2_u64, lsn = 3_u64, txn, attempt = number,
-            start = 4_u64, blind = true, commit = u64::MAX, ?written, ?deleted, ?checked
+            start = 4_u64, blind = true, commit = u64::MAX, ?written, ?deleted, ?checked,
+            ?earlier, repeated = ?written
         );
     });
     let expected = Decided {
@@ -55,6 +57,12 @@ fn keys_and_ranges_of_any_bytes_are_read_back() {
         start: Timestamp(4),
         is_blind: true,
         commit: Timestamp::MAX,
+        earlier: earlier
+            .into_iter()
+            .map(|(since, keys)| (Timestamp(since), keys))
+            .collect(),
+        repeated: written.clone(),
+        addition_reads: Vec::new(),
         written,
         deleted,
         checked,

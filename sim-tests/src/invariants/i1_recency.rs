@@ -1,6 +1,6 @@
 //! I1. For all T1, T2: if T1's commit was acknowledged before T2 fixed its start, then T2.start >=
 //! T1.commit. R1. For every T: its start is not before the true time at which it was fixed, and it
-//! is fixed once.
+//! is fixed once. Each snapshot that T takes by a refresh (R25) is as recent as a start.
 //!
 //! This is slightly stricter than I1, which says "before T2 began". It holds because the start is
 //! `now.latest` when it is fixed, and an acknowledgement leaves after the commit timestamp has
@@ -32,7 +32,8 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
                 txn,
                 start,
                 present: true,
-            } => {
+            }
+            | Event::Refreshed { txn, start } => {
                 let (shown, at) = (Short(*txn), Seconds(*start));
                 if let Some((commit, told, before)) = newest
                     && commit > *start
@@ -103,6 +104,16 @@ mod tests {
         assert_eq!(judge(ended).len(), 1);
         let answer = told(1, Outcome::Committed(Timestamp(10)));
         assert_eq!(judge([("q-1", answer), ("q-2", started(2, 9))]).len(), 1);
+    }
+
+    #[test]
+    fn a_refreshed_snapshot_contains_what_was_acknowledged_meanwhile() {
+        let refreshed = |start| {
+            let (txn, start) = (txn(2), Timestamp(start));
+            let refreshed = ("q-2", Event::Refreshed { txn, start });
+            judge([("q-2", started(2, 5)), ("q-1", committed(1, 5, 10)), refreshed]).len()
+        };
+        assert_eq!([refreshed(10), refreshed(9)], [0, 1]);
     }
 
     #[test]

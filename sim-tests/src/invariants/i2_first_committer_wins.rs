@@ -2,7 +2,8 @@
 //! T1.start.
 //!
 //! Checks all committed records, acknowledged or not, with the starts that their owners used. A
-//! transaction that read nothing counts as begun just before its commit.
+//! transaction that read nothing counts as begun just before its commit. So does one whose addition
+//! to the key was repeated (R26).
 
 use super::log::writes;
 use super::{Log, Violation};
@@ -23,6 +24,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
                 (log.event(first), log.event(second))
                 && one.commit > two.start
                 && !two.is_blind
+                && !two.has_repeated(key)
             {
                 let (one, two) = (Short(one.txn), Short(two.txn));
                 let what = format!("{one} and {two} overlap and both wrote {}", key.escape_ascii());
@@ -36,7 +38,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::{counted, decided, deleting, judge, opening};
+    use crate::invariants::testing::{changed, counted, decided, deleting, judge, opening};
 
     #[test]
     fn consecutive_writers_do_not_conflict() {
@@ -69,6 +71,21 @@ mod tests {
         history.insert(3, ("a-1", decided(1, 4, 3, 10, 12, "k")));
         history.push(("a-1", counted(1, 1, 4)));
         assert_eq!(judge(check, history).len(), 1);
+    }
+
+    #[test]
+    fn a_repeated_addition_excuses_only_its_own_key() {
+        let history = |written| {
+            let second = decided(1, 3, 2, 5, 20, written);
+            [
+                ("a-1", opening(1, 1, (0, 0), 0)),
+                ("a-1", decided(1, 2, 1, 5, 10, "k n")),
+                ("a-1", changed(second, |second| second.repeated.push("n".into()))),
+                ("a-1", counted(1, 1, 3)),
+            ]
+        };
+        assert_eq!(judge(check, history("n")), [""; 0]);
+        assert_eq!(judge(check, history("k n")).len(), 1);
     }
 
     #[test]

@@ -22,12 +22,17 @@ pub mod i8_one_entry_per_lsn;
 pub mod i9_outcomes;
 pub mod journal_nodes;
 pub mod journal_trimming;
+mod lock_tables;
 mod log;
 pub mod participant_outcomes;
 pub mod r11_r12_prepares;
 pub mod r13_closures;
 pub mod r18_takeovers;
 pub mod r19_floors;
+pub mod r23_locks;
+pub mod r24_locked_commits;
+pub mod r25_earlier_snapshots;
+pub mod r26_additions;
 pub mod r3_r4_waits;
 pub mod r6_newest_version;
 pub mod range_changes;
@@ -166,6 +171,13 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         r13_closures::check,
         r18_takeovers::openings,
         r19_floors::kept,
+        r23_locks::exclusion,
+        r23_locks::queues,
+        r23_locks::grants,
+        r23_locks::deadlocks,
+        r24_locked_commits::check,
+        r25_earlier_snapshots::check,
+        r26_additions::check,
         participant_outcomes::check,
         journal_nodes::check,
         journal_trimming::check,

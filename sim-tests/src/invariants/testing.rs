@@ -4,11 +4,14 @@
 use std::time::Duration;
 
 use meridian_protocol::closing::Closure;
-use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, Timestamp, TxnId};
+use meridian_types::{
+    Epoch, Key, KeyRange, Lock, LockMode, LockerId, Lsn, Position, RangeId, RangeMap, StreamId, Timestamp,
+    TxnId,
+};
 use uuid::Uuid;
 
 use super::{Log, Violation};
-use crate::events::{Decided, Event, LoggedEvent, Outcome, Voted};
+use crate::events::{Claim, Decided, Event, LockEvent, LoggedEvent, Outcome, Voted};
 
 pub const STREAM: StreamId = StreamId(1);
 /// True time of events that name none: after everything else.
@@ -154,7 +157,47 @@ pub fn checking(
         written: keys(written),
         deleted: Vec::new(),
         checked: keys(checked).into_iter().map(KeyRange::point).collect(),
+        earlier: Vec::new(),
+        repeated: Vec::new(),
+        addition_reads: Vec::new(),
         participants: Vec::new(),
+    })
+}
+
+/// The same decision after a change.
+pub fn changed(mut event: Event, change: impl FnOnce(&mut Decided)) -> Event {
+    match &mut event {
+        Event::Decided(decided) => change(decided),
+        other => panic!("{other:?} is no decision"),
+    }
+    event
+}
+
+/// An event of the first owner's lock table.
+pub fn lock(event: LockEvent) -> Event {
+    Event::Lock {
+        stream: STREAM,
+        epoch: Epoch(1),
+        event,
+    }
+}
+
+pub fn claim(session: u64, key: &str, mode: LockMode) -> Claim {
+    Claim {
+        lock: Lock {
+            key: key.into(),
+            mode,
+        },
+        locker: LockerId { session, scope: 1 },
+    }
+}
+
+/// The grant of a lock that is not firm, in its turn.
+pub fn granted(session: u64, key: &str, mode: LockMode) -> Event {
+    lock(LockEvent::Granted {
+        claim: claim(session, key, mode),
+        is_firm: false,
+        is_ahead: false,
     })
 }
 
@@ -266,6 +309,7 @@ pub fn voted(epoch: u64, number: u128, (lower, promise): (u64, u64), written: &s
         written: keys(written),
         deleted: Vec::new(),
         checked: keys(checked).into_iter().map(KeyRange::point).collect(),
+        earlier: Vec::new(),
     }
 }
 
@@ -306,6 +350,7 @@ pub fn in_stream(number: u64, mut event: Event) -> Event {
         | Event::Raised { stream, .. }
         | Event::Released { stream, .. }
         | Event::Closed { stream, .. }
+        | Event::Lock { stream, .. }
         | Event::Voted(Voted { stream, .. })
         | Event::Restored { stream, .. } => *stream = StreamId(number),
         other => panic!("{other:?} is not made for other streams yet"),

@@ -118,6 +118,21 @@ impl Mutation {
             Self::Rule(Rule::RowsFirst | Rule::EmptyTable) => ("SQL clients that load tables", loading),
             Self::Rule(Rule::TableLock | Rule::RowLock) => ("SQL clients with locks and migrations", locking),
             Self::Rule(Rule::NewParent) => ("SQL clients, new foreign keys", referring),
+            Self::Rule(Rule::EarlierChecks | Rule::SharedMarker) => {
+                ("SQL clients that reserve desks, lost locks", losing_desks)
+            }
+            Self::Rule(Rule::GuardKey) => ("SQL clients with foreign keys, lost locks", losing_parents),
+            Self::Rule(
+                Rule::LockedCommit
+                | Rule::LockQueue
+                | Rule::LockExclusion
+                | Rule::GrantNewest
+                | Rule::DeadlockCycle
+                | Rule::StatementSnapshot,
+            ) => ("SQL clients that wait for locks, no faults", waiting),
+            Self::Rule(Rule::AdditionLatest | Rule::AdditionBounds | Rule::AdditionReads) => {
+                ("clients that add, no faults", adding)
+            }
             _ => return None,
         };
         Some(Bias { description, apply })
@@ -149,10 +164,42 @@ fn loading(plan: &mut Plan) {
 
 fn locking(plan: &mut Plan) {
     plan.sql = Some(SqlClients::restless(&[Work::Rooms, Work::Payments]));
+    lose_locks(plan);
 }
 
 fn referring(plan: &mut Plan) {
     plan.sql = Some(SqlClients::restless(&[Work::Families]));
+}
+
+/// Locks hide most of the rules that are there in case they are lost.
+fn lose_locks(plan: &mut Plan) {
+    plan.has_locks = true;
+    plan.faults.lock_loss = Some(Duration::from_millis(10));
+}
+
+fn losing_desks(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::waiting(&[Work::Desks]));
+    plan.faults = Faults::default();
+    lose_locks(plan);
+}
+
+fn losing_parents(plan: &mut Plan) {
+    losing_desks(plan);
+    plan.sql = Some(SqlClients::waiting(&[Work::Families]));
+}
+
+fn waiting(plan: &mut Plan) {
+    plan.make_quiet(SqlClients::waiting(&[
+        Work::Transfers,
+        Work::Counters,
+        Work::Desks,
+    ]));
+}
+
+fn adding(plan: &mut Plan) {
+    plan.make_quiet(SqlClients::waiting(&[Work::Stock]));
+    plan.add_adders(&mut StdRng::seed_from_u64(plan.seed));
+    plan.think = Duration::from_millis(5);
 }
 
 fn trimming(plan: &mut Plan) {

@@ -53,6 +53,8 @@ pub struct Faults {
     pub older_storage_disk: Option<Duration>,
     /// A process crashes, loses power, pauses or waits at a named place in its code.
     pub points: Option<Duration>,
+    /// The owners on one node drop all their locks and queues.
+    pub lock_loss: Option<Duration>,
     /// All nodes of a region lose power or crash together.
     pub region_loss: Option<Duration>,
     /// A region cannot reach one or both of the others, in one direction or both, once or

@@ -6,6 +6,7 @@ mod archive;
 mod changes;
 mod clients;
 mod faults;
+mod locks;
 mod node_counts;
 mod ranges;
 mod regions;
@@ -115,6 +116,12 @@ pub struct Plan {
     pub clients: Clients,
     /// The SQL clients, if any.
     pub sql: Option<SqlClients>,
+    /// The hosts of the clients that add to numbers.
+    pub adders: Vec<ClientHost>,
+    /// Whether the cluster version is raised to one with locks before the clients begin.
+    pub has_locks: bool,
+    /// Nothing disturbs the run, so no lock is lost, and READ COMMITTED never fails with 40001.
+    pub is_quiet: bool,
     /// Whether a client sends its transactions again through other query processors.
     pub resends: bool,
     /// How many keys each workload has. Few keys cause conflicts.
@@ -184,6 +191,9 @@ impl Plan {
             balance: *pick(&mut part("balance"), &[Balance::default(), EAGER_BALANCE]),
             clients: Clients::new(&mut part("clients")),
             sql: SqlClients::new(&mut part("sql")),
+            adders: Vec::new(),
+            has_locks: false,
+            is_quiet: false,
             resends: part("resends").random_bool(0.5),
             keys: *pick(rng, &[3, 6, 20]),
             think: Duration::from_millis(*pick(rng, &[5, 30, 120])),
@@ -235,8 +245,12 @@ impl Plan {
         } else if part("retention").random_bool(0.5) {
             plan.short_retention = Some(plan.checkpoints.0 / 4).filter(|time| *time < plan.chaos);
         }
+        plan.add_locks(&mut part("locks"));
+        let quiet = &mut part("quiet");
         if let Some(bias) = mutation.and_then(Mutation::bias) {
             (bias.apply)(&mut plan);
+        } else if quiet.random_bool(0.06) {
+            plan.make_quiet(SqlClients::quiet(quiet));
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();
@@ -294,8 +308,12 @@ impl Plan {
         let client = client.and_then(|number: usize| self.clients.hosts.get(number.checked_sub(1)?));
         let sql = host.strip_prefix(SQL_HOST).and_then(|number| number.parse().ok());
         let sql = sql.and_then(|number: usize| self.sql.as_ref()?.hosts.get(number.checked_sub(1)?));
+        let adder = host
+            .strip_prefix(ADDER_HOST)
+            .and_then(|number| number.parse().ok());
+        let adder = adder.and_then(|number: usize| self.adders.get(number.checked_sub(1)?));
         let operator = self.changes.as_ref().filter(|_| host == OPERATOR);
-        let client = client.or(sql).or(operator.map(|changes| &changes.host));
+        let client = client.or(sql).or(adder).or(operator.map(|changes| &changes.host));
         client.map_or_else(|| self.regions.of_node(host), |client| client.region)
     }
 }
@@ -304,6 +322,8 @@ impl Plan {
 pub const CLIENT_HOST: &str = "client-";
 /// The prefix of the hosts of SQL clients; a number from one on follows.
 pub const SQL_HOST: &str = "sql-";
+/// The prefix of the hosts of clients that add; a number from one on follows.
+pub const ADDER_HOST: &str = "adder-";
 
 fn pick<'a, T>(rng: &mut StdRng, from: &'a [T]) -> &'a T {
     match from.choose(rng) {

@@ -18,8 +18,12 @@ pub struct SqlClients {
     pub hosts: Vec<ClientHost>,
     /// What the sessions of each process do.
     pub works: Vec<Work>,
-    /// The mean time between two changes of the schema.
-    pub change_every: Duration,
+    /// Those of the workloads that also have sessions in READ COMMITTED.
+    pub read_committed: Vec<Work>,
+    /// How many such sessions each process has for each of them.
+    pub read_committed_sessions: usize,
+    /// The mean time between two changes of the schema; `None` if it stays.
+    pub change_every: Option<Duration>,
 }
 
 impl SqlClients {
@@ -30,13 +34,47 @@ impl SqlClients {
 
     /// Clients with some of the workloads.
     fn some(rng: &mut StdRng) -> Self {
-        let mut works = Work::ALL.to_vec();
+        let mut works = Work::OPTIMISTIC.to_vec();
         works.shuffle(rng);
         works.truncate(rng.random_range(2..=3));
         Self {
             hosts: (0..2).map(|_| ClientHost::new(rng)).collect(),
             works,
-            change_every: Duration::from_millis(*pick(rng, &[100, 400, 1_500])),
+            read_committed: Vec::new(),
+            read_committed_sessions: 1,
+            change_every: Some(Duration::from_millis(*pick(rng, &[100, 400, 1_500]))),
+        }
+    }
+
+    /// In most seeds, adds a workload that is about locks, and sessions in READ COMMITTED.
+    pub(super) fn add_read_committed(&mut self, rng: &mut StdRng) {
+        if rng.random_bool(0.75) {
+            self.works.truncate(2);
+            self.works.push(*pick(rng, &Work::LOCKING));
+            self.read_committed.clone_from(&self.works);
+            self.read_committed
+                .retain(|work| Work::READ_COMMITTED.contains(work));
+        }
+    }
+
+    /// Clients with some of the workloads at both levels, and a schema that stays.
+    pub(super) fn quiet(rng: &mut StdRng) -> Self {
+        let mut works = Work::READ_COMMITTED.to_vec();
+        works.shuffle(rng);
+        works.truncate(3);
+        Self {
+            hosts: (0..2).map(|_| ClientHost::new(rng)).collect(),
+            ..Self::waiting(&works)
+        }
+    }
+
+    /// Clients with these workloads at both levels, and a schema that stays.
+    pub fn waiting(works: &[Work]) -> Self {
+        Self {
+            read_committed: works.to_vec(),
+            read_committed_sessions: 2,
+            change_every: None,
+            ..Self::restless(works)
         }
     }
 
@@ -45,7 +83,9 @@ impl SqlClients {
         Self {
             hosts: vec![ClientHost::plain(), ClientHost::plain()],
             works: works.to_vec(),
-            change_every: Duration::from_millis(50),
+            read_committed: Vec::new(),
+            read_committed_sessions: 0,
+            change_every: Some(Duration::from_millis(50)),
         }
     }
 

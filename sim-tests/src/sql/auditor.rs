@@ -8,8 +8,8 @@ use meridian_sql::engine::Engine;
 use meridian_sql::error::state;
 use rand::Rng;
 
-use super::session::Session;
-use super::{Process, Work, counters, engine, forms};
+use super::session::{Level, Session};
+use super::{Process, Work, counters, engine, forms, stock};
 use crate::plan::SQL_HOST;
 use crate::workload::{Connect, Connector, Phase};
 
@@ -33,7 +33,7 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
     let mut rng = process.rng(&name);
     // An engine of its own, which knows only what the cluster says.
     let engine_now = engine(connector.client()?, Duration::ZERO);
-    let mut session = Session::new(&name, &engine_now, process.rng("sql auditor"))?;
+    let mut session = Session::new(&name, &engine_now, Level::Snapshot, process.rng("sql auditor"))?;
     set_up(process, &mut session).await;
     notes.is_ready.set(true);
     while control.phase.get() < Phase::Finish {
@@ -63,7 +63,7 @@ async fn set_up(process: &Process, session: &mut Session) {
             Ok(_) => return,
             // The last attempt has committed, although its client was not told.
             Err(error) if error.code == state::DUPLICATE_TABLE => return,
-            Err(error) => process.notes.judge(&session.name, &error, ""),
+            Err(error) => process.notes.judge(&session.name, &error, &[]),
         }
         tokio::time::sleep(PAUSE / 10).await;
     }
@@ -78,7 +78,7 @@ fn judge(process: &Process, result: SqlResult<Option<(&'static str, String)>>) -
             true
         }
         Err(error) => {
-            process.notes.judge("the auditor", &error, "");
+            process.notes.judge("the auditor", &error, &[]);
             false
         }
     }
@@ -115,6 +115,7 @@ async fn check_end(
         let what = match work {
             Work::Counters => counters::check_end(session, &process.notes).await?,
             Work::Forms => forms::check_end(session, &process.notes).await?,
+            Work::Stock => stock::check_end(session, &process.notes).await?,
             _ => None,
         };
         if let Some(what) = what {
@@ -139,5 +140,8 @@ const fn rule(work: Work) -> &'static str {
         Work::Piles => "SQL: a large load loses no row of others",
         Work::Rooms => "SQL: holders of a lock exclude each other",
         Work::Payments => "SQL: migrations lose no row of others",
+        Work::Jobs => "SQL: every job is done once",
+        Work::Desks => "SQL: locks exclude each other at every level",
+        Work::Stock => "SQL: additions count once, within their bounds and their mutex",
     }
 }

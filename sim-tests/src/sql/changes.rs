@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_sql::error::state;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -73,12 +74,28 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE room DROP COLUMN IF EXISTS token",
         ],
         Work::Payments => payments::MIGRATIONS,
+        Work::Jobs => &[
+            "CREATE INDEX IF NOT EXISTS job_priority ON job (priority, id)",
+            "DROP INDEX IF EXISTS job_priority",
+        ],
+        Work::Desks => &[
+            "CREATE INDEX IF NOT EXISTS reservation_desk ON reservation (desk)",
+            "DROP INDEX IF EXISTS reservation_desk",
+            "ALTER TABLE desk ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
+            "ALTER TABLE desk DROP COLUMN IF EXISTS token",
+        ],
+        Work::Stock => &[
+            "ALTER TABLE stock ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
+            "ALTER TABLE stock DROP COLUMN IF EXISTS token",
+            "ALTER TABLE stock ALTER n TYPE numeric",
+            "ALTER TABLE stock ALTER n TYPE int",
+        ],
         Work::Forms => &[],
     }
 }
 
-/// Changes the schema until the run ends.
-pub(super) async fn run(process: &Process, mut session: Session, mut rng: StdRng) {
+/// Changes the schema until the run ends, with a session at each level.
+pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Session; 2], mut rng: StdRng) {
     let Process {
         plan, control, notes, ..
     } = process;
@@ -87,17 +104,22 @@ pub(super) async fn run(process: &Process, mut session: Session, mut rng: StdRng
         let Some(work) = plan.works.choose(&mut rng) else {
             return;
         };
-        let result = match changes(*work).choose(&mut rng) {
-            None => forms::change(&mut session, &mut rng).await,
+        let change = changes(*work).choose(&mut rng);
+        let may_wait = plan.read_committed.contains(work) && change != Some(&payments::UNLOCKED_COPY);
+        let session = &mut sessions[usize::from(may_wait && rng.random())];
+        let result = match change {
+            None => forms::change(session, &mut rng).await,
             Some(text) => session.run(text).await.map(|_| ()),
         };
-        session.leave().await;
         if let Err(error) = result {
-            notes.judge(&session.name, &error, "");
+            let may_deadlock = plan.read_committed.contains(work);
+            let expected = may_deadlock.then_some(state::DEADLOCK_DETECTED);
+            notes.judge(&session.name, &error, expected.as_slice());
         }
+        session.leave().await;
         let mean = match control.phase.get() {
-            Phase::Chaos => plan.change_every,
-            _ => plan.change_every.max(CALM),
+            Phase::Chaos => every,
+            _ => every.max(CALM),
         };
         tokio::time::sleep(rng.random_range(Duration::ZERO..=mean * 2)).await;
     }

@@ -3,6 +3,7 @@
 //! ```text
 //! at the end: n = the increments whose clients were told "committed", plus some of those in doubt
 //! always: `UPDATE … SET n = n + 1` never fails with 40001
+//! always: a statement of READ COMMITTED finds the increments that were acknowledged before it
 //! ```
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::notes::Notes;
-use super::session::{Session, integer};
+use super::session::{Level, Session, integer};
 
 /// How many counters all processes increment. The others belong to `crowd`.
 pub(super) const COUNTERS: i64 = 2;
@@ -25,6 +26,9 @@ pub(super) const SETUP: &str = "
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let id = rng.random_range(0..COUNTERS);
+    if session.level == Level::ReadCommitted && rng.random_bool(0.5) {
+        return in_block(session, id, notes).await;
+    }
     let result = match rng.random_bool(0.7) {
         true => {
             let result = session.repeat(INCREMENT, vec![Datum::Int8(id)]).await;
@@ -52,11 +56,43 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
 /// commit.
 async fn read_and_write(session: &mut Session, id: i64) -> SqlResult<()> {
     session.run("BEGIN").await?;
-    let read = format!("SELECT n FROM counter WHERE id = {id}");
+    let lock = match session.level {
+        Level::Snapshot => "",
+        Level::ReadCommitted => "FOR UPDATE",
+    };
+    let read = format!("SELECT n FROM counter WHERE id = {id} {lock}");
     let next = integer(&session.run(&read).await?, 0) + 1;
     let write = format!("UPDATE counter SET n = {next} WHERE id = {id}");
     session.run(&write).await?;
     session.run("COMMIT").await.map(|_| ())
+}
+
+/// Watches another counter before and after its increment.
+async fn in_block(session: &mut Session, id: i64, notes: &Notes) -> SqlResult<()> {
+    let other = (id + 1) % COUNTERS;
+    session.run("BEGIN").await?;
+    read_recent(session, other, notes).await?;
+    session.repeat(INCREMENT, vec![Datum::Int8(id)]).await?;
+    session.think().await;
+    read_recent(session, other, notes).await?;
+    let result = session.run("COMMIT").await.map(|_| ());
+    notes.increments.add(id, &result);
+    result
+}
+
+/// Reads a counter in a statement that takes a new snapshot.
+pub(super) async fn read_recent(session: &mut Session, id: i64, notes: &Notes) -> SqlResult<()> {
+    let least = notes.increments.acknowledged(id);
+    let text = "SELECT n FROM counter WHERE id = $1";
+    let rows = session.repeat(text, vec![Datum::Int8(id)]).await?;
+    if !notes.may_miss_commits.get() && (rows.len() != 1 || integer(&rows, 0) < least) {
+        let what = format!(
+            "{}: counter {id} is {rows:?} after {least} increments",
+            session.name
+        );
+        notes.report("SQL: a read sees what was acknowledged", what);
+    }
+    Ok(())
 }
 
 /// Compares the counters with what clients were told.

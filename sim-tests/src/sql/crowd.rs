@@ -13,9 +13,9 @@ use meridian_sql::Datum;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::Process;
-use super::counters::{COUNTERS, INCREMENT};
-use super::session::{Session, integer};
+use super::counters::{COUNTERS, INCREMENT, read_recent};
+use super::session::Session;
+use super::{Process, Work};
 use crate::workload::Phase;
 
 /// How many sessions a crowd has.
@@ -53,24 +53,12 @@ async fn increment(process: &Process, session: &mut Session, id: i64) {
     let result = session.repeat(INCREMENT, vec![Datum::Int8(id)]).await.map(drop);
     process.notes.increments.add(id, &result);
     if let Err(error) = result {
-        process.notes.judge(&session.name, &error, "");
+        process.judge(Work::Counters, session, &error);
     }
 }
 
 async fn read(process: &Process, session: &mut Session, id: i64) {
-    let least = process.notes.increments.acknowledged(id);
-    let text = "SELECT n FROM counter WHERE id = $1";
-    match session.repeat(text, vec![Datum::Int8(id)]).await {
-        Ok(rows) if process.are_clocks_right && (rows.len() != 1 || integer(&rows, 0) < least) => {
-            let what = format!(
-                "{}: counter {id} is {rows:?} after {least} increments",
-                session.name
-            );
-            process
-                .notes
-                .report("SQL: a read sees what was acknowledged", what);
-        }
-        Ok(_) => {}
-        Err(error) => process.notes.judge(&session.name, &error, ""),
+    if let Err(error) = read_recent(session, id, &process.notes).await {
+        process.judge(Work::Counters, session, &error);
     }
 }

@@ -1,4 +1,5 @@
-//! Children who need a parent. Parents are deleted while children are inserted.
+//! Children who need a parent. Parents are deleted, get other keys and other names, while children
+//! are inserted.
 //!
 //! ```text
 //! in every snapshot: ∀ child: ∃ parent with child.parent = parent.id
@@ -14,7 +15,7 @@ use super::session::{Session, integer};
 const PARENTS: u32 = 5;
 
 pub(super) const SETUP: &str = "
-    CREATE TABLE parent (id int PRIMARY KEY);
+    CREATE TABLE parent (id int PRIMARY KEY, name text);
     CREATE TABLE child (id bigint PRIMARY KEY, parent int NOT NULL,
         CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent);
     CREATE TABLE pet (id bigint PRIMARY KEY, parent int NOT NULL REFERENCES parent ON DELETE CASCADE);";
@@ -27,12 +28,20 @@ pub(super) const NEW_TABLE: &str = "
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     let parent = rng.random_range(0..PARENTS);
     let id = rng.random::<u32>();
-    let text = match rng.random_range(0..8) {
+    let text = match rng.random_range(0..11) {
         0 | 1 => format!("INSERT INTO parent VALUES ({parent}) ON CONFLICT DO NOTHING"),
         2 => format!("DELETE FROM parent WHERE id = {parent}"),
         3 | 4 => format!("INSERT INTO child VALUES ({id}, {parent})"),
         5 => format!("INSERT INTO pet VALUES ({id}, {parent})"),
         6 => format!("DELETE FROM child WHERE parent = {parent}"),
+        7 => format!("UPDATE parent SET name = 'name {id}' WHERE id = {parent}"),
+        8 => format!("UPDATE parent SET id = {} WHERE id = {parent}", id % PARENTS),
+        9 => {
+            let text = format!("BEGIN; INSERT INTO pet VALUES ({id}, {parent})");
+            session.run(&text).await?;
+            session.think().await;
+            format!("UPDATE parent SET name = 'owner of {id}' WHERE id = {parent}; COMMIT")
+        }
         // Both in one transaction, so that the parent can go.
         _ => format!(
             "BEGIN; DELETE FROM child WHERE parent = {parent}; DELETE FROM parent WHERE id = {parent}; COMMIT"

@@ -1,6 +1,9 @@
 //! SQL clients of the simulated cluster. Several processes run the real engine. Their sessions
 //! change rows, while others change the schema of the same tables.
 //!
+//! Sessions keep one snapshot for each transaction. Some workloads also have sessions in READ
+//! COMMITTED, on the same tables.
+//!
 //! Each workload has a rule that holds in every snapshot. An auditor checks the rules while the
 //! clients work, and again at the end, together with what the clients were told.
 //!
@@ -16,6 +19,9 @@
 //! | `piles` | a large load into an empty table loses no row of others |
 //! | `rooms` | holders of a lock never book a room beyond its capacity |
 //! | `payments` | migrations lose no row of others |
+//! | `jobs` | every job is done once |
+//! | `desks` | row, table and advisory locks exclude each other, shared ones too |
+//! | `stock` | additions count once, keep their bounds, and serve as a mutex |
 //!
 //! | module | what it does |
 //! |---|---|
@@ -28,8 +34,10 @@ mod auditor;
 mod changes;
 mod counters;
 mod crowd;
+mod desks;
 mod families;
 mod forms;
+mod jobs;
 mod loads;
 mod names;
 mod notes;
@@ -37,6 +45,7 @@ mod payments;
 mod piles;
 mod rooms;
 mod session;
+mod stock;
 mod transfers;
 
 use std::rc::Rc;
@@ -45,9 +54,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use meridian_client::Client;
-use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::error::state;
+use meridian_sql::{SqlError, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -58,12 +67,14 @@ use crate::cluster::time::SimTime;
 use crate::plan::{SQL_HOST, SqlClients};
 use crate::seams::derive;
 use crate::workload::{Connect, Connector, Control, Phase};
-use session::Session;
+use session::{Level, Session};
 
 pub use notes::Notes;
 
 /// The seconds from 1970 to 2000, where PostgreSQL's timestamps begin.
 const EPOCH_S: i64 = 946_684_800;
+
+const LOCK_NOT_AVAILABLE: &str = "55P03";
 
 /// From how many rows on a COPY is a large load.
 const LOAD_ROWS: usize = 5;
@@ -89,11 +100,17 @@ pub enum Work {
     Rooms,
     /// Rows in a table that migrations copy and replace.
     Payments,
+    /// A queue with SKIP LOCKED.
+    Jobs,
+    /// Reservations and visits under all kinds of locks.
+    Desks,
+    /// Additions with bounds, and as a mutex.
+    Stock,
 }
 
 impl Work {
-    /// All of them.
-    pub const ALL: [Self; 9] = [
+    /// Those that work with every cluster version.
+    pub const OPTIMISTIC: [Self; 9] = [
         Self::Transfers,
         Self::Names,
         Self::Families,
@@ -103,6 +120,21 @@ impl Work {
         Self::Piles,
         Self::Rooms,
         Self::Payments,
+    ];
+
+    /// Those that are about waiting for locks, or about additions.
+    pub const LOCKING: [Self; 3] = [Self::Jobs, Self::Desks, Self::Stock];
+
+    /// Those that keep their rule in READ COMMITTED too.
+    pub const READ_COMMITTED: [Self; 8] = [
+        Self::Transfers,
+        Self::Names,
+        Self::Families,
+        Self::Counters,
+        Self::Payments,
+        Self::Jobs,
+        Self::Desks,
+        Self::Stock,
     ];
 
     const fn name(self) -> &'static str {
@@ -116,6 +148,9 @@ impl Work {
             Self::Piles => "piles",
             Self::Rooms => "rooms",
             Self::Payments => "payments",
+            Self::Jobs => "jobs",
+            Self::Desks => "desks",
+            Self::Stock => "stock",
         }
     }
 
@@ -131,16 +166,19 @@ impl Work {
             Self::Piles => piles::SETUP,
             Self::Rooms => rooms::SETUP,
             Self::Payments => payments::SETUP,
+            Self::Jobs => jobs::SETUP,
+            Self::Desks => desks::SETUP,
+            Self::Stock => stock::SETUP,
         }
     }
 
-    /// The error that its clients cause now and then.
-    const fn mistake(self) -> &'static str {
+    /// The errors that its clients cause now and then.
+    const fn mistakes(self) -> &'static [&'static str] {
         match self {
-            Self::Transfers => state::CHECK_VIOLATION,
-            Self::Names => state::UNIQUE_VIOLATION,
-            Self::Families => state::FOREIGN_KEY_VIOLATION,
-            Self::Counters | Self::Forms | Self::Loads | Self::Piles | Self::Rooms | Self::Payments => "",
+            Self::Transfers | Self::Stock => &[state::CHECK_VIOLATION],
+            Self::Names => &[state::UNIQUE_VIOLATION],
+            Self::Families => &[state::FOREIGN_KEY_VIOLATION, state::UNIQUE_VIOLATION],
+            _ => &[],
         }
     }
 
@@ -155,7 +193,7 @@ impl Work {
 
     async fn step(self, session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
         match self {
-            Self::Transfers => transfers::step(session, rng).await,
+            Self::Transfers => transfers::step(session, rng, notes).await,
             Self::Names => names::step(session, rng).await,
             Self::Families => families::step(session, rng).await,
             Self::Counters => counters::step(session, rng, notes).await,
@@ -164,6 +202,9 @@ impl Work {
             Self::Piles => piles::step(session, rng).await,
             Self::Rooms => rooms::step(session, rng).await,
             Self::Payments => payments::step(session, rng).await,
+            Self::Jobs => jobs::step(session, rng, notes).await,
+            Self::Desks => desks::step(session, rng).await,
+            Self::Stock => stock::step(session, rng, notes).await,
         }
     }
 
@@ -179,20 +220,30 @@ impl Work {
             Self::Piles => piles::check(session).await,
             Self::Rooms => rooms::check(session).await,
             Self::Payments => payments::check(session).await,
+            Self::Jobs => jobs::check(session).await,
+            Self::Desks => desks::check(session).await,
+            Self::Stock => stock::check(session).await,
         }
     }
 }
 
 /// The names of the sessions that must commit again after the faults.
 pub fn workers(plan: &SqlClients) -> Vec<String> {
-    let hosts = 1..=plan.hosts.len();
-    hosts
-        .flat_map(|host| plan.works.iter().map(move |work| worker(host, *work)))
-        .collect()
+    let all = (1..=plan.hosts.len()).flat_map(|host| workers_of(plan, host));
+    all.map(|(name, ..)| name).collect()
 }
 
-fn worker(host: usize, work: Work) -> String {
-    format!("{SQL_HOST}{host}-{}", work.name())
+/// The names, workloads and levels of those on one host.
+fn workers_of(plan: &SqlClients, host: usize) -> Vec<(String, Work, Level)> {
+    let name = |work: &Work| format!("{SQL_HOST}{host}-{}", work.name());
+    let mut all: Vec<_> = (plan.works.iter())
+        .map(|work| (name(work), *work, Level::Snapshot))
+        .collect();
+    for work in &plan.read_committed {
+        let numbers = 1..=plan.read_committed_sessions;
+        all.extend(numbers.map(|number| (format!("{}-rc{number}", name(work)), *work, Level::ReadCommitted)));
+    }
+    all
 }
 
 /// Starts the SQL clients, each process on a host of its own.
@@ -203,7 +254,8 @@ pub fn start(
     notes: &Rc<Notes>,
     plan: &SqlClients,
 ) {
-    notes.may_miss_tables.set(shared.plan.clocks_beyond_bound);
+    notes.may_miss_commits.set(shared.plan.clocks_beyond_bound);
+    notes.is_quiet.set(shared.plan.is_quiet);
     for (host, number) in plan.hosts.iter().zip(1..) {
         let name = format!("{SQL_HOST}{number}");
         let connector = Connector::new(&name, shared, host).for_sql();
@@ -211,7 +263,6 @@ pub fn start(
             number,
             seed: shared.plan.seed,
             think: shared.plan.think,
-            are_clocks_right: !shared.plan.clocks_beyond_bound,
             time: shared.time.clone(),
             control: control.clone(),
             notes: notes.clone(),
@@ -229,8 +280,6 @@ struct Process {
     number: usize,
     seed: u64,
     think: Duration,
-    /// Otherwise reads may miss recent commits.
-    are_clocks_right: bool,
     time: SimTime,
     control: Rc<Control>,
     notes: Rc<Notes>,
@@ -241,18 +290,24 @@ impl Process {
     async fn run(&self, connector: &Connector) -> Result<(), Box<dyn std::error::Error>> {
         let engine = engine(connector.client()?, Duration::ZERO);
         let mut all = Vec::new();
-        for work in &self.plan.works {
-            let name = worker(self.number, *work);
-            let session = Session::new(&name, &engine, self.rng(&format!("{name} session")))?;
-            all.push(self.work(*work, session, self.rng(&name)).boxed_local());
+        let session =
+            |name: &str, level| Session::new(name, &engine, level, self.rng(&format!("{name} session")));
+        for (name, work, level) in workers_of(&self.plan, self.number) {
+            all.push(
+                self.work(work, session(&name, level)?, self.rng(&name))
+                    .boxed_local(),
+            );
         }
-        let name = format!("{SQL_HOST}{}-changes", self.number);
-        let session = Session::new(&name, &engine, self.rng(&format!("{name} session")))?;
-        all.push(changes::run(self, session, self.rng(&name)).boxed_local());
+        if let Some(every) = self.plan.change_every {
+            let name = format!("{SQL_HOST}{}-changes", self.number);
+            let waiting = session(&format!("{name}-rc"), Level::ReadCommitted)?;
+            let sessions = [session(&name, Level::Snapshot)?, waiting];
+            all.push(changes::run(self, every, sessions, self.rng(&name)).boxed_local());
+        }
         if self.plan.works.contains(&Work::Counters) {
             let name = format!("{SQL_HOST}{}-crowd", self.number);
             let names = (0..crowd::SESSIONS).map(|number| format!("{name}-{number}"));
-            let sessions = names.map(|name| Session::new(&name, &engine, self.rng(&name)));
+            let sessions = names.map(|name| Session::new(&name, &engine, Level::Snapshot, self.rng(&name)));
             let sessions = sessions.collect::<SqlResult<_>>()?;
             all.push(crowd::run(self, sessions, self.rng(&name)).boxed_local());
         }
@@ -267,20 +322,38 @@ impl Process {
         StdRng::seed_from_u64(derive(self.seed, purpose))
     }
 
+    /// Reports an error that the session's last statement should not have got.
+    fn judge(&self, work: Work, session: &Session, error: &SqlError) {
+        let never_conflicts = session.level == Level::ReadCommitted || session.was_autocommit();
+        if self.notes.is_quiet.get() && never_conflicts && error.code == state::SERIALIZATION_FAILURE {
+            let what = format!("{}: {} {:?}", session.name, error.message, error.detail);
+            let rule = "SQL: without faults, READ COMMITTED and autocommit never conflict";
+            self.notes.report(rule, what);
+        }
+        let mut expected = work.mistakes().to_vec();
+        // Only locks of READ COMMITTED are firm, but any session can close a cycle with them.
+        if self.plan.read_committed.contains(&work) {
+            expected.push(state::DEADLOCK_DETECTED);
+        }
+        if session.may_give_up {
+            expected.push(LOCK_NOT_AVAILABLE);
+        }
+        self.notes.judge(&session.name, error, &expected);
+    }
+
     /// Runs transactions until the run ends.
     async fn work(&self, work: Work, mut session: Session, mut rng: StdRng) {
         self.notes.ready().await;
         while self.control.phase.get() < Phase::Finish {
             let is_calm = self.control.phase.get() >= Phase::Calm;
             let result = work.step(&mut session, &mut rng, &self.notes).await;
+            if let Err(error) = &result {
+                self.judge(work, &session, error);
+            }
             session.leave().await;
-            match result {
-                Ok(()) if is_calm => {
-                    self.control.got_on(&session.name, self.time.elapsed());
-                    tokio::time::sleep(work.rest()).await;
-                }
-                Ok(()) => {}
-                Err(error) => self.notes.judge(&session.name, &error, work.mistake()),
+            if result.is_ok() && is_calm {
+                self.control.got_on(&session.name, self.time.elapsed());
+                tokio::time::sleep(work.rest()).await;
             }
             tokio::time::sleep(rng.random_range(Duration::ZERO..=self.think)).await;
         }

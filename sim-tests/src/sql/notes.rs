@@ -2,7 +2,7 @@
 //! saw broken.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meridian_sql::error::state;
@@ -15,8 +15,11 @@ use crate::invariants::Violation;
 pub struct Notes {
     /// The tables exist.
     pub(super) is_ready: Cell<bool>,
-    /// Clocks may exceed their bounds, so a snapshot can precede the creation of the tables (I1).
-    pub(super) may_miss_tables: Cell<bool>,
+    /// Clocks may exceed their bounds, so a snapshot can miss recent commits, and even precede the
+    /// creation of the tables (I1).
+    pub(super) may_miss_commits: Cell<bool>,
+    /// There are no faults, and neither ranges nor the schema change.
+    pub(super) is_quiet: Cell<bool>,
     /// The auditor has checked everything.
     pub(super) is_audited: Cell<bool>,
     /// The table `load` has had rows.
@@ -25,6 +28,10 @@ pub struct Notes {
     pub(super) increments: Tallies,
     /// The rows that were written under each version of the table `form`.
     pub(super) forms: Tallies,
+    /// What was added to the stock.
+    pub(super) stock: Tallies,
+    /// The jobs that a session has locked.
+    pub(super) granted_jobs: RefCell<BTreeSet<i64>>,
     violation: RefCell<Option<Violation>>,
 }
 
@@ -52,9 +59,9 @@ impl Notes {
         first.get_or_insert_with(|| Violation::new(invariant, what, []));
     }
 
-    /// Reports an error that neither faults nor other clients explain. `mistake`: one that the
+    /// Reports an error that neither faults nor other clients explain. `mistakes`: those that the
     /// client causes now and then.
-    pub(super) fn judge(&self, who: &str, error: &SqlError, mistake: &str) {
+    pub(super) fn judge(&self, who: &str, error: &SqlError, mistakes: &[&str]) {
         let expected = [
             state::SERIALIZATION_FAILURE,
             state::TRANSACTION_RESOLUTION_UNKNOWN,
@@ -62,12 +69,11 @@ impl Notes {
             state::CANNOT_CONNECT_NOW,
             state::INSUFFICIENT_RESOURCES,
             state::QUERY_CANCELED,
-            mistake,
         ];
         // Clocks may be wrong by more than they say.
         let is_clock = error.message.contains("after this node's time")
-            || (error.code == state::UNDEFINED_TABLE && self.may_miss_tables.get());
-        if !expected.contains(&error.code) && !is_clock {
+            || (error.code == state::UNDEFINED_TABLE && self.may_miss_commits.get());
+        if !expected.contains(&error.code) && !mistakes.contains(&error.code) && !is_clock {
             let what = format!("{who} got {}: {}", error.code, error.message);
             self.report("SQL: only expected errors", what);
         }
@@ -81,17 +87,26 @@ pub(super) struct Tallies(RefCell<BTreeMap<i64, Tally>>);
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     acknowledged: i64,
-    unknown: i64,
+    /// The sums of the negative and of the positive amounts in doubt.
+    unknown: (i64, i64),
 }
 
 impl Tallies {
     /// Counts a transaction with this result.
     pub(super) fn add(&self, what: i64, result: &SqlResult<()>) {
+        self.add_amount(what, 1, result);
+    }
+
+    /// The same for one that adds this amount.
+    pub(super) fn add_amount(&self, what: i64, amount: i64, result: &SqlResult<()>) {
         let mut tallies = self.0.borrow_mut();
         let tally = tallies.entry(what).or_default();
         match result {
-            Ok(()) => tally.acknowledged += 1,
-            Err(error) if error.code == state::TRANSACTION_RESOLUTION_UNKNOWN => tally.unknown += 1,
+            Ok(()) => tally.acknowledged += amount,
+            Err(error) if error.code == state::TRANSACTION_RESOLUTION_UNKNOWN => {
+                tally.unknown.0 += amount.min(0);
+                tally.unknown.1 += amount.max(0);
+            }
             Err(_) => {}
         }
     }
@@ -106,8 +121,7 @@ impl Tallies {
         let tallies = self.0.borrow();
         let wrong = tallies.iter().find_map(|(what, tally)| {
             let found = found.get(what).copied().unwrap_or_default();
-            let most = tally.acknowledged + tally.unknown;
-            let is_right = (tally.acknowledged..=most).contains(&found);
+            let is_right = (tally.unknown.0..=tally.unknown.1).contains(&(found - tally.acknowledged));
             (!is_right).then(|| format!("{what} has {found}, and clients know of {tally:?}"))
         });
         let unknown = found
@@ -135,5 +149,8 @@ mod tests {
         }
         assert!(tallies.refute(&BTreeMap::new()).is_some());
         assert!(tallies.refute(&BTreeMap::from([(7, 2), (8, 1)])).is_some());
+        tallies.add_amount(7, -2, &Err(unknown()));
+        assert!(tallies.refute(&BTreeMap::from([(7, 0)])).is_none());
+        assert!(tallies.refute(&BTreeMap::from([(7, -1)])).is_some());
     }
 }

@@ -25,10 +25,14 @@ pub(super) const MIGRATIONS: &[&str] = &[
      ALTER TABLE payment DROP COLUMN amount; ALTER TABLE payment RENAME cents TO amount",
     "BEGIN; LOCK TABLE payment; INSERT INTO settled SELECT id, amount FROM payment;
      TRUNCATE payment; COMMIT",
-    "CREATE TABLE next_payment AS SELECT id, amount FROM payment;
-     ALTER TABLE next_payment ADD PRIMARY KEY (id); DROP TABLE payment;
-     ALTER TABLE next_payment RENAME TO payment",
+    UNLOCKED_COPY,
 ];
+
+/// Copies the table before it locks it, which loses rows in READ COMMITTED, as in PostgreSQL.
+pub(super) const UNLOCKED_COPY: &str = "
+    CREATE TABLE next_payment AS SELECT id, amount FROM payment;
+    ALTER TABLE next_payment ADD PRIMARY KEY (id); DROP TABLE payment;
+    ALTER TABLE next_payment RENAME TO payment";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     let (id, amount) = (rng.random::<u64>() >> 1, rng.random_range(1..100));

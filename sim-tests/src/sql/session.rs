@@ -18,20 +18,43 @@ pub(super) type Row = Vec<Datum>;
 /// The share of statements that their client cancels.
 const CANCELLED: f64 = 0.01;
 
+/// The longest time for which a client thinks within a transaction.
+const THINK: Duration = Duration::from_millis(40);
+
+/// The default isolation level of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Level {
+    /// One snapshot for each transaction.
+    Snapshot,
+    /// `meridian.read_committed = on`
+    ReadCommitted,
+}
+
 /// A client with its session.
 pub(super) struct Session {
     /// The name of the client.
     pub(super) name: String,
+    pub(super) level: Level,
+    /// The present transaction uses NOWAIT or `lock_timeout`.
+    pub(super) may_give_up: bool,
+    was_autocommit: bool,
     session: EngineSession,
     prepared: BTreeMap<&'static str, Arc<Prepared>>,
     rng: StdRng,
 }
 
 impl Session {
-    pub(super) fn new(name: &str, engine: &Arc<Engine>, rng: StdRng) -> SqlResult<Self> {
+    pub(super) fn new(name: &str, engine: &Arc<Engine>, level: Level, rng: StdRng) -> SqlResult<Self> {
+        let settings = match level {
+            Level::Snapshot => Vec::new(),
+            Level::ReadCommitted => vec![("meridian.read_committed".to_owned(), "on".to_owned())],
+        };
         Ok(Self {
             name: name.to_owned(),
-            session: engine.session("meridian", &[])?,
+            level,
+            may_give_up: false,
+            was_autocommit: false,
+            session: engine.session("meridian", &settings)?,
             prepared: BTreeMap::new(),
             rng,
         })
@@ -51,6 +74,7 @@ impl Session {
 
     /// Runs a statement that is prepared once, and stays so while the schema changes.
     pub(super) async fn repeat(&mut self, text: &'static str, values: Vec<Datum>) -> SqlResult<Vec<Row>> {
+        self.was_autocommit = self.is_idle();
         let result = self.prepared(text, values).await;
         self.sync(text, result).await
     }
@@ -70,9 +94,24 @@ impl Session {
         self.execute(prepared, values, "").await
     }
 
+    /// Whether the last statement was a transaction of its own.
+    pub(super) fn was_autocommit(&self) -> bool {
+        self.was_autocommit
+    }
+
+    fn is_idle(&self) -> bool {
+        self.session.status() == TransactionStatus::Idle
+    }
+
+    /// Leaves other sessions time to meet the locks of this one.
+    pub(super) async fn think(&mut self) {
+        tokio::time::sleep(self.rng.random_range(Duration::ZERO..=THINK)).await;
+    }
+
     /// Ends a transaction that has failed in the middle.
     pub(super) async fn leave(&mut self) {
-        if self.session.status() != TransactionStatus::Idle {
+        self.may_give_up = false;
+        if !self.is_idle() {
             // It has no effect, whatever the answer is.
             let _ = self.run("ROLLBACK").await;
         }
@@ -90,7 +129,9 @@ impl Session {
 
     async fn statements(&mut self, text: &str, data: &str) -> SqlResult<Vec<Row>> {
         let mut rows = Vec::new();
-        for statement in self.session.parse(text)? {
+        let statements = self.session.parse(text)?;
+        self.was_autocommit = self.is_idle() && statements.len() == 1;
+        for statement in statements {
             // A commit is never interrupted, because its outcome would be unknown; nor is a
             // rollback, after which clients expect that the transaction has ended.
             let patience = match self.rng.random_bool(CANCELLED) && !ends_transaction(&statement) {

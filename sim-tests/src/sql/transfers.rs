@@ -2,13 +2,15 @@
 //!
 //! ```text
 //! in every snapshot: sum(balance) = ACCOUNTS × START, and balance >= 0
+//! the same for what a transfer sees after its own updates, if it then commits
 //! ```
 
 use meridian_sql::SqlResult;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::session::{Session, integer};
+use super::notes::Notes;
+use super::session::{Level, Session, integer};
 
 /// How many accounts there are.
 const ACCOUNTS: i64 = 6;
@@ -19,7 +21,7 @@ pub(super) const SETUP: &str = "
     CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL CHECK (balance >= 0));
     INSERT INTO account SELECT id, 50 FROM generate_series(1, 6) AS id;";
 
-pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let from = rng.random_range(1..=ACCOUNTS);
     let to = (from + rng.random_range(0..ACCOUNTS - 1)) % ACCOUNTS + 1;
     let amount = rng.random_range(1..=30);
@@ -37,14 +39,29 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
                 let text = format!("UPDATE account SET balance = balance {sign} {amount} WHERE id = {id}");
                 session.run(&text).await?;
             }
+            let wrong = match rng.random_bool(0.3) {
+                true => check(session).await?,
+                false => None,
+            };
             session.run("COMMIT").await?;
+            if let Some(what) = wrong {
+                let what = format!("{}: {what}", session.name);
+                notes.report("SQL: a statement sees one snapshot and its own writes", what);
+            }
         }
         // The client computes the balances. If the transaction runs again on others, it must not
         // commit.
         _ => {
+            let is_locking = session.level == Level::ReadCommitted || rng.random_bool(0.3);
+            let lock = if is_locking { "FOR UPDATE" } else { "" };
             session.run("BEGIN").await?;
+            if rng.random_bool(0.2) {
+                let undone =
+                    format!("SAVEPOINT s; UPDATE account SET balance = 0 WHERE id = {to}; ROLLBACK TO s");
+                session.run(&undone).await?;
+            }
             for (id, change) in [(from, -amount), (to, amount)] {
-                let read = format!("SELECT balance FROM account WHERE id = {id}");
+                let read = format!("SELECT balance FROM account WHERE id = {id} {lock}");
                 let balance = integer(&session.run(&read).await?, 0) + change;
                 let write = format!("UPDATE account SET balance = {balance} WHERE id = {id}");
                 session.run(&write).await?;

@@ -50,7 +50,11 @@ pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, number: u64) {
 }
 
 async fn increment(txn: &Handle, key: &str, who: &str) -> Result<(), Error> {
-    let present = txn.get(key).await?;
+    // Holders of the lock, beside writers that take none.
+    let present = match txn.id.is_multiple_of(3) {
+        true => txn.get_for_update(key).await?,
+        false => txn.get(key).await?,
+    };
     txn.put(key, one_more(present.as_deref(), who)).await
 }
 

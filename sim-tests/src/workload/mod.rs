@@ -1,5 +1,6 @@
 //! The workloads: clients that use the real client library, and record everything it answers.
 
+mod additions;
 mod audit;
 mod bank;
 mod call;
@@ -36,6 +37,7 @@ use crate::plan::{CLIENT_HOST, ClientHost, Plan, SQL_HOST, WorkloadKind};
 use crate::seams::derive;
 use crate::sql;
 
+pub use additions::Additions;
 pub use audit::{AUDITOR, run as audit};
 pub use bank::{ACCOUNT_START, PREFIX as BANK, accounts, balance};
 pub use call::Call;
@@ -130,6 +132,8 @@ pub struct Workload {
     pub history: History,
     /// What SQL clients saw.
     pub sql: Rc<sql::Notes>,
+    /// What the clients that add did and saw.
+    pub additions: Rc<Additions>,
     /// The names of their hosts.
     pub names: Vec<String>,
 }
@@ -141,11 +145,13 @@ impl Workload {
         let sql = shared.plan.sql.as_ref();
         let sessions = sql.map(sql::workers).unwrap_or_default();
         let resender = shared.plan.resends.then(|| resends::RESENDER.to_owned());
+        let adders: Vec<String> = additions::names(&shared.plan).collect();
         let workers: Vec<&String> = hosts
             .iter()
             .flat_map(|host| host.workers.iter().map(|(_, name)| name))
             .chain(&sessions)
             .chain(&resender)
+            .chain(&adders)
             .collect();
         let control = Control::new(&workers, shared.plan.changes.is_some());
         let mut names: Vec<String> = (1..=hosts.len())
@@ -156,6 +162,7 @@ impl Workload {
         let sql_hosts = 1..=sql.map_or(0, |sql| sql.hosts.len());
         names.extend(sql_hosts.map(|number| format!("{SQL_HOST}{number}")));
         names.extend(resender);
+        names.extend(adders);
         Self {
             control: Rc::new(control),
             history: History::new({
@@ -163,6 +170,7 @@ impl Workload {
                 move || time.elapsed()
             }),
             sql: Rc::default(),
+            additions: Rc::default(),
             names,
         }
     }
@@ -210,10 +218,15 @@ impl Workload {
             let run = resends::run(shared.clone(), self.history.clone(), self.control.clone());
             sim.client(resends::RESENDER, run);
         }
+        additions::start(sim, shared, &self.control, &self.additions);
         let auditor = ClientHost::plain();
         let connector = Connector::new(AUDITOR, shared, &auditor);
         let (history, control) = (self.history.clone(), self.control.clone());
+        let shared = shared.clone();
         sim.client(AUDITOR, async move {
+            while !shared.is_version_known() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
             let recorder = Recorder::new(AUDITOR, connector.client()?, history, control.clone());
             audit::run(recorder, &control, &plan).await;
             Ok(())

@@ -34,12 +34,17 @@ impl Handle {
     /// Reads a key for update.
     pub async fn get_for_update(&self, key: &str) -> Result<Option<String>, Error> {
         // The read for update returns no timestamp; a plain read of the same snapshot does.
-        let plain = self.txn.get_versioned(Key::from(key.as_bytes())).await?;
-        let value = self
-            .txn
-            .get_for_update(Key::from(key.as_bytes()))
-            .await?
-            .map(text);
+        let plain = self.txn.get_versioned(Key::from(key.as_bytes()));
+        let locking = self.txn.get_for_update(Key::from(key.as_bytes()));
+        // A transaction that waits for the lock may or may not have a snapshot already.
+        let (plain, value) = match self.id.is_multiple_of(2) {
+            true => (plain.await?, locking.await?),
+            false => {
+                let value = locking.await?;
+                (plain.await?, value)
+            }
+        };
+        let value = value.map(text);
         // If the two differ, no such version exists, and the checkers report it.
         let timestamp = plain.map_or(Timestamp(1), |plain| plain.timestamp);
         let found = value.clone().map(|value| Found { value, timestamp });
@@ -201,11 +206,11 @@ impl Handle {
     }
 }
 
-/// The keys with a prefix. Those of SQL begin with a byte that no text contains, and belong to
-/// clients that record nothing.
+/// The keys with a prefix. Those of SQL and of additions begin with bytes that no text contains, and
+/// belong to clients that record nothing.
 fn range(prefix: &str) -> KeyRange {
     match prefix {
-        "" => KeyRange::new(Key::default(), Key::from_static(&[0xff])),
+        "" => KeyRange::new(Key::default(), Key::from_static(&[super::additions::PREFIX])),
         _ => KeyRange::prefix(Key::from(prefix.as_bytes())),
     }
 }

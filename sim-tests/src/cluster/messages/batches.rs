@@ -1,7 +1,7 @@
-//! Disturbs single messages on long streams: commit requests and prepares to an adjudicator, and
-//! messages between adjudicators. They overtake each other, come twice, or come again much later on
-//! another stream, when no caller waits for an answer. Messages between adjudicators are lost as
-//! well.
+//! Disturbs single messages on long streams: commit requests, prepares and lock requests to an
+//! adjudicator, and messages between adjudicators. They overtake each other, come twice, or come
+//! again much later on another stream, when no caller waits for an answer. Messages between
+//! adjudicators are lost as well.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,9 @@ use std::time::Duration;
 use axum::body::{Body, BodyDataStream};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::StreamExt;
-use meridian_rpc::internal::{DecideBatch, DecideRequest, ExchangeBatch, ExchangeMessage, PrepareRequest};
+use meridian_rpc::internal::{
+    DecideBatch, DecideRequest, ExchangeBatch, ExchangeMessage, PrepareRequest, RangeLockRequest,
+};
 use prost::{DecodeError, Message};
 use rand::Rng;
 use tokio::time::Instant;
@@ -48,6 +50,7 @@ impl Stream {
                 let batch = DecideBatch::decode(batch)?;
                 let prepares = batch.prepares.into_iter().map(Item::Prepare);
                 let items = batch.requests.into_iter().map(Item::Decide).chain(prepares);
+                let items = items.chain(batch.locks.into_iter().map(Item::Lock));
                 Ok((items.collect(), String::new()))
             }
             Self::Exchange => {
@@ -64,6 +67,7 @@ impl Stream {
             match item {
                 Item::Decide(request) => decide.requests.push(request),
                 Item::Prepare(request) => decide.prepares.push(request),
+                Item::Lock(request) => decide.locks.push(request),
                 Item::Exchange(message) => exchange.messages.push(message),
             }
         }
@@ -80,6 +84,7 @@ impl Stream {
 enum Item {
     Decide(DecideRequest),
     Prepare(PrepareRequest),
+    Lock(RangeLockRequest),
     Exchange(ExchangeMessage),
 }
 
@@ -89,6 +94,7 @@ impl Item {
         match self {
             Self::Decide(_) => "Commit",
             Self::Prepare(_) => "Prepare",
+            Self::Lock(_) => "Lock",
             Self::Exchange(_) => "Exchange",
         }
     }
@@ -98,6 +104,7 @@ impl Item {
         match &mut self {
             Self::Decide(request) => request.id = number,
             Self::Prepare(request) => request.id = number,
+            Self::Lock(request) => request.id = number,
             Self::Exchange(_) => {}
         }
         self
@@ -309,7 +316,8 @@ mod tests {
 
     #[test]
     fn messages_are_decoded_from_any_chunks() {
-        let batches = [vec![request(1)], vec![request(2), request(3), prepare(4)]];
+        let lock = Item::Lock(RangeLockRequest::default()).numbered(5);
+        let batches = [vec![request(1), lock], vec![request(2), request(3), prepare(4)]];
         let whole = batches
             .clone()
             .map(|batch| Stream::Decide.put_together(batch, ""))

@@ -13,17 +13,19 @@ mod index;
 mod jobs;
 pub mod keys;
 mod load;
+mod merge;
 mod object;
 pub mod operator_classes;
 pub mod owned;
 mod protection;
+pub mod role_settings;
 mod sequence;
 mod stored;
 mod table;
 mod view;
 mod view_options;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use column::{Column, Identity, stored_name};
@@ -32,7 +34,8 @@ pub use databases::Database;
 pub use definitions::*;
 pub use index::{Index, IndexColumn};
 pub use jobs::{Job, JobState};
-pub use load::{Loaded, is_current, load, store, touch, touch_at};
+pub use load::{Loaded, is_current, load, store, take_numbers, touch, touch_at, version_record};
+pub use merge::{Mentioned, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
@@ -52,6 +55,8 @@ pub const PG_CATALOG: Oid = Oid(11);
 pub const INFORMATION_SCHEMA: Oid = Oid(13_000);
 /// The first number for objects of users.
 pub const FIRST_OID: u32 = 16_384;
+/// The first number for rows that are committed before their table, above those of objects.
+pub const FIRST_AHEAD: u32 = 1 << 31;
 
 /// All objects in one snapshot.
 #[derive(Clone, Debug, Default)]
@@ -64,6 +69,10 @@ pub struct Catalog {
     pub database: Database,
     /// All databases, for the relation that shows them. Empty elsewhere.
     pub databases: Vec<Database>,
+    /// The settings of all roles, likewise.
+    pub role_settings: Vec<role_settings::RoleSettings>,
+    /// The groups of objects of which the open transaction has changed all.
+    pub surveys: BTreeSet<Survey>,
     objects: BTreeMap<Oid, Arc<Object>>,
     /// Tables, indexes, views and sequences share their names; so do types, separately.
     relations: BTreeMap<(Oid, String), Oid>,
@@ -161,12 +170,17 @@ impl Catalog {
 
     /// Adds an object, or replaces the one with its number.
     pub fn insert(&mut self, mut object: Object) {
-        self.remove(object.oid());
-        let oid = object.oid();
         if let Object::Schema(schema) = &mut object {
-            schema.database_owner = self.database.owner_of(oid);
+            schema.database_owner = self.database.owner_of(schema.oid);
         }
-        match &object {
+        self.share(Arc::new(object));
+    }
+
+    /// The same for an object of another catalog of this database, which keeps its identity.
+    pub fn share(&mut self, object: Arc<Object>) {
+        let oid = object.oid();
+        self.remove(oid);
+        match &*object {
             Object::Schema(schema) => {
                 self.schemas.insert(schema.name.clone(), oid);
             }
@@ -187,7 +201,7 @@ impl Catalog {
                 self.relations.insert((*schema, name.clone()), oid);
             }
         }
-        self.objects.insert(oid, Arc::new(object));
+        self.objects.insert(oid, object);
     }
 
     /// Removes an object.
@@ -213,6 +227,15 @@ impl Catalog {
     /// All objects, in the order of their numbers.
     pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.objects.values()
+    }
+
+    /// A number above all that its objects have taken from the counter.
+    pub fn unused_number(&self) -> u32 {
+        let numbers = self.objects().flat_map(|object| object.numbers());
+        numbers
+            .max()
+            .map_or(0, |last| last.saturating_add(1))
+            .max(FIRST_OID)
     }
 
     /// All tables.

@@ -16,6 +16,7 @@ mod enums;
 mod expressions;
 mod extension;
 mod grant;
+mod numbers;
 mod owned;
 mod ownership;
 mod placement;
@@ -27,6 +28,7 @@ mod truncate;
 mod view;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use meridian_sql_binder::Binder;
@@ -38,13 +40,12 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 pub(crate) use self::database::{check_template, new_database};
+pub(crate) use self::numbers::Numbers;
 use crate::engine::Frame;
 use crate::session::{Notice, Statement};
 
 /// The length of the longest name, in bytes.
 const MAX_NAME: usize = 63;
-/// How many numbers for objects are taken at once.
-const NUMBERS: u32 = 32;
 
 /// Runs one statement that changes the catalog.
 pub(crate) struct Ddl<'a> {
@@ -65,7 +66,11 @@ pub(crate) struct Ddl<'a> {
     /// The indexes that were.
     building: Vec<Oid>,
     completed_job: Option<Oid>,
-    numbers: (u32, u32),
+    numbers: &'a Numbers,
+    /// What is left of the numbers that the statement has taken last.
+    taken: Range<u32>,
+    /// Whether it has raised the version of the catalog.
+    has_touched: bool,
     changed: BTreeSet<Oid>,
     /// The table whose ALTER TABLE actions are running.
     altered: Option<Oid>,
@@ -90,7 +95,7 @@ pub(crate) struct Done {
 }
 
 impl<'a> Ddl<'a> {
-    fn new(frame: &'a Frame, text: &'a str, before: Arc<Catalog>) -> Self {
+    fn new(frame: &'a Frame, numbers: &'a Numbers, text: &'a str, before: Arc<Catalog>) -> Self {
         Self {
             frame,
             run: &frame.run,
@@ -104,7 +109,9 @@ impl<'a> Ddl<'a> {
             may_build: false,
             building: Vec::new(),
             completed_job: None,
-            numbers: (0, 0),
+            numbers,
+            taken: 0..0,
+            has_touched: false,
             changed: BTreeSet::new(),
             altered: None,
             has_changed_database: false,
@@ -115,13 +122,14 @@ impl<'a> Ddl<'a> {
     /// Runs a statement. `may_build`: whether it may leave the entries of an index for a job.
     pub(crate) async fn run(
         frame: &'a Frame,
+        numbers: &'a Numbers,
         statement: &'a Statement,
         tree: &ast::Ddl,
         may_build: bool,
     ) -> SqlResult<Done> {
         let mut ddl = Self {
             may_build,
-            ..Self::new(frame, &statement.text, frame.env.catalog.clone())
+            ..Self::new(frame, numbers, &statement.text, frame.env.catalog.clone())
         };
         let tag = Box::pin(ddl.statement(tree)).await?;
         ddl.store().await?;
@@ -152,6 +160,7 @@ impl<'a> Ddl<'a> {
             ast::Ddl::AlterSequence(alter) => self.alter_sequence(alter).await,
             ast::Ddl::AlterEnum(alter) => self.alter_enum(alter),
             ast::Ddl::AlterDatabase(alter) => self.alter_database(alter).await,
+            ast::Ddl::AlterRole(alter) => self.alter_role(alter).await,
             ast::Ddl::AlterDefaultPrivileges(alter) => self.alter_default_privileges(alter),
             ast::Ddl::Drop(drop) => self.drop(drop).await,
             ast::Ddl::Truncate(truncate) => self.truncate(truncate).await,
@@ -173,9 +182,7 @@ impl<'a> Ddl<'a> {
         }
         self.rewrite_definitions()?;
         self.has_stored = true;
-        if self.numbers.1 == 0 {
-            self.take_numbers().await?;
-        }
+        self.touch().await?;
         for oid in std::mem::take(&mut self.changed) {
             if self.before.object(oid).is_none()
                 && let Some(mut new) = self.catalog.object(oid).map(|object| (**object).clone())
@@ -195,20 +202,12 @@ impl<'a> Ddl<'a> {
         Ok(())
     }
 
-    async fn take_numbers(&mut self) -> SqlResult<()> {
-        let (version, first) = catalog::touch(&*self.run.txn, NUMBERS).await?;
-        self.catalog.version = version;
-        self.numbers = (first.0, first.0 + NUMBERS);
-        Ok(())
-    }
-
-    /// The number for a new object.
-    pub(crate) async fn oid(&mut self) -> SqlResult<Oid> {
-        if self.numbers.0 == self.numbers.1 {
-            self.take_numbers().await?;
+    /// Raises the version of the catalog, once for the statement.
+    async fn touch(&mut self) -> SqlResult<()> {
+        if !std::mem::replace(&mut self.has_touched, true) {
+            self.catalog.version = catalog::touch(&*self.run.txn, &self.catalog).await?;
         }
-        self.numbers.0 += 1;
-        Ok(Oid(self.numbers.0 - 1))
+        Ok(())
     }
 
     /// Adds or replaces an object.

@@ -161,9 +161,7 @@ impl Database {
     /// sessions follow. `from`: the number of the transaction's database. Returns that version.
     pub async fn store(&self, txn: &dyn Transaction, from: u32) -> SqlResult<u64> {
         self.put(txn).await?;
-        let key = |key| keys::across(from, self.number, &key);
-        let touched = touch_at(txn, 0, key(keys::catalog_version()), key(keys::next_oid()));
-        Ok(touched.await?.0)
+        touch_at(txn, keys::across(from, self.number, &keys::catalog_version())).await
     }
 
     /// Gives it to another user, together with what the old owner has and has granted.

@@ -49,8 +49,10 @@ impl Catalog {
         }))
     }
 
-    /// Makes the labels usable that the transaction with this catalog has added and committed.
+    /// Makes the labels usable that the transaction with this catalog has added and committed, and
+    /// forgets its surveys.
     pub fn commit_labels(&mut self) {
+        self.surveys.clear();
         for object in self.objects.values_mut() {
             if matches!(&**object, Object::Enum(found) if !found.uncommitted.is_empty())
                 && let Object::Enum(found) = Arc::make_mut(object)

@@ -1,5 +1,6 @@
 //! Reads the catalog, and stores changes of it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -67,40 +68,55 @@ pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> 
     }
 }
 
-/// Raises the version of the catalog, and returns the new one and `count` numbers for new
-/// objects.
-pub async fn touch(txn: &dyn Transaction, count: u32) -> SqlResult<(u64, Oid)> {
-    touch_at(txn, count, keys::catalog_version(), keys::next_oid()).await
+/// Raises the version of the transaction's catalog, and returns the new one.
+pub async fn touch(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult<u64> {
+    // After a merge, the catalog can be ahead of the record that the transaction has written.
+    raise(txn, keys::catalog_version(), catalog.version).await
 }
 
-/// The same for the catalog with these two keys, which may be that of another database.
-pub async fn touch_at(
-    txn: &dyn Transaction,
-    count: u32,
-    version_key: Bytes,
-    next_key: Bytes,
-) -> SqlResult<(u64, Oid)> {
-    let found = txn.get(vec![version_key.clone(), next_key.clone()], true).await?;
-    // Both are written together, so they exist together.
-    let mut found = found.into_iter().flatten();
-    let version = found.next().map(|bytes| catalog_version(&bytes)).transpose()?;
+/// The same for the catalog with this key, which may be that of another database.
+pub async fn touch_at(txn: &dyn Transaction, version_key: Bytes) -> SqlResult<u64> {
+    raise(txn, version_key, 0).await
+}
+
+async fn raise(txn: &dyn Transaction, key: Bytes, above: u64) -> SqlResult<u64> {
+    let found = txn.get(vec![key.clone()], true).await?.pop().flatten();
+    let version = found.map(|bytes| catalog_version(&bytes)).transpose()?;
     if version.is_none() {
         check_unused(txn).await?;
     }
-    let version = version.unwrap_or(0) + 1;
-    let next = found
-        .next()
-        .map(|bytes| number(&bytes))
-        .transpose()?
-        .unwrap_or(FIRST_OID.into());
-    let after = next + u64::from(count);
-    let first = u32::try_from(next).ok().filter(|_| u32::try_from(after).is_ok());
-    let first =
-        first.ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "too many objects were created"))?;
-    let record = [&version.to_be_bytes()[..], &FORMAT.to_be_bytes()].concat();
-    txn.put(version_key, record.into()).await?;
-    txn.put(next_key, after.to_be_bytes().to_vec().into()).await?;
-    Ok((version, Oid(first)))
+    let version = version.unwrap_or(0).max(above) + 1;
+    txn.put(key, version_record(version)).await?;
+    Ok(version)
+}
+
+/// The value of [`keys::catalog_version`] for a version.
+pub fn version_record(version: u64) -> Bytes {
+    [&version.to_be_bytes()[..], &FORMAT.to_be_bytes()]
+        .concat()
+        .into()
+}
+
+/// Takes `count` numbers for new objects, none of them below `least`. Also returns whether the
+/// catalog has a version. Until then, programs other than SQL may change the counter.
+pub async fn take_numbers(txn: &dyn Transaction, count: u32, least: u32) -> SqlResult<(Range<u32>, bool)> {
+    let mut found = txn
+        .get(vec![keys::catalog_version(), keys::next_oid()], false)
+        .await?;
+    let (next, version) = (found.pop().flatten(), found.pop().flatten());
+    let version = version.map(|bytes| catalog_version(&bytes)).transpose()?;
+    if version.is_none() {
+        check_unused(txn).await?;
+    }
+    let next = next.map(|bytes| number(&bytes)).transpose()?;
+    let first = next.unwrap_or(FIRST_OID.into()).max(least.into());
+    let numbers = u32::try_from(first)
+        .ok()
+        .and_then(|first| Some(first..first.checked_add(count)?))
+        .ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "too many objects were created"))?;
+    let record = u64::from(numbers.end).to_be_bytes().to_vec();
+    txn.put(keys::next_oid(), record.into()).await?;
+    Ok((numbers, version.is_some()))
 }
 
 /// Refuses to begin in a cluster whose programs have used the prefix for keys of their own.

@@ -4,7 +4,7 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Column, Sequence, Table, View};
+use super::{Column, FIRST_AHEAD, Sequence, Table, View};
 use crate::acl::{Acl, DefaultGrant, Protected};
 
 /// An object of the catalog.
@@ -208,6 +208,23 @@ impl Object {
             Self::Sequence(found) => found.oid,
             Self::Enum(found) => found.oid,
         }
+    }
+
+    /// The numbers that it and its parts have taken from the counter of objects.
+    pub(super) fn numbers(&self) -> Vec<u32> {
+        let mut all = vec![self.oid().0];
+        match self {
+            Self::Schema(schema) => all.extend(schema.extensions.iter().map(|found| found.oid.0)),
+            Self::Table(table) => {
+                all.extend(Some(table.storage).filter(|storage| *storage < FIRST_AHEAD));
+                all.extend(table.indexes.iter().map(|index| index.oid.0));
+                all.extend(table.constraints().map(|(_, oid)| oid.0));
+            }
+            Self::View(_) => {}
+            Self::Sequence(sequence) => all.extend(Some(sequence.generation).filter(|number| *number > 0)),
+            Self::Enum(found) => all.push(found.array.0),
+        }
+        all
     }
 
     /// Its name.

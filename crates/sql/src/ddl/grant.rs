@@ -1,7 +1,7 @@
 //! GRANT and REVOKE.
 
-use meridian_sql_ir::catalog::FIRST_OID;
 use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
+use meridian_sql_ir::catalog::{FIRST_OID, Survey};
 use meridian_sql_ir::privileges::{
     Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
 };
@@ -122,6 +122,7 @@ impl Ddl<'_> {
                 for schema in schemas {
                     let schema = self.catalog.schema_for(&schema.value, self.context)?;
                     self.binder().require_schema(schema)?;
+                    self.catalog.surveys.insert(Survey::Schema(schema));
                     let within = self
                         .catalog
                         .objects()

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::owned::Owned;
-use meridian_sql_ir::catalog::{Database, Object};
+use meridian_sql_ir::catalog::{Database, Object, Survey};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use meridian_sql_parser::ast::Role;
 use meridian_sql_types::error::state;
@@ -67,6 +67,9 @@ impl Ddl<'_> {
         heir: Option<&str>,
         databases: &[Database],
     ) -> SqlResult<()> {
+        self.catalog
+            .surveys
+            .extend(roles.iter().cloned().map(Survey::Role));
         // A session would lose the use of its temporary schema.
         let is_temporary = |oid| heir.is_some() && self.catalog.is_temporary_schema(oid);
         let objects = self.catalog.objects();

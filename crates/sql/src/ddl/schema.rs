@@ -50,12 +50,18 @@ impl Ddl<'_> {
             let mut nested = Ddl {
                 context: &context,
                 search_path: &search_path,
-                numbers: self.numbers,
-                ..Ddl::new(self.frame, self.text, Arc::new(self.catalog.clone()))
+                taken: self.taken.clone(),
+                has_touched: self.has_touched,
+                ..Ddl::new(
+                    self.frame,
+                    self.numbers,
+                    self.text,
+                    Arc::new(self.catalog.clone()),
+                )
             };
             Box::pin(nested.statement(element)).await?;
             nested.store().await?;
-            self.numbers = nested.numbers;
+            self.taken = nested.taken;
             self.catalog = nested.catalog;
             self.notices.extend(nested.notices);
         }

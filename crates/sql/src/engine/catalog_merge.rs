@@ -1,1 +1,111 @@
 //! Lets an open transaction follow the schema changes that others have committed.
+//!
+//! [`catalog::merge`] decides whether they commute with its own. The conflicts about rows, also
+//! those with a changed table that it has written, remain for its commit to find.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::{self, Catalog, Object, keys};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Oid, SqlResult};
+
+use super::transaction::TransactionState;
+use crate::system::dependencies::needed_objects;
+
+impl TransactionState {
+    /// Moves to `latest`, the committed catalog of a newer snapshot, and keeps the transaction's own
+    /// changes. If they do not commute with the others, changes nothing and returns false.
+    pub(super) async fn follow_catalog(&mut self, latest: Arc<Catalog>) -> SqlResult<bool> {
+        if latest.version < self.before.version {
+            return Ok(false);
+        }
+        if latest.version > self.before.version {
+            let before = self.before.clone();
+            let follow = |own: &Arc<Catalog>| match own.version == before.version {
+                true => Some(latest.clone()),
+                false => catalog::merge(&before, own, &latest, &mentioned).map(Arc::new),
+            };
+            if !self.replace_catalogs(follow) {
+                return Ok(false);
+            }
+        }
+        match self.write_catalog_version().await {
+            // SET TRANSACTION READ ONLY has come after the changes. The commit writes it.
+            Err(error) if error.code == state::READ_ONLY_SQL_TRANSACTION => Ok(true),
+            written => written.map(|()| true),
+        }
+    }
+
+    /// Writes the version of a changed catalog. The commit must do so again, because a rollback to
+    /// a savepoint brings back the record from before a merge.
+    pub(super) async fn write_catalog_version(&self) -> SqlResult<()> {
+        if self.catalog.version == self.before.version {
+            return Ok(());
+        }
+        let record = catalog::version_record(self.catalog.version);
+        self.txn.put(keys::catalog_version(), record).await
+    }
+
+    /// For a transaction that keeps its snapshot: adds the objects of `latest` that were created
+    /// since and fit with its own. Returns the storage of each table among them, and the number of
+    /// each other object.
+    ///
+    /// The versions stay, so the process never takes the result for a newer catalog, and the commit
+    /// of own changes still has a conflict that leads to [`Self::follow_catalog`].
+    pub(super) fn adopt_new_objects(&mut self, latest: &Catalog) -> Vec<u32> {
+        if latest.version <= self.before.version {
+            return Vec::new();
+        }
+        let saved = self.savepoints.iter().map(|savepoint| &*savepoint.catalog);
+        let mut derived: Vec<&Catalog> = saved.chain([&*self.catalog]).collect();
+        derived.dedup_by(|one, other| std::ptr::eq(*one, *other));
+        let latest = Arc::new(latest.clone());
+        let created = catalog::created_since(&self.before, &derived, &latest, &mentioned);
+        if !created.is_empty() {
+            self.replace_catalogs(|own| {
+                let mut extended = (**own).clone();
+                created.iter().for_each(|object| extended.share(object.clone()));
+                Some(Arc::new(extended))
+            });
+        }
+        let number = |object: &Arc<Object>| object.as_table().map_or(object.oid().0, |table| table.storage);
+        created.iter().map(number).collect()
+    }
+
+    /// Replaces all catalogs of the transaction, or none. Those that were the same remain so.
+    fn replace_catalogs(&mut self, replace: impl Fn(&Arc<Catalog>) -> Option<Arc<Catalog>>) -> bool {
+        // In the order of time, in which equal ones are adjacent.
+        let saved = self.savepoints.iter_mut().map(|savepoint| &mut savepoint.catalog);
+        let mut all = vec![&mut self.before];
+        all.extend(saved.chain([&mut self.catalog]));
+        let mut replaced = Vec::with_capacity(all.len());
+        for same in all.chunk_by(|one, other| Arc::ptr_eq(one, other)) {
+            let Some(new) = same.first().and_then(|old| replace(old)) else {
+                return false;
+            };
+            replaced.extend(std::iter::repeat_n(new, same.len()));
+        }
+        for (old, new) in all.into_iter().zip(replaced) {
+            *old = new;
+        }
+        true
+    }
+}
+
+/// The objects that the stored definitions of an object name.
+fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
+    let context = Context {
+        database: catalog.database.name.clone(),
+        // The definitions of temporary objects bind only in their session.
+        temporary_schema: Some(object.schema()).filter(|schema| catalog.is_temporary_schema(*schema)),
+        ..Context::default()
+    };
+    let env = Env {
+        context: Arc::new(context),
+        catalog: catalog.clone(),
+        params: Arc::new([]),
+        outer: Vec::new(),
+    };
+    needed_objects(&env, object)
+}

@@ -125,6 +125,7 @@ impl Removals {
         if room == 0 {
             return txn.commit().await;
         }
+        catalog::role_settings::RoleSettings::delete_void(&*txn, roles).await?;
         let time = roles.last_removal();
         txn.put(keys::applied_removal(), time.to_be_bytes().to_vec().into())
             .await?;
@@ -239,7 +240,6 @@ async fn forget_in(
         objects,
     } = stored;
     let (number, before) = (database.number, *room);
-    let outer = |key: Bytes| keys::across(0, number, &key);
     for (key, mut object) in objects {
         if *room > 0 && object.forget(heirs) {
             *room -= 1;
@@ -250,7 +250,7 @@ async fn forget_in(
     if database.forget(heirs) {
         database.store(txn, 0).await?;
     } else if *room < before {
-        catalog::touch_at(txn, 0, outer(keys::catalog_version()), outer(keys::next_oid())).await?;
+        catalog::touch_at(txn, keys::across(0, number, &keys::catalog_version())).await?;
     }
     Ok(())
 }

@@ -95,6 +95,17 @@ fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     }))
 }
 
+/// The objects whose descriptors hold what an object and its parts depend on.
+pub(crate) fn needed_objects(env: &Env, object: &Object) -> Vec<Oid> {
+    let holder = |found: Dependency| match found.referenced {
+        Target::Extension(oid) => super::extensions::installed(&env.catalog)
+            .into_iter()
+            .find_map(|(schema, extension)| (extension.oid == oid).then_some(schema)),
+        target => target.object(&env.catalog),
+    };
+    of_object(env, object).into_iter().filter_map(holder).collect()
+}
+
 /// The dependencies of an object and its parts.
 fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
     let mut found = Collector {

@@ -1,0 +1,228 @@
+//! Decides whether the schema changes of two transactions commute, and combines them.
+//!
+//! ```text
+//!        ┌─ ours     the catalog of an open transaction ─┐
+//! base ──┤                                               ├── merged
+//!        └─ theirs   what others have committed since ───┘
+//! ```
+//!
+//! They commute unless
+//! - both change one object, or the record of the database;
+//! - both take one name or number;
+//! - an object that one of them stores needs another, which the other has dropped or altered in a
+//!   way that matters to it;
+//! - ours has changed all objects of a group, to which theirs adds one;
+//! - ours has created an object without the default privileges that theirs has set.
+//!
+//! Only descriptors are compared. Conflicts about rows are left to the store.
+
+mod needs;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use meridian_sql_types::Oid;
+
+use self::needs::{needs, still_serves};
+use super::owned::Owned;
+use super::{Catalog, Object, PG_CATALOG};
+
+/// Finds the objects that the SQL in a descriptor names, which takes a binder.
+pub type Mentioned<'a> = &'a dyn Fn(&Arc<Catalog>, &Object) -> Vec<Oid>;
+
+/// A group of objects that a statement has changed as a whole.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Survey {
+    /// Those in a schema: `ON ALL TABLES IN SCHEMA`.
+    Schema(Oid),
+    /// Those that name a role: DROP OWNED and REASSIGN OWNED.
+    Role(String),
+}
+
+impl Survey {
+    fn includes(&self, object: &Object) -> bool {
+        match self {
+            Self::Schema(schema) => object.schema() == *schema && object.as_schema().is_none(),
+            Self::Role(role) => object.names(role),
+        }
+    }
+}
+
+/// What only one object can have.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Claim<'a> {
+    Schema(&'a str),
+    Extension(&'a str),
+    /// Of a relation or type in a schema. Tables and views are both.
+    Name(Oid, &'a str),
+    Number(u32),
+}
+
+fn claims(object: &Object) -> Vec<Claim<'_>> {
+    let mut all: Vec<_> = object.numbers().into_iter().map(Claim::Number).collect();
+    if let Object::Schema(schema) = object {
+        all.push(Claim::Schema(&schema.name));
+        all.extend(
+            schema
+                .extensions
+                .iter()
+                .map(|found| Claim::Extension(&found.name)),
+        );
+        return all;
+    }
+    all.push(Claim::Name(object.schema(), object.name()));
+    if let Object::Table(table) = object {
+        let is_hidden = table.columns.iter().any(|column| column.is_hidden);
+        let named = table.indexes.iter().skip(is_hidden.into());
+        all.extend(named.map(|index| Claim::Name(table.schema, &index.name)));
+    }
+    all
+}
+
+/// The changes that lead from `base` to `catalog`.
+struct Side<'a> {
+    base: &'a Catalog,
+    catalog: &'a Arc<Catalog>,
+    /// The objects that were created, altered or dropped.
+    changed: BTreeSet<Oid>,
+}
+
+impl<'a> Side<'a> {
+    fn new(
+        base: &'a Catalog,
+        catalog: &'a Arc<Catalog>,
+        is_same: fn(&Arc<Object>, &Arc<Object>) -> bool,
+    ) -> Self {
+        let stored = catalog
+            .objects()
+            .filter(|new| base.object(new.oid()).is_none_or(|old| !is_same(old, new)));
+        let dropped = base.objects().filter(|old| catalog.object(old.oid()).is_none());
+        let changed = stored.chain(dropped).map(|object| object.oid()).collect();
+        Self {
+            base,
+            catalog,
+            changed,
+        }
+    }
+
+    /// The objects that were created or altered, each with its former descriptor.
+    fn stored(&self) -> impl Iterator<Item = (Option<&'a Object>, &'a Object)> {
+        let (base, catalog) = (self.base, self.catalog);
+        let versions = move |oid: &Oid| Some((base.object(*oid).map(Arc::as_ref), &**catalog.object(*oid)?));
+        self.changed.iter().filter_map(versions)
+    }
+
+    fn new_claims(&self) -> BTreeSet<Claim<'a>> {
+        let mut all = BTreeSet::new();
+        for (old, new) in self.stored() {
+            let held = old.map(claims).unwrap_or_default();
+            all.extend(claims(new).into_iter().filter(|claim| !held.contains(claim)));
+        }
+        all
+    }
+
+    /// Whether the objects that this side has stored still have what they need after the other.
+    fn survives(&self, other: &Side<'_>, mentioned: Mentioned<'_>) -> bool {
+        // Binding definitions is the expensive part, and new objects break nothing.
+        if other.changed.iter().all(|oid| self.base.object(*oid).is_none()) {
+            return true;
+        }
+        self.stored().all(|(_, object)| {
+            let needed = needs(self.catalog, object, mentioned);
+            let mut affected = needed.intersection(&other.changed);
+            affected.all(|oid| still_serves(object, *oid, self.base, other.catalog))
+        })
+    }
+
+    /// Whether the other side has added an object to a group of which this one has changed all.
+    fn has_missed(&self, other: &Side<'_>) -> bool {
+        self.catalog.surveys.iter().any(|survey| {
+            let mut stored = other.stored();
+            stored.any(|(old, new)| survey.includes(new) && old.is_none_or(|old| !survey.includes(old)))
+        })
+    }
+
+    /// Whether the other side has changed the default privileges for an object of this one.
+    fn lacks_defaults(&self, other: &Side<'_>) -> bool {
+        let differs = |schema: Oid| {
+            let [old, new] = [self.base, &**other.catalog]
+                .map(|catalog| Some(&catalog.object(schema)?.as_schema()?.default_grants));
+            old != new
+        };
+        let mut created = self.stored().filter(|(old, _)| old.is_none());
+        created.any(|(_, object)| differs(PG_CATALOG) || differs(object.schema()))
+    }
+}
+
+/// `theirs` with the changes from `base` to `ours`, if they commute. Its version is the next one,
+/// and the objects that `ours` has not touched are shared with `theirs`.
+pub fn merge(
+    base: &Catalog,
+    ours: &Arc<Catalog>,
+    theirs: &Arc<Catalog>,
+    mentioned: Mentioned<'_>,
+) -> Option<Catalog> {
+    // What ours has changed and changed back is written all the same. Theirs may be loaded anew.
+    let own = Side::new(base, ours, Arc::ptr_eq);
+    let other = Side::new(base, theirs, |old, new| Arc::ptr_eq(old, new) || old == new);
+    let has_changed_database = ours.database != base.database;
+    let commutes = own.changed.is_disjoint(&other.changed)
+        && (!has_changed_database || theirs.database == base.database)
+        && own.new_claims().is_disjoint(&other.new_claims())
+        && !own.has_missed(&other)
+        && !own.lacks_defaults(&other)
+        && own.survives(&other, mentioned)
+        && other.survives(&own, mentioned);
+    if !commutes {
+        return None;
+    }
+    let mut merged = (**theirs).clone();
+    merged.version += 1;
+    merged.surveys.clone_from(&ours.surveys);
+    if has_changed_database {
+        merged.set_database(ours.database.clone());
+    }
+    for oid in &own.changed {
+        match ours.object(*oid) {
+            // A schema is told the owner of the database, which may have changed.
+            Some(object) => merged.insert((**object).clone()),
+            None => drop(merged.remove(*oid)),
+        }
+    }
+    Some(merged)
+}
+
+/// The objects of `latest` that `base` lacks, as far as they fit into it and into all of `derived`:
+/// their names are free, and what they need is there or among them.
+pub fn created_since(
+    base: &Catalog,
+    derived: &[&Catalog],
+    latest: &Arc<Catalog>,
+    mentioned: Mentioned<'_>,
+) -> Vec<Arc<Object>> {
+    let is_new = |oid: Oid| base.object(oid).is_none();
+    let mut fitting: BTreeMap<Oid, (&Arc<Object>, BTreeSet<Oid>)> = latest
+        .objects()
+        .filter(|object| is_new(object.oid()))
+        .map(|object| (object.oid(), (object, needs(latest, object, mentioned))))
+        .collect();
+    for catalog in std::iter::once(base).chain(derived.iter().copied()) {
+        if fitting.is_empty() {
+            break;
+        }
+        let taken: BTreeSet<Claim<'_>> = catalog.objects().flat_map(|object| claims(object)).collect();
+        fitting.retain(|_, (object, needed)| {
+            let is_served = |oid: &Oid| is_new(*oid) || still_serves(object, *oid, latest, catalog);
+            needed.iter().all(is_served) && claims(object).iter().all(|claim| !taken.contains(claim))
+        });
+    }
+    loop {
+        let present: BTreeSet<Oid> = fitting.keys().copied().collect();
+        fitting.retain(|_, (_, needed)| needed.iter().all(|oid| !is_new(*oid) || present.contains(oid)));
+        if fitting.len() == present.len() {
+            return fitting.into_values().map(|(object, _)| object.clone()).collect();
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Which other objects a descriptor relies on, and which changes of those it bears.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_sql_types::Oid;
+
+use super::Mentioned;
+use crate::catalog::{Catalog, Column, Index, Object, Table};
+
+/// The other objects of its catalog that an object needs, and their schemas, because stored
+/// definitions have qualified names.
+pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentioned<'_>) -> BTreeSet<Oid> {
+    let mut all = mentioned(catalog, object);
+    all.push(object.schema());
+    let types = object.columns().map(|column| column.ty.oid);
+    all.extend(types.map(|ty| catalog.enum_array(ty).unwrap_or(ty)));
+    match object {
+        Object::Table(table) => {
+            all.extend(table.foreign_keys.iter().map(|key| key.to));
+            all.extend(catalog.sequences_of(table.oid).map(|sequence| sequence.oid));
+        }
+        Object::View(view) => all.extend(&view.uses),
+        Object::Sequence(sequence) => all.extend(sequence.owned_by.map(|(table, _)| table)),
+        Object::Schema(_) | Object::Enum(_) => {}
+    }
+    let found = all.into_iter().filter_map(|oid| catalog.object(oid));
+    let with_schemas = found.flat_map(|needed| [needed.oid(), needed.schema()]);
+    with_schemas.filter(|oid| *oid != object.oid()).collect()
+}
+
+/// Whether `dependent`, which was defined with the object `needed` of the catalog `assumed`, is
+/// just as valid with that of `actual`.
+pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, actual: &Catalog) -> bool {
+    let Some((old, new)) = assumed.object(needed).zip(actual.object(needed)) else {
+        return false;
+    };
+    // The sequence of a column has the owner of its table.
+    let follows_owner = dependent.as_sequence().is_some() && old.as_table().is_some();
+    if old.name() != new.name() || old.schema() != new.schema() || follows_owner && old.owner() != new.owner()
+    {
+        return false;
+    }
+    match (&**old, &**new) {
+        (Object::Schema(old), Object::Schema(new)) => old.extensions.iter().all(|old| {
+            let mut kept = new.extensions.iter();
+            kept.any(|new| new.oid == old.oid && new.version == old.version)
+        }),
+        (Object::Table(old), Object::Table(new)) => table_serves(dependent, old, new),
+        (Object::View(old), Object::View(new)) => {
+            old.query == new.query && old.columns.iter().map(shape).eq(new.columns.iter().map(shape))
+        }
+        (Object::Sequence(old), Object::Sequence(new)) => old.owned_by == new.owned_by,
+        (Object::Enum(old), Object::Enum(new)) => old.labels.iter().all(|label| new.labels.contains(label)),
+        _ => false,
+    }
+}
+
+fn table_serves(dependent: &Object, old: &Table, new: &Table) -> bool {
+    let has_column = |old: &Column| new.column(old.id).is_some_and(|new| shape(new) == shape(old));
+    let has_index = |old: &Index| new.indexes.iter().any(|new| index_serves(old, new));
+    let suits_dependent = match dependent {
+        // A further column can change the meaning of USING and of whole rows.
+        Object::View(_) => old.columns.len() == new.columns.len(),
+        // TRUNCATE, SET UNLOGGED and DISABLE TRIGGER look at foreign keys and sequences.
+        _ => {
+            old.storage == new.storage
+                && old.is_unlogged == new.is_unlogged
+                && old.disabled_keys == new.disabled_keys
+        }
+    };
+    suits_dependent && old.columns.iter().all(has_column) && old.indexes.iter().all(has_index)
+}
+
+/// What definitions see of a column.
+fn shape(column: &Column) -> impl PartialEq {
+    let Column {
+        id,
+        name,
+        ty,
+        collation,
+        ..
+    } = column;
+    (id, name, ty, collation)
+}
+
+/// Foreign keys need unique indexes, and GROUP BY needs primary keys.
+fn index_serves(old: &Index, new: &Index) -> bool {
+    let kind = |index: &Index| (index.oid, index.is_unique, index.is_constraint, index.is_primary);
+    kind(old) == kind(new)
+        && old.name == new.name
+        && old.columns == new.columns
+        && (old.is_building || !new.is_building)
+}

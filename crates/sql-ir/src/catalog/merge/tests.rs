@@ -1,0 +1,357 @@
+use super::*;
+use crate::acl::{Acl, DefaultGrant, Granted, Privilege};
+use crate::catalog::{
+    Action, Column, EnumType, Extension, ForeignKey, Index, IndexColumn, PUBLIC, Schema, Table, View,
+};
+
+const SCHEMA: Oid = Oid(20_000);
+const PARENT: Oid = Oid(20_010);
+const OTHER: Oid = Oid(20_020);
+const MOOD: Oid = Oid(20_030);
+
+type Change = fn(&mut Catalog);
+
+fn table(oid: u32, name: &str) -> Table {
+    let key = vec![IndexColumn::new(1)];
+    let primary = Index {
+        is_unique: true,
+        ..Index::new(Oid(oid + 1), format!("{name}_pkey"), 1, key)
+    };
+    Table {
+        columns: vec![Column::new(1, "id".to_owned(), Oid::INT4.into())],
+        indexes: vec![primary],
+        ..Table::new(Oid(oid), SCHEMA, name.to_owned(), "ann".to_owned())
+    }
+}
+
+fn enumeration(oid: u32, name: &str) -> Object {
+    Object::Enum(EnumType {
+        oid: Oid(oid),
+        array: Oid(oid + 1),
+        schema: SCHEMA,
+        name: name.to_owned(),
+        owner: "ann".to_owned(),
+        labels: vec![(0, "sad".to_owned())],
+        acl: Acl::default(),
+        comment: None,
+        uncommitted: Vec::new(),
+    })
+}
+
+fn schema(oid: u32, name: &str) -> Object {
+    Object::Schema(Schema::new(Oid(oid), name.to_owned(), "ann".to_owned()))
+}
+
+fn base() -> Catalog {
+    let tables = [table(PARENT.0, "parent"), table(OTHER.0, "other")].map(Object::Table);
+    let others = [schema(SCHEMA.0, "s"), enumeration(MOOD.0, "mood")];
+    Catalog::new(7, tables.into_iter().chain(others))
+}
+
+fn alter(catalog: &mut Catalog, oid: Oid, change: impl FnOnce(&mut Object)) {
+    let mut object = (**catalog.object(oid).expect("exists")).clone();
+    change(&mut object);
+    catalog.insert(object);
+}
+
+fn alter_parent(catalog: &mut Catalog, change: impl FnOnce(&mut Table)) {
+    let mut table = catalog.table(PARENT).expect("exists").clone();
+    change(&mut table);
+    catalog.insert(Object::Table(table));
+}
+
+fn alter_schema(catalog: &mut Catalog, oid: Oid, change: impl FnOnce(&mut Schema)) {
+    alter(catalog, oid, |object| {
+        if let Object::Schema(schema) = object {
+            change(schema);
+        }
+    });
+}
+
+fn create_a(catalog: &mut Catalog) {
+    catalog.insert(Object::Table(table(30_000, "a")));
+}
+
+fn create_b(catalog: &mut Catalog) {
+    catalog.insert(Object::Table(table(40_000, "b")));
+}
+
+/// In `public`, over the table `parent`.
+fn create_view(catalog: &mut Catalog) {
+    catalog.insert(Object::View(View {
+        oid: Oid(30_010),
+        schema: PUBLIC,
+        name: "v".to_owned(),
+        owner: "ann".to_owned(),
+        columns: Vec::new(),
+        query: String::new(),
+        search_path: Vec::new(),
+        uses: vec![PARENT],
+        options: Vec::new(),
+        acl: Acl::default(),
+        comment: None,
+    }));
+}
+
+fn create_child(catalog: &mut Catalog) {
+    let mut child = table(30_020, "child");
+    child.foreign_keys.push(ForeignKey {
+        oid: Oid(30_022),
+        name: "key".to_owned(),
+        columns: vec![1],
+        to: PARENT,
+        to_columns: vec![1],
+        is_match_full: false,
+        on_delete: Action::NoAction,
+        on_update: Action::NoAction,
+        is_deferrable: false,
+        is_deferred: false,
+        is_unchecked: false,
+        on_delete_columns: Vec::new(),
+    });
+    catalog.insert(Object::Table(child));
+}
+
+fn create_with_moods(catalog: &mut Catalog) {
+    let mut table = table(30_030, "days");
+    let array = Oid(MOOD.0 + 1);
+    table
+        .columns
+        .push(Column::new(2, "moods".to_owned(), array.into()));
+    catalog.insert(Object::Table(table));
+}
+
+fn install(catalog: &mut Catalog, schema: Oid, oid: u32) {
+    alter_schema(catalog, schema, |schema| {
+        schema.extensions.push(Extension {
+            oid: Oid(oid),
+            name: "pgcrypto".to_owned(),
+            version: "1".to_owned(),
+            owner: "ann".to_owned(),
+            comment: None,
+        });
+    });
+}
+
+fn relabel(catalog: &mut Catalog, labels: &[&str]) {
+    alter(catalog, MOOD, |object| {
+        if let Object::Enum(found) = object {
+            found.labels = (0..).zip(labels.iter().map(ToString::to_string)).collect();
+        }
+    });
+}
+
+fn add_column(catalog: &mut Catalog) {
+    alter_parent(catalog, |table| {
+        table
+            .columns
+            .push(Column::new(2, "more".to_owned(), Oid::INT4.into()));
+    });
+}
+
+fn truncate(catalog: &mut Catalog) {
+    alter_parent(catalog, |table| table.storage = 40_010);
+}
+
+fn rename(catalog: &mut Catalog) {
+    alter_parent(catalog, |table| table.name = "a".to_owned());
+}
+
+fn comment(catalog: &mut Catalog) {
+    alter_parent(catalog, |table| table.comment = Some("note".to_owned()));
+}
+
+fn drop_parent(catalog: &mut Catalog) {
+    catalog.remove(PARENT);
+}
+
+fn changed(base: &Catalog, change: Change) -> Arc<Catalog> {
+    let mut catalog = base.clone();
+    catalog.version += 1;
+    change(&mut catalog);
+    Arc::new(catalog)
+}
+
+/// As another process reads it: no descriptor is shared.
+fn reloaded(catalog: &Catalog) -> Arc<Catalog> {
+    let mut loaded = Catalog::new(
+        catalog.version,
+        catalog.objects().map(|object| (**object).clone()),
+    );
+    loaded.set_database(catalog.database.clone());
+    Arc::new(loaded)
+}
+
+fn merged(ours: Change, theirs: Change) -> Option<Catalog> {
+    let base = base();
+    let theirs = reloaded(&changed(&base, theirs));
+    merge(&base, &changed(&base, ours), &theirs, &|_, _| Vec::new())
+}
+
+#[test]
+fn changes_that_commute_give_the_result_of_one_after_the_other() {
+    let pairs: [(Change, Change); 10] = [
+        (create_a, create_b),
+        (create_b, drop_parent),
+        (rename, |catalog| drop(catalog.remove(OTHER))),
+        (create_view, create_child),
+        (create_view, comment),
+        (create_view, truncate),
+        (create_child, add_column),
+        (create_with_moods, |catalog| relabel(catalog, &["sad", "glad"])),
+        (create_a, |catalog| install(catalog, SCHEMA, 40_000)),
+        (create_a, |catalog| {
+            let mut database = catalog.database.clone();
+            database.connection_limit = Some(3);
+            catalog.set_database(database);
+        }),
+    ];
+    for (number, (one, other)) in pairs.into_iter().enumerate() {
+        let serial = changed(&changed(&base(), one), other);
+        for found in [merged(one, other), merged(other, one)] {
+            let found = found.unwrap_or_else(|| panic!("pair {number}"));
+            assert!(found.objects().eq(serial.objects()), "pair {number}");
+            assert_eq!(found.relations, serial.relations, "pair {number}");
+            assert_eq!((found.version, &found.database), (9, &serial.database));
+        }
+    }
+}
+
+#[test]
+fn changes_that_do_not_commute_are_refused_in_both_orders() {
+    let pairs: [(Change, Change); 19] = [
+        (comment, add_column),
+        (drop_parent, drop_parent),
+        // Names and numbers.
+        (create_a, rename),
+        (create_a, |catalog| catalog.insert(enumeration(40_000, "a"))),
+        (create_a, |catalog| {
+            catalog.insert(Object::Table(table(40_000, "a_pkey")))
+        }),
+        (create_a, |catalog| catalog.insert(schema(30_001, "t"))),
+        (
+            |catalog| catalog.insert(schema(30_000, "t")),
+            |catalog| catalog.insert(schema(40_000, "t")),
+        ),
+        (
+            |catalog| install(catalog, SCHEMA, 30_000),
+            |catalog| install(catalog, PUBLIC, 40_000),
+        ),
+        // Dependencies.
+        (create_a, |catalog| drop(catalog.remove(SCHEMA))),
+        (create_view, drop_parent),
+        (create_view, rename),
+        (create_view, add_column),
+        (create_view, |catalog| {
+            alter_schema(catalog, SCHEMA, |schema| schema.name = "t".to_owned());
+        }),
+        (create_child, drop_parent),
+        (create_child, truncate),
+        (create_child, |catalog| {
+            alter_parent(catalog, |table| table.indexes.clear())
+        }),
+        (create_with_moods, |catalog| drop(catalog.remove(MOOD))),
+        (create_with_moods, |catalog| relabel(catalog, &["blue"])),
+        (
+            |catalog| catalog.database.connection_limit = Some(3),
+            |catalog| catalog.database.allows_connections = false,
+        ),
+    ];
+    for (number, (one, other)) in pairs.into_iter().enumerate() {
+        assert!(merged(one, other).is_none(), "pair {number}");
+        assert!(merged(other, one).is_none(), "pair {number}, reversed");
+    }
+}
+
+#[test]
+fn what_a_definition_mentions_is_needed() {
+    let base = base();
+    let (ours, theirs) = (changed(&base, create_b), changed(&base, drop_parent));
+    assert!(merge(&base, &ours, &theirs, &|_, _| vec![OTHER]).is_some());
+    assert!(merge(&base, &ours, &theirs, &|_, _| vec![PARENT]).is_none());
+}
+
+#[test]
+fn the_later_commit_must_know_all_objects_of_its_survey_and_the_default_privileges() {
+    let later: [(Change, Change); 3] = [
+        (
+            |catalog| catalog.surveys.extend([Survey::Schema(SCHEMA)]),
+            create_a,
+        ),
+        (
+            |catalog| catalog.surveys.extend([Survey::Role("ann".to_owned())]),
+            create_view,
+        ),
+        (create_a, |catalog| {
+            alter_schema(catalog, PG_CATALOG, |schema| {
+                schema.default_grants.push(DefaultGrant {
+                    owner: "ann".to_owned(),
+                    kind: "table".to_owned(),
+                    granted: Granted::new("bob", "ann", [Privilege::Select].into_iter().collect()),
+                });
+            });
+        }),
+    ];
+    for (number, (ours, theirs)) in later.into_iter().enumerate() {
+        assert!(merged(ours, theirs).is_none(), "pair {number}");
+        assert!(merged(theirs, ours).is_some(), "pair {number}, reversed");
+    }
+    let elsewhere = merged(
+        |catalog| catalog.surveys.extend([Survey::Schema(SCHEMA)]),
+        create_view,
+    );
+    assert_eq!(elsewhere.map(|catalog| catalog.surveys.len()), Some(1));
+}
+
+#[test]
+fn exactly_the_untouched_objects_are_shared_with_theirs() {
+    let base = base();
+    let ours = changed(&base, |catalog| alter_parent(catalog, |_| {}));
+    let theirs = reloaded(&changed(&base, create_a));
+    let merged = merge(&base, &ours, &theirs, &|_, _| Vec::new()).expect("commutes");
+    for (found, object) in merged.objects().zip(theirs.objects()) {
+        assert_eq!(Arc::ptr_eq(found, object), object.oid() != PARENT);
+    }
+}
+
+#[test]
+fn new_objects_fit_if_their_names_are_free_and_their_needs_are_met() {
+    let names = |ours: Change, theirs: Change| {
+        let base = base();
+        let latest = reloaded(&changed(&base, theirs));
+        // The table `b` mentions `a`.
+        let mentioned = |_: &Arc<Catalog>, object: &Object| match object.name() {
+            "b" => vec![Oid(30_000)],
+            _ => Vec::new(),
+        };
+        let found = created_since(&base, &[&changed(&base, ours)], &latest, &mentioned);
+        found
+            .iter()
+            .map(|object| object.name().to_owned())
+            .collect::<Vec<_>>()
+    };
+    let create_all: Change = |catalog| {
+        for create in [create_a, create_view, create_child, create_b] {
+            create(catalog);
+        }
+    };
+    assert_eq!(names(comment, create_all), ["a", "v", "child", "b"]);
+    assert_eq!(names(drop_parent, create_all), ["a", "b"]);
+    let take_a: Change = |catalog| catalog.insert(enumeration(50_000, "a"));
+    assert_eq!(names(take_a, create_all), ["v", "child"]);
+    let over_new_column: Change = |catalog| {
+        add_column(catalog);
+        create_view(catalog);
+    };
+    assert_eq!(names(|_| {}, over_new_column), [""; 0]);
+}
+
+#[test]
+fn the_unused_number_is_above_all_but_those_of_rows_committed_ahead() {
+    assert_eq!(base().unused_number(), MOOD.0 + 2);
+    assert_eq!(changed(&base(), truncate).unused_number(), 40_011);
+    let loaded = changed(&base(), |catalog| {
+        alter_parent(catalog, |table| table.storage = 1 << 31)
+    });
+    assert_eq!(loaded.unused_number(), MOOD.0 + 2);
+}

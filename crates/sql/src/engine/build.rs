@@ -9,9 +9,11 @@
 //! Each line is a transaction. Writers check at their commit that the descriptor is still the one
 //! that they used. So after the first transaction, every writer keeps the index.
 //!
-//! The builder does not lock rows. A writer that changes a row's entry also writes the old one,
-//! even if it is not there yet. So it conflicts with a builder that adds this entry at the same
-//! time, and with no other.
+//! A writer that changes a row's entry also writes the old one, even if it is not there yet. So it
+//! conflicts with a builder that adds this entry at the same time, and with no other.
+//!
+//! Locks only keep the builder from starving: it queues for a row on which it loses again and
+//! again, and for the table before it changes the descriptor.
 //!
 //! Any process can continue a job, because its position is committed together with the entries.
 //! Two builders of one index conflict in the job, so one of them gives way.
@@ -33,12 +35,13 @@ use meridian_sql_ir::store::Begin;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
 
-use self::step::Step;
+use self::step::{Step, Work};
 use super::Engine;
-use super::turns::PATIENCE;
 
 /// How many rows the first step reads at most.
 const FIRST_ROWS: u64 = 500;
+/// After so many conflicts in a row, a builder locks the next row.
+const PATIENCE: usize = 3;
 /// How often a builder tries again while the store fails.
 const ATTEMPTS: usize = 30;
 /// How often a builder looks at a job that another one has, before it takes over.
@@ -71,6 +74,10 @@ impl Pace {
         }
     }
 
+    fn is_starving(self) -> bool {
+        self.conflicts > PATIENCE
+    }
+
     fn refused(self) -> Self {
         Self {
             rows: (self.rows / 4).max(1),
@@ -88,19 +95,14 @@ impl Engine {
         let (mut takes_over, mut looks, mut seen) = (takes_over, 0, None);
         let mut total = None;
         loop {
-            let turn = match pace.conflicts > PATIENCE {
-                true => {
-                    let catalog = self.known_catalog();
-                    let table = catalog.index(index).map(|(table, _)| table.storage);
-                    Some(self.turns.take(&table.into_iter().collect()).await)
-                }
-                false => None,
+            let work = Work {
+                index,
+                builder,
+                takes_over,
+                pace,
+                total,
             };
-            let step = self
-                .build_step(index, builder, takes_over, pace.rows, total)
-                .await;
-            drop(turn);
-            match step {
+            match self.build_step(work).await {
                 Ok(Step::Ended(result)) => return result,
                 Ok(Step::Advanced(job)) => {
                     (pace, failures) = (pace.advanced(), 0);

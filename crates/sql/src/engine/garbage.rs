@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, KeyValue, Scan, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
 
@@ -87,7 +87,7 @@ impl Engine {
             match self.collect_some(mark).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                // Another process is at it.
+                // Another process is at it, or a transaction still has a lock there.
                 Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -116,6 +116,13 @@ impl Engine {
         };
         if is_empty {
             txn.delete(mark.clone()).await?;
+        }
+        if let Some(validation) = txn.validation() {
+            // The other marks need not wait for it.
+            validation.set_commit_options(CommitOptions {
+                fails_if_locked: true,
+                ..CommitOptions::default()
+            });
         }
         txn.commit().await?;
         Ok(is_empty)

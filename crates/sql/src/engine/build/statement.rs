@@ -94,13 +94,8 @@ impl EngineSession {
     /// Removes the indexes of a statement that was cancelled.
     pub(in crate::engine) async fn cancel_building(&mut self) {
         for index in std::mem::take(&mut self.building) {
-            loop {
-                match self.engine.end_building(index, None).await {
-                    Err(error) if error.code == state::SERIALIZATION_FAILURE => {}
-                    // After other errors, the index will be completed.
-                    _ => break,
-                }
-            }
+            // After an error, the index will be completed.
+            let _ = self.engine.end_building(index, None).await;
         }
     }
 }

@@ -1,21 +1,30 @@
 //! One transaction of a builder.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{decode, entry, not_unique, rest_of_key};
+use futures::future::{Either, select};
+use meridian_sql_executor::{Waiting, decode, entry, lock_on, not_unique, rest_of_key};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_types::{LockMode, LockWait};
 
 use super::super::Engine;
+use super::super::contention::Conflict;
 use super::super::transaction::TransactionState;
+use super::Pace;
 
 /// A step ends with the page that brings its rows to so many bytes.
 const STEP_BYTES: usize = 4 << 20;
+/// How many conflicts a step bears before it gives up the lock of the table.
+const LOCKED_CONFLICTS: usize = 20;
+/// After an hour, no transaction is open that began before.
+const WRITERS_MICROS: i64 = 3_600_000_000;
 
 /// What a step has done.
 pub(super) enum Step {
@@ -27,18 +36,70 @@ pub(super) enum Step {
     Busy(Job),
 }
 
+/// What a step has to commit.
+enum Written {
+    Nothing(Step),
+    /// With the entries that it has added.
+    Job(Step),
+    /// Also the descriptor of the table with this storage.
+    Descriptor(Step, u32),
+}
+
+/// What a step is to do.
+#[derive(Clone, Copy)]
+pub(super) struct Work {
+    pub(super) index: Oid,
+    pub(super) builder: u64,
+    /// Even if another builder has the job.
+    pub(super) takes_over: bool,
+    pub(super) pace: Pace,
+    /// How many rows there are, if they were counted.
+    pub(super) total: Option<u64>,
+}
+
 impl Engine {
-    /// Adds the entries of the next rows. `takes_over`: even if another builder has the job.
-    /// `total`: how many rows there are, if they were counted.
-    pub(super) async fn build_step(
-        &self,
-        index: Oid,
-        builder: u64,
-        takes_over: bool,
-        rows: u64,
-        total: Option<u64>,
-    ) -> SqlResult<Step> {
-        let open = self.open(Begin::default()).await?;
+    /// Adds the entries of the next rows.
+    pub(super) async fn build_step(&self, work: Work) -> SqlResult<Step> {
+        let mut open = self.open(Begin::default()).await?;
+        let mut rows = work.pace.rows;
+        if work.pace.is_starving() && lock_next_row(&open, work.index).await? {
+            (open, rows) = (self.reopen(&open).await?, 1);
+        }
+        let (mut is_locked, mut conflicts) = (false, 0);
+        let result = loop {
+            let (step, changed) = match self.write_step(&open, work, rows).await? {
+                Written::Nothing(step) => break Ok(step),
+                Written::Job(step) => (step, None),
+                Written::Descriptor(step, storage) => (step, Some(storage)),
+            };
+            if let Some(storage) = changed.filter(|_| !is_locked && open.locking_snapshot().is_some()) {
+                // Waiting for the table while it holds a row could deadlock.
+                open.release_locks().await;
+                open.lock_for_change(&[storage]).await?;
+                is_locked = true;
+            } else {
+                match open.txn.commit().await {
+                    // It keeps the lock, for which it may have waited long.
+                    Err(error) if is_locked && conflicts < LOCKED_CONFLICTS => note_conflict(&open, error)?,
+                    committed => break committed.map(|()| step),
+                }
+                conflicts += 1;
+            }
+            open = self.reopen(&open).await?;
+        };
+        open.release_locks().await;
+        result
+    }
+
+    /// The writes of a step that reads so many rows.
+    async fn write_step(&self, open: &TransactionState, work: Work, rows: u64) -> SqlResult<Written> {
+        let Work {
+            index,
+            builder,
+            takes_over,
+            pace: _,
+            total,
+        } = work;
         let txn = &*open.txn;
         let Some(mut job) = Job::load(txn, index).await? else {
             // With a clock beyond its bound, this snapshot can be older than the job's commit.
@@ -47,30 +108,31 @@ impl Engine {
             return Err(SqlError::new(state::CANNOT_CONNECT_NOW, what));
         };
         if let Some(result) = job.result() {
-            return Ok(Step::Ended(result));
+            return Ok(Written::Nothing(Step::Ended(result)));
         }
-        let found = open.catalog.index(index);
-        match found {
+        let mut built = None;
+        match open.catalog.index(index) {
             // With its table, the old index was built anew, too.
             None if job.is_replacement => job.state = JobState::Done,
             None => job.state = JobState::Dropped,
             // The table was emptied or written anew.
             Some((_, found)) if !found.is_building => job.state = JobState::Done,
             Some(_) if job.builder != builder && job.builder != 0 && !takes_over => {
-                return Ok(Step::Busy(job));
+                return Ok(Written::Nothing(Step::Busy(job)));
             }
             Some((table, _)) => {
                 job.builder = builder;
                 job.rows_total = total.unwrap_or(job.rows_total);
-                self.add_next(&open, table, &mut job, rows).await?;
+                self.add_next(open, table, &mut job, rows).await?;
+                built = Some(table.storage);
             }
         }
         job.changed = (self.clock)();
         job.store(txn).await?;
-        txn.commit().await?;
-        Ok(match job.result() {
-            Some(result) => Step::Ended(result),
-            None => Step::Advanced(job),
+        Ok(match (job.result(), built) {
+            (Some(result), Some(storage)) => Written::Descriptor(Step::Ended(result), storage),
+            (Some(result), None) => Written::Job(Step::Ended(result)),
+            (None, _) => Written::Job(Step::Advanced(job)),
         })
     }
 
@@ -146,23 +208,97 @@ impl Engine {
     /// Removes an index that is still being built: because of an error, or because its statement
     /// was cancelled.
     pub(super) async fn end_building(&self, index: Oid, error: Option<&SqlError>) -> SqlResult<()> {
-        let open = self.open(Begin::default()).await?;
-        let txn = &*open.txn;
-        if let Some((table, found)) = open.catalog.index(index)
-            && found.is_building
-        {
-            remove(txn, table, index).await?;
-            if let Some(mut job) = Job::load(txn, index).await? {
-                match error {
-                    Some(error) => job.fail(error),
-                    None => job.state = JobState::Dropped,
-                }
-                job.changed = (self.clock)();
-                job.store(txn).await?;
+        let mut open = self.open(Begin::default()).await?;
+        let storage = open.catalog.index(index).map(|(table, _)| table.storage);
+        let is_locked = {
+            let locking = pin!(open.lock_for_change(storage.as_slice()));
+            match error {
+                Some(_) => locking.await.map(|_| true)?,
+                // The statement may have been cancelled because it waited for this lock.
+                None => matches!(select(locking, self.store.wait()).await, Either::Left((Ok(_), _))),
+            }
+        };
+        loop {
+            open = self.reopen(&open).await?;
+            self.write_end(&open, index, error, is_locked).await?;
+            match open.txn.commit().await {
+                Ok(()) => break,
+                Err(error) => note_conflict(&open, error)?,
             }
         }
-        txn.commit().await
+        open.release_locks().await;
+        Ok(())
     }
+
+    /// Without the lock of the table, its open writers are left to commit entries of the index.
+    async fn write_end(
+        &self,
+        open: &TransactionState,
+        index: Oid,
+        error: Option<&SqlError>,
+        is_locked: bool,
+    ) -> SqlResult<()> {
+        let (txn, now) = (&*open.txn, (self.clock)());
+        let Some((table, found)) = open.catalog.index(index).filter(|(_, found)| found.is_building) else {
+            return Ok(());
+        };
+        if is_locked {
+            remove(txn, table, index).await?;
+        } else {
+            let due = now.saturating_add(WRITERS_MICROS).to_be_bytes().to_vec();
+            txn.put(keys::dropped_index(table.storage, found.id), due.into())
+                .await?;
+            catalog::touch(txn, &open.catalog).await?;
+            // Unlike `catalog::store`, this leaves the locked version key of the table alone.
+            let descriptor = serde_json::to_vec(&Object::Table(without(table, index)))
+                .map_err(|error| SqlError::internal(error.to_string()))?;
+            txn.put(keys::descriptor(table.oid), descriptor.into()).await?;
+        }
+        let Some(mut job) = Job::load(txn, index).await? else {
+            return Ok(());
+        };
+        match error {
+            Some(error) => job.fail(error),
+            None => job.state = JobState::Dropped,
+        }
+        job.changed = now;
+        job.store(txn).await
+    }
+}
+
+/// Lets the next snapshot show the winner of a conflict. Returns any other error.
+fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
+    if error.code != state::SERIALIZATION_FAILURE {
+        return Err(error);
+    }
+    if let Some(written_at) = Conflict::of(&error).written_at {
+        open.scope.held.note_outdated(written_at);
+    }
+    Ok(())
+}
+
+/// Keeps writers from the row at which a job goes on. Returns whether it has locked one.
+async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
+    let found = open
+        .catalog
+        .index(index)
+        .filter(|_| open.locking_snapshot().is_some());
+    let Some(((table, _), job)) = found.zip(Job::load(&*open.txn, index).await?) else {
+        return Ok(false);
+    };
+    let Some((key, _)) = next_rows(&*open.txn, table, &job.position, 1).await?.pop() else {
+        return Ok(false);
+    };
+    let waiting = Waiting {
+        wait: LockWait::Briefly,
+        is_firm: false,
+        timeout_ms: 0,
+    };
+    let held = &open.scope.held;
+    let grant = held
+        .take(vec![lock_on(key, LockMode::ForShare)], Vec::new(), waiting)
+        .await?;
+    Ok(grant.map(|grant| held.note_outdated(grant.newest.0)).is_some())
 }
 
 /// An entry that must exist, with the row that it belongs to.
@@ -243,19 +379,23 @@ async fn give_up(txn: &dyn Transaction, table: &Table, job: &mut Job, error: &Sq
 }
 
 async fn remove(txn: &dyn Transaction, table: &Table, index: Oid) -> SqlResult<()> {
-    let mut table = table.clone();
     let removed = table.indexes.iter().filter(|known| known.oid == index);
     for id in removed.map(|index| index.id) {
         txn.put(keys::dropped_index(table.storage, id), Bytes::new())
             .await?;
     }
+    change(txn, without(table, index)).await
+}
+
+fn without(table: &Table, index: Oid) -> Table {
+    let mut table = table.clone();
     table.indexes.retain(|known| known.oid != index);
     table.part_comments.retain(|comment| comment.oid != index);
-    change(txn, table).await
+    table
 }
 
 /// Stores the changed descriptor of a table.
 async fn change(txn: &dyn Transaction, table: Table) -> SqlResult<()> {
-    catalog::touch(txn, 0).await?;
+    catalog::touch_at(txn, keys::catalog_version()).await?;
     catalog::store(txn, table.oid, Some(&Object::Table(table))).await
 }

@@ -1,0 +1,52 @@
+//! Online builds of indexes beside READ COMMITTED writers. PostgreSQL's differ.
+
+use super::script::{Sessions, eventually};
+
+/// `a` builds an index, and waits with its last step for the open transaction of `c`.
+async fn waiting_builder() -> Sessions {
+    let mut sessions = Sessions::by_default().await;
+    let script = "
+        a: CREATE TABLE large (id int PRIMARY KEY, n int)
+        a: INSERT INTO large SELECT n, n FROM generate_series(1, 5000) n
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on
+        c: SET meridian.read_committed = on
+        b: BEGIN; INSERT INTO large VALUES (-1, -1)
+        a: CREATE INDEX by_n ON large (n) => waits
+        c: BEGIN
+        c: INSERT INTO large VALUES (-2, -2) => waits
+        b: COMMIT
+        c resumes";
+    sessions.run(script).await;
+    let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    eventually(sessions.client("b"), waits, "1").await;
+    sessions
+}
+
+#[tokio::test]
+async fn later_writers_queue_behind_the_last_step() {
+    let script = "
+        b: CREATE TABLE unrelated (n int)
+        b: BEGIN
+        b: INSERT INTO large VALUES (-3, -3) => waits
+        c: COMMIT
+        a resumes
+        b resumes
+        b: COMMIT
+        a: SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass => t
+        a: SELECT id FROM large WHERE n < 2 ORDER BY n => -3 -2 -1 1";
+    waiting_builder().await.run(script).await;
+}
+
+#[tokio::test]
+async fn a_cancelled_build_does_not_wait_for_writers() {
+    let mut sessions = waiting_builder().await;
+    sessions.cancel("a").await;
+    let script = "
+        a resumes => error 57014
+        a: SELECT to_regclass('by_n') => NULL
+        b: INSERT INTO large VALUES (-3, -3)
+        c: INSERT INTO large VALUES (-4, -4); COMMIT
+        a: SELECT id FROM large WHERE n < 0 ORDER BY n => -4 -3 -2 -1";
+    sessions.run(script).await;
+}

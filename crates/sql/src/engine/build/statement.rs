@@ -4,6 +4,7 @@
 //! it, the index is removed. If the client or the process is gone, another process completes it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::{self, ConstraintKind, Ddl, TableAction};
@@ -56,6 +57,8 @@ impl EngineSession {
         }
         // They stay here only if this future is dropped.
         self.building.clone_from(&indexes);
+        // Though it has committed, the statement can be cancelled again.
+        self.is_committing.store(false, Ordering::Relaxed);
         let mut result = Ok(());
         for index in indexes {
             if result.is_ok() {

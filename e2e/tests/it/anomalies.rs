@@ -85,7 +85,7 @@ async fn both_sign_off(client: &Client, prefix: &str, isolation: Isolation, for_
     for txn in [&first, &second] {
         for key in &keys {
             let value = if for_update {
-                txn.get_for_update(key.clone()).await.unwrap()
+                txn.get_checked(key.clone()).await.unwrap()
             } else {
                 txn.get(key.clone()).await.unwrap()
             };

@@ -13,6 +13,7 @@ mod failover;
 mod import;
 mod journal_loss;
 mod lifetimes;
+mod locks;
 mod membership;
 mod metrics;
 mod neighbours;

@@ -14,9 +14,11 @@ use meridian_client::proto::{
     AdoptAdjudicators, ClusterStatusResponse, FaultReport, ListAccessResponse, NewPassword, RangeMove,
 };
 use meridian_client::{
-    AccessChange, Builder, Client, CommitToken, Committed, Error, Execute, Executed, Hop, HopKind, Isolation,
-    Key, KeyRange, KvError, Outcome, Predicate, RangeChange, Result, RetryBudget, Row, Scan, ScanOptions,
-    Snapshot, Timestamp, Trace, Transaction, Txn, TxnId, TxnOptions, Versioned, password_verifier,
+    AccessChange, Addition, AtomicOperation, Builder, Client, CommitOptions, CommitToken, Committed, Error,
+    Execute, Executed, Grant, Hop, HopKind, Isolation, Key, KeyRange, KvError, Lock, LockEntry, LockMode,
+    LockOutcome, LockRequest, LockWait, LockWaiting, Locker, LockerId, NumberEncoding, Outcome, Predicate,
+    RangeChange, Result, RetryBudget, Row, Scan, ScanOptions, Snapshot, Timestamp, Trace, Transaction, Txn,
+    TxnId, TxnOptions, Versioned, password_verifier,
 };
 
 fn builders(client: &Client, budget: RetryBudget) -> Result<Builder> {
@@ -160,6 +162,143 @@ async fn operations(txn: &Txn) -> Result<()> {
     Txn::clear_range(txn, KeyRange::all()).await?;
     Txn::savepoint(txn, "here").await?;
     Txn::rollback_to(txn, String::from("here")).await
+}
+
+async fn atomics(client: &Client, txn: &Txn) -> Result<()> {
+    let _: Committed = Client::add(client, "key", 1_i64).await?;
+    let _: Committed = Client::min(client, "key", 1_i64).await?;
+    let _: Committed = Client::max(client, "key", 1_i64).await?;
+    let execute = Execute::add(Execute::new(), "key", 1_i64);
+    let _: Execute = Execute::max(Execute::min(execute, "key", 1_i64), "key", 1_i64);
+    Txn::add(txn, "key", 1_i64).await?;
+    Txn::min(txn, "key", 1_i64).await?;
+    Txn::max(txn, "key", 1_i64).await
+}
+
+async fn checks(txn: &Txn) -> Result<()> {
+    let _: Option<Bytes> = Txn::get_checked(txn, "key").await?;
+    let _: Vec<Option<Bytes>> = Txn::batch_get_checked(txn, ["a", "b"]).await?;
+    Txn::refresh(txn, Timestamp::ZERO).await?;
+    Txn::check_since(
+        txn,
+        Timestamp::ZERO,
+        vec![Key::from("key")],
+        vec![KeyRange::all()],
+    )
+    .await?;
+    let CommitOptions {
+        locker,
+        fails_if_locked,
+        additions,
+        addition_reads,
+        ..
+    } = CommitOptions::default();
+    let _: (Option<Locker>, bool, Vec<Addition>, Vec<Key>) =
+        (locker, fails_if_locked, additions, addition_reads);
+    Txn::set_commit_options(txn, CommitOptions::default());
+    Ok(())
+}
+
+fn additions(addition: Addition) {
+    let _: Option<Bytes> = Addition::repeat(&addition, b"1", b"2");
+    let Addition {
+        key,
+        prefix,
+        suffix,
+        encoding,
+        operation,
+        operand,
+        low,
+        high,
+    } = addition;
+    let _: (Key, [usize; 2], [i64; 3]) = (key, [prefix, suffix], [operand, low, high]);
+    let (AtomicOperation::Add | AtomicOperation::Min | AtomicOperation::Max) = operation;
+    let _: Option<i64> = AtomicOperation::apply(operation, 1, 2);
+    let (NumberEncoding::Text | NumberEncoding::Integer | NumberEncoding::Numeric) = encoding;
+    if let Some((digits, scale)) = NumberEncoding::decode(encoding, b"1") {
+        let _ = NumberEncoding::encode(encoding, digits, scale);
+    }
+}
+
+async fn locks(client: &Client, request: LockRequest) -> Result<()> {
+    let LockRequest {
+        locks,
+        watched,
+        wait,
+        is_firm,
+    } = request.clone();
+    let _: (Vec<KeyRange>, bool) = (watched, is_firm);
+    match wait {
+        LockWait::Patiently | LockWait::Briefly | LockWait::Together => {}
+        LockWait::Never {
+            wanted,
+            unchanged_since,
+        } => {
+            let _: (usize, Option<Timestamp>) = (wanted, unchanged_since);
+        }
+    }
+    let locker: Locker = Client::locker(
+        client,
+        LockerId {
+            session: 1_u64,
+            scope: 2_u64,
+        },
+    );
+    let _: LockerId = Locker::id(&locker.clone());
+    match Locker::lock(&locker, request).await? {
+        LockOutcome::Granted(Grant {
+            taken,
+            newest,
+            newest_skipped,
+        }) => {
+            let _: (Vec<usize>, [Timestamp; 2]) = (taken, [newest, newest_skipped]);
+        }
+        LockOutcome::Deadlock { cycle } => drop::<Vec<u64>>(cycle),
+        LockOutcome::Unsupported => {}
+    }
+    let (): () = Locker::unlock(&locker, &locks).await;
+    let (): () = Locker::unlock_all(&locker).await;
+    for LockEntry {
+        lock,
+        locker,
+        waiting,
+    } in Client::locks(client).await?
+    {
+        let Lock { key, mode } = lock;
+        let _: (Key, LockMode, LockerId) = (key, mode, locker);
+        if let Some(LockWaiting {
+            waited,
+            blocked_by,
+            waits_for,
+        }) = waiting
+        {
+            let _: (Duration, [Vec<u64>; 2]) = (waited, [blocked_by, waits_for]);
+        }
+    }
+    Ok(())
+}
+
+fn lock_modes(mode: LockMode) {
+    let (LockMode::AccessShare
+    | LockMode::RowShare
+    | LockMode::RowExclusive
+    | LockMode::ShareUpdateExclusive
+    | LockMode::Share
+    | LockMode::ShareRowExclusive
+    | LockMode::Exclusive
+    | LockMode::AccessExclusive
+    | LockMode::ForKeyShare
+    | LockMode::ForShare
+    | LockMode::ForAddition
+    | LockMode::ForNoKeyUpdate
+    | LockMode::ForUpdate) = mode;
+    let _: [bool; 4] = [
+        LockMode::conflicts_with(mode, LockMode::ALL[0]),
+        LockMode::excludes_writes(mode),
+        LockMode::excludes_checks(mode),
+        LockMode::permits_writes(mode),
+    ];
+    let _: Option<LockMode> = LockMode::from_wire(LockMode::to_wire(mode));
 }
 
 async fn scans(txn: &Txn) -> Result<()> {

@@ -129,11 +129,14 @@ fn the_client_library_keeps_every_public_item() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
     let exported = exported(&fs::read_to_string(root.join("client/src/lib.rs")).unwrap());
     let mut items = exported.clone();
-    let client = fs::read_dir(root.join("client/src"))
-        .unwrap()
+    let client = ["client/src", "client/src/txn"]
+        .into_iter()
+        .flat_map(|directory| fs::read_dir(root.join(directory)).unwrap())
         .map(|entry| entry.unwrap().path());
     let client = client.filter(|path| path.extension().is_some_and(|extension| extension == "rs"));
     let others = [
+        "types/src/addition.rs",
+        "types/src/lock.rs",
         "types/src/key.rs",
         "types/src/time.rs",
         "types/src/id.rs",

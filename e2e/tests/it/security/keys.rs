@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use meridian_client::proto::NewPassword;
 use meridian_client::proto::permission::Action;
-use meridian_client::{AccessChange, Client, Execute, KeyRange, ScanOptions, TxnOptions, password_verifier};
+use meridian_client::{
+    AccessChange, Client, Execute, KeyRange, Lock, LockMode, LockRequest, LockWait, LockerId, ScanOptions,
+    TxnOptions, password_verifier,
+};
 use meridian_e2e::{Cluster, Layout};
 
 use super::{add_user, grant, permission, reason};
@@ -104,6 +107,29 @@ async fn users_can_do_what_they_were_granted() {
         reasons(&alice, "x/").await,
         all(&all(&[]).iter().map(|(name, _)| *name).collect::<Vec<_>>())
     );
+    // A lock needs the permission to write, but a read for update does without one.
+    let locker = alice.locker(LockerId { session: 1, scope: 0 });
+    for (key, is_firm, expected) in [
+        ("w/key", false, ""),
+        ("w/key", true, DENIED),
+        ("r/key", false, DENIED),
+    ] {
+        let (key, mode) = (key.into(), LockMode::ForUpdate);
+        let request = LockRequest {
+            locks: vec![Lock { key, mode }],
+            watched: Vec::new(),
+            wait: LockWait::Briefly,
+            is_firm,
+        };
+        assert_eq!(reason(&locker.lock(request).await), expected);
+    }
+    drop(locker);
+    assert_eq!(reason(&alice.locks().await), DENIED);
+    let for_update = alice.transact(|txn| async move { txn.get_for_update("r/key").await });
+    assert_eq!(for_update.await.unwrap().unwrap(), "secret");
+    for key in ["r/number", "w/number"] {
+        assert_eq!(reason(&alice.add(key, 1).await), DENIED);
+    }
     // One forbidden key is enough.
     for range in [
         KeyRange::all(),

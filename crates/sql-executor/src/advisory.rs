@@ -139,7 +139,7 @@ impl Run {
         let earlier = std::mem::take(&mut lock(&self.statement.advisory_calls).earlier);
         for call in earlier {
             if let AdvisoryCall::Locked(taken) = call {
-                self.session.locks.release(taken).await?;
+                self.session.locks.release(taken, self.since()).await?;
             }
         }
         Ok(())
@@ -183,27 +183,30 @@ impl Run {
         }
         let began = self.now();
         let waiting = Waiting {
-            wait: match waits {
-                true => LockWait::Patiently,
-                false => LockWait::Never {
-                    wanted: 1,
-                    unchanged_since: None,
-                },
-            },
+            wait: if waits { LockWait::Patiently } else { session::TRY },
             is_firm: true,
             ..Waiting::of(&env.context)
         };
         let Some(place) = locks.queue(named, traces(named.name), waiting).await? else {
             return Ok(false);
         };
-        while !locks.record(named, self.now()).await? {
-            if !waits {
-                locks.leave(place).await;
-                return Ok(false);
+        let mut has_followed = false;
+        loop {
+            match locks.record(named, self.now()).await? {
+                Some(was_expired) => break has_followed |= was_expired,
+                None if waits => self.wait_for_record(began, env).await?,
+                None => {
+                    locks.leave(place).await;
+                    return Ok(false);
+                }
             }
-            self.wait_for_record(began, env).await?;
+            has_followed = true;
         }
-        let newest = locks.hold(named, place, self.now());
+        let mut newest = locks.hold(named, place, self.now(), self.since());
+        if has_followed {
+            // The last holder has not released the lock, so the grant knows nothing of its work.
+            newest = newest.max(self.since() + 1);
+        }
         self.note_call(call);
         if self.locking.snapshot.is_some_and(|snapshot| newest > snapshot) {
             // The snapshot lacks what the last holder did. If it cannot advance, the commit fails.
@@ -234,6 +237,9 @@ impl Run {
                 return Ok(false);
             }
             self.wait_for_record(began, env).await?;
+            self.locking
+                .snapshot
+                .inspect(|snapshot| held.note_outdated(snapshot + 1));
         }
         if self.is_read_only {
             return Ok(true);
@@ -271,7 +277,7 @@ impl Run {
         if self.is_repeated {
             return Ok(false);
         }
-        let was_held = self.session.locks.release(named).await?;
+        let was_held = self.session.locks.release(named, self.since()).await?;
         if was_held {
             self.note_call(call);
         } else {

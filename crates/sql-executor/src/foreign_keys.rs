@@ -201,7 +201,7 @@ impl Run {
         Ok(())
     }
 
-    /// Leaves checks for the commit to repeat, if this statement does not have their ranges checked.
+    /// Leaves checks for the commit to repeat, if this statement's ranges are not validated.
     pub(crate) fn recheck(&self, checks: impl Iterator<Item = PendingCheck>) {
         if self.locking.locks_writes {
             crate::run::lock(&self.transaction.rechecks).extend(checks);

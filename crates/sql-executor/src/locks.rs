@@ -32,6 +32,8 @@ use crate::Run;
 pub struct Locking {
     /// The timestamp of its snapshot. `None`: it takes no locks at the owners.
     pub snapshot: Option<u64>,
+    /// The same even then; 0 if the cluster version has no locks.
+    pub since: u64,
     /// READ COMMITTED in a transaction block: it locks what it writes.
     pub locks_writes: bool,
 }
@@ -65,7 +67,7 @@ fn not_available(what: &str, table: &str) -> SqlError {
 impl Run {
     /// The snapshot from which the commit enforces the locks of this statement.
     pub(crate) fn since(&self) -> u64 {
-        self.locking.snapshot.unwrap_or_default()
+        self.locking.since
     }
 
     /// Waits for locks. If their keys or the watched ones have changed since the snapshot, the
@@ -97,6 +99,11 @@ impl Run {
             ..Grant::default()
         };
         if self.is_repeated || known.taken.len() == locks.len() {
+            known
+                .taken
+                .iter()
+                .filter_map(|at| locks.get(*at))
+                .for_each(|lock| _ = held.claim(lock));
             return Ok(known);
         }
         let waiting = Waiting {

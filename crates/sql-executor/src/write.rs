@@ -123,7 +123,7 @@ impl<'r> Writer<'r> {
     /// Locks a row that is deleted, or whose key columns change. Rows may refer to it meanwhile, so
     /// its guard key is written too.
     fn lose_key(&self, row: &Bytes, is_referenced: bool) {
-        self.run.want_lock(row, LockMode::ForUpdate);
+        self.run.change_row(row, LockMode::ForUpdate);
         if is_referenced {
             let guard = keys::guard(row);
             self.run.want_lock(&guard, LockMode::Exclusive);
@@ -260,7 +260,7 @@ impl<'r> Writer<'r> {
             let after = entries(&self.table, &self.rules, new, &self.env)?;
             if let Some(row) = before.first() {
                 match unique_keys(&before).eq(unique_keys(&after)) {
-                    true => self.run.want_lock(&row.key, LockMode::ForNoKeyUpdate),
+                    true => self.run.change_row(&row.key, LockMode::ForNoKeyUpdate),
                     false => {
                         self.lose_key(
                             &row.key,

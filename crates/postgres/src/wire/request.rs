@@ -133,8 +133,12 @@ pub(crate) fn refused(input: &[u8], error: SqlError) -> Request {
     }
 }
 
-/// Whether the input begins with Sync.
-pub(crate) fn is_sync(input: &[u8]) -> bool {
+/// Whether the input begins with Sync. Some drivers close their portal before it.
+pub(crate) fn is_sync(mut input: &[u8]) -> bool {
+    while let Some(&[b'C', a, b, c, d]) = input.first_chunk::<HEADER>() {
+        let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
+        input = input.get(length.saturating_add(1)..).unwrap_or_default();
+    }
     input.starts_with(b"S\0\0\0\x04")
 }
 

@@ -40,6 +40,12 @@ const CHUNK: usize = 1_000;
 /// How many warnings wait for the client.
 const MAX_WARNINGS: usize = 100;
 
+/// Takes one lock if it is free.
+pub(super) const TRY: LockWait = LockWait::Never {
+    wanted: 1,
+    unchanged_since: None,
+};
+
 /// An advisory lock in one of its two modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionLock {
@@ -77,6 +83,9 @@ pub struct SessionLocks {
     next_scope: AtomicU64,
     owner: Owner,
     held: Mutex<BTreeMap<SessionLock, Held>>,
+    /// The locks that it has taken and released in one snapshot, with the timestamps of the
+    /// releases. Taking such a lock again must not mistake these for the work of another holder.
+    released: Mutex<(u64, BTreeMap<AdvisoryLock, u64>)>,
     warnings: Mutex<Vec<Notice>>,
     /// Where locks go that the session has not released when it ends.
     left: Arc<Mutex<Vec<LeftLock>>>,
@@ -86,6 +95,8 @@ pub struct SessionLocks {
 struct Held {
     count: u64,
     until: i64,
+    /// The snapshot of the statement that took it.
+    snapshot: u64,
     at_owner: HeldLocks,
 }
 
@@ -129,6 +140,7 @@ impl SessionLocks {
             next_scope: AtomicU64::new(1),
             owner: Random::default().bytes(),
             held: Mutex::default(),
+            released: Mutex::default(),
             warnings: Mutex::default(),
             left,
         }
@@ -207,8 +219,7 @@ impl SessionLocks {
     ) -> SqlResult<Option<Place>> {
         let at_owner = self.new_holder();
         let grant = at_owner.take(vec![named.at_owner()], watched, waiting).await?;
-        let is_busy = matches!(waiting.wait, LockWait::Never { .. })
-            && grant.as_ref().is_some_and(|grant| grant.taken.is_empty());
+        let is_busy = waiting.wait == TRY && grant.as_ref().is_some_and(|grant| grant.taken.is_empty());
         let newest = grant.map_or(0, |grant| grant.newest.0);
         Ok((!is_busy).then_some(Place { at_owner, newest }))
     }
@@ -218,15 +229,21 @@ impl SessionLocks {
     }
 
     /// Keeps a lock that has its record. Returns the newest write of an earlier holder.
-    pub(super) fn hold(&self, named: SessionLock, place: Place, now: i64) -> u64 {
+    pub(super) fn hold(&self, named: SessionLock, place: Place, now: i64, snapshot: u64) -> u64 {
         let held = Held {
             count: 1,
             // The record is a little older.
             until: now.saturating_add(LEASE_MICROS - 500_000),
+            snapshot,
             at_owner: place.at_owner,
         };
         lock(&self.held).insert(named, held);
-        place.newest
+        let (_, released) = &*lock(&self.released);
+        if released.get(&named.name) == Some(&place.newest) {
+            0
+        } else {
+            place.newest
+        }
     }
 
     /// The keys of the expired records that are in the way. `None`: one has not expired.
@@ -268,14 +285,16 @@ impl SessionLocks {
         Ok(self.obstacles(&*txn, named, now).await?.is_some())
     }
 
-    /// Writes the record of a lock. Returns whether it was free.
-    pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<bool> {
+    /// Writes the record of a lock, and returns whether it has replaced an expired one. `None`: the
+    /// lock is not free.
+    pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<bool>> {
         let part = |part| keys::advisory(named.name, part);
         loop {
             let txn = self.store.begin(Begin::default()).await?;
             let Some(expired) = self.obstacles(&*txn, named, now).await? else {
-                return Ok(false);
+                return Ok(None);
             };
+            let was_expired = !expired.is_empty();
             for key in expired {
                 txn.delete(key).await?;
             }
@@ -287,13 +306,13 @@ impl SessionLocks {
             txn.put(holder, self.owner.to_vec().into()).await?;
             txn.put(until, lease(now)).await?;
             if commit(&*txn).await? {
-                return Ok(true);
+                return Ok(Some(was_expired));
             }
         }
     }
 
     /// Gives a lock back once. Returns whether the session had it.
-    pub(super) async fn release(&self, named: SessionLock) -> SqlResult<bool> {
+    pub(super) async fn release(&self, named: SessionLock, snapshot: u64) -> SqlResult<bool> {
         let released = {
             let mut held = lock(&self.held);
             let Some(found) = held.get_mut(&named) else {
@@ -303,19 +322,36 @@ impl SessionLocks {
             if found.count > 0 {
                 return Ok(true);
             }
-            held.remove_entry(&named)
+            held.remove(&named)
         };
-        self.end(released.into_iter().collect()).await.map(|()| true)
+        let Some(released) = released else {
+            return Ok(false);
+        };
+        // The record goes first, so that the next in the queue finds none.
+        change_records(&*self.store, &[(self.owner, named)], None).await?;
+        if snapshot > 0 && released.snapshot == snapshot {
+            let waiting = Waiting {
+                wait: TRY,
+                is_firm: true,
+                timeout_ms: 0,
+            };
+            let asked = released
+                .at_owner
+                .take(vec![named.at_owner()], super::traces(named.name), waiting);
+            let newest = asked.await.ok().flatten().map(|grant| grant.newest.0);
+            let (known, all) = &mut *lock(&self.released);
+            if std::mem::replace(known, snapshot) != snapshot {
+                all.clear();
+            }
+            all.extend(newest.map(|newest| (named.name, newest)));
+        }
+        released.at_owner.release_all().await;
+        Ok(true)
     }
 
     /// Gives all locks back.
     pub async fn release_all(&self) -> SqlResult<()> {
-        let held = std::mem::take(&mut *lock(&self.held));
-        self.end(held).await
-    }
-
-    /// The records go first, so that the next in the queue finds none.
-    async fn end(&self, locks: BTreeMap<SessionLock, Held>) -> SqlResult<()> {
+        let locks = std::mem::take(&mut *lock(&self.held));
         let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
         change_records(&*self.store, &records, None).await?;
         futures::future::join_all(locks.values().map(|held| held.at_owner.release_all())).await;

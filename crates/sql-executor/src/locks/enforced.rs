@@ -19,6 +19,8 @@ const MAX_ROWS: usize = MAX_TXN_READS / 10 * 9;
 const MAX_KEY_BYTES: usize = MAX_TXN_READ_BYTES / 3;
 /// The same for the referenced rows of foreign keys that are validated.
 const MAX_PARENTS: usize = MAX_TXN_READS / 2;
+/// With more rows, the markers of their tables are checked as a whole.
+const MAX_MARKED_ROWS: usize = 100;
 
 /// What a transaction has locked, and which tables it has read.
 #[derive(Default)]
@@ -32,6 +34,9 @@ struct State {
     strongest: BTreeMap<Bytes, usize>,
     key_bytes: usize,
     tables: Vec<LockedTable>,
+    /// The markers of shared locks on the rows that it has changed or locked exclusively, each with
+    /// the snapshot from which there may be none.
+    markers: Vec<((Bytes, Bytes), u64)>,
     /// The guard keys to write.
     guards: Vec<Bytes>,
     /// The tables with more of them than a transaction can write.
@@ -120,6 +125,27 @@ impl Locks {
         true
     }
 
+    /// The transaction changes a row in this mode, or locks it so. Holders of shared locks do not
+    /// write the row, so it must check their markers. Returns the range of these, if it is new.
+    pub(crate) fn exclude_sharers(&self, row: &[u8], mode: LockMode, since: u64) -> Option<(Bytes, Bytes)> {
+        let markers = &mut self.state().markers;
+        let span = match markers.len() < MAX_MARKED_ROWS {
+            _ if mode < LockMode::ForNoKeyUpdate => return None,
+            true => keys::share_markers(row, mode == LockMode::ForUpdate),
+            false => keys::all_share_markers(keys::storage(row)?),
+        };
+        let is_new = markers.iter().rev().all(|(known, _)| *known != span);
+        is_new.then(|| {
+            markers.push((span.clone(), since));
+            span
+        })
+    }
+
+    /// The markers that the commit must check, each from a snapshot.
+    pub fn markers(&self) -> Vec<((Bytes, Bytes), u64)> {
+        self.state().markers.clone()
+    }
+
     /// The transaction has deleted a row that foreign keys may refer to, or changed its key.
     pub(crate) fn note_guard(&self, guard: Bytes) {
         let mut state = self.state();
@@ -189,17 +215,23 @@ impl Locks {
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
-    pub fn mark(&self) -> [usize; 3] {
+    pub fn mark(&self) -> [usize; 4] {
         let state = self.state();
-        [state.rows.len(), state.tables.len(), state.guards.len()]
+        [
+            state.rows.len(),
+            state.tables.len(),
+            state.guards.len(),
+            state.markers.len(),
+        ]
     }
 
     /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
-    pub fn release_since(&self, [rows, tables, guards]: [usize; 3]) {
+    pub fn release_since(&self, [rows, tables, guards, markers]: [usize; 4]) {
         let state = &mut *self.state();
         state.rows.truncate(rows);
         state.tables.truncate(tables);
         state.guards.truncate(guards);
+        state.markers.truncate(markers);
         state.strongest.clear();
         for (position, row) in state.rows.iter_mut().enumerate() {
             row.is_written = false;

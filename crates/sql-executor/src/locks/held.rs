@@ -1,6 +1,7 @@
 //! The locks that a transaction or a session holds at the owners of their keys (R23).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
@@ -56,6 +57,22 @@ struct State {
     held: BTreeMap<Lock, usize>,
     next: usize,
     outdated: Option<u64>,
+    /// The numbers of the locks that earlier attempts of the running statement have taken. Those
+    /// that the present one asks for get a new number.
+    spare: Range<usize>,
+}
+
+impl State {
+    /// Whether it holds a lock that is asked for.
+    fn claim(&mut self, wanted: &Lock) -> bool {
+        let Some(number) = self.held.get_mut(wanted) else {
+            return false;
+        };
+        if self.spare.contains(number) {
+            *number = self.spare.end;
+        }
+        true
+    }
 }
 
 impl HeldLocks {
@@ -73,6 +90,26 @@ impl HeldLocks {
         lock(&self.state).held.contains_key(wanted)
     }
 
+    /// The same, for a statement that uses the lock.
+    pub(crate) fn claim(&self, wanted: &Lock) -> bool {
+        lock(&self.state).claim(wanted)
+    }
+
+    /// A statement runs again. It keeps the locks since this mark, which it may no longer need.
+    pub fn restart_statement(&self, mark: usize) {
+        let state = &mut *lock(&self.state);
+        state.spare = mark..state.next;
+        state.next += 1;
+    }
+
+    /// Releases those that its last attempt has not asked for.
+    pub async fn release_spare(&self) {
+        let spare = std::mem::take(&mut lock(&self.state).spare);
+        if !spare.is_empty() {
+            self.release_if(|_, number| spare.contains(&number)).await;
+        }
+    }
+
     /// Takes locks. Sends nothing if it holds all of them. `None`: the cluster has no locks.
     pub async fn take(
         &self,
@@ -85,7 +122,7 @@ impl HeldLocks {
             let mut state = lock(&self.state);
             if !may_skip {
                 let mut seen = BTreeSet::new();
-                locks.retain(|wanted| !state.held.contains_key(wanted) && seen.insert(wanted.clone()));
+                locks.retain(|wanted| !state.claim(wanted) && seen.insert(wanted.clone()));
             }
             if locks.is_empty() {
                 return Ok(Some(Grant::default()));
@@ -127,7 +164,9 @@ impl HeldLocks {
         }
         let state = &mut *lock(&self.state);
         for taken in locks {
-            state.held.entry(taken).or_insert(state.next);
+            if !state.claim(&taken) {
+                state.held.insert(taken, state.next);
+            }
         }
         state.next += 1;
         Ok(Some(grant))
@@ -151,6 +190,7 @@ impl HeldLocks {
 
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
+        lock(&self.state).spare = 0..0;
         self.release_if(|_, number| number >= mark).await;
     }
 

@@ -9,7 +9,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
-use meridian_types::{KeyRange, Lock, LockMode};
+use meridian_types::{Lock, LockMode};
 
 use super::{lock_on, not_available, span, table_lock};
 use crate::rows::row_key;
@@ -17,8 +17,6 @@ use crate::{BATCH, Rows, Run, produce};
 
 /// How many candidates SKIP LOCKED offers the owner beyond those that it wants.
 const SPARE_CANDIDATES: usize = 32;
-/// With more rows in one request, their table's markers are watched as a whole.
-const WATCHED_ROWS: usize = 16;
 
 /// One locking clause for one table.
 struct Clause<'a> {
@@ -52,19 +50,6 @@ impl<'a> Clause<'a> {
     fn locks(&self, key: &Bytes) -> impl Iterator<Item = Lock> + use<> {
         let guard = self.guard.map(|mode| lock_on(keys::guard(key), mode));
         [lock_on(key.clone(), self.lock.mode)].into_iter().chain(guard)
-    }
-
-    /// Holders of shared locks do not write the row, but what they did counts for an exclusive one.
-    fn watched(&self, rows: &[Bytes]) -> Vec<KeyRange> {
-        let with_key_share = self.lock.mode == LockMode::ForUpdate;
-        match rows.len() {
-            _ if self.lock.mode < LockMode::ForNoKeyUpdate => Vec::new(),
-            ..=WATCHED_ROWS => rows
-                .iter()
-                .map(|row| span(keys::share_markers(row, with_key_share)))
-                .collect(),
-            _ => vec![span(keys::all_share_markers(self.lock.table.storage))],
-        }
     }
 
     fn intention(&self) -> Lock {
@@ -102,7 +87,7 @@ impl Run {
             table, mode, wait, ..
         } = clause.lock;
         self.keep_definition(table).await?;
-        let (mut keys, mut locks, mut watched) = (Vec::new(), vec![clause.intention()], Vec::new());
+        let (mut locks, mut watched) = (vec![clause.intention()], Vec::new());
         let mut is_escalated = false;
         for row in rows {
             let Some(key) = clause.key(row, env)? else {
@@ -110,13 +95,17 @@ impl Run {
             };
             if self.transaction.locks.lock_row(key.clone(), *mode, self.since()) {
                 locks.extend(clause.locks(&key));
-                keys.push(key);
+                watched.extend(
+                    self.transaction
+                        .locks
+                        .exclude_sharers(&key, *mode, self.since())
+                        .map(span),
+                );
             } else if !std::mem::replace(&mut is_escalated, true) {
                 locks.push(table_lock(table.storage, LockMode::Exclusive));
                 watched.push(span(keys::table(table.storage)));
             }
         }
-        watched.extend(clause.watched(&keys));
         if clause.is_private {
             return Ok(());
         }
@@ -263,6 +252,9 @@ impl Run {
             self.keep_definition(&clause.lock.table).await?;
             for row in &free {
                 if let Some(key) = clause.key(row, env)? {
+                    self.transaction
+                        .locks
+                        .exclude_sharers(&key, clause.lock.mode, self.since());
                     self.transaction
                         .locks
                         .lock_row(key, clause.lock.mode, self.since());

@@ -18,6 +18,8 @@ use crate::run::lock;
 const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// Further ranges are watched together with their whole tables.
 const MAX_WATCHED: usize = 256;
+/// A busy range could restart a statement for ever. The commit checks it in any case.
+const WATCHED_ATTEMPTS: usize = 4;
 
 /// The locks that a statement has yet to ask for.
 #[derive(Default)]
@@ -37,8 +39,22 @@ impl Run {
         }
     }
 
+    /// Notes that the statement changes a row.
+    pub(crate) fn change_row(&self, key: &Bytes, mode: LockMode) {
+        self.want_lock(key, mode);
+        // Without the cluster version with locks, holders of shared locks write the row instead.
+        if self.locking.since > 0
+            && let Some(markers) = self.transaction.locks.exclude_sharers(key, mode, self.since())
+        {
+            self.watch(markers);
+        }
+    }
+
     /// Notes keys whose change makes the statement outdated.
     pub(crate) fn watch(&self, (start, end): (Bytes, Bytes)) {
+        if !self.locking.locks_writes || self.attempt >= WATCHED_ATTEMPTS {
+            return;
+        }
         let watched = &mut lock(&self.statement.write_locks).watched;
         if watched.len() < MAX_WATCHED {
             watched.push(span((start, end)));

@@ -132,7 +132,7 @@ impl Writer<'_> {
         // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
         let mode = meridian_types::LockMode::ForNoKeyUpdate;
         run.transaction.locks.lock_row(key.clone(), mode, run.since());
-        run.want_lock(&key, mode);
+        run.change_row(&key, mode);
         let stored = run.txn.get(vec![key.clone()], false).await?.pop().flatten();
         let old = decode(
             &self.table,

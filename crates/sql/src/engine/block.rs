@@ -41,7 +41,7 @@ pub(super) struct Mark {
     pub(super) id: String,
     /// How many changes the transaction had for the audit log.
     changes: usize,
-    locks: [usize; 3],
+    locks: [usize; 4],
     /// How many checks waited. While a savepoint is open, none is removed.
     deferred: usize,
     rechecks: usize,

@@ -132,6 +132,11 @@ impl BulkLoad {
         }
     }
 
+    /// Whether some of its rows may not be committed.
+    pub(super) async fn is_incomplete(&self) -> bool {
+        self.state.lock().await.is_incomplete
+    }
+
     /// Takes over all loads of a transaction that this one redoes.
     pub(super) async fn take_over(&self, from: &Self) {
         let state = std::mem::take(&mut *from.state.lock().await);

@@ -333,7 +333,10 @@ impl EngineSession {
                 false => Ok(()),
             }
         };
-        if let Err(error) = committed.await {
+        let committed = committed.await;
+        // What the statement does next, such as building an index, can be cancelled.
+        self.is_committing.store(false, Ordering::Relaxed);
+        if let Err(error) = committed {
             self.undo().await;
             return Err(error);
         }

@@ -165,9 +165,18 @@ impl EngineSession {
         if contender.is_exhausted(is_load) {
             return Err(explained(error, open, &self.context));
         }
-        let newest = contender
+        let newest = match contender
             .wait(&self.engine, open, &Conflict::of(&error), &context)
-            .await?;
+            .await
+        {
+            Err(error) if error.code == state::LOCK_NOT_AVAILABLE => return Err(error),
+            Ok(newest) => newest,
+            // A deadlock. The client knows of none of its locks, so they can end.
+            Err(_) => {
+                open.release_locks().await;
+                0
+            }
+        };
         open.scope.held.note_outdated(newest);
         let again = self.engine.reopen(open).await?;
         if let Some(before) = open.sequences_before.get() {
@@ -216,7 +225,7 @@ impl EngineSession {
 
 impl Engine {
     /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
-    /// `false` if the schema has changed in a way that only a replay can follow.
+    /// `false` if only a replay can go on.
     async fn redo(&self, open: &mut TransactionState) -> SqlResult<bool> {
         let begin = Begin {
             min_start: open.begin.min_start.max(open.history.next_start()),
@@ -232,7 +241,11 @@ impl Engine {
                     .table(table.oid)
                     .is_none_or(|now| now.storage != table.storage)
         };
-        if begin.serializable && open.before.tables().any(has_moved) {
+        // A query processor that has just started may not know the cluster version yet.
+        if layers.history.snapshot().is_none()
+            || open.bulk_load.is_incomplete().await
+            || begin.serializable && open.before.tables().any(has_moved)
+        {
             return Ok(false);
         }
         layers.history.redo(&open.history).await?;

@@ -29,6 +29,8 @@ use crate::syntax;
 const FEW_WRITES: usize = 48;
 /// After so many conflicts, locks on single keys have proved not to be enough.
 const PATIENCE: usize = 3;
+/// How often the checks of a commit are repeated before it locks what they read.
+const RECHECKS: usize = 20;
 /// COMMIT cannot be cancelled, so it waits no longer than a transaction may last.
 const LONGEST_WAIT_MS: u64 = 300_000;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
@@ -94,8 +96,17 @@ impl Contender {
         conflict: &Conflict,
         context: &Context,
     ) -> SqlResult<u64> {
-        self.note(conflict);
         let written_at = conflict.written_at.unwrap_or_default();
+        // Locks on keys that only the commit reads would add waits that PostgreSQL does not have.
+        let is_only_rechecked = |key: &Bytes| {
+            open.is_read_committed && !open.history.has_written(key) && open.history.since(key).is_none()
+        };
+        if written_at > 0 && self.refusals < RECHECKS && conflict.key.as_ref().is_some_and(is_only_rechecked)
+        {
+            self.refusals += 1;
+            return Ok(written_at);
+        }
+        self.note(conflict);
         if conflict.key.is_none() {
             return Ok(written_at);
         }

@@ -300,7 +300,7 @@ impl History {
         let mut groups: BTreeMap<u64, (Vec<Bytes>, Vec<Span>)> = BTreeMap::new();
         {
             let log = self.log();
-            let Some(last) = log.snapshot.filter(|last| *last > log.first_snapshot) else {
+            let Some(last) = log.snapshot else {
                 return Ok(());
             };
             for uses in log.all() {

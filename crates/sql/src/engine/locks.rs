@@ -6,7 +6,7 @@
 //!
 //! | lock | writes | checks |
 //! |---|---|---|
-//! | a row, exclusively | the row, unchanged | the row's markers |
+//! | a row, exclusively or by changing it | the row | the row's markers |
 //! | a row, shared | a marker of the row | the row |
 //! | more rows than it can write | the version key | the rows |
 //! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
@@ -37,8 +37,6 @@ const CHUNK: usize = 64;
 /// Locked rows leave this much room for what else the commit writes.
 const SPARE_KEYS: usize = 200;
 const SPARE_BYTES: usize = 64 << 10;
-/// With more locked rows, the markers of their tables are checked as a whole.
-const MARKED_ROWS: usize = 500;
 
 impl TransactionState {
     /// Adds the writes and checks that stand for the locks. `is_block`: the client has ended the
@@ -67,7 +65,11 @@ impl TransactionState {
             let is_covered = |storage| excluded.get(&storage).is_some_and(|since| *since <= row.since);
             storage.is_some_and(|storage| !is_covered(storage) && self.shared_table(storage).is_some())
         });
-        self.check_share_markers(&rows).await?;
+        for (markers, since) in self.scope.locks.markers() {
+            if keys::storage(&markers.0).is_some_and(|storage| self.is_open_to_others(storage)) {
+                self.history.check_span_since(markers, since).await?;
+            }
+        }
         rows.retain(|row| !row.is_written);
         self.enforce_row_locks(&rows).await?;
         self.write_guards().await
@@ -138,23 +140,6 @@ impl TransactionState {
     /// is enforced like an exclusive one.
     fn is_shared_lock(&self, row: &LockedRow) -> bool {
         row.mode <= LockMode::ForShare && self.history.snapshot().is_some()
-    }
-
-    async fn check_share_markers(&self, rows: &[LockedRow]) -> SqlResult<()> {
-        let mut spans = BTreeMap::new();
-        let has_markers = self.history.snapshot().is_some();
-        for row in rows.iter().filter(|row| has_markers && !self.is_shared_lock(row)) {
-            let span = match rows.len() <= MARKED_ROWS {
-                true => keys::share_markers(&row.key, row.mode == LockMode::ForUpdate),
-                false => keys::all_share_markers(keys::storage(&row.key).unwrap_or_default()),
-            };
-            let since = spans.entry(span).or_insert(row.since);
-            *since = row.since.min(*since);
-        }
-        for (span, since) in spans {
-            self.history.check_span_since(span, since).await?;
-        }
-        Ok(())
     }
 
     /// Writes locked rows back as they are, or their markers, as long as they fit.

@@ -184,6 +184,9 @@ impl EngineSession {
             Box::pin(self.begin_transaction(expected)).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (Effects::default(), 0, Contender::default());
+        // The locks of an autocommit statement end with it anyway.
+        let open = self.open.as_ref().filter(|_| !self.is_autocommit);
+        let held = open.map(|open| (open.scope.held.clone(), open.scope.held.mark()));
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
             frame.run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot && attempt == 0;
@@ -202,8 +205,14 @@ impl EngineSession {
                 return Ok((plan, execution));
             }
             let attempted = Box::pin(self.attempt(frame, plan, body, &mut earlier, &mut contender));
-            if let Some(done) = attempted.await? {
-                return Ok(done);
+            match (attempted.await?, &held) {
+                (Some(done), Some((held, _))) if attempt > 0 => {
+                    held.release_spare().await;
+                    return Ok(done);
+                }
+                (Some(done), _) => return Ok(done),
+                (None, Some((held, mark))) => held.restart_statement(*mark),
+                (None, None) => {}
             }
             self.context.take_requests();
             attempt += 1;

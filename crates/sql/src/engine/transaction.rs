@@ -229,6 +229,7 @@ impl Engine {
         );
         run.locking = Locking {
             snapshot: open.locking_snapshot(),
+            since: open.history.snapshot().unwrap_or_default(),
             locks_writes: open.locks_writes,
         };
         run.is_read_only = open.begin.read_only;

@@ -29,14 +29,14 @@ impl Turns {
     fn ended(&mut self) -> Vec<(usize, bool)> {
         let ended = self.range.table.take_ended().into_iter();
         ended
-            .map(|(id, has_turn)| (self.names.remove(&id).unwrap(), has_turn))
+            .map(|(id, has_turn)| (self.names.remove(&id).expect("a wait ends once"), has_turn))
             .collect()
     }
 
     fn join_for(&mut self, name: usize, letters: &str, run_time: Duration) -> Vec<(usize, bool)> {
         let written = keys(letters);
         let id = self.range.table.join_turn(&written, &written[0], run_time);
-        self.names.insert(id.unwrap(), name);
+        self.names.insert(id.expect("it takes a turn"), name);
         self.ended()
     }
 

@@ -21,9 +21,9 @@ use held::Holder;
 
 /// A holder of locks. Made by [`Client::locker`].
 ///
-/// Locks only decide which transaction waits. A fault can end them without notice, and commits check
-/// for conflicts as without them. The library renews them in the background, so those of a program
-/// that has died end after a few seconds.
+/// Locks only decide which transaction waits. A fault can end them without notice, and commits
+/// check for conflicts as without them. The library renews them in the background, so those of a
+/// program that has died end after a few seconds.
 ///
 /// It is cheap to clone. Dropping the last clone releases all locks in the background.
 #[derive(Clone)]
@@ -49,7 +49,8 @@ impl Client {
     /// locks.
     ///
     /// # Errors
-    /// If the user is no administrator, or the owner of a range does not answer before the deadline.
+    /// If the user is no administrator, or the owner of a range does not answer before the
+    /// deadline.
     pub async fn locks(&self) -> Result<Vec<LockEntry>> {
         calls::list(&self.inner).await
     }
@@ -71,18 +72,19 @@ impl Locker {
 
     /// Takes locks. Waits without a deadline, also while a range gets another owner.
     ///
-    /// If the future is dropped, or the result is no grant, the locker leaves the queues and releases
-    /// the locks that it did not hold before. So two calls must not ask for one lock at the same time.
+    /// If the future is dropped, or the result is no grant, the locker leaves the queues and
+    /// releases the locks that it did not hold before. So two calls must not ask for one lock at
+    /// the same time.
     ///
     /// # Errors
-    /// If the user may not write a key, or no owner answers within the client's deadline. Firm locks,
-    /// watched keys and the keys of SQL tables need an administrator.
+    /// If the user may not write a key, or no owner answers within the client's deadline. Firm
+    /// locks, watched keys and the keys of SQL tables need an administrator.
     pub async fn lock(&self, request: LockRequest) -> Result<LockOutcome> {
         acquire::acquire(self.holder(), &request).await
     }
 
-    /// Releases those of these locks that it holds. Returns when their owners have answered, or after
-    /// two seconds.
+    /// Releases those of these locks that it holds. Returns when their owners have answered, or
+    /// after two seconds.
     pub async fn unlock(&self, locks: &[Lock]) {
         self.holder().abandon_held(locks);
         self.holder().release().await;

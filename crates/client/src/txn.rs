@@ -312,8 +312,8 @@ impl Txn {
     /// [`Self::batch_get_for_update`]. Within [`Client::transact`](crate::Client::transact), later
     /// reads take only free locks.
     ///
-    /// The lock holds others up for a second at most; then the commits decide. There is no lock if the
-    /// user may not write the key, the cluster version is below 3, half of the time until the
+    /// The lock holds others up for a second at most; then the commits decide. There is no lock if
+    /// the user may not write the key, the cluster version is below 3, half of the time until the
     /// deadline has passed, or the client [changes tables](crate::Builder::changes_tables).
     pub async fn get_for_update(&self, key: impl Into<Key>) -> Result<Option<Bytes>> {
         let key = key.into();
@@ -384,7 +384,8 @@ impl Txn {
         self.read_batch(batch_keys(keys)?, false).await
     }
 
-    /// Like [`Self::batch_get_checked`], but locks the keys first, as [`Self::get_for_update`] does.
+    /// Like [`Self::batch_get_checked`], but locks the keys first, as [`Self::get_for_update`]
+    /// does.
     pub async fn batch_get_for_update<K: Into<Key>>(
         &self,
         keys: impl IntoIterator<Item = K>,

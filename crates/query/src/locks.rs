@@ -117,7 +117,8 @@ impl Processor {
         }
     }
 
-    /// Sends all ranges their parts at once, so that one without an owner does not delay the others.
+    /// Sends all ranges their parts at once, so that one without an owner does not delay the
+    /// others.
     async fn tell_all(
         &self,
         map: &RangeMap,

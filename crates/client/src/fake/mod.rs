@@ -1,8 +1,8 @@
 //! An in-memory cluster for tests of programs that use this library.
 //!
-//! It has real snapshot isolation on a `BTreeMap`, serves in process or over TCP, and injects
-//! faults on demand. It is neither durable nor distributed. Its time is a counter, so the same run
-//! gives the same timestamps.
+//! It has real snapshot isolation and locks on a `BTreeMap`, serves in process or over TCP, and
+//! injects faults on demand. It is neither durable nor distributed. Its time is a counter, so the
+//! same run gives the same timestamps.
 //!
 //! ```
 //! # use meridian_client::{fake::{FakeCluster, Fault}, Error};
@@ -17,6 +17,7 @@
 //! ```
 // Of the protocol it serves only `Kv.Session` and `Admin.ClusterStatus`.
 
+mod locks;
 mod service;
 mod session;
 mod status;
@@ -35,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::{Builder, Client};
+use locks::Locks;
 use store::Store;
 
 /// What goes wrong at a commit (of a transaction or an `execute`). Each fault happens once, in the
@@ -78,6 +80,8 @@ pub struct FakeCluster {
 
 pub(crate) struct ClusterState {
     store: Store,
+    /// `None`: like a cluster of a version without locks.
+    locks: Option<Locks>,
     faults: VecDeque<Fault>,
     outcome_errors: VecDeque<KvError>,
     counters: Counters,
@@ -102,6 +106,7 @@ impl FakeCluster {
     pub fn new() -> Self {
         let state = ClusterState {
             store: Store::default(),
+            locks: Some(Locks::default()),
             faults: VecDeque::new(),
             outcome_errors: VecDeque::new(),
             counters: Counters::default(),
@@ -194,6 +199,18 @@ impl FakeCluster {
     /// Forgets all open transactions, as a server does when they are idle for too long.
     pub fn forget_transactions(&self) {
         self.lock().generation += 1;
+    }
+
+    /// Forgets all locks and places in queues, as the takeover of a range does.
+    pub fn forget_locks(&self) {
+        if let Some(locks) = &mut self.lock().locks {
+            *locks = Locks::default();
+        }
+    }
+
+    /// Behaves like a cluster of version 2 from now on: without locks and refreshed snapshots.
+    pub fn disable_locks(&self) {
+        self.lock().locks = None;
     }
 
     /// Refuses reads at timestamps before this one.

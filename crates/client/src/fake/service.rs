@@ -1,6 +1,7 @@
 //! The gRPC services of the fake cluster.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use futures::Stream;
 use meridian_rpc::v1::admin_server::Admin;
@@ -9,10 +10,12 @@ use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::*;
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::locks::POLL_MS;
 use super::session::{After, Session};
 use super::{FakeCluster, status};
 
@@ -26,6 +29,7 @@ impl FakeCluster {
         kill: CancellationToken,
     ) {
         let mut session = Session::default();
+        let mut retry_at = Instant::now();
         loop {
             let request = tokio::select! {
                 biased;
@@ -34,13 +38,19 @@ impl FakeCluster {
                     return;
                 }
                 request = requests.message() => request,
+                () = tokio::time::sleep_until(retry_at), if session.has_waiting() => {
+                    Ok(Some(SessionRequest::default()))
+                }
             };
             let Ok(Some(SessionRequest { ops })) = request else {
                 return;
             };
             let mut batch = Vec::new();
-            for op in ops {
-                let after = session.handle(&mut self.lock(), op);
+            let now = Instant::now();
+            retry_at = now + Duration::from_millis(POLL_MS);
+            let waiting = session.take_waiting();
+            for (op, since) in ops.into_iter().map(|op| (op, now)).chain(waiting) {
+                let after = session.handle(&mut self.lock(), op, since);
                 let (more, broken) = match after {
                     After::Reply(more) => (more, false),
                     After::Break(more) => (more, true),

@@ -1,6 +1,7 @@
 //! One session of the fake cluster: handles its operations in order.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_rpc::convert::{range_from_bytes, txn_id};
@@ -10,7 +11,8 @@ use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{self, SessionOp, SessionReply};
 use meridian_rpc::{KvError, predicate};
-use meridian_types::{CommitToken, Key, StreamId, Timestamp, TxnId};
+use meridian_types::{CommitToken, Key, KeyRange, StreamId, Timestamp, TxnId};
+use tokio::time::Instant;
 
 use super::store::{Store, Txn};
 use super::{ClusterState, Fault};
@@ -27,22 +29,68 @@ pub(super) enum After {
 pub(super) struct Session {
     txns: BTreeMap<u64, Txn>,
     scans: BTreeMap<u64, Pages>,
+    /// Commits that wait for a lock, and since when.
+    waiting: Vec<(SessionOp, Instant)>,
 }
 
 struct Pages {
     rows: VecDeque<v1::Row>,
     count: u64,
     count_only: bool,
+    snapshot: Option<v1::Snapshot>,
 }
 
 impl Session {
-    pub(super) fn handle(&mut self, state: &mut ClusterState, op: SessionOp) -> After {
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// The commits that wait for a lock, to be handled again.
+    pub(super) fn take_waiting(&mut self) -> Vec<(SessionOp, Instant)> {
+        std::mem::take(&mut self.waiting)
+    }
+
+    /// A key that is locked against this operation, if it is a commit without a real conflict.
+    fn locked_key(&self, state: &mut ClusterState, op: &SessionOp) -> Option<Key> {
+        let locks = state.locks.as_mut()?;
+        match op.op.as_ref()? {
+            Op::Commit(request) => {
+                let txn = self.txns.get(&op.txn)?;
+                let key = locks.locked_key(txn, request)?;
+                let conflicts = state.store.check_conflicts(txn, txn.start.unwrap_or(u64::MAX));
+                conflicts.is_ok().then_some(key)
+            }
+            Op::Execute(request) => {
+                let mut txn = Txn::new(txn_id(&request.txn_id).ok()?, 0, &v1::BeginRequest::default());
+                let mutated = request.mutations.iter().map(|mutation| &mutation.key);
+                let keys = mutated.chain(request.atomics.iter().map(|atomic| &atomic.key));
+                txn.writes.extend(keys.map(|key| (Key(key.clone()), None)));
+                locks.locked_key(&txn, &v1::CommitRequest::default())
+            }
+            _ => None,
+        }
+    }
+
+    /// `since`: when the operation arrived.
+    pub(super) fn handle(&mut self, state: &mut ClusterState, op: SessionOp, since: Instant) -> After {
+        if let Some(key) = self.locked_key(state, &op) {
+            let fails_at_once = matches!(&op.op, Some(Op::Commit(request)) if request.fails_if_locked);
+            // The error must arrive before the client's deadline.
+            if !fails_at_once && since.elapsed() < Duration::from_millis(op.timeout_ms / 10 * 9) {
+                self.waiting.push((op, since));
+                return After::Reply(vec![]);
+            }
+            state.counters.commits += 1;
+            self.txns.remove(&op.txn);
+            let with = Timestamp::ZERO;
+            return After::Reply(vec![failed(op.id, &KvError::Conflict { key, with })]);
+        }
         let SessionOp { id, txn, op, .. } = op;
         match op {
-            Some(Op::Commit(_)) => {
+            Some(Op::Commit(request)) => {
                 state.counters.commits += 1;
                 match self.take(state, txn) {
-                    Ok(open) => commit(state, id, open),
+                    Ok(open) => commit(state, id, open, request.locker),
                     Err(error) => After::Reply(vec![failed(id, &error)]),
                 }
             }
@@ -80,11 +128,17 @@ impl Session {
         match op {
             Op::Begin(begin) => self.begin(state, number, &begin).map(Some),
             Op::Outcome(question) => outcome(state, &question).map(Some),
-            Op::Lock(_) => Ok(Some(Reply::Locked(v1::LockResponse {
-                status: v1::lock_response::Status::Unsupported.into(),
-                ..v1::LockResponse::default()
+            Op::Lock(request) => Ok(Some(Reply::Locked(match &mut state.locks {
+                Some(locks) => locks.apply(&state.store, request)?,
+                None => v1::LockResponse {
+                    status: v1::lock_response::Status::Unsupported.into(),
+                    ..v1::LockResponse::default()
+                },
             }))),
-            Op::ListLocks(_) => Ok(Some(Reply::Locks(v1::ListLocksResponse::default()))),
+            Op::ListLocks(request) => {
+                let listed = state.locks.as_mut().map(|locks| locks.list(request.only_waiting));
+                Ok(Some(Reply::Locks(listed.unwrap_or_default())))
+            }
             Op::Rollback(_) => {
                 self.txns.remove(&number);
                 Ok(Some(Reply::RolledBack(v1::RollbackResponse {})))
@@ -113,18 +167,7 @@ impl Session {
         if begin.at != 0 && !begin.read_only {
             return Err(KvError::invalid("only read-only transactions read in the past"));
         }
-        let txn = Txn {
-            id,
-            generation: state.generation,
-            start: (begin.at != 0).then_some(begin.at),
-            min_start: begin.min_start,
-            read_only: begin.read_only,
-            serializable: begin.isolation() == v1::Isolation::Serializable,
-            writes: BTreeMap::new(),
-            checked: Vec::new(),
-            savepoints: Vec::new(),
-            failed: None,
-        };
+        let txn = Txn::new(id, state.generation, begin);
         self.txns.insert(number, txn);
         Ok(Reply::Began(v1::BeginResponse {
             transaction: Bytes::new(),
@@ -163,7 +206,28 @@ impl Session {
                 Ok(())
             }
             Op::RollbackTo(savepoint) => roll_back_to(txn, &savepoint.name),
-            _ => Err(KvError::invalid("the fake has one snapshot per transaction")),
+            Op::Refresh(refresh) if refresh.only_before_reads => {
+                txn.min_start = txn.min_start.max(refresh.min_start);
+                Ok(())
+            }
+            Op::Refresh(refresh) if can_refresh(state, txn) => {
+                txn.min_start = txn.min_start.max(refresh.min_start);
+                txn.is_outdated = true;
+                Ok(())
+            }
+            Op::Check(v1::CheckRequest { since, keys, spans }) if can_refresh(state, txn) => {
+                let points = keys.into_iter().map(|key| KeyRange::point(Key(key)));
+                for range in points.chain(spans.into_iter().map(KeyRange::from)) {
+                    if !txn.writes.contains_key(&range.start) {
+                        txn.checked.push(range.clone());
+                    }
+                    txn.earlier.push((since, range));
+                }
+                Ok(())
+            }
+            _ => Err(KvError::invalid(
+                "refresh and check need an SQL engine and a cluster with locks",
+            )),
         };
         if let Err(error) = done {
             txn.failed.get_or_insert(error);
@@ -184,7 +248,7 @@ impl Session {
             rows: if pages.count_only { vec![] } else { rows },
             count: pages.count,
             last,
-            snapshot: None,
+            snapshot: pages.snapshot,
         };
         if last {
             self.scans.remove(&scan);
@@ -193,12 +257,25 @@ impl Session {
     }
 }
 
+fn can_refresh(state: &ClusterState, txn: &Txn) -> bool {
+    txn.changes_tables && state.locks.is_some()
+}
+
+/// What the answer to a read says about its snapshot.
+fn snapshot(state: &ClusterState, txn: &Txn) -> Option<v1::Snapshot> {
+    let timestamp = txn.start.filter(|_| can_refresh(state, txn))?;
+    Some(v1::Snapshot { timestamp, age_ms: 0 })
+}
+
 fn read_op(state: &mut ClusterState, txn: &mut Txn, op: Op) -> KvResult<Reply> {
     let store = &mut state.store;
     match op {
         Op::Get(get) => {
             let found = store.get(txn, &Key(get.key), get.for_update)?;
-            Ok(Reply::Value(value(found)))
+            Ok(Reply::Value(v1::GetResponse {
+                snapshot: snapshot(state, txn),
+                ..value(found)
+            }))
         }
         Op::BatchGet(get) => {
             let values: KvResult<Vec<_>> = get
@@ -208,7 +285,7 @@ fn read_op(state: &mut ClusterState, txn: &mut Txn, op: Op) -> KvResult<Reply> {
                 .collect();
             Ok(Reply::Values(v1::BatchGetResponse {
                 values: values?,
-                snapshot: None,
+                snapshot: snapshot(state, txn),
             }))
         }
         Op::DeleteRange(delete) => {
@@ -254,6 +331,7 @@ fn scan(state: &mut ClusterState, txn: &mut Txn, request: v1::ScanRequest) -> Kv
         rows: rows.into_iter().map(row).collect(),
         count: 0,
         count_only: request.count_only,
+        snapshot: snapshot(state, txn),
     })
 }
 
@@ -283,12 +361,20 @@ fn outcome(state: &mut ClusterState, question: &v1::OutcomeRequest) -> KvResult<
     }))
 }
 
-fn commit(state: &mut ClusterState, id: u64, mut txn: Txn) -> After {
+fn commit(state: &mut ClusterState, id: u64, mut txn: Txn, locker: Option<v1::Locker>) -> After {
     let name = txn.id;
     let start = state.store.start(&mut txn).unwrap_or_default();
+    let start = txn.first_start.unwrap_or(start);
     let committing = reply(id, Reply::Committing(token(name, start).into()));
     let done = |state: &mut ClusterState, txn| {
         let result = state.store.commit(txn);
+        let mut unlocked = None;
+        if let (Ok(1..), Some(locks), Some(Ok(locker))) =
+            (&result, &mut state.locks, locker.map(TryInto::try_into))
+        {
+            locks.release_all(locker);
+            unlocked = Some(KeyRange::all().into());
+        }
         match result {
             Ok(commit_timestamp) => reply(
                 id,
@@ -296,7 +382,7 @@ fn commit(state: &mut ClusterState, id: u64, mut txn: Txn) -> After {
                     commit_timestamp,
                     token: Some(token(name, start).into()),
                     trace: None,
-                    unlocked: None,
+                    unlocked,
                 }),
             ),
             Err(error) => failed(id, &error),
@@ -349,18 +435,12 @@ fn finish(
 
 fn run(state: &mut ClusterState, request: v1::ExecuteRequest) -> KvResult<v1::ExecuteResponse> {
     let id = txn_id(&request.txn_id)?;
-    let mut txn = Txn {
-        id,
-        generation: state.generation,
-        start: None,
+    let begin = v1::BeginRequest {
+        isolation: request.isolation,
         min_start: request.min_start,
-        read_only: false,
-        serializable: request.isolation() == v1::Isolation::Serializable,
-        writes: BTreeMap::new(),
-        checked: Vec::new(),
-        savepoints: Vec::new(),
-        failed: None,
+        ..v1::BeginRequest::default()
     };
+    let mut txn = Txn::new(id, state.generation, &begin);
     for (index, condition) in (0_u64..).zip(request.preconditions) {
         let key = Key(condition.key);
         let found = state.store.get(&mut txn, &key, true)?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::v1::AtomicRequest;
+use meridian_rpc::v1::{AtomicRequest, BeginRequest, Isolation};
 use meridian_types::{AtomicOperation, Key, KeyRange, Timestamp, TxnId, limits};
 
 /// The fake's clock starts at `EPOCH` and advances by `TICK` each time it is read.
@@ -37,6 +37,13 @@ pub(super) struct Txn {
     pub(super) generation: u64,
     pub(super) start: Option<u64>,
     pub(super) min_start: u64,
+    /// The next read takes a new snapshot.
+    pub(super) is_outdated: bool,
+    /// The first snapshot, if there was a later one.
+    pub(super) first_start: Option<u64>,
+    /// Keys that the commit checks from an earlier snapshot.
+    pub(super) earlier: Vec<(u64, KeyRange)>,
+    pub(super) changes_tables: bool,
     pub(super) read_only: bool,
     pub(super) serializable: bool,
     pub(super) writes: BTreeMap<Key, Option<Bytes>>,
@@ -44,6 +51,27 @@ pub(super) struct Txn {
     pub(super) savepoints: Vec<(String, BTreeMap<Key, Option<Bytes>>)>,
     /// The error of a pipelined write. The next read or the commit returns it.
     pub(super) failed: Option<KvError>,
+}
+
+impl Txn {
+    pub(super) fn new(id: TxnId, generation: u64, begin: &BeginRequest) -> Self {
+        Self {
+            id,
+            generation,
+            start: (begin.at != 0).then_some(begin.at),
+            min_start: begin.min_start,
+            is_outdated: false,
+            first_start: None,
+            earlier: Vec::new(),
+            changes_tables: begin.changes_tables,
+            read_only: begin.read_only,
+            serializable: begin.isolation() == Isolation::Serializable,
+            writes: BTreeMap::new(),
+            checked: Vec::new(),
+            savepoints: Vec::new(),
+            failed: None,
+        }
+    }
 }
 
 impl Store {
@@ -69,9 +97,27 @@ impl Store {
         Ok(start)
     }
 
+    /// The snapshot of a read.
+    fn read_at(&mut self, txn: &mut Txn) -> KvResult<u64> {
+        if std::mem::take(&mut txn.is_outdated) {
+            let last = txn.start.take();
+            txn.first_start = txn.first_start.or(last);
+        }
+        self.start(txn)
+    }
+
+    /// When one of these keys was last written.
+    pub(super) fn newest_write(&self, keys: &KeyRange) -> Timestamp {
+        let versions = self.versions.range::<[u8], _>(keys.bounds());
+        let newest = versions
+            .filter_map(|(_, versions)| Some(versions.last()?.0))
+            .max();
+        Timestamp(newest.unwrap_or_default())
+    }
+
     /// The value that the transaction sees, with its commit timestamp.
     pub(super) fn get(&mut self, txn: &mut Txn, key: &Key, check: bool) -> KvResult<Option<(Bytes, u64)>> {
-        let start = self.start(txn)?;
+        let start = self.read_at(txn)?;
         if check || txn.serializable {
             txn.checked.push(KeyRange::point(key.clone()));
         }
@@ -94,7 +140,7 @@ impl Store {
         range: &KeyRange,
         check: bool,
     ) -> KvResult<Vec<(Key, Bytes, u64)>> {
-        let start = self.start(txn)?;
+        let start = self.read_at(txn)?;
         if check || txn.serializable {
             txn.checked.push(range.clone());
         }
@@ -167,17 +213,7 @@ impl Store {
             return Ok(0);
         }
         let start = self.start(&mut txn)?;
-        let written = txn.writes.keys().map(|key| KeyRange::point(key.clone()));
-        for range in written.chain(txn.checked.iter().cloned()) {
-            for (key, versions) in self.versions.range::<[u8], _>(range.bounds()) {
-                if let Some((with, _)) = versions.last().filter(|(timestamp, _)| *timestamp > start) {
-                    return Err(KvError::Conflict {
-                        key: key.clone(),
-                        with: Timestamp(*with),
-                    });
-                }
-            }
-        }
+        self.check_conflicts(&txn, start)?;
         if txn.writes.is_empty() {
             return Ok(0);
         }
@@ -187,6 +223,24 @@ impl Store {
         }
         self.outcomes.insert(txn.id, Some(commit));
         Ok(commit)
+    }
+
+    pub(super) fn check_conflicts(&self, txn: &Txn, start: u64) -> KvResult<()> {
+        let written = txn.writes.keys().map(|key| KeyRange::point(key.clone()));
+        let usual = written
+            .chain(txn.checked.iter().cloned())
+            .map(|range| (start, range));
+        for (since, range) in usual.chain(txn.earlier.iter().cloned()) {
+            for (key, versions) in self.versions.range::<[u8], _>(range.bounds()) {
+                if let Some((with, _)) = versions.last().filter(|(timestamp, _)| *timestamp > since) {
+                    return Err(KvError::Conflict {
+                        key: key.clone(),
+                        with: Timestamp(*with),
+                    });
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The commit timestamp; `None` if the transaction has not committed, which it then never can.

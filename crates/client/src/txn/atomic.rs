@@ -28,9 +28,9 @@ pub(crate) fn atomics_unsupported() -> Error {
 impl Txn {
     /// Adds to a value that is a 64-bit integer in decimal text. A missing key counts as 0.
     ///
-    /// Concurrent transactions that only add to a key usually do not conflict on it, if each touches
-    /// a single range. A transaction that also reads, scans or writes the key conflicts as usual. So
-    /// adding to a common key does not make transactions exclude each other.
+    /// Concurrent transactions that only add to a key usually do not conflict on it, if each
+    /// touches a single range. A transaction that also reads, scans or writes the key conflicts as
+    /// usual. So adding to a common key does not make transactions exclude each other.
     ///
     /// # Errors
     /// [`KvError::Invalid`] if the value is no such number, or the result would not be one. The

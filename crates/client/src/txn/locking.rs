@@ -32,8 +32,8 @@ pub struct CommitOptions {
     /// Its locks do not hold the commit up. A successful commit may end some of them; the others
     /// stay until they are released.
     pub locker: Option<Locker>,
-    /// If another session has locked one of its keys, fail at once instead of waiting. The error is a
-    /// [`Conflict`](crate::KvError::Conflict) with that key and the timestamp zero.
+    /// If another session has locked one of its keys, fail at once instead of waiting. The error is
+    /// a [`Conflict`](crate::KvError::Conflict) with that key and the timestamp zero.
     pub fails_if_locked: bool,
     /// Writes that the owner of their range may repeat on a newer value, instead of reporting a
     /// conflict. Needs [`Builder::changes_tables`](crate::Builder::changes_tables).

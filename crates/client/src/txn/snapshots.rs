@@ -11,11 +11,11 @@ use crate::read_ahead::ReadAhead;
 impl Txn {
     /// Lets the next read take a new snapshot, at or after `min_start`. Open scans keep theirs.
     ///
-    /// The commit looks for conflicts only after the last snapshot that was read. Name the keys that
-    /// were written or checked under earlier ones with [`Self::check_since`].
+    /// The commit looks for conflicts only after the last snapshot that was read. Name the keys
+    /// that were written or checked under earlier ones with [`Self::check_since`].
     ///
-    /// Needs [`Builder::changes_tables`](crate::Builder::changes_tables) and cluster version 3: then
-    /// [`Self::snapshot`] is set after a read. Otherwise the next read or the commit fails.
+    /// Needs [`Builder::changes_tables`](crate::Builder::changes_tables) and cluster version 3:
+    /// then [`Self::snapshot`] is set after a read. Otherwise the next read or the commit fails.
     pub async fn refresh(&self, min_start: Timestamp) -> Result<()> {
         self.read_ahead(ReadAhead::on_range_write);
         let refresh = Op::Refresh(RefreshRequest {

@@ -3,6 +3,7 @@
 
 mod doubt;
 mod isolation;
+mod locks;
 mod operations;
 mod overload;
 mod read_ahead;

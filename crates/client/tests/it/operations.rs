@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use meridian_client::fake::{FakeCluster, Fault};
-use meridian_client::{
-    Client, Execute, KeyRange, KvError, LockOutcome, LockRequest, LockWait, LockerId, Predicate, ScanOptions,
-    Txn, TxnOptions,
-};
+use meridian_client::{Client, Execute, KeyRange, KvError, Predicate, ScanOptions, Txn, TxnOptions};
 
 use crate::over_tcp;
 
@@ -226,18 +223,4 @@ async fn add_min_and_max_keep_their_order_among_writes() {
     );
     let overflow = client.add("n", i64::MAX).await.unwrap_err();
     assert_eq!(overflow.kv().map(KvError::reason), Some("INVALID"));
-}
-
-#[tokio::test]
-async fn a_cluster_without_locks_says_so() {
-    let client = FakeCluster::new().client();
-    let request = LockRequest {
-        locks: Vec::new(),
-        watched: vec![KeyRange::all()],
-        wait: LockWait::Patiently,
-        is_firm: true,
-    };
-    let locker = client.locker(LockerId { session: 1, scope: 0 });
-    assert_eq!(locker.lock(request).await.unwrap(), LockOutcome::Unsupported);
-    assert_eq!(client.locks().await.unwrap(), []);
 }

@@ -60,7 +60,8 @@ pub(crate) fn check_request(request: &LockRequest, rights: &Rights) -> KvResult<
         if LockMode::from_wire(lock.mode).is_none() {
             return Err(KvError::invalid(format!("lock mode {} is not known", lock.mode)));
         }
-        // Only `write` refuses the keys of the system, but it also records a write in the audit log.
+        // Only `write` refuses the keys of the system, but it also records a write in the audit
+        // log.
         match lock.key > TABLES_PREFIX && !is_table_key(&lock.key) {
             true => rights.write(&lock.key)?,
             false => rights.still_writes(&lock.key)?,

@@ -27,8 +27,8 @@ impl Txn {
         fixed.copied().unwrap_or(self.begun_at)
     }
 
-    /// The timestamp of a snapshot. The first caller fixes it (R1); `keys` gives those that it wants
-    /// to read.
+    /// The timestamp of a snapshot. The first caller fixes it (R1); `keys` gives those that it
+    /// wants to read.
     pub(crate) async fn start(
         &self,
         snapshot: &SnapshotRef,
@@ -132,7 +132,8 @@ impl Txn {
         }
     }
 
-    /// The timestamp and age of a snapshot, if the transaction asked for the past or can refresh it.
+    /// The timestamp and age of a snapshot, if the transaction asked for the past or can refresh
+    /// it.
     pub(crate) fn snapshot(&self, snapshot: &SnapshotRef, processor: &Processor) -> Option<v1::Snapshot> {
         let is_reported = self.options.snapshot != Snapshot::Present
             || (self.options.changes_tables && processor.has_locks());

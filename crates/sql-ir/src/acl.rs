@@ -193,9 +193,9 @@ impl Granted {
 impl Granted {
     /// Reads the text form of an `aclitem`.
     pub fn parse(text: &str) -> Option<Self> {
-        let (to, rest) = role_prefix(text);
+        let (to, rest) = role_prefix(text)?;
         let (letters, rest) = rest.strip_prefix('=')?.split_once('/')?;
-        let (by, rest) = role_prefix(rest);
+        let (by, rest) = role_prefix(rest)?;
         let mut entry = Self::new(&to, &by, Privileges::default());
         let mut last = Privileges::default();
         for letter in letters.chars() {
@@ -212,7 +212,7 @@ impl Granted {
 }
 
 /// The possibly quoted name with which a part of an `aclitem` begins, and the rest.
-fn role_prefix(text: &str) -> (String, &str) {
+fn role_prefix(text: &str) -> Option<(String, &str)> {
     let mut is_quoted = false;
     let end = text.find(|character| {
         is_quoted ^= character == '"';
@@ -220,7 +220,8 @@ fn role_prefix(text: &str) -> (String, &str) {
     });
     let (name, rest) = text.split_at(end.unwrap_or(text.len()));
     let bare = name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
-    (bare.unwrap_or(name).replace("\"\"", "\""), rest)
+    let is_valid = bare.is_some() || !name.contains(['"', '/']);
+    is_valid.then(|| (bare.unwrap_or(name).replace("\"\"", "\""), rest))
 }
 
 impl fmt::Display for Granted {
@@ -338,6 +339,7 @@ mod tests {
         assert_eq!(entry.to_string(), r#""a=""b"=r*/"c/d""#);
         assert_eq!(Granted::parse(&entry.to_string()), Some(entry));
         assert_eq!(Granted::parse("a=q/b"), None);
+        assert_eq!(Granted::parse("=r/\"\"/b"), None);
     }
 
     #[test]

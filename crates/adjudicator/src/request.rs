@@ -72,6 +72,8 @@ pub(crate) struct CommitWork {
     pub(crate) deleted: Vec<KeyRange>,
     /// R24: its locks do not hold the commit up.
     pub(crate) locker: Option<LockerId>,
+    /// R24: only firm locks hold it up.
+    pub(crate) has_waited: bool,
     /// R25: what is checked from earlier snapshots in this range.
     pub(crate) earlier: Vec<EarlierCheck>,
     pub(crate) role: RangeRole,
@@ -95,6 +97,7 @@ impl CommitWork {
         let adding = self.home().and_then(|home| home.adding.as_ref());
         CommitKeys {
             locker: self.locker,
+            has_waited: self.has_waited,
             written: &self.written,
             added: adding.map_or(&[], |adding| &adding.keys),
             deleted: &self.deleted,

@@ -20,7 +20,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_types::{Grant, Key, LOCK_LEASE, Lock, LockMode, LockWait, LockerId, Timestamp};
+use meridian_types::{Grant, Key, LOCK_LEASE, Lock, LockMode, LockWait, LockerId, Timestamp, is_table_key};
 
 pub use commits::CommitKeys;
 pub use queues::OVERTAKEN_FOR;
@@ -33,6 +33,8 @@ use queues::{Requester, Wait};
 const LOCK_OVERHEAD_BYTES: usize = 400;
 /// A locker with more locks leaves a quarter of the table to the others.
 const MANY_LOCKS: usize = 1_024;
+/// Each request of a locker looks at all of its waits. A client has one at a time.
+const MAX_WAITS: usize = 16;
 
 /// What a locker asks of one range.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -320,11 +322,10 @@ impl LockTable {
 
     fn has_room(&self, locker: LockerId, locks: &[Lock]) -> bool {
         let held = self.lockers.get(&locker).map_or(0, |locker| locker.held.len());
-        let reserved = if held + locks.len() > MANY_LOCKS {
-            self.limit_bytes / 4
-        } else {
-            0
-        };
+        // Key-value clients choose their lockers freely, and must not crowd out the locks of SQL.
+        let is_for_tables = locks.iter().all(|lock| is_table_key(lock.key.as_ref()));
+        let quarters = usize::from(held + locks.len() > MANY_LOCKS) + usize::from(!is_for_tables);
+        let reserved = quarters * (self.limit_bytes / 4);
         self.size_bytes + locks.iter().map(lock_bytes).sum::<usize>() <= self.limit_bytes - reserved
     }
 

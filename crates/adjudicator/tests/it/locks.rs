@@ -226,6 +226,8 @@ async fn a_standby_refuses_and_a_renewal_restores_the_lock_after_a_takeover() {
     sleep(Duration::from_secs(1)).await;
     range.cluster.kill("a1").await;
     range.decider = range.cluster.decider("a2").await;
+    let id = range.wait(2).await;
+    assert_eq!(range.status(id, SOON).await, Some(Status::Waiting));
     assert_eq!(range.list().await, []);
     range.ask(request(1, Action::Renew, "k")).await;
     assert_eq!(range.list().await, [(1, vec![])]);

@@ -1,6 +1,6 @@
 //! R24: the locks that hold up a commit.
 
-use meridian_types::{Key, KeyRange, LockMode, LockerId};
+use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId};
 
 use super::LockTable;
 use super::turns::is_turn;
@@ -10,6 +10,9 @@ use super::turns::is_turn;
 pub struct CommitKeys<'a> {
     /// The locker of the commit, if it has one.
     pub locker: Option<LockerId>,
+    /// It has waited for as long as a lock takes to yield, so only firm locks hold it up. A commit
+    /// has no place in a queue, and would never get past a series of brief holders.
+    pub has_waited: bool,
     /// The keys that it writes.
     pub written: &'a [Key],
     /// Those of them that have an addition, sorted.
@@ -30,7 +33,6 @@ impl LockTable {
         let in_range = |range: &KeyRange| self.holders.range::<[u8], _>(range.bounds());
         let deleted = commit.deleted.iter().flat_map(in_range);
         let deleted: Vec<Key> = deleted.map(|(key, _)| key.clone()).collect();
-        let locker = commit.locker.unwrap_or_default();
         let mut locked = None;
         for key in commit.written.iter().chain(&deleted) {
             // Holders of ForAddition would wait for each other if their commits had lost the hint,
@@ -39,13 +41,13 @@ impl LockTable {
                 || self.has_mode(commit, key, |mode| mode == LockMode::ForAddition);
             let excludes =
                 |mode: LockMode| mode.excludes_writes() && !(adds && mode == LockMode::ForAddition);
-            if !self.has_mode(commit, key, LockMode::permits_writes) && self.meets(locker, key, excludes) {
+            if !self.has_mode(commit, key, LockMode::permits_writes) && self.meets(commit, key, excludes) {
                 locked.get_or_insert(key);
             }
         }
         for KeyRange { start: key, .. } in commit.reads.iter().filter(|read| is_one_key(read)) {
             if !self.has_mode(commit, key, LockMode::excludes_writes)
-                && self.meets(locker, key, LockMode::excludes_checks)
+                && self.meets(commit, key, LockMode::excludes_checks)
             {
                 locked.get_or_insert(key);
             }
@@ -62,16 +64,21 @@ impl LockTable {
     }
 
     /// Whether another session holds the key in such a mode, and that lock has not yielded.
-    fn meets(&mut self, locker: LockerId, key: &Key, is_wanted: impl Fn(LockMode) -> bool) -> bool {
-        let now = self.now;
+    fn meets(&mut self, commit: &CommitKeys<'_>, key: &Key, is_wanted: impl Fn(LockMode) -> bool) -> bool {
+        let locker = commit.locker.unwrap_or_default();
+        // By then every lock that is not firm has yielded.
+        let at = match commit.has_waited {
+            true => self.now.saturating_add(LOCK_YIELDS_AFTER),
+            false => self.now,
+        };
         let Some(holders) = self.holders.get_mut(key) else {
             return false;
         };
         let others = holders.of_mut(&is_wanted);
         let others = others.filter(|hold| !is_turn(hold.locker) && hold.locker.session != locker.session);
-        let until = others.map(|hold| hold.meet(now)).max();
-        self.log_yielded(locker, key, is_wanted);
-        until.is_some_and(|until| until > now)
+        let until = others.map(|hold| hold.meet(self.now)).max();
+        self.log_yielded(locker, key, at, is_wanted);
+        until.is_some_and(|until| until > at)
     }
 }
 

@@ -98,7 +98,7 @@ impl LockTable {
     pub(super) fn record(&mut self, requester: Requester, lock: Lock) {
         let Requester { locker, is_firm, .. } = requester;
         if self.events.is_some() && !self.holds(locker, &lock) {
-            self.log_yielded(locker, &lock.key, |mode| mode.conflicts_with(lock.mode));
+            self.log_yielded(locker, &lock.key, self.now, |mode| mode.conflicts_with(lock.mode));
             let is_ahead = self.may_pass_waiters(requester, &lock.key);
             self.log(locker, &lock, LockChange::Granted { is_firm, is_ahead });
         }
@@ -135,14 +135,20 @@ impl LockTable {
         self.log(id, lock, LockChange::Released);
     }
 
-    /// Logs the locks in these modes that let `locker` pass.
-    pub(super) fn log_yielded(&mut self, locker: LockerId, key: &Key, is_wanted: impl Fn(LockMode) -> bool) {
+    /// Logs the locks in these modes that let `locker` pass at the time `at`.
+    pub(super) fn log_yielded(
+        &mut self,
+        locker: LockerId,
+        key: &Key,
+        at: Duration,
+        is_wanted: impl Fn(LockMode) -> bool,
+    ) {
         let Some(holders) = self.holders.get(key).filter(|_| self.events.is_some()) else {
             return;
         };
         let yielded: Vec<(LockerId, LockMode)> = holders
             .of(is_wanted)
-            .filter(|(_, hold)| obstructs(hold.locker, locker) && hold.has_yielded(self.now))
+            .filter(|(_, hold)| obstructs(hold.locker, locker) && hold.has_yielded(at))
             .map(|(mode, hold)| (hold.locker, mode))
             .collect();
         for (holder, mode) in yielded {

@@ -14,7 +14,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, LOCK_YIELDS_AFTER, Lock, LockMode, LockerId};
 
 use super::turns::is_turn;
-use super::{LockChange, LockStep, LockTable, WaitId, copy, lock_bytes, obstructs};
+use super::{LockChange, LockStep, LockTable, MAX_WAITS, WaitId, copy, lock_bytes, obstructs};
 
 /// A wait for several keys keeps later requests from those that are free only after this time. In
 /// strict order, 256 clients on 100 keys committed 0.7 times as much.
@@ -194,7 +194,11 @@ impl LockTable {
         locks: &[Lock],
         turn: Option<Duration>,
     ) -> Option<WaitId> {
-        if !self.has_room(requester.locker, locks) {
+        let waits = self
+            .lockers
+            .get(&requester.locker)
+            .map(|locker| locker.waits.len());
+        if waits.is_some_and(|waits| waits >= MAX_WAITS) || !self.has_room(requester.locker, locks) {
             return None;
         }
         self.last_wait.0 += 1;

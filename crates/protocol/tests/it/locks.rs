@@ -8,7 +8,9 @@ use std::time::Duration;
 use meridian_protocol::locks::{CommitKeys, LockAction, LockStep, LockTable, LockerRequest, OVERTAKEN_FOR};
 use meridian_types::LockMode::{self, *};
 use meridian_types::LockWait::{self, Briefly, Patiently, Together};
-use meridian_types::{Grant, Key, KeyRange, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockerId, Timestamp};
+use meridian_types::{
+    Grant, Key, KeyRange, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockerId, TABLES_PREFIX, Timestamp,
+};
 
 const MOMENT: Duration = Duration::from_millis(1);
 
@@ -291,6 +293,63 @@ fn commits_wait_for_the_locks_of_other_sessions_that_exclude_them() {
         }),
         Some("t".into())
     );
+}
+
+#[test]
+fn a_commit_that_has_waited_passes_all_but_firm_locks() {
+    let mut range = Range::new();
+    for (letter, is_firm) in [("s", false), ("f", true)] {
+        let request = LockerRequest {
+            locker: locker(1),
+            action: LockAction::Take(Together),
+            locks: vec![Lock {
+                key: letter.into(),
+                mode: ForUpdate,
+            }],
+            is_firm,
+        };
+        range.table.apply(&request, |_| Timestamp::ZERO);
+        assert!(!range.may_write(None, letter));
+        let commit = CommitKeys {
+            has_waited: true,
+            written: &keys(letter),
+            ..CommitKeys::default()
+        };
+        assert_eq!(range.table.locked_key(&commit).is_some(), is_firm);
+    }
+}
+
+#[test]
+fn other_keys_leave_room_for_the_locks_of_tables() {
+    let mut range = Range::with_limit(1 << 20);
+    for session in 1..5_000 {
+        let key = Key::from(format!("key {session}"));
+        range.apply(locker(session), LockAction::Take(Patiently), vec![key], ForUpdate);
+    }
+    let table = vec![Key::from(TABLES_PREFIX)];
+    let mut take = |session| {
+        range.apply(
+            locker(session),
+            LockAction::Take(Patiently),
+            table.clone(),
+            ForUpdate,
+        )
+    };
+    assert_eq!(take(5_000), LockStep::Done(Grant::default()));
+    assert!(matches!(take(5_001), LockStep::Queued(_)));
+}
+
+#[test]
+fn a_locker_has_few_places_in_queues() {
+    let mut range = Range::new();
+    let steps: Vec<LockStep> = (0..20)
+        .map(|number| {
+            let key = vec![Key::from(format!("{number}"))];
+            range.apply(locker(1), LockAction::Take(Patiently), key.clone(), ForUpdate);
+            range.apply(locker(2), LockAction::Take(Patiently), key, ForUpdate)
+        })
+        .collect();
+    assert!(matches!(steps[15..17], [LockStep::Queued(_), LockStep::Full]));
 }
 
 #[test]

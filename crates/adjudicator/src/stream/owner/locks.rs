@@ -30,6 +30,8 @@ pub(super) const MESSAGE_BYTES: usize = 4 << 20;
 const BYTES_PER_PLACE: usize = 32 << 10;
 /// When to ask again if the request cannot wait here.
 const PAUSE: Duration = Duration::from_millis(25);
+/// Holders renew their locks every 1.5 s.
+pub(super) const RESTORED_WITHIN: Duration = Duration::from_secs(2);
 /// With less time left a transaction takes no turn. A refusal that arrived after its deadline would
 /// leave the client with an unknown outcome.
 const LEAST_TIME_FOR_TURN: Duration = LONGEST_TURN_WAIT.saturating_mul(2);
@@ -42,12 +44,20 @@ impl Owner {
         }
         self.update_locks();
         match question {
+            LockQuestion::Apply(call) if self.must_await_renewals(&call.request) => reply.waiting(4 * PAUSE),
             LockQuestion::Apply(call) => {
                 self.apply_locks(call, reply);
                 self.answer_ended_waits();
             }
             LockQuestion::List { only_waiting } => reply.listed(self.locks.list(only_waiting, MESSAGE_BYTES)),
         }
+    }
+
+    /// After a takeover, split or merge, a waiter must not get a firm lock before its holder could
+    /// renew it. Other locks yield within that time anyway.
+    fn must_await_renewals(&self, request: &LockerRequest) -> bool {
+        let is_new = matches!(request.action, LockAction::Take(_));
+        is_new && request.is_firm && Instant::now() < self.locks_restored_at
     }
 
     /// Brings the table to the present.

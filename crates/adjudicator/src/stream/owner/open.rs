@@ -1,13 +1,14 @@
 //! Opening an epoch: from a won fence to the committed `Opened` record.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_protocol::adjudication::{Adjudication, HandedOver, Opening};
 use meridian_protocol::events;
 use meridian_protocol::lease::Lease;
 use meridian_protocol::locks::LockTable;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{RangeMap, RangeMapEntry, StreamId, Timestamp};
+use meridian_types::{Lsn, RangeMap, RangeMapEntry, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use super::{Owner, locks};
@@ -133,6 +134,12 @@ impl Owner {
             },
         });
         let logs_events = tracing::event_enabled!(target: events::TARGET, tracing::Level::TRACE);
+        let has_lost_locks = knowledge == Knowledge::Recovered && (origin.is_some() || opened > Lsn(1));
+        let restoring = if has_lost_locks {
+            locks::RESTORED_WITHIN
+        } else {
+            Duration::ZERO
+        };
         let mut owner = Self {
             stream,
             range,
@@ -141,6 +148,7 @@ impl Owner {
             log,
             answers: PendingAnswers::default(),
             locks: LockTable::new(locks::TABLE_BYTES, logs_events),
+            locks_restored_at: Instant::now() + restoring,
             parked: ParkedRequests::default(),
             lifecycle: Lifecycle::new(recovered.sealed),
             lease: LeaseKeeper::new(policy, lease_end, now),

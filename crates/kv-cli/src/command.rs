@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use meridian_client::proto::{AdoptAdjudicators, RangeMove};
-use meridian_client::{CommitToken, Key, KeyRange, RangeChange};
+use meridian_client::{AtomicOperation, CommitToken, Key, KeyRange, RangeChange};
 
 use crate::args::seconds;
 use crate::failure::Failure;
@@ -41,7 +41,7 @@ pub enum Command {
     Get {
         /// The key.
         key: Key,
-        /// Check it at commit.
+        /// Lock it, and check it at commit.
         for_update: bool,
     },
     /// Set one key.
@@ -57,6 +57,15 @@ pub enum Command {
         key: Key,
         /// Where its new value is.
         source: Source,
+    },
+    /// Change the number that is the value of a key.
+    Atomic {
+        /// The key.
+        key: Key,
+        /// Add, min or max.
+        operation: AtomicOperation,
+        /// The other number.
+        operand: i64,
     },
     /// Delete keys.
     Delete(Vec<Key>),
@@ -125,6 +134,7 @@ pub struct Scan {
 
 /// The names of all commands, also for completion.
 pub const NAMES: &[&str] = &[
+    "add",
     "adopt",
     "begin",
     "bench",
@@ -139,7 +149,9 @@ pub const NAMES: &[&str] = &[
     "get",
     "help",
     "import",
+    "max",
     "merge",
+    "min",
     "move",
     "outcome",
     "pin",
@@ -178,6 +190,9 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
             for_update: rest.take_both("for", "update")?,
         },
         Some("put") => put(&mut rest)?,
+        Some("add") => atomic(&mut rest, AtomicOperation::Add)?,
+        Some("min") => atomic(&mut rest, AtomicOperation::Min)?,
+        Some("max") => atomic(&mut rest, AtomicOperation::Max)?,
         Some("del" | "delete") => Command::Delete(rest.keys()?),
         Some("delrange") if rest.words.is_empty() => {
             return Err(Failure::usage("delrange needs a prefix, or a start and an end")
@@ -255,6 +270,16 @@ fn put(rest: &mut Rest<'_>) -> Result<Command, Failure> {
     })
 }
 
+fn atomic(rest: &mut Rest<'_>, operation: AtomicOperation) -> Result<Command, Failure> {
+    let (key, text) = (rest.key()?, rest.text("a number")?);
+    let operand = text.parse();
+    Ok(Command::Atomic {
+        key,
+        operation,
+        operand: operand.map_err(|_| Failure::usage(format!("{text} is not a 64-bit integer")))?,
+    })
+}
+
 /// Replaces `~/` at the start of a path, as a Unix shell does.
 pub(crate) fn with_home(path: &[u8]) -> Vec<u8> {
     match (path, std::env::var_os("HOME")) {
@@ -287,13 +312,14 @@ pub fn traced(command: Command) -> Result<Command, Failure> {
         | Command::Get { .. }
         | Command::Put { .. }
         | Command::PutFrom { .. }
+        | Command::Atomic { .. }
         | Command::Delete(_)
         | Command::DeleteRange(_)
         | Command::Scan(_)
         | Command::Count(_) => Ok(Command::Trace(Tracing::One(Box::new(command)))),
         _ => Err(
             Failure::usage("only a command that runs or begins a transaction can be traced").advise(
-                "those are begin, get, put, del, delrange, scan and count; trace on traces all that follow",
+                "those are begin, get, put, add, min, max, del, delrange, scan and count; trace on traces all that follow",
             ),
         ),
     }

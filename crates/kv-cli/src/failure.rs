@@ -81,6 +81,14 @@ impl From<KvError> for Failure {
     fn from(error: KvError) -> Self {
         let plain = |code| Self::new(code, error.to_string());
         match &error {
+            KvError::Conflict { key, with } if with.0 == 0 => Self::new(
+                Code::Conflict,
+                format!(
+                    "conflict on key {}: another transaction has locked it",
+                    escape(key.as_ref())
+                ),
+            )
+            .advise("nothing was applied; run the whole transaction again"),
             KvError::Conflict { key, with } => Self::new(
                 Code::Conflict,
                 format!(

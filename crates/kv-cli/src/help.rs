@@ -7,9 +7,11 @@ use crate::statement;
 /// The list of all commands.
 pub const HELP: &str = "\
 Data
-  get KEY [for update]               read a key (for update: the commit checks it for conflicts)
+  get KEY [for update]               read a key (for update: lock it, and check it at the commit)
   get KEY...                         read several keys
   put KEY VALUE | put KEY @FILE      set a key to a value, or to the content of a file
+  add KEY N                          add to an integer; a missing key counts as 0
+  min KEY N | max KEY N              keep the lesser or the greater of an integer and N
   del KEY...                         delete keys
   delrange PREFIX | START END        delete all keys of a range
   scan [PREFIX | START END] [limit N] [reverse] [keys]

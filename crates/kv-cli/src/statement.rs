@@ -119,7 +119,7 @@ impl Arguments {
     fn sort(name: &str, words: &[Word]) -> Result<Self, Failure> {
         // A key or value that the command needs may look like an option: `put flags --verbose`.
         let needed = match name {
-            "put" => 2,
+            "put" | "add" | "min" | "max" => 2,
             "get" | "del" | "split" | "merge" | "savepoint" => 1,
             _ => 0,
         };

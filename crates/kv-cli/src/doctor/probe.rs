@@ -78,7 +78,7 @@ async fn probe_one(client: &Client, range: String, key: Key, end: Instant) -> Pr
     let was_read = AtomicBool::new(false);
     let (key, has_read) = (&key, &was_read);
     let tried = client.transact_with(options, |txn| async move {
-        let found = txn.get_for_update(key.clone()).await?;
+        let found = txn.get_checked(key.clone()).await?;
         has_read.store(true, Ordering::Relaxed);
         match found {
             None => txn.delete(key.clone()).await,

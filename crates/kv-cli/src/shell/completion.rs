@@ -79,7 +79,7 @@ fn expected(before: &[Word], begun: &[u8]) -> Expected {
         ("begin", _) => words(&["serializable", "read only", "at", "stale"]),
         ("rollback", 0) => words(&["to"]),
         ("trace", 0) => words(&[
-            "on", "off", "begin", "get", "put", "del", "delrange", "scan", "count",
+            "on", "off", "begin", "get", "put", "add", "min", "max", "del", "delrange", "scan", "count",
         ]),
         ("fault", 0) => words(&["cut", "heal", "kill", "restart", "show"]),
         ("region", 0) => words(&["drain", "undrain"]),
@@ -91,7 +91,9 @@ fn expected(before: &[Word], begun: &[u8]) -> Expected {
             keys: count < 2,
             ..words(&SCAN_KEYWORDS)
         },
-        ("get" | "del", _) | ("put" | "split" | "merge", 0) | ("count" | "delrange", 0 | 1) => Expected {
+        ("get" | "del", _)
+        | ("put" | "add" | "min" | "max" | "split" | "merge", 0)
+        | ("count" | "delrange", 0 | 1) => Expected {
             keys: true,
             ..words(&[])
         },

@@ -1,7 +1,7 @@
 //! The commands that read and write keys, in the open transaction or in one of their own.
 
 use meridian_client::{
-    Execute, Key, KvError, Row, ScanOptions, Timestamp, Trace, Transaction, Txn, TxnOptions,
+    AtomicOperation, Execute, Key, KvError, Row, ScanOptions, Timestamp, Trace, Transaction, Txn, TxnOptions,
 };
 
 use super::{Shell, remark};
@@ -65,6 +65,35 @@ impl Shell {
             }
             None => {
                 let executed = self.client.execute(&self.execute().put(key, value)).await?;
+                self.acknowledge(&executed.committed)?;
+                self.print_trace(executed.trace.as_ref())
+            }
+        }
+    }
+
+    pub(super) async fn atomic(
+        &mut self,
+        key: Key,
+        operation: AtomicOperation,
+        operand: i64,
+    ) -> Result<(), Failure> {
+        match &mut self.open {
+            Some(open) => {
+                match operation {
+                    AtomicOperation::Add => open.txn.add(key, operand).await?,
+                    AtomicOperation::Min => open.txn.min(key, operand).await?,
+                    AtomicOperation::Max => open.txn.max(key, operand).await?,
+                }
+                open.writes += 1;
+                Ok(())
+            }
+            None => {
+                let execute = match operation {
+                    AtomicOperation::Add => self.execute().add(key, operand),
+                    AtomicOperation::Min => self.execute().min(key, operand),
+                    AtomicOperation::Max => self.execute().max(key, operand),
+                };
+                let executed = self.client.execute(&execute).await?;
                 self.acknowledge(&executed.committed)?;
                 self.print_trace(executed.trace.as_ref())
             }

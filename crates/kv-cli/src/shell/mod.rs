@@ -106,6 +106,11 @@ impl Shell {
             Command::Get { key, for_update } => self.get(key, for_update).await,
             Command::Put { key, value } => self.put(key, value).await,
             Command::PutFrom { key, source } => self.put(key, source.read().await?).await,
+            Command::Atomic {
+                key,
+                operation,
+                operand,
+            } => self.atomic(key, operation, operand).await,
             Command::Delete(keys) => self.delete(keys).await,
             Command::DeleteRange(range) => self.delete_range(range).await,
             Command::Scan(scan) => self.scan(scan).await,
@@ -254,7 +259,7 @@ impl Shell {
                 self.acknowledge(&committed)?;
                 self.print_trace(traced.trace().as_ref())
             }
-            Err(Error::Kv(KvError::Conflict { key, with })) => Err(Failure::new(
+            Err(Error::Kv(KvError::Conflict { key, with })) if with != Timestamp::ZERO => Err(Failure::new(
                 Code::Conflict,
                 format!(
                     "conflict on key {}: another transaction wrote it at {with}, after this one's snapshot",

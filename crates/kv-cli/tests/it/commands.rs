@@ -241,3 +241,23 @@ async fn it_is_no_error_if_the_output_is_closed_early() {
         (Some(0), "")
     );
 }
+
+#[tokio::test]
+async fn add_min_and_max_change_integers() {
+    let server = Server::start().await;
+    server.run(&["add", "n", "-5"]).await.expect(0, "");
+    server.run(&["max", "n", "2"]).await.expect(0, "");
+    let script = "add n 10 --format table; begin; min n 7; add m -1; commit; put text one";
+    server.run(&["-e", script]).await.expect(0, "");
+    assert_eq!(server.stored().await, "m=-1 n=7 text=one");
+    let run = server.run(&["add", "text", "1"]).await;
+    assert!(
+        run.code != 0 && run.stderr.contains("put a number there"),
+        "{run:?}"
+    );
+    let run = server.run(&["-e", "add n 1.5"]).await;
+    assert!(
+        run.expect(2, "").contains("1.5 is not a 64-bit integer"),
+        "{run:?}"
+    );
+}

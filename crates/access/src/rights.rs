@@ -72,6 +72,20 @@ impl Rights {
         self.check_key(key, "write", Account::may_write_key)
     }
 
+    /// Refuses a lock on a key that the user may not write. The audit log gets no line if the user
+    /// may read the key: a read for update asks for the lock, and goes on without it.
+    pub fn lock(&self, key: &[u8]) -> KvResult<()> {
+        let Some(login) = &self.0 else { return Ok(()) };
+        match login.account()? {
+            _ if key >= RESERVED => self.write(key),
+            Some(account) if account.may_read_key(key) && !account.may_write_key(key) => {
+                let (name, key) = (login.name(), key.escape_ascii());
+                Err(KvError::denied(format!("{name} needs write on {key}")))
+            }
+            _ => self.still_writes(key),
+        }
+    }
+
     /// The keys of this range without those that are reserved for the system. Refused if the user
     /// may not read one of them.
     pub fn scan(&self, mut range: KeyRange) -> KvResult<KeyRange> {

@@ -8,12 +8,16 @@ use std::sync::atomic::AtomicUsize;
 use http::Extensions;
 use meridian_access::Rights;
 use meridian_rpc::Connection;
+use tokio::sync::Semaphore;
 
 /// The client that sent a request. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Client {
     pub(crate) usage: Arc<ClientUsage>,
     pub(crate) rights: Rights,
+    /// In a session: permits for commits that wait for their turn or for a lock. They must leave
+    /// room for the operations of the transactions for which they wait.
+    pub(crate) session_waits: Option<Arc<Semaphore>>,
 }
 
 /// The resources that one client uses.
@@ -32,6 +36,7 @@ impl Client {
         Self {
             usage: connection.map_or_else(Arc::default, Connection::client_data),
             rights: Rights::of(request),
+            session_waits: None,
         }
     }
 }

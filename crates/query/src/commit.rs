@@ -23,6 +23,7 @@
 //! |---|---|
 //! | `attempts` | repeats attempts until one has a definite result |
 //! | `detach_on_drop` | lets a commit continue when its caller is gone |
+//! | `lock_wait` | paces the attempts that locks hold up |
 //! | `options` | lockers, checks from earlier snapshots, and additions |
 //! | `send` | sends one attempt once |
 //! | `participants` | sends the prepares of an attempt |
@@ -31,6 +32,7 @@
 
 mod attempts;
 mod detach_on_drop;
+mod lock_wait;
 mod options;
 mod participants;
 mod resolve;
@@ -89,6 +91,8 @@ pub(crate) struct Prepared {
     /// The transaction has read nothing.
     is_blind: bool,
     options: CommitOptions,
+    /// Locks have held it up for so long that only firm ones still do (R24).
+    has_waited: bool,
     home: StreamId,
     /// The writes to all ranges, encoded as in the journal.
     write_set: bytes::Bytes,
@@ -259,6 +263,7 @@ impl Processor {
             first_start,
             is_blind,
             options,
+            has_waited: false,
             home,
             write_set,
             written,

@@ -100,6 +100,11 @@ impl Processor {
                 }
                 Err(error) => match &error {
                     KvError::SnapshotTooOld { min_start } => (*min_start, error),
+                    // The commit has waited for the lock already, as far as it may.
+                    KvError::Conflict {
+                        with: Timestamp::ZERO,
+                        ..
+                    } => return Err(error),
                     KvError::Conflict { key, with } if atomics.values().any(|atomic| atomic.key == *key) => {
                         (*with, error)
                     }
@@ -162,7 +167,9 @@ impl Processor {
                 None => txn.write_shared(key.clone(), value.clone())?,
             }
         }
-        let ending = self.commit(&txn, CommitOptions::default(), deadline).await;
+        let ending = self
+            .commit(&txn, CommitOptions::default().of(client), deadline)
+            .await;
         *attempts = txn.attempts();
         Ok(RunResult {
             values,

@@ -100,10 +100,12 @@ impl Processor {
         Ok(answer)
     }
 
-    /// Starts again with the current range map whenever an owner does not answer. That is harmless,
-    /// because a repeated request changes nothing.
+    /// Starts again with the current range map whenever an owner does not answer. A repeated
+    /// TRY may get other locks than the first, which only its client can release. It learns of the
+    /// repetition by being told to ask again.
     async fn lock_within(&self, request: &LockRequest, limits: Limits) -> KvResult<LockResponse> {
         let mut backoff = self.retry.backoff();
+        let mut is_repeated_try = false;
         loop {
             let map = self.owners.map();
             let answer = match request.action() {
@@ -111,9 +113,11 @@ impl Processor {
                 _ => self.take_in_order(&map, request, limits).await,
             };
             match answer {
+                Ok(_) if is_repeated_try => return Ok(response(Status::Waiting)),
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed.pause(&mut backoff, limits.deadline).await?,
             }
+            is_repeated_try = request.action() == Action::Try;
         }
     }
 

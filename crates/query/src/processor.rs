@@ -62,6 +62,8 @@ pub(crate) struct Processor {
     operations: Arc<Semaphore>,
     /// Permits for requests that wait for locks, as many again as for other operations.
     lock_waits: Arc<Semaphore>,
+    /// Permits for commits that wait for locks. An `Execute` keeps its other permit meanwhile.
+    pub(crate) commit_waits: Arc<Semaphore>,
     pub(crate) recent_waits: RecentWaits,
     pub(crate) sessions: Arc<Semaphore>,
 }
@@ -103,6 +105,7 @@ impl Processor {
             budget: Budget::new(config.max_buffered_bytes),
             operations: Arc::new(Semaphore::new(config.max_operations)),
             lock_waits: Arc::new(Semaphore::new(config.max_operations)),
+            commit_waits: Arc::new(Semaphore::new(config.max_operations.div_ceil(2))),
             recent_waits: RecentWaits::default(),
             sessions: Arc::new(Semaphore::new(config.max_sessions)),
             figures: Figures::default(),

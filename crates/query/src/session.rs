@@ -57,7 +57,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Opens a session and returns the stream of replies.
 pub(crate) fn open(
     processor: Arc<Processor>,
-    client: Client,
+    mut client: Client,
     input: Messages<SessionRequest>,
 ) -> KvResult<BoxStream<'static, Result<SessionResponse, Status>>> {
     processor.check_ready()?;
@@ -79,9 +79,10 @@ pub(crate) fn open(
     };
     // The queue is still empty, so this cannot fail.
     let _ = sender.try_send(Queued::new(0, Reply::Hello(hello)));
+    let waits = Semaphore::new(processor.config.session_operations / 2);
+    client.session_waits = Some(Arc::new(waits));
     let session = Session {
         output: Arc::new(Output::new(sender, processor.clone())),
-        turn_waits: Arc::new(Semaphore::new(processor.config.session_operations / 2)),
         lock_calls: LockCalls::new(processor.config.session_operations),
         processor,
         client,
@@ -107,9 +108,6 @@ struct Session {
     /// Operations received but not started yet: at most those of one message.
     backlog: VecDeque<SessionOp>,
     running: Running<CompletedOp>,
-    /// Permits for commits that may wait for their turn. They must leave room for the operations of
-    /// the transactions for which they wait.
-    turn_waits: Arc<Semaphore>,
     lock_calls: LockCalls,
     input_ended: bool,
 }

@@ -79,7 +79,12 @@ impl Locks {
     }
 
     /// A key of the commit that another session has locked.
-    pub(super) fn locked_key(&mut self, txn: &Txn, request: &v1::CommitRequest) -> Option<Key> {
+    pub(super) fn locked_key(
+        &mut self,
+        txn: &Txn,
+        request: &v1::CommitRequest,
+        has_waited: bool,
+    ) -> Option<Key> {
         if txn.writes.is_empty() {
             return None;
         }
@@ -89,6 +94,7 @@ impl Locks {
         added.sort();
         self.table().locked_key(&CommitKeys {
             locker: request.locker.and_then(|locker| locker.try_into().ok()),
+            has_waited,
             written: &written,
             added: &added,
             deleted: &[],

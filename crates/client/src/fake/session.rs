@@ -11,7 +11,7 @@ use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{self, SessionOp, SessionReply};
 use meridian_rpc::{KvError, predicate};
-use meridian_types::{CommitToken, Key, KeyRange, StreamId, Timestamp, TxnId};
+use meridian_types::{CommitToken, Key, KeyRange, LOCK_YIELDS_AFTER, StreamId, Timestamp, TxnId};
 use tokio::time::Instant;
 
 use super::store::{Store, Txn};
@@ -51,12 +51,13 @@ impl Session {
     }
 
     /// A key that is locked against this operation, if it is a commit without a real conflict.
-    fn locked_key(&self, state: &mut ClusterState, op: &SessionOp) -> Option<Key> {
+    fn locked_key(&self, state: &mut ClusterState, op: &SessionOp, since: Instant) -> Option<Key> {
+        let has_waited = since.elapsed() >= LOCK_YIELDS_AFTER;
         let locks = state.locks.as_mut()?;
         match op.op.as_ref()? {
             Op::Commit(request) => {
                 let txn = self.txns.get(&op.txn)?;
-                let key = locks.locked_key(txn, request)?;
+                let key = locks.locked_key(txn, request, has_waited)?;
                 let conflicts = state.store.check_conflicts(txn, txn.start.unwrap_or(u64::MAX));
                 conflicts.is_ok().then_some(key)
             }
@@ -65,7 +66,7 @@ impl Session {
                 let mutated = request.mutations.iter().map(|mutation| &mutation.key);
                 let keys = mutated.chain(request.atomics.iter().map(|atomic| &atomic.key));
                 txn.writes.extend(keys.map(|key| (Key(key.clone()), None)));
-                locks.locked_key(&txn, &v1::CommitRequest::default())
+                locks.locked_key(&txn, &v1::CommitRequest::default(), has_waited)
             }
             _ => None,
         }
@@ -73,7 +74,7 @@ impl Session {
 
     /// `since`: when the operation arrived.
     pub(super) fn handle(&mut self, state: &mut ClusterState, op: SessionOp, since: Instant) -> After {
-        if let Some(key) = self.locked_key(state, &op) {
+        if let Some(key) = self.locked_key(state, &op, since) {
             let fails_at_once = matches!(&op.op, Some(Op::Commit(request)) if request.fails_if_locked);
             // The error must arrive before the client's deadline.
             if !fails_at_once && since.elapsed() < Duration::from_millis(op.timeout_ms / 10 * 9) {

@@ -98,14 +98,17 @@ impl Txn {
             let state = self.open.lock();
             state.has_read && state.run.is_some()
         };
+        let keys: BTreeSet<Key> = keys.into_iter().collect();
         let wait = match only_tries {
             true => LockWait::Never {
                 wanted: usize::MAX,
                 unchanged_since: None,
             },
-            false => LockWait::Briefly,
+            false if keys.len() == 1 => LockWait::Briefly,
+            // One by one, each lock of an idle holder would take its own second to yield.
+            false => LockWait::Together,
         };
-        self.lock_keys(keys.into_iter().collect(), wait).await
+        self.lock_keys(keys, wait).await
     }
 
     /// Locks the keys that the last run has wanted to lock, before this one takes its snapshot.
@@ -115,7 +118,6 @@ impl Txn {
     }
 
     /// Goes on without the locks if they cannot be had, because the commit checks the keys anyway.
-    /// They are taken in the order of the keys, so that two batches do not wait for each other.
     async fn lock_keys(&self, keys: BTreeSet<Key>, wait: LockWait) -> Result<()> {
         self.open.check()?;
         let Some(locker) = self.own_locker() else {
@@ -178,16 +180,12 @@ impl Txn {
         }
         let given = locking.options.locker.as_ref().map(Locker::id);
         let own = locking.own.get_or_insert_with(|| {
-            let random = client.random.with(|rng| rng.random_range(1..=u64::MAX));
+            let [random, scope] = client
+                .random
+                .with(|rng| [(); 2].map(|()| rng.random_range(1..=u64::MAX)));
             // Locks of the same session do not hold its commit up.
             let session = given.map_or(random, |given| given.session);
-            Locker::new(
-                client,
-                LockerId {
-                    session,
-                    scope: random,
-                },
-            )
+            Locker::new(client, LockerId { session, scope })
         });
         Some(own.clone())
     }

@@ -158,3 +158,18 @@ async fn the_fake_refreshes_snapshots_of_engines() {
         assert_eq!(txn.commit().await.is_ok(), commits);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn idle_holders_delay_a_batch_and_a_put_by_one_second() {
+    let client = FakeCluster::new().client();
+    let mut holders = Vec::new();
+    for _ in 0..2 {
+        let (txn, began) = (client.begin(TxnOptions::default()).await.unwrap(), Instant::now());
+        txn.batch_get_for_update(["a", "b", "c"]).await.unwrap();
+        assert_eq!(began.elapsed().as_secs(), holders.len() as u64);
+        holders.push(txn);
+    }
+    let began = Instant::now();
+    client.put("a", "1").await.unwrap();
+    assert_eq!(began.elapsed().as_secs(), 1);
+}

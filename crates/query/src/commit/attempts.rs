@@ -11,8 +11,9 @@ use meridian_types::{Attempt, CommitToken, RangeMap, Timestamp};
 use tokio::time::Instant;
 
 use super::Prepared;
+use super::lock_wait::LockWait;
 use super::send::Sent;
-use super::verdict::Verdict;
+use super::verdict::{Verdict, is_locked};
 use crate::copies::Found;
 use crate::processor::Processor;
 
@@ -92,6 +93,7 @@ impl Processor {
     ) -> KvResult<Timestamp> {
         let token = prepared.token();
         let mut backoff = self.retry.backoff();
+        let mut lock_wait = None;
         loop {
             let asked = Instant::now();
             let owner = self
@@ -145,6 +147,9 @@ impl Processor {
                 Some(refusal) if is_over && refusal.is_permanent => {
                     (Verdict::Refused(refusal.error), Duration::ZERO)
                 }
+                Some(refusal) if is_over && is_locked(&refusal.error) => {
+                    (Verdict::Locked(refusal.error, refusal.pause), Duration::ZERO)
+                }
                 Some(refusal) if is_over => {
                     state.last_error = Some(refusal.error);
                     (Verdict::GivenUp, refusal.pause)
@@ -172,8 +177,19 @@ impl Processor {
                 }
                 Verdict::Locked(error, pause) => {
                     state.mark_aborted();
+                    lock_wait = lock_wait.or_else(|| LockWait::begin(self, &prepared.options));
+                    let Some(wait) = &mut lock_wait else {
+                        return Err(error);
+                    };
+                    let (failed, next) = (Instant::now(), wait.next_attempt(&mut backoff, pause));
+                    if next >= deadlines.last_attempt {
+                        return Err(error);
+                    }
                     state.last_error = Some(error);
-                    pause
+                    tokio::time::sleep_until(next).await;
+                    prepared.has_waited = wait.has_waited();
+                    prepared.span.step(Kind::Retry, failed);
+                    continue;
                 }
                 Verdict::RetrySame(error, pause) => {
                     state.last_error = Some(error);

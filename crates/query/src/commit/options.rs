@@ -1,6 +1,8 @@
 //! What a commit carries besides writes and reads: its locker (R24), checks from earlier snapshots
 //! (R25) and additions (R26).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
@@ -8,7 +10,9 @@ use meridian_rpc::internal::EarlierCheck;
 use meridian_rpc::v1::{Addition, CommitRequest, Locker};
 use meridian_types::{KeyRange, Timestamp, limits};
 use prost::Message;
+use tokio::sync::Semaphore;
 
+use crate::client::Client;
 use crate::earlier::EarlierChecks;
 use crate::txn::Txn;
 
@@ -22,6 +26,8 @@ const FIELD_OVERHEAD: usize = 10;
 pub(crate) struct CommitOptions {
     /// After a conflict, the owner may hold its refusal back until the transaction's turn.
     pub(crate) waits_for_turn: bool,
+    /// The permits of its session for commits that wait.
+    pub(super) session_waits: Option<Arc<Semaphore>>,
     /// Boxed, because most commits have none of it.
     extras: Option<Box<Extras>>,
 }
@@ -37,7 +43,8 @@ struct Extras {
 
 impl CommitOptions {
     pub(crate) fn new(request: CommitRequest, waits_for_turn: bool) -> Self {
-        let has_extras = request.locker.is_some() || request.fails_if_locked || !request.additions.is_empty();
+        let has_hints = !(request.additions.is_empty() && request.addition_reads.is_empty());
+        let has_extras = request.locker.is_some() || request.fails_if_locked || has_hints;
         let extras = Extras {
             locker: request.locker,
             fails_if_locked: request.fails_if_locked,
@@ -47,7 +54,16 @@ impl CommitOptions {
         };
         Self {
             waits_for_turn,
+            session_waits: None,
             extras: has_extras.then(|| Box::new(extras)),
+        }
+    }
+
+    /// Lets the commit wait for locks only if the session of this client has room.
+    pub(crate) fn of(self, client: &Client) -> Self {
+        Self {
+            session_waits: client.session_waits.clone(),
+            ..self
         }
     }
 
@@ -71,9 +87,11 @@ impl CommitOptions {
             return Ok(());
         }
         let extras = self.extras.get_or_insert_default();
-        if !extras.additions.is_empty() && !txn.options.changes_tables {
+        // A conflict on one of `addition_reads` would reveal a write of any key.
+        let has_hints = !(extras.additions.is_empty() && extras.addition_reads.is_empty());
+        if has_hints && !txn.options.changes_tables {
             return Err(KvError::invalid(
-                "only SQL engines send additions with a commit; use the operation Atomic",
+                "only SQL engines send additions and their reads with a commit; use the operation Atomic",
             ));
         }
         if extras.locker.is_some_and(|locker| locker.session == 0) {

@@ -180,6 +180,7 @@ fn prepare_request(
         timeout_ms: 0,
         trace: prepared.span.is_on(),
         locker: prepared.options.locker(),
+        has_waited: prepared.has_waited,
         earlier: prepared.options.earlier(&part.keys, prepared.start),
     }
 }

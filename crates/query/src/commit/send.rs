@@ -313,6 +313,7 @@ fn decide_request(
         participants: participants.collect(),
         trace: prepared.span.is_on(),
         locker: options.locker(),
+        has_waited: prepared.has_waited,
         earlier: part
             .map(|part| options.earlier(&part.keys, prepared.start))
             .unwrap_or_default(),

@@ -191,6 +191,11 @@ fn locked(key: Key) -> KvError {
     KvError::Conflict { key, with }
 }
 
+/// Whether the error is that for a locked key.
+pub(super) fn is_locked(error: &KvError) -> bool {
+    matches!(error, KvError::Conflict { with, .. } if *with == Timestamp::ZERO)
+}
+
 fn start_ahead(message: &str) -> KvError {
     KvError::unavailable(named(
         "this node's clock is too far ahead of the adjudicator's",

@@ -61,10 +61,6 @@ impl Processor {
     /// If the request has to give up to end a deadlock, leaves its queues and returns the cycle.
     pub(super) async fn leave_deadlock(&self, request: &LockRequest, deadline: Instant) -> Option<Vec<u64>> {
         let locker = request.locker?;
-        // An owner finds the cycles within its range.
-        if self.owners.map().entries.len() == 1 && !is_broken(Rule::DeadlockCycle) {
-            return None;
-        }
         let first = self.recent_waits().await;
         let (cycle, waits) = if is_broken(Rule::DeadlockCycle) {
             (vec![locker.session], first.to_vec())

@@ -6,7 +6,7 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{KeySpan, LockRequest};
-use meridian_types::{Key, KeyRange, LockMode, RangeMap, StreamId, TABLES_PREFIX, is_table_key, limits};
+use meridian_types::{Key, KeyRange, LockMode, RangeMap, StreamId, is_table_key, limits};
 
 use crate::buffer::{check_bound, check_key};
 
@@ -60,12 +60,7 @@ pub(crate) fn check_request(request: &LockRequest, rights: &Rights) -> KvResult<
         if LockMode::from_wire(lock.mode).is_none() {
             return Err(KvError::invalid(format!("lock mode {} is not known", lock.mode)));
         }
-        // Only `write` refuses the keys of the system, but it also records a write in the audit
-        // log.
-        match lock.key > TABLES_PREFIX && !is_table_key(&lock.key) {
-            true => rights.write(&lock.key)?,
-            false => rights.still_writes(&lock.key)?,
-        }
+        rights.lock(&lock.key)?;
     }
     Ok(())
 }

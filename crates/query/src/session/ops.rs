@@ -308,11 +308,14 @@ impl Session {
         request: CommitRequest,
         deadline: Instant,
     ) -> Work {
-        let turn_wait = request
-            .waits_for_turn
-            .then(|| self.turn_waits.clone().try_acquire_owned());
+        let waits = self
+            .client
+            .session_waits
+            .as_ref()
+            .filter(|_| request.waits_for_turn);
+        let turn_wait = waits.and_then(|waits| waits.clone().try_acquire_owned().ok());
         let token_may_wait = request.token_may_wait;
-        let options = CommitOptions::new(request, matches!(turn_wait, Some(Ok(_))));
+        let options = CommitOptions::new(request, turn_wait.is_some()).of(&self.client);
         let op = self.started(id, place, Operation::Commit, None);
         Box::pin(async move {
             let committed = commit(&op, &txn, options, token_may_wait, deadline).await;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::v1::{AtomicOperation, AtomicRequest, ExecuteRequest, Mutation};
+use meridian_rpc::v1::{AtomicOperation, AtomicRequest, CommitRequest, ExecuteRequest, Mutation};
 
 use crate::cluster::{Cluster, execute};
 use crate::world::Script;
@@ -117,4 +117,19 @@ async fn execute_keeps_the_order_of_mutations_and_retries_conflicts_of_atomics()
     };
     let error = execute(&mut cluster.client(), unmarked).await.unwrap_err();
     assert!(error.to_string().contains("needs an empty mutation"), "{error}");
+}
+
+#[tokio::test]
+async fn only_engines_choose_the_reads_of_additions() {
+    let cluster = Cluster::start().await;
+    let mut txn = cluster.begin().await;
+    txn.add("n", 1).await.unwrap();
+    let request = CommitRequest {
+        transaction: txn.handle(),
+        addition_reads: vec!["foreign".into()],
+        ..CommitRequest::default()
+    };
+    let refused = txn.client.commit(request).await.unwrap_err();
+    assert!(refused.message().contains("only SQL engines"), "{refused}");
+    assert_eq!(cluster.world.core().attempts, []);
 }

@@ -9,7 +9,8 @@ use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    CommitRequest, KeySpan, ListLocksRequest, Lock, LockEntry, LockRequest, LockResponse, Locker,
+    CommitRequest, ExecuteRequest, KeySpan, ListLocksRequest, Lock, LockEntry, LockRequest, LockResponse,
+    Locker, Mutation,
 };
 use meridian_types::{StreamId, Timestamp};
 
@@ -88,8 +89,12 @@ async fn a_try_stops_when_it_has_enough() {
     let mut session = Session::open(cluster.client()).await;
     let mut wanted = request(1, Action::Try, &["a", "b", "h", "i", "x"]);
     wanted.wanted = 2;
-    assert_eq!(ask(&mut session, wanted).await.taken, [1, 2]);
+    assert_eq!(ask(&mut session, wanted.clone()).await.taken, [1, 2]);
     assert_eq!(received(&cluster), [(1, "ab".into()), (2, "hi".into())]);
+
+    // Only the client can release what the first of two passes has taken.
+    cluster.world.core().owners.insert(StreamId(2), "adj-3");
+    assert_eq!(ask(&mut session, wanted).await.status(), Status::Waiting);
 }
 
 #[tokio::test]
@@ -234,4 +239,43 @@ async fn a_commit_that_meets_a_lock_makes_new_attempts_or_fails_at_once() {
     ));
     let (decides, prepares) = cluster.world.core().requests.clone();
     assert_eq!((decides[0].locker, prepares[0].locker), (locker(7), locker(7)));
+}
+
+#[tokio::test]
+async fn a_commit_that_has_waited_for_a_second_says_so_after_few_attempts() {
+    let cluster = Cluster::start().await.with_locks();
+    // Four quick pauses and ten of 100 ms.
+    cluster.world.script([Reason::Locked; 14].map(Script::Refuse));
+    assert!(matches!(
+        commit(&cluster, &["a"], false).await,
+        Reply::Committed(_)
+    ));
+    let (decides, _) = cluster.world.core().requests.clone();
+    assert!(!decides[0].has_waited && decides[14].has_waited);
+}
+
+#[tokio::test]
+async fn commits_that_wait_for_locks_leave_room_in_their_session() {
+    let config = Config {
+        session_operations: 4,
+        ..test_config()
+    };
+    let cluster = Cluster::with(config).await.with_locks();
+    cluster.world.script([Reason::Locked; 1_000].map(Script::Refuse));
+    let write = Op::Execute(ExecuteRequest {
+        mutations: vec![Mutation {
+            key: "a".into(),
+            value: None,
+        }],
+        ..ExecuteRequest::default()
+    });
+    let mut session = Session::open(cluster.client()).await;
+    session.send(vec![(0, write); 6]).await;
+    for _ in 0..4 {
+        assert_eq!(error(session.reply().await.1).reason(), "CONFLICT");
+    }
+    cluster.world.core().scripts.clear();
+    for _ in 0..2 {
+        assert!(matches!(session.reply().await.1, Reply::Executed(_)));
+    }
 }

@@ -13,7 +13,7 @@
 //! | `number_pattern`, `number_format`, `number_parse` | `to_char` and `to_number` |
 //! | `strings`, `unicode`, [`collation`] | texts, their normal forms and sort keys |
 //! | [`quote`] | identifiers and literals as SQL writes them, and `format` |
-//! | `bytes` | bytes, their encodings and digests |
+//! | `bytes`, `hashes` | bytes, their encodings and digests; hash values of texts |
 //! | `arrays`, `array_search`, `array_assign` | arrays |
 //! | `ids` | identifiers |
 //! | `extensions` | functions of `uuid-ossp` and `pgcrypto` |
@@ -35,6 +35,7 @@ mod collect;
 mod compare;
 mod degrees;
 pub mod extensions;
+mod hashes;
 mod ids;
 mod like;
 mod logarithms;
@@ -308,6 +309,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         arrays::FUNCTIONS,
         array_search::FUNCTIONS,
         bytes::FUNCTIONS,
+        hashes::FUNCTIONS,
         degrees::FUNCTIONS,
         number_format::FUNCTIONS,
         number_parse::FUNCTIONS,

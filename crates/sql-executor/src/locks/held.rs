@@ -204,10 +204,12 @@ impl HeldLocks {
     async fn release_if(&self, is_released: impl Fn(&Lock, usize) -> bool) {
         let (locker, released) = {
             let mut state = lock(&self.state);
-            let released = state
-                .held
-                .extract_if(.., |held, number| is_released(held, *number));
-            let released: Vec<Lock> = released.map(|(held, _)| held).collect();
+            let mut released = Vec::new();
+            state.held.retain(|held, number| {
+                let ends = is_released(held, *number);
+                released.extend(ends.then(|| held.clone()));
+                !ends
+            });
             (state.locker.clone(), released)
         };
         if let Some(locker) = locker.filter(|_| !released.is_empty()) {

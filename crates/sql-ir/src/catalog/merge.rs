@@ -27,7 +27,7 @@ use meridian_sql_types::Oid;
 
 use self::needs::{needs, still_serves};
 use super::owned::Owned;
-use super::{Catalog, Object, PG_CATALOG};
+use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG};
 
 /// Finds the objects that the SQL in a descriptor names, which takes a binder.
 pub type Mentioned<'a> = &'a dyn Fn(&Arc<Catalog>, &Object) -> Vec<Oid>;
@@ -206,6 +206,8 @@ pub fn created_since(
     let mut fitting: BTreeMap<Oid, (&Arc<Object>, BTreeSet<Oid>)> = latest
         .objects()
         .filter(|object| is_new(object.oid()))
+        // An old snapshot could see some batches of a bulk load, which were committed ahead.
+        .filter(|object| object.as_table().is_none_or(|table| table.storage < FIRST_AHEAD))
         .map(|object| (object.oid(), (object, needs(latest, object, mentioned))))
         .collect();
     for catalog in std::iter::once(base).chain(derived.iter().copied()) {

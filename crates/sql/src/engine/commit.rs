@@ -41,6 +41,12 @@ impl TransactionState {
         self.is_redoable && self.history.snapshot().is_some()
     }
 
+    /// Whether a deferred constraint may be violated only because writes of an old snapshot were
+    /// redone on a newer one.
+    fn may_be_stale(&self, error: &SqlError) -> bool {
+        self.is_redone && !self.is_read_committed && error.code.starts_with("23")
+    }
+
     /// Whether a redone commit may pass where this one was refused. `newest`: the newest write of
     /// the keys that it has queued for.
     fn is_worth_redoing(&self, conflict: &Conflict, newest: u64) -> bool {
@@ -66,8 +72,14 @@ impl EngineSession {
     pub(super) async fn commit_open(&mut self) -> SqlResult<()> {
         let (mut contender, is_block) = (Contender::default(), self.status == TransactionStatus::Open);
         loop {
-            let Some(error) = self.try_commit(is_block).await? else {
-                return Ok(());
+            let error = match self.try_commit(is_block).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(error)) => error,
+                Err(error) if self.open.as_ref().is_some_and(|open| open.may_be_stale(&error)) => {
+                    let what = "could not serialize access due to concurrent update";
+                    SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again.")
+                }
+                Err(error) => return Err(error),
             };
             let Err(error) = Box::pin(self.go_on(error, &mut contender, is_block)).await else {
                 continue;
@@ -253,7 +265,7 @@ impl Engine {
         open.txn = layers.bulk_load.clone();
         (open.bulk_load, open.history) = (layers.bulk_load, layers.history);
         (open.cached, open.subtransactions) = (layers.cached, layers.subtransactions);
-        open.locked = locked;
+        (open.locked, open.is_redone) = (locked, true);
         if !open.changes_schema() || open.follow_catalog(latest).await? {
             return Ok(true);
         }

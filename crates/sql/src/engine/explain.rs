@@ -7,9 +7,10 @@ mod tree;
 
 use std::sync::Arc;
 
-use meridian_sql_executor::Run;
+use meridian_sql_executor::{Effects, Run};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast;
+use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::settings::{Effect, SETTINGS, Settings};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -18,6 +19,9 @@ use self::options::Options;
 use self::output::Explained;
 use super::client::EngineSession;
 use super::frame::{Frame, Nested};
+
+/// How often a statement with a transaction of its own runs again after a conflict.
+const CONFLICTS: usize = 100;
 
 /// The type of the only column of the result.
 pub(super) fn result_type(explain: &ast::Explain) -> SqlResult<Oid> {
@@ -42,9 +46,42 @@ impl EngineSession {
         let ast::Explain { options, statement } = explain;
         let options = Options::new(options)?;
         let is_alone = options.is_analyzed && !self.is_in_block() && self.open.is_none();
-        self.begin.is_traced = is_alone;
+        let (mut earlier, mut conflicts) = (Effects::default(), 0);
+        loop {
+            self.begin.is_traced = is_alone;
+            match self
+                .explain_once(statement, options, prepared, &params, &mut earlier)
+                .await
+            {
+                Ok(Some(rows)) => return Ok(rows),
+                Ok(None) => {}
+                Err(error)
+                    if error.code == state::SERIALIZATION_FAILURE
+                        && is_alone
+                        && self.open.is_none()
+                        && conflicts < CONFLICTS =>
+                {
+                    conflicts += 1
+                }
+                Err(error) => return Err(error),
+            }
+            self.context.take_requests();
+        }
+    }
+
+    /// `None`: the statement was outdated, and must run again with the effects in `earlier`.
+    async fn explain_once(
+        &mut self,
+        statement: &ast::Statement,
+        options: Options,
+        prepared: &Arc<Prepared>,
+        params: &[Datum],
+        earlier: &mut Effects,
+    ) -> SqlResult<Option<Vec<Row>>> {
+        let is_alone = self.begin.is_traced;
         let clock = self.engine.clock.clone();
-        let frame = self.frame(prepared, params).await?;
+        self.transaction().await?;
+        let frame = self.frame_after(prepared, params.to_vec(), std::mem::take(earlier), 0)?;
         let began = clock();
         let mut nested = plan(&frame, &prepared.statement.text, statement, options).await?;
         let mut explained = Explained {
@@ -57,10 +94,15 @@ impl EngineSession {
         if options.is_analyzed {
             self.read_ahead().await;
             self.transaction().await?.is_replayable = false;
+            let start = self.statement_start().await?;
             let began = clock();
             nested.measure();
             Run::drain(nested.rows()?).await?;
             self.lock_writes(&nested.frame).await?;
+            if !is_alone && self.restarts(start).await? {
+                *earlier = frame.run.take_effects();
+                return Ok(None);
+            }
             self.apply_requested_settings()?;
             if is_alone {
                 self.commit().await?;
@@ -75,14 +117,14 @@ impl EngineSession {
             run.measures.as_ref(),
             options.is_verbose,
         ));
-        Ok(match options.is_json {
+        Ok(Some(match options.is_json {
             true => vec![vec![Datum::Json(explained.json(options).into())]],
             false => explained
                 .lines(options)
                 .into_iter()
                 .map(|line| vec![Datum::text(line)])
                 .collect(),
-        })
+        }))
     }
 }
 

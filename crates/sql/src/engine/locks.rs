@@ -70,6 +70,19 @@ impl TransactionState {
                 self.history.check_span_since(markers, since).await?;
             }
         }
+        // Under READ COMMITTED, the write of a locked row counts only from its own snapshot.
+        for row in rows
+            .iter()
+            .filter(|row| row.is_written && !is_broken(Rule::RowLock))
+        {
+            if self
+                .history
+                .since(&row.key)
+                .is_some_and(|since| since > row.since)
+            {
+                self.history.check_key_since(row.key.clone(), row.since).await?;
+            }
+        }
         rows.retain(|row| !row.is_written);
         self.enforce_row_locks(&rows).await?;
         self.write_guards().await

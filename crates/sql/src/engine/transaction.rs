@@ -53,6 +53,8 @@ pub(super) struct TransactionState {
     /// Whether another transaction of the store may commit its writes. Not so if the client knows
     /// its token, or expects the conflicts of DSQL.
     pub(super) is_redoable: bool,
+    /// Whether the store's transaction is not the one in which its statements ran.
+    pub(super) is_redone: bool,
     /// It takes locks at the owners, if the cluster has them.
     pub(super) takes_locks: bool,
     /// Its statements take their own snapshots.
@@ -191,6 +193,7 @@ impl Engine {
             loaded: Vec::new(),
             is_replayable: true,
             is_redoable: true,
+            is_redone: false,
             takes_locks: true,
             is_read_committed: false,
             is_refreshing: false,

@@ -339,6 +339,13 @@ fn new_objects_fit_if_their_names_are_free_and_their_needs_are_met() {
     assert_eq!(names(drop_parent, create_all), ["a", "b"]);
     let take_a: Change = |catalog| catalog.insert(enumeration(50_000, "a"));
     assert_eq!(names(take_a, create_all), ["v", "child"]);
+    let load_a: Change = |catalog| {
+        create_a(catalog);
+        let mut loaded = catalog.table(Oid(30_000)).expect("exists").clone();
+        loaded.storage = 1 << 31;
+        catalog.insert(Object::Table(loaded));
+    };
+    assert!(names(comment, load_a).is_empty());
     let over_new_column: Change = |catalog| {
         add_column(catalog);
         create_view(catalog);

@@ -28,7 +28,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::future::{BoxFuture, Either, select};
 use meridian_access::Access;
 use meridian_client::Client;
-use meridian_sql::engine::{Clock, Engine, Engines, Options};
+use meridian_sql::engine::{self, Clock, Engine, Engines};
 use meridian_sql::memory::Budget;
 use meridian_sql::roles::SharedDirectory;
 use meridian_tls::NodeTls;
@@ -36,7 +36,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use gate::ClusterGate;
-pub use service::{Config, start, start_within};
+pub use meridian_sql::engine::check_default;
+pub use service::{Config, start, start_with, start_within};
 pub use store::ClientStore;
 use tasks::Tasks;
 pub use token::{parse_token, token_text};
@@ -48,6 +49,31 @@ pub const DRAIN: Duration = Duration::from_secs(10);
 const DEFAULT_BUDGET_BYTES: u64 = 1 << 30;
 /// The seconds from 1970 to 2000, where PostgreSQL's timestamps begin.
 const EPOCH: i64 = 946_684_800;
+
+/// What the sessions of a server have in common.
+#[derive(Clone, Debug)]
+pub struct Options {
+    budget: Arc<Budget>,
+    settings: Vec<(String, String)>,
+}
+
+impl Options {
+    /// All sessions stay within this [`budget`] of memory, which servers can share.
+    pub fn within(budget: Arc<Budget>) -> Self {
+        Self {
+            budget,
+            settings: Vec::new(),
+        }
+    }
+
+    /// Sessions begin with these settings, unless their database, their role or their client gives
+    /// other values. One that fails [`check_default`] gives each session a warning.
+    #[must_use]
+    pub fn settings(mut self, settings: impl IntoIterator<Item = (String, String)>) -> Self {
+        self.settings.extend(settings);
+        self
+    }
+}
 
 /// Serves clients of PostgreSQL until `shutdown`, and then their open transactions for [`DRAIN`].
 ///
@@ -90,22 +116,39 @@ pub fn serve_within(
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
+    serve_with(Options::within(budget), socket, client, access, tls, shutdown)
+}
+
+/// Like [`serve`], with options.
+///
+/// # Errors
+/// If connections can no longer be accepted.
+pub fn serve_with(
+    options: Options,
+    socket: TcpListener,
+    client: Client,
+    access: Option<Access>,
+    tls: Option<Arc<NodeTls>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
-        let engines = engines(client, access.as_ref(), Arc::new(now), budget);
+        let engines = engines(client, access.as_ref(), Arc::new(now), options);
         let tasks = Tasks::new(engines.clone());
         run(socket, engines, tasks, access, tls, shutdown).await
     })
 }
 
 /// The engines of the databases of a cluster.
-fn engines(client: Client, access: Option<&Access>, clock: Clock, budget: Arc<Budget>) -> Arc<Engines> {
+fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Options) -> Arc<Engines> {
+    let Options { budget, settings } = options;
     let users = access.map(|access| SharedDirectory(Arc::new(Users::new(access.clone()))));
     Arc::new(Engines::new(Engine::with_budget(
         Arc::new(ClientStore::new(client)),
         clock,
-        Options {
+        engine::Options {
             memory: budget.statement_limit(),
-            ..Options::default()
+            settings,
+            ..engine::Options::default()
         },
         users.unwrap_or_default(),
         budget,

@@ -17,6 +17,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
+use crate::Options;
 use crate::tasks::Tasks;
 
 /// The name of the role.
@@ -87,7 +88,19 @@ pub fn start_within(
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    launch(budget, config, env, access, tls, shutdown).boxed()
+    start_with(Options::within(budget), config, env, access, tls, shutdown)
+}
+
+/// Like [`start`], with options.
+pub fn start_with(
+    options: Options,
+    config: Config,
+    env: Env,
+    access: Option<Access>,
+    tls: Option<Arc<NodeTls>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
+    launch(options, config, env, access, tls, shutdown).boxed()
 }
 
 fn failed(what: String) -> ServiceFailure {
@@ -95,7 +108,7 @@ fn failed(what: String) -> ServiceFailure {
 }
 
 async fn launch(
-    budget: Arc<Budget>,
+    options: Options,
     config: Config,
     env: Env,
     access: Option<Access>,
@@ -111,7 +124,7 @@ async fn launch(
     let client = client(&config, &env).map_err(|error| failed(error.to_string()))?;
     let clock = env.clock.clone();
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
-    let engines = super::engines(client, access.as_ref(), Arc::new(clock), budget);
+    let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
     let tasks = Tasks::new(engines.clone());
     let service = SqlService {
         engines: engines.clone(),

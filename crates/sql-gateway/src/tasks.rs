@@ -140,7 +140,7 @@ mod tests {
             client.clone(),
             None,
             Arc::new(|| 0),
-            Arc::default(),
+            crate::Options::within(Arc::default()),
         ));
         let running = tasks.clone();
         tokio::spawn(async move { running.run().await });

@@ -29,6 +29,12 @@ impl std::fmt::Debug for Clock {
     }
 }
 
+/// The number by which clients know a session, in the place of PostgreSQL's process ID. It is
+/// positive.
+pub fn backend_pid(session_id: u64) -> i32 {
+    ((session_id & 0x7fff_ffff) as i32).max(1)
+}
+
 /// The part of a session that affects values. Time and randomness are given here, so that a run can
 /// be repeated.
 #[derive(Clone, Debug)]
@@ -51,6 +57,8 @@ pub struct Context {
     pub interval_style: IntervalStyle,
     /// The setting array_nulls.
     pub array_nulls: bool,
+    /// Tells the session from all others in the cluster. Never 0.
+    pub session_id: u64,
     /// The user of the session.
     pub user: String,
     /// The address from which the user connects.
@@ -112,6 +120,7 @@ impl Default for Context {
             date_style: DateStyle::default(),
             interval_style: IntervalStyle::default(),
             array_nulls: true,
+            session_id: 1,
             user: "meridian".to_owned(),
             client_address: String::new(),
             roles: Arc::default(),

@@ -20,6 +20,43 @@ pub use self::units::Unit;
 use crate::error::state;
 use crate::{Context, SqlError, SqlResult};
 
+/// The one setting whose default depends on another, [`READ_COMMITTED`].
+const DEFAULT_ISOLATION: &str = "default_transaction_isolation";
+const READ_COMMITTED: &str = "meridian.read_committed";
+/// What RESET stores for [`DEFAULT_ISOLATION`], so that it follows [`READ_COMMITTED`] again.
+const UNSET: &str = "";
+
+/// Where the value comes from with which a session begins. Later ones take precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// The configuration of the process.
+    Configuration,
+    /// `ALTER ROLE ALL SET`
+    AllRoles,
+    /// `ALTER DATABASE … SET`
+    Database,
+    /// `ALTER ROLE … SET`
+    Role,
+    /// `ALTER ROLE … IN DATABASE … SET`
+    RoleInDatabase,
+    /// The startup message.
+    Client,
+}
+
+impl Source {
+    /// Its name in `pg_settings`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Configuration => "configuration file",
+            Self::AllRoles => "global",
+            Self::Database => "database",
+            Self::Role => "user",
+            Self::RoleInDatabase => "database user",
+            Self::Client => "client",
+        }
+    }
+}
+
 /// A call of `set_config()`, which the session applies when it has control again.
 #[derive(Clone, Debug)]
 pub struct SettingRequest {
@@ -41,6 +78,8 @@ struct Values {
     current: BTreeMap<String, String>,
     /// Those that were set when the client connected. RESET returns to them.
     initial: Arc<BTreeMap<String, String>>,
+    /// Where those come from.
+    sources: Arc<BTreeMap<String, Source>>,
     /// The values that SET LOCAL hides until the end of the transaction.
     masked: BTreeMap<String, String>,
     search_path: Vec<String>,
@@ -59,13 +98,28 @@ fn default_of(name: &str) -> &'static str {
     find(name).map_or("", |setting| setting.default)
 }
 
+/// The value of a setting in a map, or its default; possibly [`UNSET`].
+fn stored<'a>(values: &'a BTreeMap<String, String>, name: &str) -> &'a str {
+    match values.get(name) {
+        Some(value) => value,
+        None if name == DEFAULT_ISOLATION => UNSET,
+        None => default_of(name),
+    }
+}
+
 impl Settings {
     /// The canonical value of a setting; empty if there is no such setting.
     pub fn text(&self, name: &str) -> &str {
-        self.0
-            .current
-            .get(name)
-            .map_or_else(|| default_of(name), String::as_str)
+        self.resolved(name, stored(&self.0.current, name))
+    }
+
+    /// The value for which a stored one stands.
+    fn resolved<'a>(&self, name: &str, value: &'a str) -> &'a str {
+        match (name, value) {
+            (DEFAULT_ISOLATION, UNSET) if self.is_on(READ_COMMITTED) => "read committed",
+            (DEFAULT_ISOLATION, UNSET) => default_of(name),
+            _ => value,
+        }
     }
 
     /// The value of a Boolean setting.
@@ -102,10 +156,12 @@ impl Settings {
 
     /// The value to which RESET returns.
     pub fn reset_value(&self, name: &str) -> &str {
-        self.0
-            .initial
-            .get(name)
-            .map_or_else(|| default_of(name), String::as_str)
+        self.resolved(name, stored(&self.0.initial, name))
+    }
+
+    /// Where that value comes from, unless it is the default.
+    pub fn source(&self, name: &str) -> Option<Source> {
+        self.0.sources.get(name).copied()
     }
 
     /// Whether nothing was set since one was cloned from the other.
@@ -134,8 +190,9 @@ impl Settings {
     }
 
     /// Lets RESET return to the present values.
-    pub fn keep_as_initial(&mut self) {
+    pub fn keep_as_initial(&mut self, sources: BTreeMap<String, Source>) {
         let values = Arc::make_mut(&mut self.0);
+        values.sources = Arc::new(sources);
         values.initial = Arc::new(values.current.clone());
     }
 
@@ -150,17 +207,22 @@ impl Settings {
 }
 
 impl Context {
+    /// Whether the user has the privilege for a setting. `name`: in lower case.
+    pub fn may_set(&self, name: &str) -> bool {
+        find(name).is_none_or(|setting| setting.access == Access::User) || self.roles.is_superuser(&self.user)
+    }
+
     /// Checks that the user may give this value to a setting, and returns it in canonical form.
     /// `None` stands for the value of RESET. `name`: in lower case.
     pub fn check_setting(&self, name: &str, value: Option<&str>) -> SqlResult<String> {
-        let reset_value = || self.settings.reset_value(name);
+        let reset_value = || stored(&self.settings.0.initial, name);
         let Some(setting) = find(name) else {
             check_custom_name(name)?;
             return Ok(value.unwrap_or_else(reset_value).to_owned());
         };
         match setting.access {
             Access::Internal => return Err(cannot_change(setting.name)),
-            Access::Superuser if !self.roles.is_superuser(&self.user) => {
+            Access::Superuser if !self.may_set(name) => {
                 let what = format!("permission denied to set parameter \"{}\"", setting.name);
                 self.refused(&what);
                 return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what));
@@ -182,7 +244,7 @@ impl Context {
     /// [`Self::end_local_settings`].
     pub fn assign_setting(&mut self, name: &str, value: &str, is_local: bool) -> SqlResult<()> {
         special::apply(self, name, value)?;
-        let old = self.settings.text(name).to_owned();
+        let old = stored(&self.settings.0.current, name).to_owned();
         let values = Arc::make_mut(&mut self.settings.0);
         if is_local {
             values.masked.entry(name.to_owned()).or_insert(old);
@@ -209,7 +271,7 @@ impl Context {
         let before = self.settings.clone();
         for name in before.0.current.keys() {
             if find(name).is_none_or(Setting::is_reset_with_all) {
-                self.assign_setting(name, before.reset_value(name), false)?;
+                self.assign_setting(name, stored(&before.0.initial, name), false)?;
             }
         }
         Ok(())
@@ -221,7 +283,8 @@ impl Context {
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         match requests.iter().rfind(|request| request.name == name) {
             Some(SettingRequest { value, .. }) => {
-                Ok(find(&name).map_or_else(|| value.clone(), |setting| setting.show(value)))
+                let value = self.settings.resolved(&name, value);
+                Ok(find(&name).map_or_else(|| value.to_owned(), |setting| setting.show(value)))
             }
             None => self.settings.show(&name),
         }
@@ -242,6 +305,17 @@ impl Context {
             });
         }
         self.current_setting(name)
+    }
+}
+
+/// Checks a value with which all sessions of a process are to begin.
+pub fn check_default(name: &str, value: &str) -> SqlResult<()> {
+    let name = name.to_ascii_lowercase();
+    match find(&name) {
+        Some(setting) if !setting.is_reset_with_all() => Err(cannot_change(setting.name)),
+        // A misspelt name would pass as a custom setting.
+        None if name.starts_with("meridian.") => Err(unrecognized(&name)),
+        _ => Context::default().check_setting(&name, Some(value)).map(drop),
     }
 }
 

@@ -34,7 +34,13 @@ const EACH: [&str; 5] = ["owner", "grantee", "reader", "writer", "stranger"];
 const TEAM: &str = "team";
 /// Values that the scripts store in tables, and name nowhere else.
 const SECRETS: [&str; 2] = ["hidden", "9000"];
-const SCRIPTS: [&str; 4] = ["statements.txt", "grants.txt", "databases.txt", "views.txt"];
+const SCRIPTS: [&str; 5] = [
+    "statements.txt",
+    "grants.txt",
+    "databases.txt",
+    "views.txt",
+    "settings.txt",
+];
 
 /// The sessions of a script.
 struct Sessions {

@@ -8,6 +8,7 @@ mod owned;
 mod removals;
 #[path = "../secured/mod.rs"]
 mod secured;
+mod settings;
 
 use tokio_postgres::{Client, SimpleQueryMessage};
 

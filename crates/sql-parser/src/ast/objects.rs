@@ -154,10 +154,26 @@ pub struct AlterDatabase {
 pub enum DatabaseAction {
     /// As in [`CreateDatabase`]. `SET TABLESPACE` is the option `tablespace`.
     Options(Vec<Parameter>),
+    Setting(SettingChange),
+    RefreshCollationVersion,
+}
+
+/// `ALTER ROLE … SET` or `RESET`
+#[derive(Debug, Clone, PartialEq)]
+pub struct AlterRole {
+    /// There is none for `ALL`.
+    pub role: Option<Role>,
+    /// `IN DATABASE`
+    pub database: Option<Ident>,
+    pub change: SettingChange,
+}
+
+/// A change of the settings with which sessions begin.
+#[derive(Debug, Clone, PartialEq)]
+pub enum SettingChange {
     Set(Setting),
     /// There is no name for `ALL`.
     Reset(Option<String>),
-    RefreshCollationVersion,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -66,6 +66,7 @@ pub enum Ddl {
     AlterSequence(AlterSequence),
     AlterEnum(AlterEnum),
     AlterDatabase(AlterDatabase),
+    AlterRole(AlterRole),
     /// `ALTER EXTENSION name UPDATE [TO version]`
     UpdateExtension {
         name: Ident,

@@ -176,6 +176,9 @@ impl Parser<'_> {
         if self.eat_phrase("default privileges") {
             return self.default_privileges().map(ddl);
         }
+        if matches!(self.peek(0), "role" | "user") && matches!(self.peek(2), "in" | "set" | "reset") {
+            return self.alter_role().map(ddl);
+        }
         let Some(kind) = self.object_kind() else {
             return self.alter_unsupported();
         };
@@ -265,10 +268,8 @@ impl Parser<'_> {
                 Some(Value::String(name.value)),
                 name.location,
             )])
-        } else if self.eat("set") {
-            DatabaseAction::Set(self.setting()?)
-        } else if self.at("reset") {
-            DatabaseAction::Reset(self.setting_or_all("reset")?)
+        } else if self.at("set") || self.at("reset") {
+            DatabaseAction::Setting(self.setting_change()?)
         } else if self.eat_phrase("refresh collation version") {
             DatabaseAction::RefreshCollationVersion
         } else {

@@ -125,6 +125,30 @@ impl Parser<'_> {
         })
     }
 
+    /// After `ALTER`.
+    pub(super) fn alter_role(&mut self) -> SqlResult<Ddl> {
+        self.expect_any(&["role", "user"])?;
+        let is_one = !self.eat("all");
+        let role = self.when(is_one, Self::role)?;
+        let mut database = None;
+        if self.eat("in") {
+            self.expect("database")?;
+            database = Some(self.untruncated().name()?);
+        }
+        Ok(Ddl::AlterRole(AlterRole {
+            role,
+            database,
+            change: self.setting_change()?,
+        }))
+    }
+
+    pub(super) fn setting_change(&mut self) -> SqlResult<SettingChange> {
+        match self.eat("set") {
+            true => self.setting().map(SettingChange::Set),
+            false => self.setting_or_all("reset").map(SettingChange::Reset),
+        }
+    }
+
     /// `SHOW` or `RESET`
     pub(super) fn setting_or_all(&mut self, verb: &str) -> SqlResult<Option<String>> {
         self.expect(verb)?;

@@ -172,6 +172,8 @@ pub static SETTINGS: &[Setting] = &[
     integer("max_stack_depth", "2048", 100, MAX).unit(Kilobytes).superuser().hint(),
     integer("max_wal_senders", "0", 0, 0).internal(),
     choice("meridian.limits", "default", &["default", "dsql"]),
+    switch("meridian.ordered_sequences", "off"),
+    switch("meridian.read_committed", "off"),
     integer("min_parallel_index_scan_size", "64", 0, 715_827_882).unit(Blocks).hint(),
     integer("min_parallel_table_scan_size", "1024", 0, 715_827_882).unit(Blocks).hint(),
     switch("parallel_leader_participation", "on").hint(),

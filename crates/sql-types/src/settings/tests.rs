@@ -58,3 +58,34 @@ fn repeated_requests_replace_each_other() {
         .collect();
     assert_eq!(kept, ["b", "d"]);
 }
+
+#[test]
+fn the_default_isolation_level_follows_read_committed_unless_it_is_set() {
+    let mut context = Context::default();
+    let mut set = |name, value, is_local| {
+        let value = context.check_setting(name, value).unwrap();
+        context.assign_setting(name, &value, is_local).unwrap();
+        let during = context.settings.text(DEFAULT_ISOLATION).to_owned();
+        context.end_local_settings().unwrap();
+        during
+    };
+    assert_eq!(set(DEFAULT_ISOLATION, Some("serializable"), true), "serializable");
+    assert_eq!(set(READ_COMMITTED, Some("on"), false), "read committed");
+    assert_eq!(
+        set(DEFAULT_ISOLATION, Some("repeatable read"), false),
+        "repeatable read"
+    );
+    assert_eq!(set(READ_COMMITTED, Some("on"), false), "repeatable read");
+    assert_eq!(set(DEFAULT_ISOLATION, None, false), "read committed");
+    assert_eq!(set(READ_COMMITTED, None, false), "repeatable read");
+}
+
+#[test]
+fn defaults_of_a_process_are_checked() {
+    let code = |name, value| check_default(name, value).err().map(|error| error.code);
+    assert_eq!(code("Meridian.Read_Committed", "true"), None);
+    assert_eq!(code("app.tenant", "a"), None);
+    assert_eq!(code("meridian.read_commited", "on"), Some("42704"));
+    assert_eq!(code("lock_timeout", "soon"), Some("22023"));
+    assert_eq!(code("transaction_isolation", "serializable"), Some("55P02"));
+}

@@ -1,6 +1,7 @@
 //! Changes of the record of a database, which may be another one than the current.
 
 mod options;
+mod settings;
 
 use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::databases::unknown;
@@ -33,7 +34,8 @@ impl Ddl<'_> {
         let current = self.catalog.database.number;
         let version = database.store(&*self.run.txn, current).await?;
         if database.number == current {
-            self.catalog.version = version;
+            // After a merge, the catalog can be ahead of the record that the transaction has written.
+            self.catalog.version = version.max(self.catalog.version);
             self.catalog.set_database(database);
         }
         Ok(())
@@ -69,25 +71,9 @@ impl Ddl<'_> {
                     return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
                 }
             }
-            DatabaseAction::Set(setting) => {
-                let (name, value) = self.database_setting(setting)?;
-                let settings = &mut database.properties.settings;
-                match (settings.iter_mut().find(|(known, _)| *known == name), value) {
-                    (Some((_, old)), Some(value)) => *old = value,
-                    (None, Some(value)) => settings.push((name, value)),
-                    (_, None) => settings.retain(|(known, _)| *known != name),
-                }
+            DatabaseAction::Setting(change) => {
+                self.change_settings(&mut database.properties.settings, change, |_| true)?
             }
-            DatabaseAction::Reset(Some(name)) => {
-                let name = name.to_lowercase();
-                self.context.check_setting(&name, None)?;
-                database.properties.settings.retain(|(known, _)| *known != name);
-            }
-            // What only a superuser may set stays.
-            DatabaseAction::Reset(None) => database
-                .properties
-                .settings
-                .retain(|(name, _)| self.context.check_setting(name, None).is_err()),
             // Nothing that is stored depends on the version of a collation.
             DatabaseAction::RefreshCollationVersion => {
                 self.notice(SqlError::new("00000", "version has not changed"))
@@ -95,24 +81,5 @@ impl Ddl<'_> {
         }
         self.put_database(database).await?;
         Ok("ALTER DATABASE")
-    }
-
-    /// The name and the checked value of a setting; no value for DEFAULT.
-    fn database_setting(&self, setting: &ast::Setting) -> SqlResult<(String, Option<String>)> {
-        use ast::Setting::{
-            FromCurrent, SessionCharacteristics, TimeZoneInterval, Transaction, TransactionSnapshot, Variable,
-        };
-        let (name, value) = match setting {
-            Variable { name, values } => (name, crate::engine::setting_text(name, values)?),
-            FromCurrent(name) => (name, Some(self.context.current_setting(name)?)),
-            TimeZoneInterval(_) | Transaction(_) | SessionCharacteristics(_) | TransactionSnapshot(_) => {
-                return Err(
-                    SqlError::unsupported("this form of ALTER DATABASE … SET").hint("Use SET name = value.")
-                );
-            }
-        };
-        let name = name.to_lowercase();
-        self.context.check_setting(&name, value.as_deref())?;
-        Ok((name, value))
     }
 }

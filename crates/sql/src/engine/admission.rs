@@ -7,12 +7,14 @@
 use bytes::{Buf, BufMut, Bytes};
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog::databases::unknown;
+use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::privileges::{Privilege, Protected};
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
+use super::startup::Startup;
 use super::{Engine, EngineSession};
 
 /// How long a count holds. It is renewed after a third of that.
@@ -63,7 +65,7 @@ impl Engine {
         address: &str,
         settings: &[(String, String)],
     ) -> SqlResult<EngineSession> {
-        let database = self.read_record().await?;
+        let (database, role_settings) = self.read_records(user).await?;
         if !database.allows_connections {
             let what = format!(
                 "database \"{}\" is not currently accepting connections",
@@ -77,7 +79,8 @@ impl Engine {
             Some(limit) => Some((limit, self.admission.0.lock().await)),
             None => None,
         };
-        let session = EngineSession::new(self.clone(), &database, user, address, settings)?;
+        let startup = Startup::of_client(self, &role_settings, settings);
+        let session = EngineSession::new(self.clone(), &database, user, address, &startup)?;
         let context = &session.context;
         let allowed = Protected::database(&database).require(context, Privilege::Connect);
         allowed.map_err(|error| error.detail("User does not have CONNECT privilege."))?;
@@ -95,16 +98,20 @@ impl Engine {
         }
     }
 
-    async fn read_record(&self) -> SqlResult<Database> {
+    /// The record of the database, and the settings of the user and of all roles.
+    async fn read_records(&self, user: &str) -> SqlResult<(Database, Vec<RoleSettings>)> {
         let begin = Begin {
             read_only: true,
             ..Begin::default()
         };
         let txn = self.store.begin(begin).await?;
         let name = self.known_catalog().database.name.clone();
-        let found = Database::named(&*txn, &name, false).await;
+        let roles = [ALL_ROLES, user];
+        let settings = RoleSettings::find(&*txn, &roles, false);
+        let found = futures::future::try_join(Database::named(&*txn, &name, false), settings).await;
         txn.rollback().await;
-        found?.ok_or_else(|| unknown(&name))
+        let (database, settings) = found?;
+        Ok((database.ok_or_else(|| unknown(&name))?, settings))
     }
 
     /// Stores the number of this process's sessions, unless all together exceed the limit.

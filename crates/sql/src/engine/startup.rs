@@ -1,23 +1,70 @@
 //! The settings with which a session begins.
 
+use std::collections::BTreeMap;
+
 use meridian_sql_ir::catalog::Database;
+use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_types::context::Clock;
+use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::Notice;
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::settings::Source;
+use meridian_sql_types::{Context, SqlResult, random};
 
 use super::Engine;
 use super::modes::on_or_off;
 
-/// The context of a new session, with warnings for settings of the database that are not valid.
+type Assignment = (String, String);
+
+/// The settings of a new session, besides those of its database. The engine's own sessions have
+/// none.
+#[derive(Default)]
+pub(super) struct Startup<'a> {
+    configured: &'a [Assignment],
+    /// Those of the user and of all roles.
+    roles: &'a [RoleSettings],
+    client: &'a [Assignment],
+}
+
+impl<'a> Startup<'a> {
+    pub(super) fn of_client(engine: &'a Engine, roles: &'a [RoleSettings], client: &'a [Assignment]) -> Self {
+        Self {
+            configured: &engine.options.settings,
+            roles,
+            client,
+        }
+    }
+
+    /// All but those of the client, in ascending precedence.
+    fn defaults(&self, database: &'a Database, roles: &Roles) -> Vec<(Source, &'a [Assignment])> {
+        let mut all = vec![
+            (Source::Configuration, self.configured),
+            (Source::Database, database.properties.settings.as_slice()),
+        ];
+        for record in self.roles.iter().filter(|record| record.applies(roles)) {
+            let source = match record.role.as_str() {
+                ALL_ROLES => Source::AllRoles,
+                _ => Source::Role,
+            };
+            all.push((source, &record.everywhere));
+            let here = record.in_database.get(&database.number);
+            all.extend(here.map(|settings| (Source::RoleInDatabase, settings.as_slice())));
+        }
+        all.sort_by_key(|(source, _)| *source);
+        all
+    }
+}
+
+/// The context of a new session, with warnings for stored settings that are not valid.
 pub(super) fn initial_context(
     engine: &Engine,
     database: &Database,
     user: &str,
     address: &str,
-    given: &[(String, String)],
+    given: &Startup<'_>,
 ) -> SqlResult<(Context, Vec<Notice>)> {
     let now = (engine.clock)();
     let mut context = Context {
+        session_id: random::identifier().max(1),
         user: user.to_owned(),
         client_address: address.to_owned(),
         directory: engine.directory.clone(),
@@ -28,24 +75,30 @@ pub(super) fn initial_context(
         memory: engine.budget.clone(),
         ..Context::default()
     };
-    let set = |context: &mut Context, (name, value): &(String, String)| {
+    let mut sources = BTreeMap::new();
+    let mut set = |context: &mut Context, source: Source, (name, value): &Assignment| -> SqlResult<()> {
         let name = name.to_ascii_lowercase();
-        context.assign_setting(&name, &context.check_setting(&name, Some(value))?, false)
+        context.assign_setting(&name, &context.check_setting(&name, Some(value))?, false)?;
+        sources.insert(name, source);
+        Ok(())
     };
-    // ALTER DATABASE has checked the privileges for these, so they come before the roles.
-    let properties = &database.properties;
-    let errors = properties
-        .settings
-        .iter()
-        .filter_map(|setting| set(&mut context, setting).err());
-    let warnings = errors
-        .map(|error| Notice {
+    let roles = engine.directory.0.roles().as_of(engine.removals.applied());
+    let mut warnings = Vec::new();
+    // The privileges for these were checked when they were stored, so they come before the roles.
+    for (source, settings) in given.defaults(database, &roles) {
+        let errors = settings
+            .iter()
+            .filter_map(|setting| set(&mut context, source, setting).err());
+        warnings.extend(errors.map(|error| Notice {
             severity: "WARNING",
             error,
-        })
-        .collect();
-    context.roles = engine.directory.0.roles().as_of(engine.removals.applied());
-    given.iter().try_for_each(|setting| set(&mut context, setting))?;
+        }));
+    }
+    context.roles = roles;
+    for setting in given.client {
+        set(&mut context, Source::Client, setting)?;
+    }
+    let properties = &database.properties;
     let settings = &mut context.settings;
     settings.publish("session_authorization", user);
     settings.publish("is_superuser", on_or_off(context.roles.is_superuser(user)));
@@ -55,6 +108,6 @@ pub(super) fn initial_context(
     ] {
         locale.iter().for_each(|locale| settings.publish(name, locale));
     }
-    settings.keep_as_initial();
+    settings.keep_as_initial(sources);
     Ok((context, warnings))
 }

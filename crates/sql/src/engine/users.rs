@@ -11,6 +11,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::modes::on_or_off;
 use super::removals::Removals;
+use super::startup::Startup;
 use super::transaction::TransactionState;
 use super::{Engine, Engines};
 
@@ -85,7 +86,7 @@ impl Engine {
             &Catalog::default().database,
             &Context::default().user,
             "",
-            &[],
+            &Startup::default(),
         )?;
         let context = Arc::make_mut(&mut session.context);
         context.directory = SharedDirectory::default();

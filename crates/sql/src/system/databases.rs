@@ -1,5 +1,6 @@
 //! Databases, and the one tablespace.
 
+use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, Assignments};
 use meridian_sql_ir::catalog::{Database, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::DATABASE_OWNER;
@@ -34,10 +35,10 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_db_role_setting = 2964, needs = Needs::Databases;
-        |env| for database in env.catalog.databases.iter().filter(|it| !it.properties.settings.is_empty());
-        setdatabase: oid = database.oid(),
-        setrole: oid = NO_OID,
-        setconfig: text_array = assignments(database),
+        |env| for (database, role, settings) in stored_settings(env);
+        setdatabase: oid = database,
+        setrole: oid = role,
+        setconfig: text_array = assignments(settings),
     },
     relation! {
         PG_CATALOG.pg_shdescription = 2396, needs = Needs::Databases;
@@ -68,8 +69,31 @@ pub(super) fn owner<'a>(env: &'a Env, database: &'a Database) -> &'a str {
     }
 }
 
-fn assignments(database: &Database) -> Vec<String> {
-    let all = database.properties.settings.iter();
+/// Each list of settings with its database and its role. No identifier stands for all of them.
+fn stored_settings(env: &Env) -> Vec<(Oid, Oid, &Assignments)> {
+    let databases = || env.catalog.databases.iter();
+    let mut all: Vec<_> = databases()
+        .map(|database| (database.oid(), NO_OID, &database.properties.settings))
+        .collect();
+    for record in &env.catalog.role_settings {
+        let role = match record.role.as_str() {
+            ALL_ROLES => NO_OID,
+            name => role_oid(&env.context, name),
+        };
+        all.push((NO_OID, role, &record.everywhere));
+        all.extend(
+            databases().filter_map(|database| {
+                Some((database.oid(), role, record.in_database.get(&database.number)?))
+            }),
+        );
+    }
+    all.retain(|(.., settings)| !settings.is_empty());
+    all
+}
+
+/// Settings in the form `name=value`.
+pub(super) fn assignments(settings: &Assignments) -> Vec<String> {
+    let all = settings.iter();
     all.map(|(name, value)| {
         format!(
             "{}={value}",

@@ -5,6 +5,7 @@ use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
+use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords;
 use meridian_sql_types::types::datetime::zone;
@@ -30,6 +31,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("getpgusername", &[], Oid::NAME, user),
     Descriptor::catalog("current_database", &[], Oid::NAME, |env, _| {
         Ok(Datum::text(env.context.database.as_str()))
+    }),
+    Descriptor::catalog("pg_backend_pid", &[], Oid::INT4, |env, _| {
+        Ok(Datum::Int4(backend_pid(env.context.session_id)))
     }),
     Descriptor::catalog("current_schema", &[], Oid::NAME, current_schema),
     Descriptor::catalog("current_schemas", &[Oid::BOOL], Oid(1003), current_schemas),

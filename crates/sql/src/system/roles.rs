@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use meridian_sql_ir::catalog::role_settings::ALL_ROLES;
 use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
@@ -46,11 +47,11 @@ pub(super) static RELATIONS: &[Relation] = &[
         rolpassword: text = "********",
         rolvaliduntil: timestamptz = NULL,
         rolbypassrls: bool = false,
-        rolconfig: text_array = NULL,
+        rolconfig: text_array = settings(env, &role.name),
         oid: oid = role_oid(&env.context, &role.name),
     },
     relation! {
-        PG_CATALOG.pg_shadow = 12005, is_restricted = true;
+        PG_CATALOG.pg_shadow = 12005, is_restricted = true, needs = Needs::Databases;
         |env| for role in all(env).into_iter().filter(|role| role.can_login);
         usename: name = &role.name,
         usesysid: oid = role_oid(&env.context, &role.name),
@@ -60,10 +61,10 @@ pub(super) static RELATIONS: &[Relation] = &[
         usebypassrls: bool = false,
         passwd: text = NULL,
         valuntil: timestamptz = NULL,
-        useconfig: text_array = NULL,
+        useconfig: text_array = settings(env, &role.name),
     },
     relation! {
-        PG_CATALOG.pg_user = 12014;
+        PG_CATALOG.pg_user = 12014, needs = Needs::Databases;
         |env| for role in all(env).into_iter().filter(|role| role.can_login);
         usename: name = &role.name,
         usesysid: oid = role_oid(&env.context, &role.name),
@@ -73,7 +74,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         usebypassrls: bool = false,
         passwd: text = "********",
         valuntil: timestamptz = NULL,
-        useconfig: text_array = NULL,
+        useconfig: text_array = settings(env, &role.name),
     },
     relation! {
         PG_CATALOG.pg_group = 12010, needs = Needs::Databases;
@@ -135,19 +136,27 @@ pub(super) fn all(env: &Env) -> Vec<Role> {
     };
     let roles = &env.context.roles;
     if roles.is_open() {
-        return vec![
-            Role {
-                is_superuser: true,
-                can_login: true,
-                ..named(&env.context.user)
-            },
-            named(DATABASE_OWNER),
-        ];
+        // Every name is a superuser here. Those with settings are listed, so that joins find them.
+        let others = env.catalog.role_settings.iter().map(|record| &record.role);
+        let others = others.filter(|name| *name != ALL_ROLES && **name != env.context.user);
+        let users = std::iter::once(&env.context.user).chain(others).map(|name| Role {
+            is_superuser: true,
+            can_login: true,
+            ..named(name)
+        });
+        return users.chain([named(DATABASE_OWNER)]).collect();
     }
     // pg_dump refuses an owner that is not listed.
     let owners = env.catalog.owners().chain([ADMINISTRATOR, DATABASE_OWNER]);
     let left: BTreeSet<&str> = owners.filter(|name| roles.get(name).is_none()).collect();
     roles.all().cloned().chain(left.into_iter().map(named)).collect()
+}
+
+/// The settings of a role for every database, if it has any.
+fn settings(env: &Env, role: &str) -> Option<Vec<String>> {
+    let mut all = env.catalog.role_settings.iter();
+    let record = all.find(|record| record.role == role && !record.everywhere.is_empty())?;
+    Some(super::databases::assignments(&record.everywhere))
 }
 
 /// Each member with one of its roles.

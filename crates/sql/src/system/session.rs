@@ -3,7 +3,7 @@
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::Datum;
-use meridian_sql_types::settings::{Access, SETTINGS, Setting, ValueType};
+use meridian_sql_types::settings::{Access, SETTINGS, Setting, Source, ValueType};
 
 use super::declare::{NULL, relation};
 
@@ -32,8 +32,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         source: text = match env.context.settings.text(&key) {
             _ if setting.is_transaction_mode() => "override",
             value if value != env.context.settings.reset_value(&key) => "session",
-            value if value != setting.default => "client",
-            _ => "default",
+            _ => env.context.settings.source(&key).map_or("default", Source::name),
         },
         min_val: text = setting.bounds().map(|(min, _)| min),
         max_val: text = setting.bounds().map(|(_, max)| max),
@@ -43,7 +42,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         },
         boot_val: text = setting.default,
         reset_val: text = env.context.settings.reset_value(&key),
-        // No setting comes from a file.
         sourcefile: text = NULL,
         sourceline: int4 = NULL,
         pending_restart: bool = false,

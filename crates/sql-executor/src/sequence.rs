@@ -134,7 +134,7 @@ impl Run {
         }
     }
 
-    async fn nextval(&self, sequence: &Sequence) -> SqlResult<i64> {
+    async fn nextval(&self, sequence: &Sequence, is_ordered: bool) -> SqlResult<i64> {
         let callee = Callee::new(sequence, false);
         let pending = self.transaction.pending_sequences.get(sequence);
         let earlier = match pending {
@@ -149,7 +149,7 @@ impl Run {
                 let seen = self.sequence_version(sequence).await?;
                 self.session
                     .sequences
-                    .next(&*self.session.store, sequence, seen, pending)
+                    .next(&*self.session.store, sequence, seen, pending, is_ordered)
                     .await?
             }
         };

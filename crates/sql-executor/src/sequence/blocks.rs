@@ -1,6 +1,11 @@
 //! The values that a process has reserved. Each reservation costs a commit, so it takes a block.
+//!
+//! With `meridian.ordered_sequences`, a call takes only a value that was reserved after the call
+//! began, so the values follow the order of the calls in all processes. Calls that wait for the
+//! same reservation share its commit.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::pending::Pending;
@@ -10,12 +15,20 @@ use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_ir::store::Store;
 use meridian_sql_types::{Oid, SqlResult};
 
-type Slot = Arc<futures::lock::Mutex<Option<Block>>>;
+/// What a process has of one sequence.
+#[derive(Debug, Default)]
+struct Slot {
+    block: futures::lock::Mutex<Option<Block>>,
+    /// How many ordered calls have begun. Each takes the count before it as its number.
+    ordered_calls: AtomicU64,
+    /// Each of them holds a clone until it ends.
+    waiting: Arc<()>,
+}
 
 /// The blocks of a process.
 #[derive(Debug, Default)]
 pub struct Sequences {
-    blocks: Mutex<HashMap<Oid, Slot>>,
+    blocks: Mutex<HashMap<Oid, Arc<Slot>>>,
 }
 
 /// What a statement has found out about a sequence. Both numbers only grow, and a block from before
@@ -37,6 +50,8 @@ struct Block {
     increment: i64,
     /// The options of an uncommitted ALTER SEQUENCE, if it was reserved with those.
     altered: Option<Options>,
+    /// The ordered calls with lower numbers began before it was reserved.
+    ordered_calls: u64,
 }
 
 /// A result of `nextval`.
@@ -80,17 +95,18 @@ impl Record {
         Ok((is_reversed || self.position.is_called && !is_ahead).then_some(next))
     }
 
-    /// Reserves a block, and hands out its first value.
-    fn reserve(&mut self, altered: Option<&Sequence>) -> SqlResult<Block> {
+    /// Reserves a block, and hands out its first value. `most`: the most values that it may hold.
+    fn reserve(&mut self, altered: Option<&Sequence>, most: usize) -> SqlResult<Block> {
         let sequence = altered.unwrap_or(&self.sequence);
         let first = self.position.next(sequence)?;
         let block = Block {
             version: self.version(),
             last: first,
             // After the commit or rollback of ALTER SEQUENCE, the next reservation releases it.
-            end: end_of_block(sequence, first),
+            end: end_of_block(sequence, first, most),
             increment: sequence.increment,
             altered: altered.map(options),
+            ordered_calls: 0,
         };
         self.position = Position::after(block.end);
         self.reached = first;
@@ -99,7 +115,7 @@ impl Record {
 }
 
 impl Sequences {
-    fn slot(&self, oid: Oid) -> Slot {
+    fn slot(&self, oid: Oid) -> Arc<Slot> {
         let mut blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
         blocks.entry(oid).or_default().clone()
     }
@@ -117,11 +133,15 @@ impl Sequences {
         sequence: &Sequence,
         seen: Version,
         pending: Option<Pending>,
+        is_ordered: bool,
     ) -> SqlResult<Next> {
         let altered = pending.map(|_| sequence);
-        let slot = self.slot(sequence.oid);
-        let mut slot = slot.lock().await;
+        let shared = self.slot(sequence.oid);
+        let number = is_ordered.then(|| shared.ordered_calls.fetch_add(1, Ordering::SeqCst));
+        let _waiting = is_ordered.then(|| shared.waiting.clone());
+        let mut slot = shared.block.lock().await;
         if let Some(block) = &mut *slot
+            && number.is_none_or(|number| number < block.ordered_calls)
             && block.last != block.end
             && block.version.generation >= seen.generation
             && block.version.epoch >= seen.epoch
@@ -139,7 +159,14 @@ impl Sequences {
             {
                 return Ok((Next::Private(value), None));
             }
-            let block = record.reserve(altered)?;
+            let most = match is_ordered {
+                true => Arc::strong_count(&shared.waiting) - 1,
+                false => usize::MAX,
+            };
+            let block = Block {
+                ordered_calls: shared.ordered_calls.load(Ordering::SeqCst),
+                ..record.reserve(altered, most)?
+            };
             Ok((Next::Shared(block.last), Some(block)))
         };
         let (next, block) = Record::change(store, sequence, reserve).await?;
@@ -155,7 +182,7 @@ impl Sequences {
         position: Position,
     ) -> SqlResult<()> {
         let slot = self.slot(sequence.oid);
-        let mut slot = slot.lock().await;
+        let mut slot = slot.block.lock().await;
         *slot = None;
         let set = |record: &mut Record| {
             record.set(position);
@@ -168,7 +195,7 @@ impl Sequences {
     /// sequence has certainly reached.
     pub(super) async fn flush(&self, store: &dyn Store, sequence: &Sequence) -> SqlResult<i64> {
         let slot = self.slot(sequence.oid);
-        let mut slot = slot.lock().await;
+        let mut slot = slot.block.lock().await;
         let old = slot.take();
         let release = |record: &mut Record| {
             record.release(old);
@@ -181,7 +208,7 @@ impl Sequences {
     /// has the latest block. `None`: the sequence was dropped.
     pub(super) async fn position(&self, store: &dyn Store, oid: Oid) -> SqlResult<Option<Position>> {
         let slot = self.slot(oid);
-        let slot = slot.lock().await;
+        let slot = slot.block.lock().await;
         Ok(Record::read(store, oid).await?.map(|mut record| {
             record.release(*slot);
             record.position

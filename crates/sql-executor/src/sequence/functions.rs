@@ -65,7 +65,8 @@ impl Run {
             require_either(sequence, Usage, Update, env)?;
         }
         self.require_writable("nextval", sequence, env)?;
-        let value = self.nextval(sequence).await?;
+        let is_ordered = env.context.settings.is_on("meridian.ordered_sequences");
+        let value = self.nextval(sequence, is_ordered).await?;
         let mut seen = lock(&self.session.sequence_state);
         seen.last = Some(sequence.oid);
         seen.current.insert(sequence.oid, value);

@@ -9,16 +9,16 @@
 //! Invariant: a client's transaction does not write the first two keys of a committed sequence. It
 //! would conflict with its own calls of `nextval`.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes};
 
 use super::position::{Position, damaged};
 use meridian_sql_ir::catalog::{Object, Sequence, keys};
-use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, Locker, Store, Transaction};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
-
-/// How often a change is tried if other processes do the same.
-const ATTEMPTS: usize = 100;
+use meridian_sql_types::{Oid, SqlError, SqlResult, random};
+use meridian_types::{Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 
 /// A sequence as one snapshot has it.
 pub(super) struct Record {
@@ -87,27 +87,42 @@ impl Record {
         Self::decode(&values)
     }
 
-    /// Changes the latest state in a transaction of its own.
+    /// Changes the latest state in a transaction of its own. After a conflict it queues for a lock
+    /// and tries again, or a process near the owner of the keys would always come first.
     pub(super) async fn change<T: Send>(
         store: &dyn Store,
         sequence: &Sequence,
         change: impl Fn(&mut Self) -> SqlResult<T> + Send + Sync,
     ) -> SqlResult<T> {
-        let mut begin = Begin::default();
-        let mut attempt = 0;
+        let (mut begin, mut locker) = (Begin::default(), None::<Arc<dyn Locker>>);
         loop {
-            attempt += 1;
             let txn = store.begin(begin).await?;
             let values = txn.get(Self::keys(sequence.oid), true).await?;
             let mut record = Self::decode(&values)?.ok_or_else(|| dropped(sequence))?;
             let result = change(&mut record)?;
             record.write(&*txn).await?;
-            match txn.commit().await {
+            if let Some(validation) = txn.validation() {
+                validation.set_commit_options(CommitOptions {
+                    locker: locker.clone(),
+                    fails_if_locked: locker.is_none(),
+                    ..CommitOptions::default()
+                });
+            }
+            // The commit ends the lock.
+            let written_at = match txn.commit().await {
                 Ok(()) => return Ok(result),
-                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempt < ATTEMPTS => {
-                    begin.min_start = error.names.and_then(|names| names.written_at);
+                Err(error) if error.code == state::SERIALIZATION_FAILURE => {
+                    error.names.and_then(|names| names.written_at)
                 }
                 Err(error) => return Err(error),
+            };
+            begin.min_start = begin.min_start.max(written_at);
+            if locker.is_none() {
+                let session = random::identifier().max(1);
+                locker = store.locker(LockerId { session, scope: 0 });
+                if let Some(locker) = &locker {
+                    begin.min_start = begin.min_start.max(queue(&**locker, sequence.oid).await?);
+                }
             }
         }
     }
@@ -129,6 +144,23 @@ impl Record {
         self.reached = position.value;
         self.epoch += 1;
     }
+}
+
+/// Waits for the lock on the position of a sequence. Returns the time of its last change, if known.
+async fn queue(locker: &dyn Locker, oid: Oid) -> SqlResult<Option<u64>> {
+    let request = LockRequest {
+        locks: vec![Lock {
+            key: keys::sequence(oid).into(),
+            mode: LockMode::ForNoKeyUpdate,
+        }],
+        watched: Vec::new(),
+        wait: LockWait::Together,
+        is_firm: false,
+    };
+    Ok(match locker.lock(request).await? {
+        LockOutcome::Granted(grant) => Some(grant.newest.0),
+        LockOutcome::Deadlock { .. } | LockOutcome::Unsupported => None,
+    })
 }
 
 /// The epoch in the snapshot of a transaction. A restart that is not applied yet shows in the

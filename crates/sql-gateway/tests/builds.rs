@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_client::fake::FakeCluster;
-use meridian_client::{KeyRange, ScanOptions};
+use meridian_client::{Builder, KeyRange, ScanOptions};
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql::error::state;
 use meridian_sql::session::{Execution, Session};
@@ -155,7 +155,7 @@ async fn entries(cluster: &FakeCluster) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, Vec<u
 /// Builds an index while others write, and returns whether that was possible.
 async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool {
     let cluster = FakeCluster::new();
-    let store = || ClientStore::new(cluster.client());
+    let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
     let writing = engine(store());
     let mut user = writing.session("me", &[]).unwrap();
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int, c text);

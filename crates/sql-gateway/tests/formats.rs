@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use meridian_client::fake::FakeCluster;
-use meridian_client::{Client, KeyRange, ScanOptions};
+use meridian_client::{Builder, Client, KeyRange, ScanOptions};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
@@ -82,7 +82,13 @@ async fn run(cluster: &FakeCluster, text: &str) -> Result<Vec<String>, tokio_pos
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
-    let served = meridian_sql_gateway::serve(socket, cluster.client(), None, None, shutdown.clone());
+    let served = meridian_sql_gateway::serve(
+        socket,
+        cluster.client_with(Builder::default().changes_tables()),
+        None,
+        None,
+        shutdown.clone(),
+    );
     let served = tokio::spawn(served);
     let config = format!("host=127.0.0.1 port={port} user=me dbname=meridian");
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
@@ -15,7 +16,13 @@ async fn connect(cluster: &FakeCluster) -> Client {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
-    let served = meridian_sql_gateway::serve(socket, cluster.client(), None, None, shutdown);
+    let served = meridian_sql_gateway::serve(
+        socket,
+        cluster.client_with(Builder::default().changes_tables()),
+        None,
+        None,
+        shutdown,
+    );
     tokio::spawn(served);
     let config = format!("host=127.0.0.1 port={port} user=me dbname=meridian");
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();

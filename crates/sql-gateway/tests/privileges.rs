@@ -10,7 +10,7 @@ use meridian_access::{Access, Audit, Catalogue};
 use meridian_client::fake::FakeCluster;
 use meridian_client::proto::permission::Action;
 use meridian_client::proto::{Grant, NewPassword, NewUser, Permission, grant};
-use meridian_client::{AccessChange, password_verifier};
+use meridian_client::{AccessChange, Builder, password_verifier};
 use meridian_clock::SystemClock;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
@@ -65,7 +65,7 @@ impl Server {
         ] {
             server.change(change);
         }
-        let client = FakeCluster::new().client();
+        let client = FakeCluster::new().client_with(Builder::default().changes_tables());
         tokio::spawn(meridian_sql_gateway::serve(
             socket,
             client,
@@ -277,7 +277,7 @@ async fn keys_of_other_programs_are_left_alone() {
     let shutdown = CancellationToken::new();
     tokio::spawn(meridian_sql_gateway::serve(
         socket,
-        cluster.client(),
+        cluster.client_with(Builder::default().changes_tables()),
         None,
         None,
         shutdown.clone(),

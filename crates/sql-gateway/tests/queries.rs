@@ -11,6 +11,7 @@ mod secured;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use sqllogictest::{
     AsyncDB, DBOutput, DefaultColumnType, Runner, default_normalizer, default_validator,
@@ -183,7 +184,13 @@ async fn check(script: PathBuf) -> Result<(), String> {
     let port = socket.local_addr().unwrap().port();
     let stop = CancellationToken::new();
     let cluster = FakeCluster::new();
-    let server = meridian_sql_gateway::serve(socket, cluster.client(), None, None, stop.clone());
+    let server = meridian_sql_gateway::serve(
+        socket,
+        cluster.client_with(Builder::default().changes_tables()),
+        None,
+        None,
+        stop.clone(),
+    );
     let server = tokio::spawn(server);
     let config = format!("host=127.0.0.1 port={port} user=me dbname=meridian");
     let mut runner = Runner::new(|| Session::new(&config));

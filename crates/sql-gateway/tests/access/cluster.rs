@@ -7,7 +7,7 @@ use meridian_access::catalogue::NewKey;
 use meridian_access::{Access, Audit, Catalogue};
 use meridian_client::fake::FakeCluster;
 use meridian_client::proto::{Grant, NewPassword, NewUser, grant};
-use meridian_client::{AccessChange, password_verifier};
+use meridian_client::{AccessChange, Builder, password_verifier};
 use meridian_clock::SystemClock;
 use tokio_util::sync::CancellationToken;
 
@@ -66,7 +66,7 @@ impl Cluster {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = socket.local_addr().unwrap().port();
         let (access, shutdown) = (Some(self.access.clone()), self.shutdown.clone());
-        let client = self.store.client();
+        let client = self.store.client_with(Builder::default().changes_tables());
         tokio::spawn(meridian_sql_gateway::serve(
             socket, client, access, None, shutdown,
         ));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_client::Builder;
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql_gateway::ClientStore;
@@ -106,7 +107,9 @@ async fn a_session_that_ends_within_a_transaction_drops_no_temporary_table_of_an
         session.sync().await.unwrap();
     }
     let cluster = Cluster::new();
-    let store = Arc::new(ClientStore::new(cluster.store.client()));
+    let store = Arc::new(ClientStore::new(
+        cluster.store.client_with(Builder::default().changes_tables()),
+    ));
     let engine = Engine::new(store, Arc::new(|| 0), Options::default());
     let mut gone = engine.session("stranger", &[]).unwrap();
     run(&mut gone, "begin; create temp table t (a int)").await;

@@ -175,3 +175,13 @@ async fn the_default_level_of_postgresql_can_be_named_after_a_query() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn a_statement_commits_at_sync_although_its_portal_is_closed() {
+    let server = Server::open().await;
+    let mut wire = Wire::connect(server.address).await;
+    wire.send("Q CREATE TABLE t (n int)").await;
+    let inserted = wire.send("C INSERT INTO t VALUES (1) RETURNING n").await;
+    assert_eq!(inserted, "(1), INSERT 0 1 [I]");
+    assert_eq!(wire.send("Q TABLE t").await, "(1), SELECT 1 [I]");
+}

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use meridian_postgres::Gate;
 use meridian_sql::SqlResult;
@@ -238,7 +239,9 @@ async fn clients_that_disappear_leave_nothing() {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     let cluster = FakeCluster::new();
-    let store = Arc::new(ClientStore::new(cluster.client()));
+    let store = Arc::new(ClientStore::new(
+        cluster.client_with(Builder::default().changes_tables()),
+    ));
     let engine = Engine::new(store, Arc::new(|| 0), Options::default());
     let gate = Arc::new(OpenGate(engine.clone()));
     let stop = CancellationToken::new();

@@ -3,8 +3,10 @@
 
 mod blocks;
 mod commits;
+mod concurrent_ddl;
 mod copy;
 mod databases;
+mod defaults;
 mod dialects;
 mod drivers;
 mod dsql;
@@ -13,6 +15,7 @@ mod limits;
 mod locks;
 mod migrations;
 mod nodes;
+mod ordered_sequences;
 mod orphans;
 mod row_locks;
 mod sequences;
@@ -22,3 +25,5 @@ mod sessions;
 mod shortcuts;
 mod time_zones;
 mod two_nodes;
+mod waits;
+mod without_locks;

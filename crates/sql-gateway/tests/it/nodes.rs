@@ -3,6 +3,7 @@
 //! With `POSTGRES='host=… user=…'` they are sessions of that PostgreSQL server instead, each pair
 //! in a new schema. That checks the expected values of the tests.
 
+use meridian_client::Builder;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +23,7 @@ impl Nodes {
         let first = Server::open().await;
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-        let client = first.cluster.client();
+        let client = first.cluster.client_with(Builder::default().changes_tables());
         tokio::spawn(meridian_sql_gateway::serve(
             socket,
             client,

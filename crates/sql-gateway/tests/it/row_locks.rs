@@ -1,5 +1,6 @@
 //! FOR UPDATE: of two holders of a row's lock, the second to commit sees what the first did.
 
+use futures::future::join_all;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
@@ -38,8 +39,7 @@ async fn exclude(a: &Client, first: &str, b: &Client, second: &str) -> bool {
 
 #[tokio::test]
 async fn every_way_to_lock_a_row_excludes_the_others() {
-    let (_server, a, b) = two_sessions().await;
-    for lock in [
+    let locks = [
         BY_KEY,
         "SELECT 1 FROM parent WHERE name = 'a' FOR NO KEY UPDATE",
         "SELECT 1 FROM parent WHERE id = 1 FOR SHARE",
@@ -59,12 +59,21 @@ async fn every_way_to_lock_a_row_excludes_the_others() {
         "INSERT INTO parent VALUES (1) ON CONFLICT (id) DO UPDATE SET name = 'c' WHERE false",
         "UPDATE parent SET name = name WHERE id = 1",
         "SELECT 1 FROM parent WHERE id = 1 FOR UPDATE; SAVEPOINT s; DELETE FROM parent; ROLLBACK TO s",
-    ] {
+    ];
+    let mut cases = Vec::new();
+    for lock in locks {
+        cases.push((lock, two_sessions().await));
+    }
+    // Side by side, because the second holder waits for a second.
+    join_all(cases.into_iter().map(async |(lock, (_server, a, b))| {
         assert!(exclude(&a, lock, &b, BY_KEY).await, "first: {lock}");
         assert!(exclude(&a, BY_KEY, &b, lock).await, "second: {lock}");
         let other = "SELECT * FROM parent WHERE id = 2 FOR UPDATE";
         assert!(!exclude(&a, lock, &b, other).await, "another row: {lock}");
-    }
+        assert_eq!(rows(&a, "SELECT * FROM parent").await, ["1|a", "2|b"], "{lock}");
+    }))
+    .await;
+    let (_server, a, b) = two_sessions().await;
     assert!(exclude(&a, "LOCK parent IN EXCLUSIVE MODE", &b, BY_KEY).await);
     assert!(exclude(&a, BY_KEY, &b, "LOCK parent IN EXCLUSIVE MODE").await);
     let keyless = "SELECT * FROM keyless WHERE name = 'a' FOR UPDATE";

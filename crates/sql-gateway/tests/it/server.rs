@@ -27,7 +27,7 @@ impl Server {
         let address = socket.local_addr().unwrap();
         let shutdown = CancellationToken::new();
         let cluster = FakeCluster::new();
-        let client = cluster.client_with(builder);
+        let client = cluster.client_with(builder.changes_tables());
         tokio::spawn(meridian_sql_gateway::serve(
             socket,
             client,

@@ -14,7 +14,7 @@ mod orphans;
 #[path = "row_locks.rs"]
 mod row_locks;
 #[path = "../secured/mod.rs"]
-mod secured;
+pub mod secured;
 #[path = "sessions.rs"]
 mod sessions;
 #[path = "shortcuts.rs"]

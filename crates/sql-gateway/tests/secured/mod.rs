@@ -9,7 +9,7 @@ use meridian_access::catalogue::NewKey;
 use meridian_access::{Access, Audit, Catalogue};
 use meridian_client::fake::FakeCluster;
 use meridian_client::proto::{Grant, NewPassword, NewUser, grant};
-use meridian_client::{AccessChange, password_verifier};
+use meridian_client::{AccessChange, Builder, password_verifier};
 use meridian_clock::{SharedClock, SystemClock};
 use tokio_postgres::{Client, NoTls};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -67,7 +67,7 @@ impl Secured {
             let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = socket.local_addr().unwrap();
             let access = Access::new(name.into(), true, clock.clone(), audit.clone());
-            let client = store.client();
+            let client = store.client_with(Builder::default().changes_tables());
             tokio::spawn(meridian_sql_gateway::serve(
                 socket,
                 client,

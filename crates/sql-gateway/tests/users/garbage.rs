@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_client::fake::FakeCluster;
-use meridian_client::{Key, KeyRange, ScanOptions};
+use meridian_client::{Builder, Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::roles::{Directory, Role, Roles, SharedDirectory};
@@ -33,7 +33,9 @@ async fn with_garbage(cluster: &FakeCluster) -> Arc<Engine> {
         ..Role::default()
     };
     let users = SharedDirectory(Arc::new(Users(Arc::new(Roles::new([alice])))));
-    let store = Arc::new(ClientStore::new(cluster.client()));
+    let store = Arc::new(ClientStore::new(
+        cluster.client_with(Builder::default().changes_tables()),
+    ));
     let engine = Engine::with_users(store, Arc::new(|| 0), Options::default(), users);
     let mut session = engine.session("alice", &[]).unwrap();
     let text = "CREATE TEMP TABLE x (a int); INSERT INTO x VALUES (1);

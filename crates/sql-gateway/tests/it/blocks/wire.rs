@@ -21,17 +21,21 @@ impl Wire {
     }
 
     /// `Q statements` is a simple query, in which `\n` is a line break. `E statements` is a
-    /// pipeline of the extended protocol, with one Sync at its end.
+    /// pipeline of the extended protocol, with one Sync at its end. `C statements` also closes each
+    /// portal.
     pub async fn send(&mut self, message: &str) -> String {
         let mut out = BytesMut::new();
         match message.split_at(2) {
             ("Q ", text) => frontend::query(&text.replace("\\n", "\n"), &mut out).unwrap(),
-            (_, text) => {
+            (kind, text) => {
                 for statement in text.split("; ") {
                     frontend::parse("", statement, [], &mut out).unwrap();
                     // The unnamed portal for the unnamed statement, without parameters or formats.
                     out.extend_from_slice(b"B\0\0\0\x0c\0\0\0\0\0\0\0\0");
                     frontend::execute("", 0, &mut out).unwrap();
+                    if kind == "C " {
+                        frontend::close(b'P', "", &mut out).unwrap();
+                    }
                 }
                 frontend::sync(&mut out);
             }

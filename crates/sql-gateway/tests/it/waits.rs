@@ -1,0 +1,15 @@
+//! Sessions on two nodes that wait for each other's locks.
+
+mod advisory;
+mod builds;
+mod deadlocks;
+mod default_mode;
+mod lost;
+mod migrations;
+mod read_committed;
+mod release;
+mod rights;
+mod rows;
+mod script;
+mod tables;
+mod views;

@@ -1,0 +1,93 @@
+//! Cycles of waiting sessions. The last one to wait gets the error.
+
+use super::script::Sessions;
+
+/// PostgreSQL looks for a deadlock once, after this time. So it too finds it in the last session.
+async fn run(script: &str) {
+    let mut sessions = Sessions::read_committed().await;
+    if std::env::var("POSTGRES").is_ok() {
+        sessions
+            .run("a: SET deadlock_timeout = '1h'\nc: SET deadlock_timeout = '1h'")
+            .await;
+    }
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn two_writers_in_opposite_orders() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = 1 WHERE id = 1
+        b: BEGIN; UPDATE t SET n = 2 WHERE id = 2
+        a: UPDATE t SET n = n + 1 WHERE id = 2 => waits
+        b: UPDATE t SET n = 2 WHERE id = 1 => error 40P01
+        a resumes
+        b: SELECT 1 => error 25P02
+        a: COMMIT; SELECT n FROM t WHERE id < 3 ORDER BY id => 1 21";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn two_holders_of_a_shared_lock_both_write() {
+    let script = "
+        a: BEGIN; SELECT FROM t WHERE id = 1 FOR SHARE
+        b: BEGIN; SELECT FROM t WHERE id = 1 FOR SHARE
+        a: UPDATE t SET n = 1 WHERE id = 1 => waits
+        b: UPDATE t SET n = 2 WHERE id = 1 => error 40P01
+        a resumes
+        a: COMMIT; SELECT n FROM t WHERE id = 1 => 1";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn three_sessions_with_a_row_a_table_and_an_advisory_lock() {
+    let script = "
+        a: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+        b: BEGIN; LOCK child
+        c: BEGIN; SELECT pg_advisory_xact_lock(1)
+        a: SELECT pg_advisory_xact_lock(1) => waits
+        c: LOCK child => waits
+        b: SELECT FROM t WHERE id = 1 FOR UPDATE => error 40P01
+        c resumes
+        a waits for c
+        c: COMMIT
+        a resumes";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn the_victim_keeps_its_session_locks() {
+    let script = "
+        a: SELECT pg_advisory_lock(1)
+        b: SELECT pg_advisory_lock(2)
+        a: SELECT pg_advisory_lock(2) => waits
+        b: SELECT pg_advisory_lock(1) => error 40P01
+        a waits for b
+        b: SELECT pg_advisory_unlock(2) => t
+        a resumes";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn inserts_of_the_same_keys_in_opposite_orders() {
+    let script = "
+        a: BEGIN; INSERT INTO t VALUES (5)
+        b: BEGIN; INSERT INTO t VALUES (6)
+        a: INSERT INTO t VALUES (6) => waits
+        b: INSERT INTO t VALUES (5) => error 40P01
+        a resumes
+        a: COMMIT; SELECT count(*) FROM t => 6";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn the_victim_goes_on_from_a_savepoint() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = 1 WHERE id = 1
+        b: BEGIN; UPDATE t SET n = 2 WHERE id = 2; SAVEPOINT s
+        a: UPDATE t SET n = n + 1 WHERE id = 2 RETURNING n => waits
+        b: UPDATE t SET n = 2 WHERE id = 1 => error 40P01
+        a waits for b
+        b: ROLLBACK TO s; COMMIT
+        a resumes => 3";
+    run(script).await;
+}

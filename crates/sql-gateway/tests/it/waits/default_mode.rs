@@ -1,0 +1,150 @@
+//! Without `meridian.read_committed`: one snapshot, short waits, and the commit decides.
+
+use super::script::{Sessions, by_default};
+use crate::server::error;
+
+#[tokio::test]
+async fn writers_do_not_wait_and_no_update_is_lost() {
+    let script = "
+        a: BEGIN; SHOW transaction_isolation => repeatable read
+        a: SELECT n FROM t WHERE id = 1; UPDATE t SET n = 11 WHERE id = 1 => 10
+        b: BEGIN; SELECT n FROM t WHERE id = 1; UPDATE t SET n = 11 WHERE id = 1 => 10
+        b: COMMIT
+        a: COMMIT => error 40001";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_wait_ends_without_the_holder_and_the_commit_decides() {
+    for lock in [
+        "SELECT FROM t WHERE id = 1 FOR UPDATE",
+        "LOCK t",
+        "SELECT pg_advisory_xact_lock(1)",
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; {lock}
+            a: SELECT count(*) FROM child; INSERT INTO child VALUES (1) => 0
+            b: BEGIN; {lock}
+            b: SELECT count(*) FROM child; INSERT INTO child VALUES (2) => 0
+            b: COMMIT
+            a: COMMIT => error 40001
+            c: SELECT id FROM child => 2"
+        );
+        by_default(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn an_idle_holder_does_not_stop_writers() {
+    let script = "
+        a: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
+        b: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 11
+        a: UPDATE t SET n = 20 WHERE id = 1; COMMIT => error 40001";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn locks_of_read_committed_hold_against_all_sessions() {
+    let script = "
+        a: SET meridian.read_committed = on
+        a: BEGIN; UPDATE t SET n = 11 WHERE id = 1
+        b: UPDATE t SET n = n * 2 WHERE id = 1 RETURNING n => waits
+        c: SELECT FROM pg_sleep(1.5)
+        b waits for a
+        a: COMMIT
+        b resumes => 22";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_foreign_key_conflicts_only_with_changes_of_the_key() {
+    let script = "
+        a: BEGIN; INSERT INTO child VALUES (1, 1); SELECT n FROM t WHERE id = 1 => 10
+        b: UPDATE t SET n = 11 WHERE id = 1
+        a: COMMIT
+        a: BEGIN; INSERT INTO child VALUES (2, 2); SELECT n FROM t WHERE id = 2 => 20
+        b: DELETE FROM t WHERE id = 2
+        a: COMMIT => error 40001
+        c: SELECT id FROM child => 1";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn the_hint_of_a_conflict_names_the_setting_that_avoids_it() {
+    let mut sessions = Sessions::by_default().await;
+    let overlap = "
+        a: BEGIN; SELECT count(*) FROM t WHERE n = 0 => 0
+        b: UPDATE t SET n = 0 WHERE id = 1";
+    let finish = "UPDATE t SET n = n + 10 WHERE id = 1; COMMIT";
+    sessions.run(overlap).await;
+    let conflict = error(sessions.client("a"), finish).await;
+    assert_eq!(conflict.code().code(), "40001");
+    let hint = conflict.hint().unwrap();
+    assert!(hint.contains("meridian.read_committed"), "{hint}");
+
+    let advice = "
+        a: ROLLBACK; UPDATE t SET n = 10 WHERE id = 1
+        a: ALTER DATABASE meridian SET meridian.read_committed = on";
+    sessions.run(advice).await;
+    sessions.reconnect().await;
+    sessions
+        .run(&format!(
+            "{overlap}\na: {finish}; SELECT n FROM t WHERE id = 1 => 10"
+        ))
+        .await;
+}
+
+#[tokio::test]
+async fn a_writer_notices_a_shared_lock_that_it_has_not_waited_for() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = 11 WHERE id = 1; SELECT count(*) FROM child => 0
+        b: BEGIN; SELECT n FROM t WHERE id = 1 FOR SHARE; INSERT INTO child VALUES (1); COMMIT => 10
+        a: COMMIT => error 40001";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn for_update_with_the_limits_of_dsql_notices_a_shared_lock() {
+    let script = "
+        a: SET meridian.limits = dsql
+        a: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE; SELECT count(*) FROM child => 10 0
+        b: BEGIN; SELECT n FROM t WHERE id = 1 FOR SHARE; INSERT INTO child VALUES (1); COMMIT => 10
+        a: UPDATE t SET n = 0 WHERE id = 2; COMMIT => error 40001";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_conflict_on_a_deferred_key_is_no_violation() {
+    let script = "
+        a: CREATE TABLE slide (id int PRIMARY KEY, place int UNIQUE DEFERRABLE INITIALLY DEFERRED)
+        a: INSERT INTO slide VALUES (0, 0), (1, 1), (2, 2)
+        b: BEGIN; UPDATE slide SET place = mod(place + 1, 3)
+        a: UPDATE slide SET place = mod(place + 2, 3)
+        b: COMMIT
+        a: SELECT place FROM slide ORDER BY id => 0 1 2";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn lock_timeout_lets_a_session_wait_and_its_snapshot_advances() {
+    let script = "
+        a: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
+        b: SET lock_timeout = '1h'
+        b: BEGIN; SELECT n FROM t WHERE id = 2 => 20
+        b: SELECT n FROM t WHERE id = 1 FOR UPDATE => waits
+        a: UPDATE t SET n = 11 WHERE id = 1; COMMIT
+        b resumes => 11
+        b: UPDATE t SET n = 12 WHERE id = 1; COMMIT";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_snapshot_stays_if_an_earlier_result_would_differ() {
+    let script = "
+        a: BEGIN; SELECT n FROM t WHERE id = 1 => 10
+        b: UPDATE t SET n = 11 WHERE id = 1
+        a: SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
+        a: COMMIT => error 40001";
+    by_default(script).await;
+}

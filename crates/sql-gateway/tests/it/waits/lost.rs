@@ -1,0 +1,123 @@
+//! READ COMMITTED when the owner loses its locks: the holder may fail, but never commits wrongly.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::script::Sessions;
+use crate::nodes::answer;
+
+/// What the holder does first, what another transaction commits, and what the holder does then.
+const CASES: [(&str, &str, &str); 17] = [
+    (
+        "SELECT n FROM t WHERE id = 1 FOR UPDATE",
+        UPDATE,
+        "UPDATE t SET n = 11 WHERE id = 1",
+    ),
+    (
+        "SELECT n FROM t WHERE id = 1 FOR UPDATE",
+        UPDATE,
+        "DELETE FROM t WHERE id = 1",
+    ),
+    ("SELECT n FROM t WHERE id = 1 FOR UPDATE", UPDATE, OTHER),
+    ("SELECT n FROM t WHERE id = 1 FOR SHARE", UPDATE, OTHER),
+    (
+        "SELECT n FROM t WHERE id = 1 FOR SHARE",
+        UPDATE,
+        "UPDATE t SET n = 11 WHERE id = 1",
+    ),
+    (
+        "SELECT n FROM t WHERE id = 1 FOR SHARE",
+        UPDATE,
+        "SELECT FROM t WHERE id = 1 FOR UPDATE",
+    ),
+    (
+        "UPDATE t SET n = 11 WHERE id = 1 RETURNING u",
+        "UPDATE t SET u = 9 WHERE id = 1",
+        "UPDATE t SET n = 12 WHERE id = 1",
+    ),
+    (
+        "UPDATE t SET n = 0 WHERE id = 1; SELECT count(*) FROM child",
+        "SELECT FROM t WHERE id = 1 FOR SHARE; INSERT INTO child VALUES (1)",
+        OTHER,
+    ),
+    (
+        "LOCK t IN EXCLUSIVE MODE; SELECT count(*) FROM t",
+        "INSERT INTO t VALUES (5)",
+        OTHER,
+    ),
+    (
+        "SELECT pg_advisory_xact_lock(1); SELECT count(*) FROM child",
+        "SELECT pg_advisory_xact_lock(1); INSERT INTO child VALUES (1)",
+        OTHER,
+    ),
+    (
+        "SELECT pg_advisory_xact_lock(1); SELECT count(*) FROM child",
+        "SELECT pg_advisory_xact_lock(1); INSERT INTO child VALUES (1)",
+        "SELECT pg_advisory_xact_lock(1); INSERT INTO t VALUES (9)",
+    ),
+    (
+        "INSERT INTO t VALUES (5, 0, 5)",
+        "INSERT INTO t VALUES (6, 0, 5)",
+        OTHER,
+    ),
+    (
+        "INSERT INTO child VALUES (1, 1)",
+        "DELETE FROM t WHERE id = 1",
+        OTHER,
+    ),
+    (
+        "DELETE FROM t WHERE id = 1",
+        "INSERT INTO child VALUES (1, 1)",
+        OTHER,
+    ),
+    ("ALTER TABLE t ADD CHECK (n < 50)", UPDATE, OTHER),
+    (
+        "UPDATE t SET n = 60 WHERE id = 1",
+        "ALTER TABLE t ADD CHECK (n < 50)",
+        OTHER,
+    ),
+    (
+        "CREATE TABLE part (whole int REFERENCES t); INSERT INTO part VALUES (1)",
+        "DELETE FROM t WHERE id = 1",
+        OTHER,
+    ),
+];
+const UPDATE: &str = "UPDATE t SET n = 99 WHERE id = 1";
+const OTHER: &str = "INSERT INTO t VALUES (9)";
+
+/// Returns the holder's last answer.
+async fn lose_locks(first: &str, meanwhile: &str, then: &str) -> String {
+    let mut sessions = Sessions::by_default().await;
+    sessions
+        .run("a: SET meridian.read_committed = on\nb: SET meridian.read_committed = on")
+        .await;
+    let (holder, other) = (sessions.client("a"), sessions.client("b"));
+    holder.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
+    // Again and again, because each renewal restores them.
+    let lose = async {
+        loop {
+            sessions.cluster.forget_locks();
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let meanwhile = format!("BEGIN; {meanwhile}; COMMIT");
+    tokio::select! {
+        committed = other.batch_execute(&meanwhile) => committed.unwrap(),
+        () = lose => {}
+    }
+    answer(holder, &format!("{then}; COMMIT")).await
+}
+
+#[tokio::test]
+async fn the_holder_does_not_commit_after_a_transaction_that_it_should_have_excluded() {
+    let answers = join_all(CASES.map(|(first, meanwhile, then)| lose_locks(first, meanwhile, then))).await;
+    let is_refused = |answer: &str| answer == "error 40001" || answer.starts_with("error 23");
+    let wrong: Vec<_> = CASES
+        .iter()
+        .zip(answers)
+        .filter(|(_, answer)| !is_refused(answer))
+        .collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}

@@ -1,0 +1,135 @@
+//! Changes of the schema beside other transactions.
+
+use super::script::{Sessions, by_default, read_committed};
+
+#[tokio::test]
+async fn a_change_waits_for_writers_and_includes_their_rows() {
+    for (change, query) in [
+        (
+            "ALTER TABLE t ADD more int DEFAULT 7",
+            "SELECT more FROM t WHERE id = 5 => 7",
+        ),
+        (
+            "ALTER TABLE t ALTER n TYPE text USING n || '!'",
+            "SELECT n FROM t WHERE id = 5 => 50!",
+        ),
+        ("ALTER TABLE t RENAME TO s", "SELECT count(*) FROM s => 5"),
+        ("CREATE INDEX ON t (n)", "SELECT id FROM t WHERE n = 50 => 5"),
+        ("TRUNCATE t CASCADE", "SELECT count(*) FROM t => 0"),
+        ("DROP TABLE t CASCADE", "TABLE t => error 42P01"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; INSERT INTO t VALUES (5, 50)
+            b: BEGIN; {change} => waits
+            a: COMMIT
+            b resumes
+            b: COMMIT
+            c: {query}"
+        );
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_constraint_is_checked_against_the_rows_that_it_has_waited_for() {
+    let mut sessions = Sessions::read_committed().await;
+    for (change, code) in [
+        ("ADD CHECK (id < 5)", "23514"),
+        ("ALTER u SET NOT NULL", "23502"),
+        ("ADD UNIQUE (n)", "23505"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; INSERT INTO t VALUES (5, 10)
+            b: BEGIN; ALTER TABLE t {change} => waits
+            a: COMMIT
+            b resumes => error {code}
+            b: ROLLBACK; DELETE FROM t WHERE id = 5"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn writers_wait_for_a_change_and_then_follow_it() {
+    let script = "
+        a: BEGIN; ALTER TABLE t ADD more int DEFAULT 7, ADD CHECK (n > 0)
+        b: BEGIN; INSERT INTO t VALUES (5, 50) RETURNING id => waits
+        c: UPDATE t SET n = 0 WHERE id = 1 => waits
+        a: COMMIT
+        b resumes => 5
+        c resumes => error 23514
+        b: COMMIT; SELECT * FROM t WHERE id = 5 => 5|50|NULL|7";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_writer_that_has_waited_finds_the_table_that_has_the_name_now() {
+    let script = "
+        a: BEGIN; ALTER TABLE t RENAME TO former; CREATE TABLE t AS TABLE former
+        b: BEGIN; INSERT INTO t VALUES (5) => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT; SELECT count(*) FROM t; SELECT count(*) FROM former => 5 4";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn two_changes_of_one_table_follow_each_other() {
+    let script = "
+        a: BEGIN; ALTER TABLE t ADD x int DEFAULT 1
+        b: BEGIN; ALTER TABLE t ADD y int DEFAULT 2 => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT; SELECT * FROM t WHERE id = 1 => 1|10|1|1|2";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn an_open_transaction_finds_a_new_table() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = 0 WHERE id = 1 RETURNING n => 0
+        b: CREATE TABLE fresh (id int PRIMARY KEY)
+        a: INSERT INTO fresh VALUES (1); COMMIT
+        b: TABLE fresh; SELECT n FROM t WHERE id = 1 => 1 0";
+    read_committed(script).await;
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn temporary_tables_of_different_sessions_do_not_conflict() {
+    let script = "
+        a: BEGIN; CREATE TEMP TABLE mine AS SELECT 1 AS n; SELECT n FROM mine => 1
+        b: BEGIN; CREATE TEMP TABLE mine (n serial PRIMARY KEY); INSERT INTO mine VALUES (2) RETURNING n => 2
+        c: BEGIN; CREATE TEMP TABLE mine ON COMMIT DROP AS SELECT 3 AS n; SELECT n FROM mine => 3
+        b: COMMIT
+        c: COMMIT
+        a: COMMIT; TABLE mine => 1
+        b: TABLE mine => 2";
+    read_committed(script).await;
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn changes_of_different_tables_do_not_conflict() {
+    let script = "
+        a: BEGIN; CREATE TABLE x (id serial PRIMARY KEY); INSERT INTO x DEFAULT VALUES RETURNING id => 1
+        b: BEGIN; CREATE TABLE y AS SELECT 2 AS id; CREATE VIEW v AS TABLE y; TABLE v => 2
+        b: COMMIT
+        a: TABLE x; COMMIT => 1
+        c: TABLE x; TABLE v => 1 2";
+    read_committed(script).await;
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_timeout_ends_the_build_of_an_index() {
+    let script = "
+        a: CREATE TABLE large AS SELECT generate_series(1, 5000) AS n
+        b: BEGIN; INSERT INTO large VALUES (0)
+        a: SET statement_timeout = '200ms'
+        a: CREATE INDEX by_n ON large (n) => error 57014
+        b: COMMIT; SELECT to_regclass('by_n') => NULL";
+    read_committed(script).await;
+}

@@ -1,0 +1,274 @@
+//! A snapshot for each statement, and what a statement does after it has waited.
+
+use futures::future::join_all;
+
+use super::script::{Sessions, read_committed};
+use crate::nodes::answer;
+
+#[tokio::test]
+async fn each_statement_sees_earlier_commits_and_the_own_writes() {
+    let script = "
+        a: BEGIN; SHOW transaction_isolation => read committed
+        a: UPDATE t SET n = 11 WHERE id = 1; SELECT sum(n) FROM t; SELECT n FROM t WHERE id = 2 => 101 20
+        b: UPDATE t SET n = 22 WHERE id = 2; INSERT INTO t VALUES (5, 50, 5); DELETE FROM t WHERE id = 3
+        c: BEGIN; UPDATE t SET n = 0 WHERE id = 4
+        a: SELECT n FROM t ORDER BY id => 11 22 40 50
+        a: SELECT n FROM t WHERE id = 2; SELECT n FROM t WHERE u = 5; SELECT n FROM t WHERE u = 3 => 22 50
+        a: UPDATE t SET n = n + 1 WHERE id = 2; COMMIT
+        b: SELECT n FROM t ORDER BY id => 11 23 40 50";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_cursor_keeps_its_snapshot() {
+    let script = "
+        a: INSERT INTO t SELECT generate_series(5, 3000), 0
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n, (SELECT n FROM t o WHERE o.id = t.id) FROM t \
+            ORDER BY id; FETCH k => 10|10
+        b: UPDATE t SET n = 7 WHERE id = 3000
+        a: SELECT n FROM t WHERE id = 3000 => 7
+        a: MOVE 2998 k; FETCH k => 0|0";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn repeatable_read_keeps_one_snapshot() {
+    let script = "
+        a: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT n FROM t WHERE id = 1 => 10
+        b: UPDATE t SET n = 11 WHERE id = 1
+        a: SELECT n FROM t WHERE id = 1 => 10
+        a: UPDATE t SET n = 12 WHERE id = 1; COMMIT => error 40001
+        a: ROLLBACK; SELECT n FROM t WHERE id = 1 => 11";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_statement_that_has_waited_works_on_the_new_row() {
+    let mut sessions = Sessions::read_committed().await;
+    let update = "UPDATE t SET n = 11 WHERE id = 1";
+    let (delete, insert) = ("DELETE FROM t WHERE id = 1", "INSERT INTO t VALUES (5, 50, 5)");
+    let upsert = "INSERT INTO t VALUES (5, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 RETURNING n";
+    // The answers after a commit of the first statement, and after its rollback.
+    let cases = [
+        (
+            update,
+            "UPDATE t SET n = n * 2 WHERE id = 1 RETURNING n",
+            "22",
+            "20",
+        ),
+        (update, "UPDATE t SET n = 0 WHERE n = 10 RETURNING id", "", "1"),
+        (update, "DELETE FROM t WHERE id = 1 RETURNING n", "11", "10"),
+        (
+            update,
+            "SELECT id FROM t WHERE n IN (10, 20) ORDER BY id LIMIT 1 FOR UPDATE",
+            "2",
+            "1",
+        ),
+        (delete, "UPDATE t SET n = 0 WHERE id = 1 RETURNING id", "", "1"),
+        (delete, "SELECT n FROM t WHERE u = 1 FOR KEY SHARE", "", "10"),
+        (
+            delete,
+            "INSERT INTO child VALUES (1, 1) RETURNING id",
+            "error 23503",
+            "1",
+        ),
+        (
+            "INSERT INTO child VALUES (1, 1)",
+            "DELETE FROM t WHERE id = 1 RETURNING id",
+            "error 23503",
+            "1",
+        ),
+        (
+            insert,
+            "INSERT INTO t VALUES (5) RETURNING id",
+            "error 23505",
+            "5",
+        ),
+        (
+            insert,
+            "INSERT INTO t VALUES (6, 0, 5) RETURNING id",
+            "error 23505",
+            "6",
+        ),
+        (
+            insert,
+            "UPDATE t SET u = 5 WHERE id = 1 RETURNING id",
+            "error 23505",
+            "1",
+        ),
+        (
+            insert,
+            "INSERT INTO t VALUES (5) ON CONFLICT DO NOTHING RETURNING id",
+            "",
+            "5",
+        ),
+        (insert, upsert, "51", "1"),
+    ];
+    let reset = "DELETE FROM child; DELETE FROM t; INSERT INTO t VALUES (1, 10, 1), (2, 20, 2)";
+    for (first, second, committed, rolled_back) in cases {
+        for (end, expected) in [("COMMIT", committed), ("ROLLBACK", rolled_back)] {
+            for begin in ["BEGIN;", ""] {
+                let script = format!(
+                    "
+                    c: {reset}
+                    a: BEGIN; {first}
+                    b: {begin} {second} => waits
+                    a: {end}
+                    b resumes => {expected}
+                    b: COMMIT"
+                );
+                sessions.run(&script).await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_statement_that_has_waited_changes_each_row_once() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = 0 WHERE id = 3
+        b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 1
+        b: WITH w AS (UPDATE t SET n = n + 1 RETURNING id) INSERT INTO child SELECT id FROM w => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT; SELECT n FROM t ORDER BY id; SELECT count(*) FROM child => 12 21 1 41 4";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_duplicate_key_can_be_caught_and_its_row_read() {
+    let script = "
+        a: BEGIN; INSERT INTO t VALUES (5, 50, 5)
+        b: BEGIN; UPDATE t SET n = 0 WHERE id = 1; SAVEPOINT s
+        b: INSERT INTO t VALUES (6, 60, 5) => waits
+        a: COMMIT
+        b resumes => error 23505
+        b: ROLLBACK TO s; SELECT id FROM t WHERE u = 5 => 5
+        b: COMMIT; SELECT sum(n) FROM t => 140";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn foreign_keys_do_not_wait_for_updates_of_other_columns() {
+    let script = "
+        a: BEGIN; INSERT INTO child VALUES (1, 1)
+        b: BEGIN; UPDATE t SET n = 11 WHERE id = 1
+        c: BEGIN; INSERT INTO child VALUES (2, 1) RETURNING id => 2
+        b: COMMIT
+        a: COMMIT
+        c: COMMIT; SELECT count(*) FROM child => 2";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_cascade_reaches_the_child_that_it_has_waited_for() {
+    let script = "
+        a: CREATE TABLE part (whole int REFERENCES t ON DELETE CASCADE)
+        a: BEGIN; INSERT INTO part VALUES (1)
+        b: BEGIN; DELETE FROM t WHERE id = 1 => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT; SELECT count(*) FROM part => 0";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_deferred_foreign_key_waits_at_the_commit() {
+    let script = "
+        a: CREATE TABLE part (whole int REFERENCES t INITIALLY DEFERRED)
+        a: BEGIN; INSERT INTO part VALUES (1)
+        b: BEGIN; DELETE FROM t WHERE id = 1
+        a: COMMIT => waits
+        b: COMMIT
+        a resumes => error 23503";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn autocommit_statements_never_conflict() {
+    for sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        let at_once = async |text: &str| {
+            let mut answers = join_all(["a", "b", "c"].map(|name| answer(sessions.client(name), text))).await;
+            answers.sort();
+            answers
+        };
+        for id in 5..15 {
+            let insert = format!("INSERT INTO t VALUES ({id}, 0) RETURNING n");
+            assert_eq!(at_once(&insert).await, ["0", "error 23505", "error 23505"]);
+            let update = format!("UPDATE t SET n = n + 1 WHERE id = {id} RETURNING n");
+            assert_eq!(at_once(&update).await, ["1", "2", "3"]);
+            let delete = format!("DELETE FROM t WHERE id = {id} RETURNING n");
+            assert_eq!(at_once(&delete).await, ["", "", "3"]);
+            let upsert = format!(
+                "INSERT INTO t VALUES ({id}, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 RETURNING n"
+            );
+            assert_eq!(at_once(&upsert).await, ["1", "2", "3"]);
+            let ignore = format!("INSERT INTO t VALUES (-{id}, 0) ON CONFLICT DO NOTHING RETURNING n");
+            assert_eq!(at_once(&ignore).await, ["", "", "0"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_upsert_that_has_waited_for_a_shared_lock_commits() {
+    let script = "
+        a: BEGIN; SELECT FROM t WHERE id = 1 FOR SHARE; UPDATE t SET n = 21 WHERE id = 2
+        b: BEGIN; SELECT n FROM t WHERE id = 2 => 20
+        b: INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 11 => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT; SELECT n FROM t WHERE id = 1 => 11";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_shared_lock_becomes_exclusive_after_another_holder_has_committed() {
+    let script = "
+        a: BEGIN; SELECT n FROM t WHERE id = 2; SELECT n FROM t WHERE id = 1 FOR SHARE => 20 10
+        b: BEGIN; SELECT n FROM t WHERE id = 1 FOR SHARE; UPDATE t SET n = 21 WHERE id = 2; COMMIT => 10
+        a: SELECT n FROM t WHERE id = 1 FOR UPDATE; COMMIT => 10";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn do_nothing_keeps_no_lock_on_the_row_that_it_has_waited_for() {
+    let script = "
+        a: BEGIN; INSERT INTO t VALUES (5, 50)
+        b: BEGIN; INSERT INTO t VALUES (5) ON CONFLICT DO NOTHING => waits
+        a: COMMIT
+        b resumes
+        c: SELECT n FROM t WHERE id = 5 FOR UPDATE NOWAIT => 50";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn explain_analyze_runs_again_after_a_wait() {
+    let mut sessions = Sessions::read_committed().await;
+    for begin in ["BEGIN;", ""] {
+        let script = format!(
+            "
+            a: BEGIN; UPDATE t SET n = 7 WHERE id = 1
+            b: {begin} EXPLAIN ANALYZE UPDATE t SET n = n * 2 WHERE id = 1 => waits
+            a: COMMIT"
+        );
+        sessions.run(&script).await;
+        let plan = sessions.resume("b").await;
+        assert!(plan.starts_with("Update on t"), "{plan}");
+        sessions
+            .run("b: COMMIT; SELECT n FROM t WHERE id = 1 => 14")
+            .await;
+    }
+}
+
+/// PostgreSQL waits for the outcome of the deletion.
+#[tokio::test]
+async fn a_key_is_taken_until_its_deletion_is_committed() {
+    let script = "
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on
+        a: BEGIN; DELETE FROM t WHERE id = 1
+        b: BEGIN; SAVEPOINT s; INSERT INTO t VALUES (1) => error 23505
+        a: COMMIT
+        b: ROLLBACK TO s; INSERT INTO t VALUES (1); COMMIT";
+    Sessions::by_default().await.run(script).await;
+}

@@ -1,0 +1,57 @@
+//! A user can neither take nor wait for locks on a table without rights on it.
+
+use crate::nodes::answer;
+use crate::two_nodes::secured::Secured;
+
+#[tokio::test]
+async fn locks_need_rights_and_show_no_values() {
+    let cluster = Secured::open(&["owner", "guest"]).await;
+    let options = "options='-c meridian.read_committed=on -c lock_timeout=30s'";
+    let owner = cluster.connect_with(0, "owner", options).await.unwrap();
+    let guest = cluster.connect_with(1, "guest", options).await.unwrap();
+    let table = "CREATE TABLE t (name text PRIMARY KEY); INSERT INTO t VALUES ('confidential')";
+    assert_eq!(answer(&owner, table).await, "");
+    let refused = async |statement: &str| {
+        assert_eq!(
+            answer(&guest, &format!("BEGIN; {statement}")).await,
+            "error 42501",
+            "{statement}"
+        );
+        assert_eq!(answer(&guest, "ROLLBACK").await, "");
+    };
+
+    assert_eq!(
+        answer(&owner, "BEGIN; LOCK t; SELECT FROM t FOR UPDATE").await,
+        ""
+    );
+    for statement in [
+        "LOCK t IN ACCESS SHARE MODE",
+        "LOCK t NOWAIT",
+        "TRUNCATE t",
+        "DROP TABLE t",
+        "ALTER TABLE t ADD n int",
+        "CREATE INDEX ON t (name)",
+    ] {
+        refused(statement).await;
+    }
+    let locks = answer(&guest, "SELECT * FROM pg_locks").await;
+    assert!(
+        locks.contains("AccessExclusiveLock") && !locks.contains("confidential"),
+        "{locks}"
+    );
+
+    assert_eq!(answer(&owner, "GRANT SELECT ON t TO guest; COMMIT").await, "");
+    for statement in [
+        "LOCK t IN SHARE MODE",
+        "SELECT FROM t FOR KEY SHARE SKIP LOCKED",
+        "DELETE FROM t",
+    ] {
+        refused(statement).await;
+    }
+    assert_eq!(
+        answer(&guest, "BEGIN; LOCK t IN ACCESS SHARE MODE; COMMIT").await,
+        ""
+    );
+    let setting = "ALTER DATABASE meridian SET meridian.read_committed = on";
+    assert_eq!(answer(&guest, setting).await, "error 42501");
+}

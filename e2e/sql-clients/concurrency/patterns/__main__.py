@@ -4,7 +4,8 @@ import argparse
 import sys
 import time
 
-from . import constraints, locks, migrations, orms, queues  # noqa: F401 (they register patterns)
+# Importing them registers their patterns.
+from . import constraints, counters, locks, migrations, orms, queues  # noqa: F401
 from .pattern import PATTERNS, Pattern
 from .runner import Outcome, run
 

@@ -129,7 +129,7 @@ def book_under_a_table_lock(db: Client) -> None:
 
 
 @pattern(ROOMS, NOT_OVERBOOKED)
-def book_under_a_named_lock(db: Client) -> None:
+def book_under_an_advisory_lock(db: Client) -> None:
     with db.atomic():
         db.run("SELECT pg_advisory_xact_lock(hashtext('room'), %s)", db.round)
         book_if_free(db)

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use meridian_client::{Key, RangeChange};
+use meridian_client::{AtomicOperation, Key, RangeChange};
 
 use crate::access::{RoleAction, UserAction};
 use crate::address;
@@ -101,6 +101,10 @@ pub enum Action {
         #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:5433")]
         #[arg(value_parser = address::listen_postgres)]
         listen: SocketAddr,
+        /// Let SQL transactions wait for each other as with PostgreSQL's READ COMMITTED: the default
+        /// of the setting meridian.read_committed is on.
+        #[arg(long)]
+        read_committed: bool,
     },
     /// Open the shell. Commands from a pipe or file are run, then the shell exits.
     Shell,
@@ -112,6 +116,12 @@ pub enum Action {
     },
     /// Set a key.
     Put(Put),
+    /// Add to the integer that is the value of a key. A missing key counts as 0.
+    Add(Atomic),
+    /// Set a key to the lesser of its integer and another one.
+    Min(Atomic),
+    /// Set a key to the greater of its integer and another one.
+    Max(Atomic),
     /// Delete keys, all in one transaction.
     Del {
         /// The keys, taken literally.
@@ -256,6 +266,16 @@ pub struct Put {
     pub literal: bool,
 }
 
+/// `add`, `min` and `max`.
+#[derive(Clone, Debug, Args)]
+pub struct Atomic {
+    /// The key, taken literally.
+    pub key: OsString,
+    /// A 64-bit integer.
+    #[arg(allow_negative_numbers = true)]
+    pub number: i64,
+}
+
 /// Whether to wait for a change of ranges.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Wait {
@@ -290,6 +310,10 @@ pub struct Dev {
     /// default 127.0.0.1:5433, or a free port if another program has that one.
     #[arg(long, value_name = "ADDR", value_parser = address::listen_postgres)]
     pub postgres: Option<SocketAddr>,
+    /// Let SQL transactions wait for each other as with PostgreSQL's READ COMMITTED: the default
+    /// of the setting meridian.read_committed is on.
+    #[arg(long)]
+    pub read_committed: bool,
     /// Do not open the shell; serve until ^C.
     #[arg(long, conflicts_with = "execute")]
     pub no_shell: bool,
@@ -468,6 +492,9 @@ impl Action {
                 })
                 .collect::<Result<_, Failure>>()?,
             Self::Put(put) => vec![put.command()?],
+            Self::Add(atomic) => vec![atomic.command(AtomicOperation::Add)?],
+            Self::Min(atomic) => vec![atomic.command(AtomicOperation::Min)?],
+            Self::Max(atomic) => vec![atomic.command(AtomicOperation::Max)?],
             Self::Del { keys } => vec![Command::Delete(keys.iter().map(key).collect::<Result<_, _>>()?)],
             Self::Scan {
                 range,
@@ -527,6 +554,16 @@ impl Put {
         Ok(match Source::of(&value).filter(|_| !self.literal) {
             Some(source) => Command::PutFrom { key, source },
             None => Command::Put { key, value },
+        })
+    }
+}
+
+impl Atomic {
+    fn command(&self, operation: AtomicOperation) -> Result<Command, Failure> {
+        Ok(Command::Atomic {
+            key: key(&self.key)?,
+            operation,
+            operand: self.number,
         })
     }
 }

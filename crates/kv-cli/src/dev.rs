@@ -67,6 +67,9 @@ pub(crate) fn options(args: &Dev) -> Result<Options, Failure> {
     if args.secure {
         options = options.secure();
     }
+    if args.read_committed {
+        options = options.read_committed();
+    }
     if let Some(count) = args.regions.filter(|count| *count > 1) {
         options = options.regions(count);
     }
@@ -251,7 +254,21 @@ async fn use_it(cluster: &Cluster, args: &Dev, global: &Global) -> Result<(), Fa
 
 #[cfg(test)]
 mod tests {
-    use super::even_splits;
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{Action, Cli};
+
+    #[test]
+    fn read_committed_is_on_only_with_its_flag() {
+        let settings = |words: &[&str]| match Cli::parse_from(words).action {
+            Some(Action::Dev(dev)) => Some(options(&dev).unwrap().sql_settings),
+            _ => None,
+        };
+        assert_eq!(settings(&["kv-cli", "dev"]), Some(Vec::new()));
+        let on = ("meridian.read_committed".to_owned(), "on".to_owned());
+        assert_eq!(settings(&["kv-cli", "dev", "--read-committed"]), Some(vec![on]));
+    }
 
     #[test]
     fn ranges_divide_the_letters_evenly() {

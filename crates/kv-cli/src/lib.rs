@@ -111,10 +111,13 @@ async fn act(cli: Cli) -> Result<(), Failure> {
     }
     match action {
         Action::Dev(dev) => run_dev(&dev, &global).await,
-        Action::Postgres { listen } => {
+        Action::Postgres {
+            listen,
+            read_committed,
+        } => {
             let builder = Client::builder().changes_tables();
             let client = connect_with(builder, &global, &credentials).await?;
-            or_interrupted(postgres::serve(client, listen)).await
+            or_interrupted(postgres::serve(client, listen, read_committed)).await
         }
         Action::Import(import) => {
             let client = connect(&global, &credentials).await?;

@@ -11,7 +11,7 @@ use crate::shell::remark;
 
 /// Serves PostgreSQL clients until it is dropped. They need not log in, so only this machine may
 /// reach the address.
-pub async fn serve(client: Client, address: SocketAddr) -> Result<(), Failure> {
+pub async fn serve(client: Client, address: SocketAddr, is_read_committed: bool) -> Result<(), Failure> {
     check(address)?;
     let socket = TcpListener::bind(address).await.map_err(|error| {
         let what = format!("PostgreSQL clients cannot connect to {address}: {error}");
@@ -25,7 +25,9 @@ pub async fn serve(client: Client, address: SocketAddr) -> Result<(), Failure> {
     let budget = meridian_sql_gateway::budget(meridian::memory::available());
     #[cfg(not(feature = "embedded"))]
     let budget = meridian_sql_gateway::budget(None);
-    meridian_sql_gateway::serve_within(budget, socket, client, None, None, CancellationToken::new()).await?;
+    let setting = is_read_committed.then(|| ("meridian.read_committed".to_owned(), "on".to_owned()));
+    let options = meridian_sql_gateway::Options::within(budget).settings(setting);
+    meridian_sql_gateway::serve_with(options, socket, client, None, None, CancellationToken::new()).await?;
     Ok(())
 }
 

@@ -111,6 +111,10 @@ impl Cluster {
     }
 
     async fn launch(options: Options) -> Result<Self, Error> {
+        for (name, value) in &options.sql_settings {
+            meridian_sql_gateway::check_default(name, value)
+                .map_err(|error| Error::Usage(error.message.clone()))?;
+        }
         init::create_dir(&options.data_dir)?;
         let lock = DirectoryLock::acquire(&options.data_dir)?;
         let seed = options.seed.unwrap_or_else(rand::random);

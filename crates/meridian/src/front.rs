@@ -22,7 +22,7 @@ use tonic::service::Routes;
 use tower::{BoxError, Layer, Service};
 
 /// Implemented by routers and query processors.
-const KV: &str = "/meridian.v1.Kv/";
+pub(crate) const KV: &str = "/meridian.v1.Kv/";
 /// Implemented by routers only.
 const ADMIN: &str = "/meridian.v1.Admin/";
 

@@ -3,7 +3,7 @@
 //! | service | SERVING when |
 //! |---|---|
 //! | `""` and `live` | the process answers |
-//! | `ready` | all of its services are ready, and it is not draining |
+//! | `ready` | all of its services are ready, it knows the cluster version, and it is not draining |
 //! | a role, such as `storage` | that service is ready |
 //!
 //! The services are checked when a request arrives, not in the background.
@@ -20,6 +20,8 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use crate::version_gate::VersionGate;
+
 /// How often a watched service is checked.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// The health service that answers whether the process is alive.
@@ -32,6 +34,7 @@ const READY: &str = "ready";
 pub struct NodeHealth {
     services: Arc<[Arc<dyn Service>]>,
     draining: CancellationToken,
+    gate: Option<VersionGate>,
 }
 
 impl NodeHealth {
@@ -40,7 +43,18 @@ impl NodeHealth {
         Self {
             services: services.into(),
             draining,
+            gate: None,
         }
+    }
+
+    /// The node is not ready while this gate is closed.
+    pub(crate) fn behind(self, gate: VersionGate) -> Self {
+        let gate = Some(gate);
+        Self { gate, ..self }
+    }
+
+    fn waits_for_version(&self) -> bool {
+        self.gate.as_ref().is_some_and(|gate| !gate.is_open())
     }
 
     /// As a gRPC service.
@@ -50,7 +64,9 @@ impl NodeHealth {
 
     /// Whether all services are ready and the node is not draining.
     pub fn is_ready(&self) -> bool {
-        !self.draining.is_cancelled() && self.services.iter().all(|service| service.is_ready())
+        !self.draining.is_cancelled()
+            && !self.waits_for_version()
+            && self.services.iter().all(|service| service.is_ready())
     }
 
     /// The roles that are not ready, each with its reported state.
@@ -59,6 +75,7 @@ impl NodeHealth {
             .iter()
             .filter(|service| !service.is_ready())
             .map(|service| format!("{} ({})", service.role(), service.status().state))
+            .chain(self.waits_for_version().then(|| "the cluster version".to_owned()))
             .collect()
     }
 

@@ -53,6 +53,7 @@ pub mod serve;
 mod services;
 pub mod shutdown;
 pub mod status;
+mod version_gate;
 pub mod voters;
 
 pub use bytes::Bytes;

@@ -27,6 +27,7 @@ use crate::front;
 use crate::health::NodeHealth;
 use crate::services::{self, SharedParts};
 use crate::status::{NodeReport, TlsStatus};
+use crate::version_gate::VersionGate;
 
 /// How long one service may take to stop. After that the node continues without it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -165,7 +166,17 @@ impl Node {
             }
         }
         let all: Vec<Arc<dyn Service>> = services.iter().map(|running| running.service.clone()).collect();
-        let health = NodeHealth::new(all.clone(), draining.clone());
+        let mut health = NodeHealth::new(all.clone(), draining.clone());
+        // Routers and SQL nodes pass their calls on to query processors.
+        let is_gated = start.roles.contains(&Role::Query) && start.file.cluster.has_supported_version();
+        let gate = is_gated.then(VersionGate::default);
+        if let Some(gate) = &gate {
+            tokio::spawn(
+                gate.clone()
+                    .open_in_time(common.map.clone(), health.clone(), draining.clone()),
+            );
+            health = health.behind(gate.clone());
+        }
         let address = start.node.address.clone();
         let report = NodeReport::new(
             identity.clone(),
@@ -186,7 +197,10 @@ impl Node {
                 public.add_service(AccessService::new(access, &common.env, queries).server());
             }
         }
-        let routes = routes(&services, &health, &report, public)?;
+        let mut routes = routes(&services, &health, &report, public)?;
+        if let Some(gate) = &gate {
+            routes = gate.hold(routes);
+        }
         let nodes = start.file.nodes.iter();
         let addresses = nodes.map(|node| (node.node_name(), node.address.clone()));
         let copy_detector = guard::CopyDetector::new(start.network.clone(), addresses.collect());

@@ -7,7 +7,7 @@ use meridian_journal::files::RealFiles;
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
-use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap};
+use meridian_types::{ClusterId, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -153,8 +153,7 @@ async fn router(
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
     let config = meridian_router::Config {
-        // Older programs refuse such a file, so none of them is meant to run any more.
-        raises_version: node.file.cluster.version == Some(ClusterVersion::SUPPORTED.0),
+        raises_version: node.file.cluster.has_supported_version(),
         ..node.node.settings.router.clone()
     };
     let queries = in_region(node, Role::Query);
@@ -197,8 +196,8 @@ async fn sql(
     let tls = node.tls.as_ref().map(|status| status.tls.clone());
     let budget =
         meridian_sql_gateway::budget(node.node.settings.memory_bytes.or_else(crate::memory::available));
-    let started = meridian_sql_gateway::start_within(
-        budget,
+    let started = meridian_sql_gateway::start_with(
+        meridian_sql_gateway::Options::within(budget).settings(node.file.cluster.sql.clone()),
         config,
         common.env.clone(),
         node.access.clone(),

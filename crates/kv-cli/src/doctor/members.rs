@@ -7,6 +7,9 @@ use meridian_client::proto::NodeStatus;
 
 use super::{Findings, Severity, answering};
 
+/// The first cluster version with locks.
+const LOCKS: u32 = 3;
+
 /// The cluster version, and the highest that every answering node supports.
 pub(crate) struct Versions {
     cluster: u32,
@@ -90,12 +93,20 @@ fn versions(found: &mut Findings, nodes: &[NodeStatus]) {
             format!("an older program runs on {}", below(newest)),
             "finish the upgrade, then run `kv-cli raise-version`",
         );
-    } else if supported > cluster && answering(nodes).count() == nodes.len() {
+    } else if supported > cluster {
+        let effect = match cluster < LOCKS && supported >= LOCKS {
+            true => ": locks have no effect, and READ COMMITTED is refused",
+            false => "",
+        };
+        let (nodes, advice) = match answering(nodes).count() == nodes.len() {
+            true => ("all nodes", "run"),
+            false => ("the nodes that answer", "when all nodes answer, run"),
+        };
         found.add(
             Severity::Note,
             "version-not-raised",
-            format!("the cluster has version {cluster}, and all nodes support {supported}"),
-            "run `kv-cli raise-version` to turn on the new features; older programs refuse to start afterwards",
+            format!("the cluster has version {cluster}, and {nodes} support {supported}{effect}"),
+            &format!("{advice} `kv-cli raise-version` to turn on the new features; older programs refuse to start afterwards"),
         );
     }
 }
@@ -126,5 +137,23 @@ mod tests {
         assert_eq!(kinds(&[(2, 2, &["a"]), (1, 2, &["a"])]), [""; 0]);
         assert_eq!(kinds(&[(2, 2, &["a"]), old]), ["version-unsupported"]);
         assert_eq!(kinds(&[(2, 2, &["a"]), (2, 2, &["a", "b"])]), ["voters-differ"]);
+    }
+
+    #[test]
+    fn a_cluster_without_locks_is_told_so() {
+        let behind = NodeStatus {
+            cluster_version: 2,
+            supported_version: LOCKS,
+            ..NodeStatus::default()
+        };
+        let silent = NodeStatus {
+            unreachable: "refused".to_owned(),
+            ..NodeStatus::default()
+        };
+        for nodes in [vec![behind.clone()], vec![behind, silent]] {
+            let mut found = Findings(Vec::new());
+            examine(&mut found, &nodes);
+            assert!(found.0[0].what.contains("locks have no effect"));
+        }
     }
 }

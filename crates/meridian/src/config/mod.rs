@@ -10,6 +10,7 @@ mod lines;
 mod regions;
 mod security;
 mod settings;
+mod sql;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -149,6 +150,10 @@ pub struct ClusterSection {
     /// Limits of the protocol.
     #[serde(default)]
     pub settings: AgreedSettings,
+    /// The settings with which SQL sessions begin, unless their database, their role or their
+    /// client gives other values: names and values as for `SET`.
+    #[serde(default, deserialize_with = "sql::settings")]
+    pub sql: Vec<(String, String)>,
     /// Encrypted connections and logins. Default: none.
     #[serde(default)]
     pub tls: Option<TlsSection>,
@@ -167,6 +172,12 @@ impl ClusterSection {
     /// The cluster id that the stored data carries.
     pub fn stored_id(&self) -> Option<ClusterId> {
         self.data_id.or(self.id)
+    }
+
+    /// Whether it names this program's cluster version. Older programs refuse such a file, so none
+    /// of them is meant to run any more.
+    pub(crate) fn has_supported_version(&self) -> bool {
+        self.version == Some(meridian_types::ClusterVersion::SUPPORTED.0)
     }
 }
 

@@ -248,6 +248,7 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
             regions: state.regions.clone(),
             ranges: state.ranges.clone(),
             settings: options.settings.clone(),
+            sql: options.sql_settings.clone(),
             tls: None,
             audit: None,
             archive: None,

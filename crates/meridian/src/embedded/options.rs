@@ -29,6 +29,9 @@ pub struct Options {
     /// ports. Port 0 chooses free ports: see
     /// [`Cluster::postgres_addresses`](super::Cluster::postgres_addresses).
     pub postgres: Option<SocketAddr>,
+    /// The settings with which the sessions of these clients begin, unless their database, their
+    /// role or they themselves give other values. They are not stored in the directory.
+    pub sql_settings: Vec<(String, String)>,
     /// Serve other processes with TLS, and only users who log in. Clients in this process need not.
     pub secure: bool,
     /// Seed for all randomness. `None`: a random seed.
@@ -57,6 +60,7 @@ impl Options {
             data_dir: data_dir.into(),
             listen: None,
             postgres: None,
+            sql_settings: Vec::new(),
             secure: false,
             seed: None,
             settings: AgreedSettings::default(),
@@ -80,6 +84,20 @@ impl Options {
     pub fn postgres(mut self, address: SocketAddr) -> Self {
         self.postgres = Some(address);
         self
+    }
+
+    /// Gives an SQL setting another default. The start fails if `SET` would refuse the value.
+    #[must_use]
+    pub fn sql_setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.sql_settings.push((name.into(), value.into()));
+        self
+    }
+
+    /// Lets SQL sessions begin with `meridian.read_committed` on: transactions then wait for each
+    /// other as with PostgreSQL's READ COMMITTED.
+    #[must_use]
+    pub fn read_committed(self) -> Self {
+        self.sql_setting("meridian.read_committed", "on")
     }
 
     /// Serves other processes with TLS, and only users who log in. The certificates are created in

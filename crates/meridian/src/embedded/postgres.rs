@@ -38,6 +38,8 @@ impl Cluster {
     /// Starts to serve PostgreSQL clients.
     pub(super) fn serve_postgres(&mut self, sockets: Vec<RegionSocket>) -> Result<(), Error> {
         let budget = meridian_sql_gateway::budget(crate::memory::available());
+        let options =
+            meridian_sql_gateway::Options::within(budget).settings(self.inner.file.cluster.sql.clone());
         for RegionSocket {
             region,
             socket,
@@ -52,7 +54,7 @@ impl Cluster {
             };
             let stop = CancellationToken::new();
             let served =
-                meridian_sql_gateway::serve_within(budget.clone(), socket, client, access, tls, stop.clone());
+                meridian_sql_gateway::serve_with(options.clone(), socket, client, access, tls, stop.clone());
             self.postgres.push(Listening {
                 region,
                 address,

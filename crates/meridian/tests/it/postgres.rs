@@ -147,3 +147,21 @@ async fn users_of_a_secured_cluster_log_in_over_tls() {
     assert!(answer.contains("accepts only encrypted connections"), "{answer}");
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_committed_is_an_option_of_one_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let plain = Options::new(dir.path()).postgres(ANY_PORT);
+    let refused = Cluster::start(plain.clone().sql_setting("lock_timeout", "soon")).await;
+    assert!(refused.err().unwrap().to_string().contains("lock_timeout"));
+    for (options, level) in [
+        (plain.clone().read_committed(), "read committed"),
+        (plain, "repeatable read"),
+    ] {
+        let cluster = Cluster::start(options).await.unwrap();
+        let client = connect(cluster.postgres_addresses()[0].1).await;
+        let row = client.query_one("SHOW transaction_isolation", &[]).await.unwrap();
+        assert_eq!(row.get::<_, &str>(0), level);
+        cluster.shutdown().await;
+    }
+}

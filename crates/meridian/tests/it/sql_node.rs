@@ -84,6 +84,21 @@ async fn sigterm_lets_open_transactions_end() {
     assert_eq!(text(&client, "select sum(n)::text from t").await, "3");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_configuration_gives_settings_their_defaults() {
+    let (mut process, port) = sql_node();
+    let path = process.dir.path().join("cluster.toml");
+    let config = fs::read_to_string(&path).unwrap();
+    fs::write(path, config + "\n[cluster.sql]\nmeridian.read_committed = true\n").unwrap();
+    process.start().await;
+    let (client, _) = connect(port).await.unwrap();
+    client.batch_execute("create table t (n int)").await.unwrap();
+    assert_eq!(
+        text(&client, "show transaction_isolation").await,
+        "read committed"
+    );
+}
+
 /// A file in the format TZif for a zone that is always seven hours east of UTC.
 fn seven_hours_east() -> Vec<u8> {
     let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();

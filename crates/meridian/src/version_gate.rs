@@ -1,0 +1,147 @@
+//! Holds the first calls of clients until the node's range map has the cluster version that its
+//! configuration names.
+//!
+//! A node starts with a map of version 1, also after a restart, and a new cluster has that version
+//! for a moment. Below version 3 a transaction gets no locks, and is not told so. SQL reaches the
+//! store through the same interface, so its statements are held too.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, Either};
+use http::Request;
+use meridian_types::{ClusterVersion, RangeMap};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tower::Service;
+
+use crate::front::KV;
+use crate::health::NodeHealth;
+
+/// How long a node waits that is otherwise ready. Then it serves without the version, so that a
+/// mistake in the configuration stops nothing.
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+const READY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Closed at first, and open for good afterwards.
+#[derive(Clone, Default)]
+pub(crate) struct VersionGate(CancellationToken);
+
+impl VersionGate {
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.is_cancelled()
+    }
+
+    /// Opens when the map has this program's version, when the node drains, or [`LONGEST_WAIT`]
+    /// after its services have become ready.
+    pub(crate) async fn open_in_time(
+        self,
+        mut map: watch::Receiver<Arc<RangeMap>>,
+        services: NodeHealth,
+        draining: CancellationToken,
+    ) {
+        let overdue = async {
+            while !services.is_ready() {
+                tokio::time::sleep(READY_INTERVAL).await;
+            }
+            tokio::time::sleep(LONGEST_WAIT).await;
+        };
+        tokio::select! {
+            biased;
+            _ = map.wait_for(|map| map.cluster_version >= ClusterVersion::SUPPORTED) => {}
+            () = draining.cancelled() => {}
+            () = overdue => tracing::warn!(
+                "the cluster version of the configuration is not in force yet, so locks are off: see `kv-cli doctor`"
+            ),
+        }
+        self.0.cancel();
+    }
+
+    /// Lets the calls of the key-value interface wait while the gate is closed.
+    pub(crate) fn hold(&self, routes: Routes) -> Routes {
+        let gate = self.clone();
+        let layer = tower::layer::layer_fn(move |inner| Held {
+            inner,
+            gate: gate.clone(),
+        });
+        Routes::from(routes.prepare().into_axum_router().layer(layer))
+    }
+}
+
+#[derive(Clone)]
+struct Held<S> {
+    inner: S,
+    gate: VersionGate,
+}
+
+impl<S, B> Service<Request<B>> for Held<S>
+where
+    S: Service<Request<B>> + Clone + Send + 'static,
+    S::Future: Send,
+    B: Send + 'static,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, BoxFuture<'static, Result<S::Response, S::Error>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        if !request.uri().path().starts_with(KV) || self.gate.is_open() {
+            return Either::Left(self.inner.call(request));
+        }
+        // Routes are always ready, so a clone is, too.
+        let (mut inner, opened) = (self.inner.clone(), self.gate.0.clone());
+        Either::Right(Box::pin(async move {
+            opened.cancelled().await;
+            inner.call(request).await
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    /// A gate, its routes, and the map that it follows.
+    fn started() -> (VersionGate, Routes, watch::Sender<Arc<RangeMap>>) {
+        let (gate, draining) = (VersionGate::default(), CancellationToken::new());
+        let (sender, map) = watch::channel(Arc::new(RangeMap::single(vec!["a".into()])));
+        let services = NodeHealth::new(Vec::new(), draining.clone());
+        tokio::spawn(gate.clone().open_in_time(map, services, draining));
+        let routes = gate.hold(Routes::default());
+        (gate, routes, sender)
+    }
+
+    fn request(path: &str) -> Request<tonic::body::Body> {
+        Request::builder()
+            .uri(path)
+            .body(tonic::body::Body::empty())
+            .unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_calls_for_data_wait_for_the_version() {
+        let (_, mut routes, map) = started();
+        let mut held = Box::pin(routes.call(request("/meridian.v1.Kv/Get")));
+        routes.call(request("/meridian.v1.Node/Status")).await.unwrap();
+        tokio::time::sleep(LONGEST_WAIT / 2).await;
+        assert!((&mut held).now_or_never().is_none());
+        map.send_modify(|map| *map = Arc::new(map.with_cluster_version(ClusterVersion::SUPPORTED).unwrap()));
+        tokio::time::sleep(READY_INTERVAL).await;
+        assert!(held.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_version_that_never_comes_stops_nothing() {
+        let (gate, _, _map) = started();
+        tokio::time::sleep(LONGEST_WAIT * 2).await;
+        assert!(gate.is_open());
+    }
+}

@@ -296,7 +296,7 @@ impl Run {
         };
         self.keep_definition(parent).await?;
         // Before the cluster version with locks, other nodes may not write guard keys.
-        let has_guards = self.locking.snapshot.is_some();
+        let has_guards = self.locking.snapshot.is_some() && !self.locking.has_new_parents;
         let Some(found) = self
             .txn
             .get(vec![key.clone()], !has_guards)

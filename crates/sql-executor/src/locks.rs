@@ -36,6 +36,8 @@ pub struct Locking {
     pub since: u64,
     /// READ COMMITTED in a transaction block: it locks what it writes.
     pub locks_writes: bool,
+    /// Its transaction has added foreign keys, so others may delete their rows without guard keys.
+    pub has_new_parents: bool,
 }
 
 /// A lock on a key.

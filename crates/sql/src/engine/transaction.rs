@@ -234,6 +234,8 @@ impl Engine {
             snapshot: open.locking_snapshot(),
             since: open.history.snapshot().unwrap_or_default(),
             locks_writes: open.locks_writes,
+            has_new_parents: open.changes_schema()
+                && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),
         };
         run.is_read_only = open.begin.read_only;
         run

@@ -101,8 +101,8 @@ pub enum Action {
         #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:5433")]
         #[arg(value_parser = address::listen_postgres)]
         listen: SocketAddr,
-        /// Let SQL transactions wait for each other as with PostgreSQL's READ COMMITTED: the default
-        /// of the setting meridian.read_committed is on.
+        /// Let SQL transactions wait for each other as with PostgreSQL's READ COMMITTED: the
+        /// default of the setting meridian.read_committed is on.
         #[arg(long)]
         read_committed: bool,
     },

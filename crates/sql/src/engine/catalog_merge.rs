@@ -14,8 +14,8 @@ use super::transaction::TransactionState;
 use crate::system::dependencies::needed_objects;
 
 impl TransactionState {
-    /// Moves to `latest`, the committed catalog of a newer snapshot, and keeps the transaction's own
-    /// changes. If they do not commute with the others, changes nothing and returns false.
+    /// Moves to `latest`, the committed catalog of a newer snapshot, and keeps the transaction's
+    /// own changes. If they do not commute with the others, changes nothing and returns false.
     pub(super) async fn follow_catalog(&mut self, latest: Arc<Catalog>) -> SqlResult<bool> {
         if latest.version < self.before.version {
             return Ok(false);

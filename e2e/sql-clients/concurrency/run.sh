@@ -58,9 +58,13 @@ done
 psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 "${servers[0]}/meridian" --command 'CREATE DATABASE plain' \
     --command 'ALTER DATABASE meridian SET meridian.read_committed = on'
 
+# Side by side, because much of the time goes to waiting for locks.
+"$python" -m patterns "${servers[@]/%//plain}" --snapshot "$@" >"$dir/plain.txt" 2>&1 &
+plain=$!
 failed=()
 echo "With meridian.read_committed = on:"
 "$python" -m patterns "${servers[@]/%//meridian}" "$@" || failed+=("with READ COMMITTED")
+wait "$plain" || failed+=("by default")
 echo "By default:"
-"$python" -m patterns "${servers[@]/%//plain}" --snapshot "$@" || failed+=("by default")
+cat "$dir/plain.txt"
 ((${#failed[@]} == 0)) || fail "patterns ${failed[*]}"

@@ -118,9 +118,8 @@ impl Mutation {
             Self::Rule(Rule::RowsFirst | Rule::EmptyTable) => ("SQL clients that load tables", loading),
             Self::Rule(Rule::TableLock | Rule::RowLock) => ("SQL clients with locks and migrations", locking),
             Self::Rule(Rule::NewParent) => ("SQL clients, new foreign keys", referring),
-            Self::Rule(Rule::EarlierChecks | Rule::SharedMarker) => {
-                ("SQL clients that reserve desks, lost locks", losing_desks)
-            }
+            Self::Rule(Rule::EarlierChecks) => ("SQL clients that transfer, lost locks", losing_accounts),
+            Self::Rule(Rule::SharedMarker) => ("SQL clients that reserve desks, lost locks", losing_desks),
             Self::Rule(Rule::GuardKey) => ("SQL clients with foreign keys, lost locks", losing_parents),
             Self::Rule(
                 Rule::LockedCommit
@@ -180,7 +179,13 @@ fn lose_locks(plan: &mut Plan) {
 fn losing_desks(plan: &mut Plan) {
     plan.sql = Some(SqlClients::waiting(&[Work::Desks]));
     plan.faults = Faults::default();
+    plan.chaos = Duration::from_secs(8);
     lose_locks(plan);
+}
+
+fn losing_accounts(plan: &mut Plan) {
+    losing_desks(plan);
+    plan.sql = Some(SqlClients::waiting(&[Work::Transfers]));
 }
 
 fn losing_parents(plan: &mut Plan) {
@@ -197,7 +202,12 @@ fn waiting(plan: &mut Plan) {
 }
 
 fn adding(plan: &mut Plan) {
-    plan.make_quiet(SqlClients::waiting(&[Work::Stock]));
+    plan.make_quiet(SqlClients {
+        hosts: vec![ClientHost::plain(); 5],
+        // Their locks would keep most additions apart.
+        read_committed: Vec::new(),
+        ..SqlClients::waiting(&[Work::Stock])
+    });
     plan.add_adders(&mut StdRng::seed_from_u64(plan.seed));
     plan.think = Duration::from_millis(5);
 }

@@ -11,6 +11,11 @@ use super::{ClientHost, Faults, Plan, Region, SqlClients, pick};
 /// How long the clients of a quiet run work. Several deadlocks can be found in this time.
 const QUIET_TIME: Duration = Duration::from_secs(6);
 
+/// Whether the seed is quiet. Not drawn at random, so that every short series of seeds has some.
+pub(super) fn is_quiet(seed: u64) -> bool {
+    seed % 16 == 5
+}
+
 impl Plan {
     /// Chooses the cluster version, the loss of locks, and the clients that add.
     pub(super) fn add_locks(&mut self, rng: &mut StdRng) {

@@ -246,11 +246,10 @@ impl Plan {
             plan.short_retention = Some(plan.checkpoints.0 / 4).filter(|time| *time < plan.chaos);
         }
         plan.add_locks(&mut part("locks"));
-        let quiet = &mut part("quiet");
         if let Some(bias) = mutation.and_then(Mutation::bias) {
             (bias.apply)(&mut plan);
-        } else if quiet.random_bool(0.06) {
-            plan.make_quiet(SqlClients::quiet(quiet));
+        } else if locks::is_quiet(seed) {
+            plan.make_quiet(SqlClients::quiet(&mut part("quiet")));
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();

@@ -48,7 +48,7 @@ impl SqlClients {
 
     /// In most seeds, adds a workload that is about locks, and sessions in READ COMMITTED.
     pub(super) fn add_read_committed(&mut self, rng: &mut StdRng) {
-        if rng.random_bool(0.75) {
+        if rng.random_bool(0.9) {
             self.works.truncate(2);
             self.works.push(*pick(rng, &Work::LOCKING));
             self.read_committed.clone_from(&self.works);

@@ -142,6 +142,6 @@ const fn rule(work: Work) -> &'static str {
         Work::Payments => "SQL: migrations lose no row of others",
         Work::Jobs => "SQL: every job is done once",
         Work::Desks => "SQL: locks exclude each other at every level",
-        Work::Stock => "SQL: additions count once, within their bounds and their mutex",
+        Work::Stock => stock::RULE,
     }
 }

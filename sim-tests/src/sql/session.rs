@@ -130,7 +130,7 @@ impl Session {
     async fn statements(&mut self, text: &str, data: &str) -> SqlResult<Vec<Row>> {
         let mut rows = Vec::new();
         let statements = self.session.parse(text)?;
-        self.was_autocommit = self.is_idle() && statements.len() == 1;
+        let is_alone = self.is_idle() && statements.len() == 1;
         for statement in statements {
             // A commit is never interrupted, because its outcome would be unknown; nor is a
             // rollback, after which clients expect that the transaction has ended.
@@ -138,8 +138,13 @@ impl Session {
                 true => Duration::from_millis(self.rng.random_range(0..50)),
                 false => Duration::MAX,
             };
+            // The engine commits such a statement as a part of it.
+            self.was_autocommit = is_alone && patience == Duration::MAX;
             let running = async {
                 let prepared = self.session.prepare(&statement, &[]).await?;
+                if self.was_autocommit {
+                    self.session.expect_sync();
+                }
                 self.execute(prepared, Vec::new(), data).await
             };
             rows = match tokio::time::timeout(patience, running).await {

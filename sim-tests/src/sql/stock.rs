@@ -18,6 +18,8 @@ use super::session::{Session, integer};
 /// The upper bound in the CHECK constraint.
 const MOST: i64 = 5;
 
+pub(super) const RULE: &str = "SQL: additions count once, within their bounds and their mutex";
+
 pub(super) const SETUP: &str = "
     CREATE TABLE stock (id int PRIMARY KEY, n int NOT NULL CHECK (n >= 0 AND n <= 5), name text);
     INSERT INTO stock VALUES (0, 0, 'bolts');
@@ -45,10 +47,15 @@ async fn add(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResul
     let text = "UPDATE stock SET n = n + $1::int WHERE id = 0";
     let result = session.repeat(text, vec![Datum::Int8(amount)]).await.map(|_| ());
     notes.stock.add_amount(0, amount, &result);
-    result
+    result?;
+    // The next addition may bring it back within its bounds before the auditor comes.
+    if let Some(what) = check(session).await? {
+        notes.report(RULE, what);
+    }
+    Ok(())
 }
 
-/// Switches a lamp if the other one is on. Once both are off they stay so, and the auditor finds it.
+/// Switches a lamp if the other one is on. Once both are off they stay so, for the auditor.
 async fn switch(session: &mut Session, lamp: u32) -> SqlResult<()> {
     session
         .run("BEGIN; UPDATE mutex SET n = n + 1 WHERE id = 0")

@@ -63,6 +63,9 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
             for (id, change) in [(from, -amount), (to, amount)] {
                 let read = format!("SELECT balance FROM account WHERE id = {id} {lock}");
                 let balance = integer(&session.run(&read).await?, 0) + change;
+                if is_locking {
+                    session.think().await;
+                }
                 let write = format!("UPDATE account SET balance = {balance} WHERE id = {id}");
                 session.run(&write).await?;
             }

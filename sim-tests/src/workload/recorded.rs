@@ -206,8 +206,8 @@ impl Handle {
     }
 }
 
-/// The keys with a prefix. Those of SQL and of additions begin with bytes that no text contains, and
-/// belong to clients that record nothing.
+/// The keys with a prefix. Those of SQL and of additions begin with bytes that no text contains,
+/// and belong to clients that record nothing.
 fn range(prefix: &str) -> KeyRange {
     match prefix {
         "" => KeyRange::new(Key::default(), Key::from_static(&[super::additions::PREFIX])),

@@ -1,5 +1,6 @@
 //! R26. For every committed T of which an addition was repeated: T has no participants, and no
-//! other transaction committed a W in one of T's `addition_reads` with T.start < W.commit < T.commit.
+//! other transaction committed a W in one of T's `addition_reads` with
+//! T.start < W.commit < T.commit.
 //!
 //! So T equals a transaction that has run again. Events hold no values: the workloads that add
 //! check those.

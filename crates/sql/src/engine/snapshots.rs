@@ -22,6 +22,9 @@ use super::client::EngineSession;
 use super::portal::OpenPortal;
 use super::transaction::TransactionState;
 
+/// The pauses add up to more than the clocks of a cluster may differ.
+const LONGEST_PAUSE_MS: u64 = 2_048;
+
 /// The state of a transaction before a statement, if it can return there without a replay.
 pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>)>);
 
@@ -35,11 +38,26 @@ impl Engine {
         open.history.refresh(min_start, keys::catalog_version()).await?;
         let latest = match open.changes_schema() {
             // Its own writes hide the committed catalog.
-            true => self.catalog_at(open.history.snapshot(), &open.before).await?.0,
+            true => self.catalog_of_snapshot(open).await?,
             false => self.load_catalog(&*open.cached, &open.before).await?,
         };
         open.is_refreshing = latest.version != open.before.version && !open.follow_catalog(latest).await?;
         Ok(!open.is_refreshing)
+    }
+
+    /// The committed catalog in the snapshot of a transaction. Another query processor may get the
+    /// read, and refuses it as invalid until its own clock has reached that time.
+    async fn catalog_of_snapshot(&self, open: &TransactionState) -> SqlResult<Arc<Catalog>> {
+        let mut pause_ms = 1;
+        loop {
+            match self.catalog_at(open.history.snapshot(), &open.before).await {
+                Err(error) if error.code == state::INTERNAL_ERROR && pause_ms <= LONGEST_PAUSE_MS => {
+                    self.store.sleep(pause_ms).await;
+                    pause_ms *= 2;
+                }
+                read => return Ok(read?.0),
+            }
+        }
     }
 
     /// The committed catalog at a timestamp or now, and that timestamp.

@@ -112,6 +112,8 @@ pub struct Options {
     /// The settings with which the sessions of clients begin, unless their database, their role or
     /// they themselves give other values. Each must pass [`check_default`].
     pub settings: Vec<(String, String)>,
+    /// Gives the bytes of random UUIDs and secrets. `None`: the operating system does.
+    pub random_bytes: Option<fn(&mut [u8])>,
 }
 
 impl Default for Options {
@@ -123,6 +125,7 @@ impl Default for Options {
             load_rows: 1_000,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             settings: Vec::new(),
+            random_bytes: None,
         }
     }
 }

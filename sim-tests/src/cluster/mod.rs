@@ -9,6 +9,7 @@ pub mod object_store;
 pub mod points;
 pub mod process;
 pub mod sockets;
+mod status;
 pub mod time;
 pub mod versions;
 pub mod wire;

@@ -27,6 +27,7 @@ use super::clock::SkewedClock;
 use super::disk::{Disk, DiskCopy};
 use super::process::Process;
 use super::sockets::Sockets;
+use super::status::Repeatable;
 use super::{Role, Shared, wire};
 use crate::plan::Region;
 use crate::seams::derive;
@@ -311,7 +312,7 @@ impl Node {
             self.region().name().to_owned(),
             self.name().to_owned(),
             self.clock.clone(),
-            vec![started.service.clone()],
+            vec![Arc::new(Repeatable(started.service.clone()))],
         );
         let mut routes = RoutesBuilder::default();
         started.service.register(&mut routes);

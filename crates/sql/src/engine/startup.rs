@@ -75,6 +75,9 @@ pub(super) fn initial_context(
         memory: engine.budget.clone(),
         ..Context::default()
     };
+    if let Some(fill) = engine.options.random_bytes {
+        context.random = random::Random::new(context.session_id, fill);
+    }
     let mut sources = BTreeMap::new();
     let mut set = |context: &mut Context, source: Source, (name, value): &Assignment| -> SqlResult<()> {
         let name = name.to_ascii_lowercase();

@@ -27,6 +27,7 @@ use super::clock::SkewedClock;
 use super::disk::{Disk, DiskCopy};
 use super::process::Process;
 use super::sockets::Sockets;
+use super::status::Repeatable;
 use super::{Role, Shared, wire};
 use crate::plan::Region;
 use crate::seams::derive;
@@ -311,7 +312,7 @@ impl Node {
             self.region().name().to_owned(),
             self.name().to_owned(),
             self.clock.clone(),
-            vec![started.service.clone()],
+            vec![Arc::new(Repeatable(started.service.clone()))],
         );
         let mut routes = RoutesBuilder::default();
         started.service.register(&mut routes);
@@ -337,7 +338,7 @@ impl Node {
             tokio::select! {
                 biased;
                 ended = &mut started.stopped => break ended,
-                Ok(()) = learnt.changed() => self.shared.learnt(&learnt.borrow_and_update()),
+                Ok(()) = learnt.changed() => self.shared.learnt(self.name(), &learnt.borrow_and_update()),
             }
         };
         served.cancel();
@@ -398,7 +399,10 @@ impl Node {
                 meridian_query::start(config, env, owners, committed, storage, stop).await
             }
             Role::Router => {
-                let config = meridian_router::Config::default();
+                let config = meridian_router::Config {
+                    raises_version: self.shared.plan.has_locks,
+                    ..meridian_router::Config::default()
+                };
                 let queries = self.in_region(Role::Query);
                 meridian_router::start(config, env, queries, all_nodes(&self.shared), map, stop).await
             }

@@ -180,6 +180,9 @@ impl Cluster {
             }
         }
         self.inner.wait_for_version().await;
+        if let Some(security) = &self.inner.security {
+            security.wait_for_users(self.inner.start_timeout).await;
+        }
         for BoundSocket {
             router,
             socket,

@@ -24,6 +24,17 @@ pub(super) struct Security {
     pub(super) access: Access,
 }
 
+impl Security {
+    /// Until the users are read, every caller is refused as unavailable. That is also what callers
+    /// get if it takes longer than `timeout`.
+    pub(super) async fn wait_for_users(&self, timeout: std::time::Duration) {
+        let mut changes = self.access.changes();
+        if self.access.catalogue().is_err() {
+            let _ = tokio::time::timeout(timeout, changes.changed()).await;
+        }
+    }
+}
+
 /// Creates the certificates at the first start, and renews the server's at each start.
 pub(super) fn open(options: &Options, clock: &SharedClock) -> Result<Security, Error> {
     let certificates = Certificates {

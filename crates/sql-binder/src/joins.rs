@@ -216,8 +216,8 @@ impl Binder<'_> {
         };
         match kind {
             JoinKind::Inner if left.value.ty != ty && right.value.ty == ty => converted(right),
-            JoinKind::Inner | JoinKind::Left => converted(left),
-            JoinKind::Right => converted(right),
+            JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti => converted(left),
+            JoinKind::Right | JoinKind::RightSemi | JoinKind::RightAnti => converted(right),
             JoinKind::Full => {
                 let either = Kind::Coalesce(vec![converted(left)?.value, converted(right)?.value]);
                 Ok(ScopeColumn::new(left.name.clone(), Expr::new(either, ty)))

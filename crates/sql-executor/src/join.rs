@@ -115,9 +115,15 @@ impl Run {
                         }
                     }
                     is_alone &= both.is_empty();
-                    out.send(both).await;
+                    match join.kind.returns_right() {
+                        true => out.send(both).await,
+                        false if is_alone => {}
+                        false => break,
+                    }
                 }
-                if is_alone && join.kind == JoinKind::Left {
+                if join.kind == if is_alone { JoinKind::Anti } else { JoinKind::Semi } {
+                    out.send(vec![row]).await;
+                } else if is_alone && join.kind == JoinKind::Left {
                     out.send(vec![joined(&row, &vec![Datum::Null; join.right_width])])
                         .await;
                 } else if is_alone {
@@ -207,6 +213,9 @@ impl<'a> BuildSide<'a> {
                 };
                 if holds {
                     (is_alone, *is_matched) = (false, true);
+                    if !join.kind.returns_right() {
+                        break;
+                    }
                     if batch.push(both)? || is_lazy {
                         batch.send(out).await?;
                     }
@@ -217,6 +226,9 @@ impl<'a> BuildSide<'a> {
                     batch.send(out).await?;
                     pause().await;
                 }
+            }
+            if join.kind == if is_alone { JoinKind::Anti } else { JoinKind::Semi } {
+                batch.add(row.clone(), out).await?;
             }
             if is_alone && matches!(join.kind, JoinKind::Left | JoinKind::Full) {
                 batch

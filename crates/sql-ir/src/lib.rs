@@ -11,6 +11,7 @@ pub mod function;
 pub mod logical;
 pub mod plan;
 pub mod privileges;
+pub mod statistics;
 pub mod store;
 
 pub use meridian_types::LockMode;

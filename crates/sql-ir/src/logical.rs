@@ -147,6 +147,40 @@ pub enum JoinKind {
     Right,
     /// FULL
     Full,
+    /// The left rows that have a match, once each. Only the optimizer makes this and the following.
+    Semi,
+    /// The left rows that have no match.
+    Anti,
+    /// The right rows that have a match, once each.
+    RightSemi,
+    /// The right rows that have no match.
+    RightAnti,
+}
+
+impl JoinKind {
+    /// Whether the result has the columns of the left input.
+    pub fn returns_left(self) -> bool {
+        !matches!(self, Self::RightSemi | Self::RightAnti)
+    }
+
+    /// Whether the result has the columns of the right input.
+    pub fn returns_right(self) -> bool {
+        !matches!(self, Self::Semi | Self::Anti)
+    }
+
+    /// The kind that gives the same rows with the inputs swapped.
+    #[must_use]
+    pub fn commuted(self) -> Self {
+        match self {
+            Self::Inner | Self::Full => self,
+            Self::Left => Self::Right,
+            Self::Right => Self::Left,
+            Self::Semi => Self::RightSemi,
+            Self::Anti => Self::RightAnti,
+            Self::RightSemi => Self::Semi,
+            Self::RightAnti => Self::Anti,
+        }
+    }
 }
 
 /// A join.
@@ -156,7 +190,7 @@ pub struct Join {
     pub kind: JoinKind,
     /// The left input.
     pub left: Plan,
-    /// The right input. In an inner or left join it may use columns of the left one.
+    /// The right input. In an inner, left, semi or anti join it may use columns of the left one.
     pub right: Plan,
     /// ON
     pub condition: Option<Expr>,

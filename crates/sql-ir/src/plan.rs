@@ -27,6 +27,15 @@ pub fn has_uneven_padding(ty: Type) -> bool {
     ty.oid == Oid::BPCHAR && ty.modifier < 0
 }
 
+/// What the optimizer expects of one run of an operator, with its inputs.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Estimate {
+    /// How many rows it returns.
+    pub rows: f64,
+    /// About how many microseconds it takes.
+    pub cost: f64,
+}
+
 /// An optimized statement.
 #[derive(Clone, Debug)]
 pub struct Query {
@@ -140,6 +149,12 @@ pub struct TableScan {
     pub limit: Vec<Expr>,
     /// For each column whether it is decoded; the others are NULL. `None`: all are.
     pub projection: Option<Box<[bool]>>,
+    /// Whether the entries of a secondary index have all decoded columns, so that no row is read.
+    pub is_index_only: bool,
+    /// How many entries the optimizer expects it to read, before the filter and without a limit.
+    pub entries: f64,
+    /// What the optimizer expects after the filter.
+    pub estimate: Estimate,
 }
 
 impl TableScan {
@@ -156,6 +171,9 @@ impl TableScan {
             filter: None,
             limit: Vec::new(),
             projection: None,
+            is_index_only: false,
+            entries: 0.0,
+            estimate: Estimate::default(),
         }
     }
 
@@ -189,7 +207,8 @@ impl FunctionScan {
     }
 }
 
-/// A join. Its row has the columns of both inputs.
+/// A join. Its row has the columns of the inputs that its kind returns. A hash table is built from
+/// the right input.
 #[derive(Clone, Debug)]
 pub struct Join {
     /// The left input.
@@ -204,13 +223,17 @@ pub struct Join {
     pub kind: JoinKind,
     /// Pairs of expressions over the left and the right row that must be equal.
     pub keys: Vec<(Expr, Expr)>,
-    /// A further condition for the joined row.
+    /// A further condition, over the columns of both inputs.
     pub condition: Option<Expr>,
     /// Whether the right input runs for each left row, which is its nearest enclosing one.
     pub is_lateral: bool,
     /// Reads the right rows for one left row, which is its nearest enclosing one. It replaces the
     /// right input if there are few left rows.
     pub lookup: Option<TableScan>,
+    /// Whether the operators above rely on the order of the left input.
+    pub keeps_order: bool,
+    /// What the optimizer expects.
+    pub estimate: Estimate,
 }
 
 /// GROUP BY. Its row has the keys, the aggregates, and the values of GROUPING.
@@ -226,4 +249,6 @@ pub struct Grouping {
     pub aggregates: Vec<AggregateCall>,
     /// The positions of the keys that each call of GROUPING names.
     pub groupings: Vec<Vec<usize>>,
+    /// What the optimizer expects.
+    pub estimate: Estimate,
 }

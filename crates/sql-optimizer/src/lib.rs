@@ -33,24 +33,50 @@ mod pushdown;
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
-use meridian_sql_ir::logical::{self, Plan, Relation};
+use meridian_sql_ir::logical::{self, Plan, Relation, TableRules};
 use meridian_sql_ir::plan;
+use meridian_sql_ir::statistics::TableStatistics;
 use meridian_sql_types::{Context, SqlResult};
 
-/// The physical plan of a statement. As in PostgreSQL, it fails if a constant expression does.
+/// What the optimizer knows of a table beyond its descriptor.
+pub trait Metadata {
+    /// `None`: it has not been sampled.
+    fn statistics(&self, table: &Table) -> Option<Arc<TableStatistics>>;
+    /// Its bound expressions, among them the keys and predicates of its indexes. `None`: unknown.
+    fn rules(&self, table: &Table) -> Option<TableRules>;
+}
+
+/// Knows nothing.
+impl Metadata for () {
+    fn statistics(&self, _: &Table) -> Option<Arc<TableStatistics>> {
+        None
+    }
+
+    fn rules(&self, _: &Table) -> Option<TableRules> {
+        None
+    }
+}
+
+/// The physical plan of a statement, without statistics.
 pub fn optimize(
     query: logical::Query,
     context: &Arc<Context>,
     catalog: &Arc<Catalog>,
 ) -> SqlResult<plan::Query> {
+    optimize_with(query, &constant_env(context, catalog), &())
+}
+
+/// The physical plan of a statement. As in PostgreSQL, it fails if a constant expression does.
+/// The parameters of `env` serve only for estimates: the plan is right for all values.
+pub fn optimize_with(query: logical::Query, env: &Env, _metadata: &dyn Metadata) -> SqlResult<plan::Query> {
     let logical::Query { plan, columns } = query;
     let mut relation = Relation {
         plan,
         columns: columns.iter().map(|column| column.id).collect(),
     };
-    rewrite(&mut relation, &constant_env(context, catalog))?;
+    rewrite(&mut relation, &constant_env(&env.context, &env.catalog))?;
     Ok(plan::Query {
         plan: lower::statement(relation)?,
         columns,

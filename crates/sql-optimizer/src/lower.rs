@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{self, ColumnId, CteId, Plan as Logical, Relation, visit_deep};
-use meridian_sql_ir::plan::{Bound, FunctionCall, FunctionScan, Grouping, Limit, Plan, SortKey, WindowCall};
+use meridian_sql_ir::plan::{
+    Bound, Estimate, FunctionCall, FunctionScan, Grouping, Limit, Plan, SortKey, WindowCall,
+};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::stack::with_stack;
 
@@ -268,6 +270,7 @@ fn aggregate(input: Lowered, aggregate: logical::Aggregate) -> Lowered {
         sets: aggregate.sets,
         aggregates,
         groupings,
+        estimate: Estimate::default(),
     };
     Lowered::new(Plan::Aggregate(Box::new(grouping)), columns)
 }

@@ -279,6 +279,8 @@ impl Plan {
         match self {
             Self::Aggregate(_) | Self::Set(_) | Self::Recursive(_) => {}
             Self::With(_, body) => with_stack(|| body.add_columns(columns)),
+            Self::Join(join) if !join.kind.returns_right() => with_stack(|| join.left.add_columns(columns)),
+            Self::Join(join) if !join.kind.returns_left() => with_stack(|| join.right.add_columns(columns)),
             _ => self.for_each_input(&mut |input| input.add_columns(columns)),
         }
     }

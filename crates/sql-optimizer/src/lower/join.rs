@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{self, ColumnId, ColumnSet, Plan as Logical, free_columns};
-use meridian_sql_ir::plan::{Join, JoinKind, Plan, TableScan};
+use meridian_sql_ir::plan::{Estimate, Join, JoinKind, Plan, TableScan};
 use meridian_sql_types::SqlResult;
 
 use super::{Lowered, Lowering};
@@ -52,7 +52,7 @@ impl Lowering {
         let left = left.precompute(keys.iter_mut().map(|(key, _)| key));
         let right = right.precompute(keys.iter_mut().map(|(_, key)| key));
         let (left_width, right_width) = (left.columns.len(), right.columns.len());
-        let columns = [left.columns, right.columns].concat();
+        let mut columns = [left.columns, right.columns].concat();
         self.exprs(&mut residual, &columns)?;
         let join = Join {
             left: left.plan,
@@ -64,7 +64,12 @@ impl Lowering {
             condition: Expr::all(residual),
             is_lateral,
             lookup,
+            keeps_order: false,
+            estimate: Estimate::default(),
         };
+        if !kind.returns_right() {
+            columns.truncate(left_width);
+        }
         Ok(Lowered::new(Plan::Join(Box::new(join)), columns))
     }
 

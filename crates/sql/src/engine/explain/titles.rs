@@ -74,6 +74,10 @@ fn join(join: &Join) -> Node {
         JoinKind::Left => "Left",
         JoinKind::Right => "Right",
         JoinKind::Full => "Full",
+        JoinKind::Semi => "Semi",
+        JoinKind::Anti => "Anti",
+        JoinKind::RightSemi => "Right Semi",
+        JoinKind::RightAnti => "Right Anti",
     };
     // With a lookup, the number of left rows decides while the statement runs.
     let (method, name) = match (join.keys.is_empty(), &join.lookup) {

@@ -30,6 +30,7 @@ mod properties;
 mod prune;
 mod pullup;
 mod pushdown;
+mod rewrite;
 
 use std::sync::Arc;
 
@@ -70,13 +71,15 @@ pub fn optimize(
 
 /// The physical plan of a statement. As in PostgreSQL, it fails if a constant expression does.
 /// The parameters of `env` serve only for estimates: the plan is right for all values.
-pub fn optimize_with(query: logical::Query, env: &Env, _metadata: &dyn Metadata) -> SqlResult<plan::Query> {
+pub fn optimize_with(query: logical::Query, env: &Env, metadata: &dyn Metadata) -> SqlResult<plan::Query> {
     let logical::Query { plan, columns } = query;
     let mut relation = Relation {
         plan,
         columns: columns.iter().map(|column| column.id).collect(),
     };
-    rewrite(&mut relation, &constant_env(&env.context, &env.catalog))?;
+    let constants = constant_env(&env.context, &env.catalog);
+    rewrite::rewrite(&mut relation, &constants, metadata, true)?;
+    order_joins(&mut relation.plan);
     Ok(plan::Query {
         plan: lower::statement(relation)?,
         columns,
@@ -86,45 +89,19 @@ pub fn optimize_with(query: logical::Query, env: &Env, _metadata: &dyn Metadata)
 /// Prepares an expression that belongs to no query for the executor. It may name columns by
 /// position, outside of its subqueries.
 pub fn optimize_expr(mut expr: Expr, context: &Arc<Context>, catalog: &Arc<Catalog>) -> SqlResult<Expr> {
-    let env = constant_env(context, catalog);
-    let mut result = fold::expression(&mut expr, &env);
+    rewrite::standalone(&mut expr, &constant_env(context, catalog))?;
     expr.transform(&mut |node| {
-        if let (Kind::Subquery(subquery), Ok(())) = (&mut node.kind, &result) {
-            ctes::inline(&mut subquery.query.plan);
-            result = rewrite_operators(&mut subquery.query, &env);
+        if let Kind::Subquery(subquery) = &mut node.kind {
+            order_joins(&mut subquery.query.plan);
         }
     });
-    result.and_then(|()| lower::standalone(expr))
+    lower::standalone(expr)
 }
 
-fn rewrite(relation: &mut Relation, env: &Env) -> SqlResult<()> {
-    ctes::inline(&mut relation.plan);
-    aliases::remove(relation);
-    rewrite_operators(relation, env)
-}
-
-/// The passes that keep the ids of the result.
-fn rewrite_operators(relation: &mut Relation, env: &Env) -> SqlResult<()> {
-    let (mut joins, mut projections) = (0, 0);
-    relation.plan.visit(&mut |plan| match plan {
-        Plan::Join(_) => joins += 1,
-        Plan::Project(..) => projections += 1,
-        _ => {}
-    });
-    prune::columns(relation);
-    fold::constants(&mut relation.plan, env)?;
-    if joins > 0 && projections > 0 {
-        pullup::projections(&mut relation.plan);
+fn order_joins(plan: &mut Plan) {
+    if properties::contains(plan, &|plan| matches!(plan, Plan::Join(_))) {
+        join_order::choose(plan);
     }
-    pushdown::predicates(&mut relation.plan);
-    if joins > 1 {
-        join_order::choose(&mut relation.plan);
-    }
-    if projections > 1 {
-        // Filters and joins no longer stand between them.
-        prune::columns(relation);
-    }
-    Ok(())
 }
 
 fn constant_env(context: &Arc<Context>, catalog: &Arc<Catalog>) -> Env {

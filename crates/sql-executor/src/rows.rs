@@ -7,7 +7,8 @@
 
 use bytes::Bytes;
 
-use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Table, keys};
+use meridian_sql_ir::RowDecoder;
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::{key, row};
@@ -162,45 +163,8 @@ pub(crate) fn decode_some(
     needed: Option<&[bool]>,
 ) -> SqlResult<Row> {
     let mut values = Row::new();
-    decode_into(&mut values, table, bytes, catalog, needed)?;
+    RowDecoder::of_index(table, 0, needed, catalog).decode(&[], bytes, &mut values)?;
     Ok(values)
-}
-
-/// The same into a row that is empty, or that holds an earlier result for the same columns.
-pub(super) fn decode_into(
-    values: &mut Row,
-    table: &Table,
-    bytes: &[u8],
-    catalog: &Catalog,
-    needed: Option<&[bool]>,
-) -> SqlResult<()> {
-    let mut reader = row::Reader::new(bytes)?;
-    let known = match reader.column() {
-        Some(0) => reader.take()?.as_int().unwrap_or(0),
-        _ => 0,
-    };
-    values.reserve_exact(table.columns.len() - values.len());
-    values.resize_with(table.columns.len(), Datum::default);
-    for (position, (column, value)) in table.columns.iter().zip(values).enumerate() {
-        if needed.is_some_and(|needed| needed.get(position) != Some(&true)) {
-            continue;
-        }
-        // Columns are stored and listed in the order of their ids. Those between were dropped, or
-        // are not needed.
-        while reader.column().is_some_and(|id| id < column.id) {
-            reader.skip()?;
-        }
-        match &column.missing {
-            _ if reader.column() == Some(column.id) => reader.take_into(value)?,
-            // The row is older than the column.
-            Some(missing) if i64::from(column.id) >= known => *value = decode_value(missing)?,
-            _ => *value = Datum::Null,
-        }
-        if column.ty.oid.0 >= FIRST_OID {
-            add_labels(value, catalog);
-        }
-    }
-    Ok(())
 }
 
 /// Labels are not stored with values, because they can be renamed.
@@ -231,10 +195,6 @@ pub fn encode_value(value: &Datum) -> Vec<u8> {
     let mut out = Vec::new();
     row::encode(&[(0, value)], &mut out);
     out
-}
-
-fn decode_value(bytes: &[u8]) -> SqlResult<Datum> {
-    Ok(row::decode(bytes)?.pop().map_or(Datum::Null, |(_, value)| value))
 }
 
 /// A value as a column stores it, to compare it with keys. `None`: no value of the column equals

@@ -9,9 +9,10 @@ use futures::TryStreamExt;
 
 pub(crate) use self::spans::{Span, spans};
 use super::batches::{Fetch, Made};
-use super::rows::{decode_into, missing_row, row_keys_of};
+use super::rows::{missing_row, row_keys_of};
 use super::{Output, Rows, Run, produce};
 
+use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{Plan, TableScan};
 use meridian_sql_ir::store::Scan;
@@ -62,15 +63,9 @@ impl Run {
         for_update: bool,
         mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
-        let mut row = Row::new();
+        let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
         self.mapped(self.stored(scan, env.clone(), for_update), move |stored| {
-            decode_into(
-                &mut row,
-                &scan.table,
-                &stored,
-                &env.catalog,
-                scan.projection.as_deref(),
-            )?;
+            decoder.decode(&[], &stored, &mut row)?;
             if let Some(filter) = &scan.filter
                 && !filter.holds(&row, &env)?
             {

@@ -6,6 +6,7 @@
 
 mod acl;
 pub mod catalog;
+mod decoder;
 pub mod expr;
 pub mod function;
 pub mod logical;
@@ -14,5 +15,6 @@ pub mod privileges;
 pub mod statistics;
 pub mod store;
 
+pub use decoder::RowDecoder;
 pub use meridian_types::LockMode;
 pub mod system;

@@ -94,6 +94,40 @@ pub async fn read_range(txn: &dyn Transaction, (start, end): (Bytes, Bytes)) -> 
     }
 }
 
+/// [`Transaction::scan_ranges`] with a scan for each range. All are read now, so that none sees
+/// later writes.
+async fn scan_each<T: Transaction + ?Sized>(
+    txn: &T,
+    ranges: Vec<(Bytes, Bytes)>,
+) -> SqlResult<Box<dyn Pages>> {
+    let mut read = Vec::new();
+    for (start, end) in ranges {
+        let scan = Scan {
+            start,
+            end,
+            ..Scan::default()
+        };
+        let mut pages = txn.scan(scan).await?;
+        loop {
+            let page = pages.next().await?;
+            if page.is_empty() {
+                break;
+            }
+            read.push(page);
+        }
+    }
+    Ok(Box::new(ReadPages(read.into_iter())))
+}
+
+/// Pages that were read already.
+struct ReadPages(std::vec::IntoIter<Vec<KeyValue>>);
+
+impl Pages for ReadPages {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
+        Box::pin(async { Ok(self.0.next().unwrap_or_default()) })
+    }
+}
+
 /// A transaction. Writes take effect for its own reads at once. An error of a write may be reported
 /// by a later call.
 ///
@@ -123,6 +157,11 @@ pub trait Transaction: Send + Sync {
     }
     /// Begins a scan. It does not see later writes.
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
+    /// Begins a scan of many ascending, disjoint ranges of one index. It reads what a scan of each
+    /// would, in the order of the keys.
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        Box::pin(scan_each(self, ranges))
+    }
     /// Sets a key.
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>>;
     /// Deletes a key.

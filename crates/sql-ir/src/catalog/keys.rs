@@ -305,6 +305,17 @@ pub fn index(storage: u32, index: u32) -> Vec<u8> {
     key(b't', &[storage, index])
 }
 
+/// What follows after [`index`] in the key of an entry, which may be an [`outer`] one.
+#[inline]
+pub fn after_index(key: &[u8]) -> &[u8] {
+    let database = if key.get(PREFIX.len()) == Some(&b'd') {
+        5
+    } else {
+        0
+    };
+    key.get(PREFIX.len() + database + 9..).unwrap_or_default()
+}
+
 /// The range of all entries of an index.
 pub fn entries(storage: u32, index: u32) -> (Bytes, Bytes) {
     let start = self::index(storage, index);

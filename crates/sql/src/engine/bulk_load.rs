@@ -308,6 +308,20 @@ impl Transaction for BulkLoad {
         .boxed()
     }
 
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        async move {
+            match ranges.first() {
+                Some((start, _)) if self.is_ahead(start).await => {
+                    let txn = self.reading().await?;
+                    let pages = txn.scan_ranges(ranges).await?;
+                    Ok(Box::new(HeldPages { pages, _txn: txn }) as Box<dyn Pages>)
+                }
+                _ => self.main.scan_ranges(ranges).await,
+            }
+        }
+        .boxed()
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             if let Some(storage) = self.ahead_of(&key).await {

@@ -196,6 +196,10 @@ impl Transaction for Cached {
         self.inner.scan(scan)
     }
 
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.inner.scan_ranges(ranges)
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             self.inner.put(key.clone(), value.clone()).await?;

@@ -397,6 +397,13 @@ impl Transaction for History {
         self.inner.scan(scan)
     }
 
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        for (start, end) in &ranges {
+            self.note_span(start, end, self.is_serializable);
+        }
+        self.inner.scan_ranges(ranges)
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         self.note(&key, Some(Some(value.clone())));
         self.inner.put(key, value)

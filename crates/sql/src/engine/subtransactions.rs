@@ -324,6 +324,10 @@ impl Transaction for Subtransactions {
         self.0.inner.scan(scan)
     }
 
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.0.inner.scan_ranges(ranges)
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         self.write(key, Some(value))
     }

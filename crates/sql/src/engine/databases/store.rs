@@ -123,6 +123,17 @@ impl Transaction for DatabaseTransaction {
         .boxed()
     }
 
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        let ranges = ranges.iter().map(|(start, end)| self.outer_range(start, end));
+        let pages = self.inner.scan_ranges(ranges.collect());
+        async move {
+            let pages = pages.await.map_err(|error| self.inner_error(error))?;
+            let number = self.database.number;
+            Ok(Box::new(DatabasePages { pages, number }) as Box<dyn Pages>)
+        }
+        .boxed()
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             if key == keys::catalog_version() || key == keys::next_oid() {

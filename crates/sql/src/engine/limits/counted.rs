@@ -75,6 +75,10 @@ impl Transaction for Counted {
         self.inner.scan(scan)
     }
 
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.inner.scan_ranges(ranges)
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         match self.count(&key, value.len()) {
             Ok(()) => self.inner.put(key, value),

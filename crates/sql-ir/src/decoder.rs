@@ -1,0 +1,273 @@
+//! Decodes the entries of an index into rows of its table. The executor and storage share it.
+
+use std::sync::Arc;
+
+use meridian_sql_types::encoding::{key, row};
+use meridian_sql_types::types::numeric::{apply_modifier, precision_and_scale};
+use meridian_sql_types::value::EnumValue;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Catalog, FIRST_OID, Index, Table, keys};
+use crate::expr::Row;
+use crate::plan::TableScan;
+
+/// The type of arrays of bigint. In keys, an array of an enum looks like one.
+const BIGINTS: Oid = Oid(1016);
+
+/// Decodes some columns. Its serialized form is sent to storage nodes, also of other releases.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RowDecoder {
+    /// The number of columns of the table.
+    width: usize,
+    /// What is taken from a stored row, in the order of the ids.
+    stored: Vec<StoredColumn>,
+    /// What is taken from the key of a secondary index's entry.
+    indexed: Vec<KeyColumn>,
+    /// What is taken from the primary key in its value.
+    primary: Vec<KeyColumn>,
+    /// Storage compares enums without their labels.
+    #[serde(skip)]
+    labels: Vec<Labels>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredColumn {
+    position: usize,
+    id: u32,
+    /// The value of rows that are older than the column.
+    missing: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct KeyColumn {
+    /// `None`: it is passed over.
+    position: Option<usize>,
+    ty: u32,
+    modifier: i32,
+    is_descending: bool,
+    /// The enum of which it is an array.
+    element: Option<u32>,
+}
+
+/// The labels for a column of an enum type, or of arrays of one.
+#[derive(Clone, Debug)]
+struct Labels {
+    position: usize,
+    labels: Vec<(i64, Arc<str>)>,
+}
+
+impl RowDecoder {
+    /// For what a scan reads: rows, or with `is_index_only` the entries of its index.
+    pub fn new(scan: &TableScan, catalog: &Catalog) -> Self {
+        let index = if scan.is_index_only { scan.index } else { 0 };
+        Self::of_index(&scan.table, index, scan.projection.as_deref(), catalog)
+    }
+
+    /// For the entries of the index at this position, which [covers](Self::covers) the columns.
+    pub fn of_index(table: &Table, index: usize, projection: Option<&[bool]>, catalog: &Catalog) -> Self {
+        let wanted = || {
+            let columns = table.columns.iter().enumerate();
+            columns.filter(|(position, _)| is_projected(projection, *position))
+        };
+        let labels = wanted().filter_map(|(position, column)| Labels::new(position, column.ty.oid, catalog));
+        let mut decoder = Self {
+            width: table.columns.len(),
+            labels: labels.collect(),
+            ..Self::default()
+        };
+        if index == 0 {
+            decoder
+                .stored
+                .extend(wanted().map(|(position, column)| StoredColumn {
+                    position,
+                    id: column.id,
+                    missing: column.missing.clone(),
+                }));
+            return decoder;
+        }
+        let mut left: Vec<usize> = wanted().map(|(position, _)| position).collect();
+        decoder.primary = key_columns(table, table.indexes.first(), &mut left, catalog);
+        decoder.indexed = key_columns(table, table.indexes.get(index), &mut left, catalog);
+        decoder
+    }
+
+    /// Whether the entries of the index at this position have all these columns. `None`: all.
+    pub fn covers(table: &Table, index: usize, projection: Option<&[bool]>) -> bool {
+        let is_in = |index: usize, position: usize| {
+            let mut columns = readable(table, table.indexes.get(index));
+            columns.any(|(found, ty, _)| found == position && is_restorable(ty))
+        };
+        let mut wanted = (0..table.columns.len()).filter(|position| is_projected(projection, *position));
+        index == 0 || wanted.all(|position| is_in(index, position) || is_in(0, position))
+    }
+
+    /// Decodes an entry into a row that is empty, or that holds an earlier result. The other
+    /// columns are NULL. Only the entries of secondary indexes need their `key`.
+    #[inline]
+    pub fn decode(&self, key: &[u8], value: &[u8], row: &mut Row) -> SqlResult<()> {
+        if row.len() != self.width {
+            row.reserve_exact(self.width.saturating_sub(row.len()));
+            row.resize_with(self.width, Datum::default);
+        }
+        if !self.stored.is_empty() {
+            self.decode_stored(value, row)?;
+        }
+        if !self.indexed.is_empty() {
+            decode_key(&self.indexed, keys::after_index(key), row)?;
+        }
+        if !self.primary.is_empty() {
+            decode_key(&self.primary, value, row)?;
+        }
+        for labels in &self.labels {
+            labels.add_to(slot(row, labels.position)?);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn decode_stored(&self, bytes: &[u8], row: &mut Row) -> SqlResult<()> {
+        let mut reader = row::Reader::new(bytes)?;
+        let known = match reader.column() {
+            Some(0) => reader.take()?.as_int().unwrap_or(0),
+            _ => 0,
+        };
+        for column in &self.stored {
+            // Those between were dropped, or are not needed.
+            while reader.column().is_some_and(|id| id < column.id) {
+                reader.skip()?;
+            }
+            let value = slot(row, column.position)?;
+            match &column.missing {
+                _ if reader.column() == Some(column.id) => reader.take_into(value)?,
+                // The row is older than the column.
+                Some(missing) if i64::from(column.id) >= known => {
+                    row::Reader::new(missing)?.take_into(value)?;
+                }
+                _ => *value = Datum::Null,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_projected(projection: Option<&[bool]>, position: usize) -> bool {
+    projection.is_none_or(|projection| projection.get(position) == Some(&true))
+}
+
+#[inline]
+fn slot(row: &mut Row, position: usize) -> SqlResult<&mut Datum> {
+    row.get_mut(position)
+        .ok_or_else(|| SqlError::internal("a decoded column is not in its row"))
+}
+
+/// Whether a key tells exactly which value of this type was stored.
+fn is_restorable(ty: Type) -> bool {
+    key::is_exact(ty.oid) || ty.oid == Oid::NUMERIC && precision_and_scale(ty.modifier).is_some()
+}
+
+/// The position, type and direction of an index's columns before its first expression. Without the
+/// type of that, the rest of the key cannot be found.
+fn readable<'a>(table: &'a Table, index: Option<&'a Index>) -> impl Iterator<Item = (usize, Type, bool)> {
+    let parts = index.into_iter().flat_map(|index| &index.columns);
+    parts.map_while(|part| {
+        let position = table.position(part.column)?;
+        Some((position, table.columns.get(position)?.ty, part.is_descending))
+    })
+}
+
+/// How to take columns from the keys of an index. Those that it has are removed from `wanted`.
+fn key_columns(
+    table: &Table,
+    index: Option<&Index>,
+    wanted: &mut Vec<usize>,
+    catalog: &Catalog,
+) -> Vec<KeyColumn> {
+    let mut columns = Vec::new();
+    for (position, ty, is_descending) in readable(table, index) {
+        let found = wanted.iter().position(|wanted| *wanted == position);
+        columns.push(KeyColumn {
+            position: found
+                .filter(|_| is_restorable(ty))
+                .map(|found| wanted.remove(found)),
+            ty: ty.oid.0,
+            modifier: ty.modifier,
+            is_descending,
+            element: enum_of(ty.oid, catalog)
+                .filter(|oid| *oid != ty.oid)
+                .map(|oid| oid.0),
+        });
+    }
+    while columns.pop_if(|column| column.position.is_none()).is_some() {}
+    columns
+}
+
+fn decode_key(columns: &[KeyColumn], mut bytes: &[u8], row: &mut Row) -> SqlResult<()> {
+    for column in columns {
+        let ty = column.element.map_or(Oid(column.ty), |_| BIGINTS);
+        let value = key::take(&mut bytes, ty, column.is_descending)?;
+        if let Some(position) = column.position {
+            *slot(row, position)? = column.restore(value)?;
+        }
+    }
+    Ok(())
+}
+
+impl KeyColumn {
+    /// Adds what the key has lost.
+    fn restore(&self, value: Datum) -> SqlResult<Datum> {
+        Ok(match (value, self.element.map(Oid)) {
+            (Datum::Numeric(number), _) => Datum::Numeric(apply_modifier(number, self.modifier)?),
+            (Datum::Array(mut array), Some(oid)) => {
+                let elements = Arc::make_mut(&mut array);
+                elements.element = oid;
+                for value in &mut elements.values {
+                    if let Datum::Int8(ordinal) = *value {
+                        let label = Arc::default();
+                        *value = Datum::Enum(EnumValue { oid, ordinal, label });
+                    }
+                }
+                Datum::Array(array)
+            }
+            (value, _) => value,
+        })
+    }
+}
+
+/// The enum that a type is, or of which it is an array.
+fn enum_of(ty: Oid, catalog: &Catalog) -> Option<Oid> {
+    if ty.0 < FIRST_OID {
+        return None;
+    }
+    let found = catalog.enum_type(ty).map(|found| found.oid);
+    found.or_else(|| catalog.enum_array(ty))
+}
+
+impl Labels {
+    fn new(position: usize, ty: Oid, catalog: &Catalog) -> Option<Self> {
+        let labels = catalog.enum_type(enum_of(ty, catalog)?)?.labels.iter();
+        let labels = labels.map(|(ordinal, label)| (*ordinal, label.as_str().into()));
+        Some(Self {
+            position,
+            labels: labels.collect(),
+        })
+    }
+
+    fn add_to(&self, value: &mut Datum) {
+        match value {
+            Datum::Enum(value) => {
+                if let Some((_, label)) = self.labels.iter().find(|(ordinal, _)| *ordinal == value.ordinal) {
+                    value.label = label.clone();
+                }
+            }
+            Datum::Array(array) => {
+                let values = &mut Arc::make_mut(array).values;
+                values.iter_mut().for_each(|value| self.add_to(value));
+            }
+            _ => {}
+        }
+    }
+}

@@ -36,10 +36,11 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{self, Plan, Relation, TableRules};
 use meridian_sql_ir::plan;
 use meridian_sql_ir::statistics::TableStatistics;
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlResult};
 
 /// What the optimizer knows of a table beyond its descriptor.
 pub trait Metadata {
@@ -47,6 +48,10 @@ pub trait Metadata {
     fn statistics(&self, table: &Table) -> Option<Arc<TableStatistics>>;
     /// Its bound expressions, among them the keys and predicates of its indexes. `None`: unknown.
     fn rules(&self, table: &Table) -> Option<TableRules>;
+    /// The operator with exactly this signature, as the binder would find it. `None`: unknown.
+    fn operator(&self, _symbol: &str, _args: &[Oid]) -> Option<&'static Descriptor> {
+        None
+    }
 }
 
 /// Knows nothing.

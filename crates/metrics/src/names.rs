@@ -197,7 +197,7 @@ families! {
     SQL_FAILING: GAUGE "meridian_sql_task_failing_seconds" ["task"] SQL ALWAYS,
         "How long every run of a background task has failed; 0 after a run without an error. The tasks free \
          dropped and temporary tables (garbage), continue index builds (indexes), renew advisory locks (locks), \
-         and take the privileges of removed users away (removals).";
+         take the privileges of removed users away (removals), and sample tables (statistics).";
 
     ADJUDICATOR_ANSWERS: COUNTER "meridian_adjudicator_answers_total" ["answer"] ADJUDICATOR ALWAYS,
         "Answered commit requests by answer: committed, voted (this range's vote on a commit of another range), \

@@ -148,7 +148,7 @@ impl Run {
             .map(|(storage, _)| table_lock(*storage, mode))
             .collect();
         let watched = tables.iter().filter_map(|(storage, _)| match mode {
-            _ if mode.excludes_checks() => Some(span(keys::table(*storage))),
+            _ if mode.excludes_checks() => Some(span(keys::table_contents(*storage))),
             LockMode::ShareUpdateExclusive => Some(KeyRange::point(Key(keys::lock_marker(*storage, 0)))),
             _ => None,
         });

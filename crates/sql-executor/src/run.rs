@@ -1,15 +1,16 @@
 //! The state of a running statement, divided by how long each part lives.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
+use meridian_sql_ir::statistics::Changes;
 use meridian_sql_ir::store::{Store, Transaction};
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Memory;
+use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::Addition;
 
 use crate::advisory::{AdvisoryCall, AdvisoryCalls};
@@ -58,6 +59,8 @@ pub struct TransactionScope {
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The tables that it has written.
     pub written_tables: Mutex<BTreeSet<u32>>,
+    /// How many rows it has written, by table and storage. Undone ones count too.
+    pub changes: Mutex<BTreeMap<(Oid, u32), Changes>>,
     /// The tables whose definitions must be the same at its commit.
     pub kept_tables: Mutex<BTreeSet<u32>>,
     /// The locks that its commit enforces.
@@ -79,11 +82,23 @@ impl TransactionScope {
             deferred: Mutex::default(),
             constraints: Mutex::default(),
             written_tables: Mutex::default(),
+            changes: Mutex::default(),
             kept_tables: Mutex::default(),
             locks: Locks::default(),
             held,
             rechecks: Mutex::default(),
             additions: Mutex::default(),
+        }
+    }
+
+    /// Counts written rows for the statistics. `sign`: 1 for inserted ones, -1 for deleted ones.
+    pub(crate) fn count_rows(&self, table: &Table, rows: usize, sign: i64) {
+        let changed = i64::try_from(rows).unwrap_or(i64::MAX);
+        if changed > 0 {
+            let mut all = lock(&self.changes);
+            let known = all.entry((table.oid, table.storage)).or_default();
+            let added = sign * changed;
+            *known = *known + Changes { added, changed };
         }
     }
 }

@@ -322,6 +322,7 @@ impl<'r> Writer<'r> {
         for (old, new) in &changes {
             self.check_parents(Some(old), new);
         }
+        self.run.transaction.count_rows(&self.table, changes.len(), 0);
         self.children_of_updated(&changes);
         Ok(())
     }
@@ -343,6 +344,7 @@ impl<'r> Writer<'r> {
             }
         }
         self.claim(claims, &[]).await?;
+        self.run.transaction.count_rows(&self.table, rows.len(), -1);
         self.children_of_deleted(&rows);
         Ok(())
     }

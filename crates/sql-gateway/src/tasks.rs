@@ -19,10 +19,18 @@ enum Task {
     Locks,
     /// Takes the privileges of removed users and roles away, if no session has done so.
     Removals,
+    /// Exchanges statistics with other nodes, and samples tables that have changed.
+    Statistics,
 }
 
 impl Task {
-    const ALL: [Self; 4] = [Self::Garbage, Self::Indexes, Self::Locks, Self::Removals];
+    const ALL: [Self; 5] = [
+        Self::Garbage,
+        Self::Indexes,
+        Self::Locks,
+        Self::Removals,
+        Self::Statistics,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -30,6 +38,7 @@ impl Task {
             Self::Indexes => "indexes",
             Self::Locks => "locks",
             Self::Removals => "removals",
+            Self::Statistics => "statistics",
         }
     }
 
@@ -39,7 +48,7 @@ impl Task {
             // A builder that does not advance for so long counts as dead.
             Self::Indexes => 10,
             Self::Locks => 1,
-            Self::Removals => 5,
+            Self::Removals | Self::Statistics => 5,
         })
     }
 }
@@ -92,7 +101,7 @@ impl Tasks {
     async fn run_once(&self, task: Task) -> bool {
         let (mut is_complete, name) = (true, task.name());
         let engines = match task {
-            Task::Locks => Ok(self.engines.opened()),
+            Task::Locks | Task::Statistics => Ok(self.engines.opened()),
             Task::Garbage | Task::Indexes => self.engines.read_all().await,
             // One transaction covers all databases.
             Task::Removals => self.engines.apply_removals().await.map(|()| Vec::new()),
@@ -108,6 +117,7 @@ impl Tasks {
                 Task::Indexes => engine.continue_building().await,
                 Task::Locks => engine.keep_locks().await,
                 Task::Removals => Ok(()),
+                Task::Statistics => engine.refresh_statistics().await,
             };
             if let Err(error) = result {
                 let database = engine.database();

@@ -71,6 +71,8 @@ pub struct Catalog {
     pub databases: Vec<Database>,
     /// The settings of all roles, likewise.
     pub role_settings: Vec<role_settings::RoleSettings>,
+    /// The statistics of the tables, likewise.
+    pub statistics: BTreeMap<Oid, Arc<crate::statistics::TableStatistics>>,
     /// The groups of objects of which the open transaction has changed all.
     pub surveys: BTreeSet<Survey>,
     objects: BTreeMap<Oid, Arc<Object>>,

@@ -1,6 +1,7 @@
 //! What a sample says about a table. The optimizer estimates cardinalities from it.
 
 use std::collections::BTreeMap;
+use std::ops::{Add, Sub};
 
 use meridian_sql_types::Datum;
 
@@ -22,6 +23,8 @@ pub struct TableStatistics {
 pub struct ColumnStatistics {
     /// The fraction of the rows in which it is NULL.
     pub null_fraction: f64,
+    /// The average size of the other values, in bytes.
+    pub width: f64,
     /// How many distinct values the whole table has, without NULL.
     pub distinct: f64,
     /// The most common values, each with its fraction of all rows, the most common first.
@@ -31,6 +34,13 @@ pub struct ColumnStatistics {
     pub histogram: Vec<Datum>,
 }
 
+impl ColumnStatistics {
+    /// Whether further rows probably bring further values, if these are those of so many rows.
+    pub fn grows_with(&self, rows: f64) -> bool {
+        rows > 0.0 && self.distinct > 0.1 * rows
+    }
+}
+
 /// What the columns of a table do not say about an index.
 #[derive(Clone, Debug, Default)]
 pub struct IndexStatistics {
@@ -38,4 +48,35 @@ pub struct IndexStatistics {
     pub fraction: f64,
     /// By the position of an expression among its keys.
     pub expressions: BTreeMap<usize, ColumnStatistics>,
+}
+
+/// How the rows of a table have changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// Inserted rows minus deleted ones.
+    pub added: i64,
+    /// Inserted, updated and deleted rows.
+    pub changed: i64,
+}
+
+impl Add for Changes {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            added: self.added.saturating_add(other.added),
+            changed: self.changed.saturating_add(other.changed),
+        }
+    }
+}
+
+impl Sub for Changes {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            added: self.added.saturating_sub(other.added),
+            changed: self.changed.saturating_sub(other.changed),
+        }
+    }
 }

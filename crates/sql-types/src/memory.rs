@@ -148,6 +148,11 @@ impl Memory {
         }
     }
 
+    /// The most bytes that it may have.
+    pub fn limit(&self) -> usize {
+        self.account.limit
+    }
+
     /// Starts to count the memory of one operator.
     pub fn hold(&self) -> Held {
         Held {

@@ -6,6 +6,7 @@
 //! | `describe`, `statement`, `portal` | describes statements, runs them, returns their rows |
 //! | `frame` | the environment of a running statement; nested statements |
 //! | `plans` | binder, optimizer and plan cache |
+//! | `statistics` | samples tables for the optimizer |
 //! | `point_query` | queries for single rows, without a transaction |
 //! | `utility` | dispatches all statements but DML; PREPARE, EXECUTE, DISCARD, … |
 //! | `schema_change` | DDL within a transaction |
@@ -66,6 +67,7 @@ mod set;
 mod snapshots;
 mod startup;
 mod statement;
+mod statistics;
 mod subtransactions;
 mod transaction;
 mod users;
@@ -138,7 +140,8 @@ pub struct Engine {
     budget: Arc<Budget>,
     directory: SharedDirectory,
     removals: Arc<Removals>,
-    catalog: Mutex<Arc<Catalog>>,
+    catalog: Arc<Mutex<Arc<Catalog>>>,
+    statistics: Arc<statistics::Statistics>,
     numbers: Arc<crate::ddl::Numbers>,
     sequences: Arc<Sequences>,
     /// The schemas of temporary tables whose sessions have ended.
@@ -195,14 +198,20 @@ impl Engine {
         directory: SharedDirectory,
         budget: Arc<Budget>,
     ) -> Arc<Self> {
+        let catalog = Arc::<Mutex<_>>::default();
         Arc::new(Self {
+            statistics: Arc::new(statistics::Statistics::new(
+                store.clone(),
+                clock.clone(),
+                catalog.clone(),
+            )),
             removals,
             store,
             clock,
             options,
             budget,
             directory,
-            catalog: Mutex::new(Arc::new(Catalog::default())),
+            catalog,
             numbers: Arc::default(),
             sequences: Arc::new(Sequences::default()),
             ended: Mutex::default(),

@@ -15,6 +15,7 @@ mod constraints;
 mod databases;
 mod declare;
 pub(crate) mod dependencies;
+mod distributions;
 pub(crate) mod encodings;
 mod environment;
 pub(crate) mod expressions;
@@ -59,6 +60,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         constraints::RELATIONS,
         databases::RELATIONS,
         dependencies::RELATIONS,
+        distributions::RELATIONS,
         environment::RELATIONS,
         extensions::RELATIONS,
         indexes::RELATIONS,

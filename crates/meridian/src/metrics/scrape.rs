@@ -41,6 +41,12 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("sql", "indexes_failing_s", &names::SQL_FAILING, &["indexes"]),
     ("sql", "locks_failing_s", &names::SQL_FAILING, &["locks"]),
     ("sql", "removals_failing_s", &names::SQL_FAILING, &["removals"]),
+    (
+        "sql",
+        "statistics_failing_s",
+        &names::SQL_FAILING,
+        &["statistics"],
+    ),
     ("adjudicator", "queued_requests", &names::ADJUDICATOR_QUEUE, &[]),
     ("journal", "waiting_messages", &names::JOURNAL_WAITING, &[]),
     ("journal", "append_connections", &names::JOURNAL_CONNECTIONS, &[]),

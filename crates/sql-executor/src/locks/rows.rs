@@ -103,7 +103,7 @@ impl Run {
                 );
             } else if !std::mem::replace(&mut is_escalated, true) {
                 locks.push(table_lock(table.storage, LockMode::Exclusive));
-                watched.push(span(keys::table(table.storage)));
+                watched.push(span(keys::table_contents(table.storage)));
             }
         }
         if clause.is_private {

@@ -58,7 +58,7 @@ impl Run {
         let watched = &mut lock(&self.statement.write_locks).watched;
         if watched.len() < MAX_WATCHED {
             watched.push(span((start, end)));
-        } else if let Some(table) = keys::storage(&start).map(|storage| span(keys::table(storage)))
+        } else if let Some(table) = keys::storage(&start).map(|storage| span(keys::table_contents(storage)))
             && !watched.contains(&table)
         {
             watched.push(table);

@@ -65,6 +65,7 @@ impl Writer<'_> {
                         }
                         self.put(entry, None).await?;
                     }
+                    self.run.transaction.count_rows(&self.table, 1, 1);
                     self.check_parents(None, &row);
                     written.push(row);
                 }

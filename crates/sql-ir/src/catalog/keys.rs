@@ -32,6 +32,8 @@
 //! PREFIX 't' storage 0 'g' row            a guard key: deleted with the row, or when its key columns change
 //! PREFIX 't' storage 0 's' row kind marker  deleted by holders of shared row locks, so that exclusive ones notice them
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
+//! PREFIX 't' storage 0xffffffff 'd'       statistics: the distributions of values in a sample
+//! PREFIX 't' storage 0xffffffff 's'       statistics: the size of the table then, and the changes since
 //! ```
 //! Numbers are four bytes, most significant first.
 
@@ -405,6 +407,22 @@ pub fn table(storage: u32) -> (Bytes, Bytes) {
         key(b't', &[storage]).into(),
         key(b't', &[storage.saturating_add(1)]).into(),
     )
+}
+
+/// The same without its statistics, whose changes concern no transaction.
+pub fn table_contents(storage: u32) -> (Bytes, Bytes) {
+    (table_version(storage), index(storage, u32::MAX).into())
+}
+
+/// The summary of a table's statistics. No index gets this number, and every release deletes the
+/// key with the rows.
+pub fn statistics_summary(storage: u32) -> Bytes {
+    [&index(storage, u32::MAX)[..], b"s"].concat().into()
+}
+
+/// The distributions of the values in its columns.
+pub fn distributions(storage: u32) -> Bytes {
+    [&index(storage, u32::MAX)[..], b"d"].concat().into()
 }
 
 /// The end of the range of keys that begin with this prefix.

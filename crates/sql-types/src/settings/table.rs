@@ -68,7 +68,7 @@ pub static SETTINGS: &[Setting] = &[
     switch("debug_print_parse", "off").default_only(),
     switch("debug_print_plan", "off").default_only(),
     switch("debug_print_rewritten", "off").default_only(),
-    integer("default_statistics_target", "100", 1, 10_000).hint(),
+    integer("default_statistics_target", "100", 1, 10_000),
     text("default_table_access_method", "heap"),
     text("default_tablespace", ""),
     text("default_text_search_config", "pg_catalog.simple").hint(),

@@ -47,6 +47,7 @@ pub(super) struct Mark {
     rechecks: usize,
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
+    samples: super::statistics::OwnSamples,
 }
 
 impl TransactionState {
@@ -59,6 +60,7 @@ impl TransactionState {
             deferred: lock(&self.scope.deferred).len(),
             rechecks: lock(&self.scope.rechecks).len(),
             dropped_on_commit: self.dropped_on_commit.len(),
+            samples: self.statistics.own_samples(),
         })
     }
 
@@ -81,6 +83,7 @@ impl TransactionState {
             .retain_changed(|storage| changed.contains(&storage));
         self.scope.locks.release_since(mark.locks);
         self.changes.truncate(mark.changes);
+        self.statistics.restore(mark.samples.clone());
         self.dropped_on_commit.truncate(mark.dropped_on_commit);
         lock(&self.scope.deferred).truncate(mark.deferred);
         lock(&self.scope.rechecks).truncate(mark.rechecks);

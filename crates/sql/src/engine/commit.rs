@@ -227,6 +227,10 @@ impl EngineSession {
         }
         if let Some(open) = self.open.take() {
             open.release_locks().await;
+            let has_samples = open.statistics.count_committed(&open.scope);
+            if has_samples {
+                Box::pin(open.statistics.publish(&open.scope, &open.catalog)).await;
+            }
             if open.changes_schema() {
                 Box::pin(self.engine.adopt_catalog(open)).await;
             }

@@ -14,7 +14,6 @@ use meridian_sql_binder::{Binder, Found};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::privileges::Privilege;
-use meridian_sql_optimizer::optimize;
 use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::error::state;
@@ -126,9 +125,7 @@ impl CopyTable {
         let mut binder = frame.binder(&frame.prepared.statement.text);
         let insert = binder.copy_into(&self.table, &self.positions, self.filter.as_ref())?;
         frame.check_parameters(&binder)?;
-        Ok(Arc::new(
-            optimize(insert, &frame.env.context, &frame.env.catalog)?.plan,
-        ))
+        frame.optimize(insert)
     }
 }
 
@@ -201,7 +198,9 @@ impl EngineSession {
             .iter()
             .any(|option| option.name.value == "format" && option.text().as_deref() == Ok("binary"));
         let destination = Destination::Copy { is_binary };
-        let nested = frame.nest_for(&frame.prepared.statement.text, body, destination)?;
+        let nested = frame
+            .nest_for(&frame.prepared.statement.text, body, destination)
+            .await?;
         if nested.columns.is_empty() && body.command() != Command::Select {
             return Err(SqlError::unsupported("COPY of a statement without RETURNING"));
         }

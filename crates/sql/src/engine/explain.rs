@@ -135,7 +135,7 @@ async fn plan(frame: &Frame, text: &str, statement: &ast::Statement, options: Op
     match &**ddl {
         // Only its query has a plan.
         ast::Ddl::CreateTableAs(create) if !options.is_analyzed => match &create.source {
-            ast::TableSource::Query(query) => frame.nest_query(text, query),
+            ast::TableSource::Query(query) => frame.nest_query(text, query).await,
             ast::TableSource::Execute(execute) => {
                 frame
                     .nest(text, &ast::Statement::Execute(Box::new(execute.clone())))

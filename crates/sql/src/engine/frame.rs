@@ -21,6 +21,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use super::modes::read_only;
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::statement::{Command, Outcome};
+use super::statistics::{Shown, TransactionStatistics};
 
 /// How deep statements may be nested.
 const MAX_DEPTH: usize = 64;
@@ -32,6 +33,7 @@ pub(crate) struct Frame {
     /// The user, the settings, the catalog and the values of the parameters.
     pub(crate) env: Arc<Env>,
     pub(crate) search_path: Arc<[Oid]>,
+    pub(super) statistics: Arc<TransactionStatistics>,
     /// The statement to which the parameters belong.
     pub(super) prepared: Arc<Prepared>,
     /// How many statements enclose this one.
@@ -76,32 +78,44 @@ impl Frame {
     /// Plans DML, DECLARE or EXECUTE as a part of this statement.
     pub(crate) async fn nest(&self, text: &str, statement: &ast::Statement) -> SqlResult<Nested> {
         let ast::Statement::Execute(execute) = statement else {
-            return self.nest_for(text, plannable(Some(statement))?, Destination::Engine);
+            return self
+                .nest_for(text, plannable(Some(statement))?, Destination::Engine)
+                .await;
         };
         let frame = self.enter_prepared(text, execute).await?;
         let statement = frame.prepared.statement.clone();
-        frame.into_nested(
-            &statement.text,
-            plannable(crate::syntax::tree(&statement))?,
-            Destination::Engine,
-        )
+        frame
+            .into_nested(
+                &statement.text,
+                plannable(crate::syntax::tree(&statement))?,
+                Destination::Engine,
+            )
+            .await
     }
 
     /// Plans a query as a part of this statement.
-    pub(crate) fn nest_query(&self, text: &str, query: &ast::Query) -> SqlResult<Nested> {
+    pub(crate) async fn nest_query(&self, text: &str, query: &ast::Query) -> SqlResult<Nested> {
         self.nest_for(text, Plannable::Query(query), Destination::Engine)
+            .await
     }
 
-    pub(super) fn nest_for(&self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<Nested> {
-        self.child()?.into_nested(text, body, to)
+    pub(super) async fn nest_for(
+        &self,
+        text: &str,
+        body: Plannable<'_>,
+        to: Destination,
+    ) -> SqlResult<Nested> {
+        self.child()?.into_nested(text, body, to).await
     }
 
-    fn into_nested(self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<Nested> {
+    async fn into_nested(mut self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<Nested> {
         let StatementPlan {
             plan,
             columns,
             properties,
-        } = self.plan(text, body, to)?;
+            assumptions: _,
+        } = Box::pin(self.plan(text, body, to)).await?;
+        self.env = self.env_for(&properties).await?;
         Ok(Nested {
             frame: self,
             plan,
@@ -183,8 +197,16 @@ impl Frame {
         }
     }
 
-    fn stream(&self, plan: Arc<Plan>, to: Destination) -> Rows<'static> {
-        let (run, env) = (self.run.clone(), self.env.clone());
+    /// The environment in which a plan runs.
+    async fn env_for(&self, properties: &Properties) -> SqlResult<Arc<Env>> {
+        match properties.shown {
+            Shown::Nothing => Ok(self.env.clone()),
+            shown => Box::pin(shown.load(self)).await,
+        }
+    }
+
+    fn stream(&self, plan: Arc<Plan>, env: Arc<Env>, to: Destination) -> Rows<'static> {
+        let run = self.run.clone();
         produce(move |mut out| async move {
             let mut rows = match to {
                 Destination::Copy { .. } => run.rows_to_write(&plan, env),
@@ -203,14 +225,16 @@ impl Frame {
             plan,
             columns,
             properties,
+            assumptions: _,
         } = planned;
         self.check_access_mode(properties)?;
+        let env = self.env_for(properties).await?;
         let command = properties.command;
         if command != Command::Select && columns.is_empty() {
-            Run::drain(self.run.rows(plan, self.env.clone())).await?;
+            Run::drain(self.run.rows(plan, env)).await?;
             return Ok(Outcome::Done(command.tag(0, Some(&self.run))));
         }
-        let rows = self.stream(plan.clone(), Destination::Client);
+        let rows = self.stream(plan.clone(), env, Destination::Client);
         // All rows are written and locked before the first one is returned, however many the client
         // reads. The statement can run again until then.
         let rows = if properties.writes || properties.locks && self.run.locking.snapshot.is_some() {
@@ -230,7 +254,7 @@ impl Nested {
 
     pub(super) fn rows_for(&self, to: Destination) -> SqlResult<Rows<'static>> {
         self.frame.check_access_mode(&self.properties)?;
-        Ok(self.frame.stream(self.plan.clone(), to))
+        Ok(self.frame.stream(self.plan.clone(), self.frame.env.clone(), to))
     }
 
     /// Lets its run count what the operators do.

@@ -1,19 +1,18 @@
 //! VACUUM, ANALYZE, CLUSTER and CHECKPOINT.
 //!
-//! They check their names, options and privileges, and have no work to do: the store collects its
-//! own garbage, keeps rows in the order of their keys, and makes each commit durable. The optimizer
-//! uses no statistics.
+//! Only ANALYZE has work to do. The others check their names, options and privileges: the store
+//! collects its own garbage, keeps rows in the order of their keys, and makes each commit durable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_binder::Found;
 use meridian_sql_ir::catalog::Object;
-use meridian_sql_ir::privileges::{owns, refusal, require_owner};
+use meridian_sql_ir::privileges::{Protected, owns, refusal, require_owner};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
@@ -38,12 +37,32 @@ impl EngineSession {
             self.refuse_block(tag)?;
         }
         let frame = self.frame(prepared, Vec::new()).await?;
+        let (catalog, mut targets) = (&frame.env.catalog, Vec::new());
         for (name, columns) in tables {
-            if let Some(reason) = reason_to_skip(&frame, name, columns)? {
-                self.warn(
-                    state::WARNING,
-                    &format!("{tag} skips \"{}\": {reason}", name.name),
-                );
+            match target(&frame, name, columns)? {
+                Target::Table(oid, columns) => targets.push((oid, columns)),
+                Target::System => {}
+                Target::Skipped(reason) => {
+                    self.warn(
+                        state::WARNING,
+                        &format!("{tag} skips \"{}\": {reason}", name.name),
+                    );
+                }
+            }
+        }
+        if *is_vacuum && !enabled.contains("analyze") {
+            return Ok(tag);
+        }
+        if tables.is_empty() {
+            let allowed = catalog.objects().filter(|object| may_maintain(&frame, object));
+            targets.extend(allowed.map(|object| (object.oid(), Vec::new())));
+        }
+        for (oid, columns) in targets {
+            let table = catalog.table(oid);
+            if let Some(table) =
+                table.filter(|table| !catalog.is_of_other_session(table.schema, &self.context))
+            {
+                Box::pin(frame.statistics.analyze(table, &columns, &frame)).await?;
             }
         }
         Ok(tag)
@@ -160,22 +179,32 @@ fn check_combination(enabled: &BTreeSet<&str>, has_columns: bool) -> SqlResult<(
         .map_or(Ok(()), |(_, what)| Err(SqlError::unsupported(what)))
 }
 
+/// What a name in VACUUM or ANALYZE stands for.
+enum Target {
+    /// With the ids of the named columns.
+    Table(Oid, Vec<u32>),
+    System,
+    /// With the reason.
+    Skipped(&'static str),
+}
+
+/// Whether the user owns an object, or its database.
+fn may_maintain(frame: &Frame, object: &Object) -> bool {
+    let (roles, user) = (&frame.env.context.roles, &frame.env.context.user);
+    owns(roles, user, object) || Protected::database(&frame.env.catalog.database).is_owned_by(roles, user)
+}
+
 /// Looks up a relation and its columns.
-fn reason_to_skip(
-    frame: &Frame,
-    name: &ast::QualifiedName,
-    columns: &[ast::Ident],
-) -> SqlResult<Option<&'static str>> {
-    const NO_TABLE: Option<&str> = Some("it is not a table");
-    let context = &frame.env.context;
+fn target(frame: &Frame, name: &ast::QualifiedName, columns: &[ast::Ident]) -> SqlResult<Target> {
+    const NO_TABLE: Target = Target::Skipped("it is not a table");
     let found = match frame.binder("").existing_relation(name) {
         Err(error) if error.code == state::WRONG_OBJECT_TYPE => return Ok(NO_TABLE),
         found => found?,
     };
     let known: Vec<&str> = match &found {
         Found::System(relation) => relation.columns.iter().map(|(name, _)| *name).collect(),
-        Found::Object(object) if !owns(&context.roles, &context.user, object) => {
-            return Ok(Some("it has another owner"));
+        Found::Object(object) if !may_maintain(frame, object) => {
+            return Ok(Target::Skipped("it has another owner"));
         }
         Found::Object(object) => match &**object {
             Object::Table(table) => table.visible().map(|column| column.name.as_str()).collect(),
@@ -197,5 +226,13 @@ fn reason_to_skip(
             return Err(error(state::DUPLICATE_COLUMN, "appears more than once"));
         }
     }
-    Ok(None)
+    let Found::Object(object) = &found else {
+        return Ok(Target::System);
+    };
+    let visible = object.as_table().into_iter().flat_map(|table| table.visible());
+    let named = visible.filter(|column| seen.contains(column.name.as_str()));
+    Ok(Target::Table(
+        object.oid(),
+        named.map(|column| column.id).collect(),
+    ))
 }

@@ -8,7 +8,7 @@ use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::logical;
 use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
-use meridian_sql_optimizer::{optimize, optimize_expr};
+use meridian_sql_optimizer::{optimize_expr, optimize_with};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::roles::Roles;
@@ -20,6 +20,7 @@ use super::client::EngineSession;
 use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::statement::Command;
+use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
 
 /// The most plans that a session keeps.
 const MAX_PLANS: usize = 500;
@@ -48,6 +49,7 @@ pub(super) struct StatementPlan {
     pub(super) plan: Arc<Plan>,
     pub(super) columns: Vec<QueryColumn>,
     pub(super) properties: Properties,
+    pub(super) assumptions: Assumptions,
 }
 
 /// What a statement does, found before the optimizer may remove parts of it.
@@ -60,6 +62,7 @@ pub(super) struct Properties {
     /// Its name if it changes or locks rows of a table that is not temporary.
     pub(super) permanent_write: Option<&'static str>,
     pub(super) cursor: Option<CursorPlan>,
+    pub(super) shown: Shown,
 }
 
 /// A plan with all that its binding has read.
@@ -137,17 +140,51 @@ impl Properties {
             locks,
             permanent_write,
             cursor: None,
+            shown: Shown::Nothing,
         }
     }
 }
 
 impl Frame {
-    pub(super) fn plan(&self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<StatementPlan> {
+    pub(super) async fn plan(
+        &self,
+        text: &str,
+        body: Plannable<'_>,
+        to: Destination,
+    ) -> SqlResult<StatementPlan> {
+        let (query, columns, properties) = self.bind(text, body, to)?;
+        // EXPLAIN shows estimates also where they decide nothing.
+        let tables = match to == Destination::Engine || has_choice(&query.plan) {
+            true => scanned_tables(&query.plan),
+            false => Vec::new(),
+        };
+        for table in &tables {
+            if !self.statistics.suffice(table, self) {
+                Box::pin(self.statistics.provide(table, self)).await?;
+            }
+        }
+        let assumptions = Assumptions::new(tables, self);
+        Ok(StatementPlan {
+            plan: self.optimize(query)?,
+            columns,
+            properties,
+            assumptions,
+        })
+    }
+
+    /// The logical plan of a statement, with the columns that the client is told.
+    fn bind(
+        &self,
+        text: &str,
+        body: Plannable<'_>,
+        to: Destination,
+    ) -> SqlResult<(logical::Query, Vec<QueryColumn>, Properties)> {
         let mut binder = self.binder(text);
         let mut query = body.bind(&mut binder)?;
         self.check_parameters(&binder)?;
         let columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
+        properties.shown = Shown::by(&mut query);
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
             query = binder.shown_query(query)?;
         }
@@ -162,17 +199,20 @@ impl Frame {
                 &mut binder,
             )?);
         }
-        let plan = Arc::new(optimize(query, &self.env.context, &self.env.catalog)?.plan);
-        Ok(StatementPlan {
-            plan,
-            columns,
-            properties,
-        })
+        Ok((query, columns, properties))
+    }
+
+    /// The physical plan, by the statistics that are known now.
+    pub(super) fn optimize(&self, query: logical::Query) -> SqlResult<Arc<Plan>> {
+        let metadata = StatementMetadata::new(self);
+        Ok(Arc::new(optimize_with(query, &self.env, &metadata)?.plan))
     }
 
     /// Plans the frame's own statement, whose columns the client knows already.
-    pub(super) fn plan_prepared(&self, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
-        let planned = self.plan(&self.prepared.statement.text, body, Destination::Client)?;
+    pub(super) async fn plan_prepared(&self, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
+        let planned = self
+            .plan(&self.prepared.statement.text, body, Destination::Client)
+            .await?;
         let now = planned.columns.iter().map(|column| (&column.name, column.ty));
         check_result_type(&self.prepared, now)?;
         Ok(Arc::new(planned))
@@ -218,11 +258,12 @@ impl EngineSession {
     }
 
     /// The plan of a frame's statement; kept for its next execution.
-    pub(super) fn plan(&mut self, frame: &Frame, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
-        if let Some(plan) = self.cached_plan(&frame.prepared, &frame.env.catalog) {
+    pub(super) async fn plan(&mut self, frame: &Frame, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
+        let cached = self.cached_plan(&frame.prepared, &frame.env.catalog);
+        if let Some(plan) = cached.filter(|plan| plan.assumptions.hold(frame)) {
             return Ok(plan.clone());
         }
-        let plan = frame.plan_prepared(body)?;
+        let plan = Box::pin(frame.plan_prepared(body)).await?;
         if self.plans.len() >= MAX_PLANS {
             self.plans.retain(|_, cached| cached.prepared.strong_count() > 0);
             if self.plans.len() >= MAX_PLANS {

@@ -86,6 +86,7 @@ impl Engine {
             open.txn.rollback().await;
             return repeated.map(|_| None);
         }
+        open.statistics.restore(old.statistics.own_samples());
         open.discardable.clone_from(&old.discardable);
         for load in &old.loaded {
             old.bulk_load.hand_over(load.table.storage, &open.bulk_load).await;
@@ -156,6 +157,7 @@ impl Engine {
                 params: step.params.clone(),
                 outer: Vec::new(),
             }),
+            statistics: open.statistics.clone(),
             search_path: step.search_path.clone(),
             prepared: step.prepared.clone(),
             depth: 0,
@@ -186,9 +188,10 @@ impl Engine {
             .plan
             .as_ref()
             .filter(|(_, catalog)| std::ptr::eq(catalog.as_ptr(), &*open.catalog));
-        let plan = known
-            .and_then(|(plan, _)| plan.upgrade())
-            .map_or_else(|| frame.plan_prepared(body), Ok)?;
+        let plan = match known.and_then(|(plan, _)| plan.upgrade()) {
+            Some(plan) => plan,
+            None => Box::pin(frame.plan_prepared(body)).await?,
+        };
         match frame.start(&plan).await? {
             Outcome::Done(tag) => Ok(checksum_of(&tag)),
             Outcome::Rows(mut rows, command) => {

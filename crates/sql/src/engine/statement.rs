@@ -140,6 +140,7 @@ impl EngineSession {
         Ok(Frame {
             run: Arc::new(run),
             env: Arc::new(env),
+            statistics: open.statistics.clone(),
             search_path: self.search_path(&open.catalog),
             prepared: prepared.clone(),
             depth: self.depth,
@@ -190,7 +191,7 @@ impl EngineSession {
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
             frame.run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot && attempt == 0;
-            let plan = match self.plan(&frame, body) {
+            let plan = match self.plan(&frame, body).await {
                 Err(error)
                     if std::mem::take(&mut may_be_old)
                         && Box::pin(self.finds_new_objects(&error)).await? =>
@@ -239,7 +240,7 @@ impl EngineSession {
         {
             // Frees the memory of the first attempt.
             frame = again;
-            plan = self.plan(&frame, body)?;
+            plan = self.plan(&frame, body).await?;
             (result, is_load) = (self.start_plan(&frame, &plan, true).await, true);
         }
         // An error may be due to an outdated row, unless it has ended a wait.

@@ -20,6 +20,7 @@ use super::loaded::Loaded;
 use super::plans::StoredDefinitions;
 use super::replay::Step;
 use super::retained::StepMemory;
+use super::statistics::TransactionStatistics;
 use super::subtransactions::Subtransactions;
 use super::{Engine, lock};
 
@@ -42,6 +43,7 @@ pub(super) struct TransactionState {
     pub(super) numbers: Arc<crate::ddl::Numbers>,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
+    pub(super) statistics: Arc<TransactionStatistics>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) steps: Vec<Step>,
@@ -187,6 +189,10 @@ impl Engine {
             numbers: self.numbers.clone(),
             catalog,
             scope: Arc::new(TransactionScope::new(held)),
+            statistics: Arc::new(TransactionStatistics::new(
+                self.statistics.clone(),
+                begin.serializable,
+            )),
             discardable: None,
             steps: Vec::new(),
             step_memory: StepMemory::new(&self.memory()),

@@ -113,7 +113,7 @@ pub(crate) mod column {
         char_array 1002 List<String, 18, 1>, name_array 1003 List<String, 19, 1>,
         int2_array 1005 List<i16, 21, 1>, text_array 1009 List<String, 25, 1>,
         oid_array 1028 List<Oid, 26, 1>, aclitem_array 1034 List<String, 1033, 1>,
-        regtype_array 2211 List<Oid, 2206, 1>,
+        regtype_array 2211 List<Oid, 2206, 1>, float4_array 1021 List<f32, 700, 1>,
     }
 }
 

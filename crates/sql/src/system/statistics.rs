@@ -1,4 +1,4 @@
-//! Statistics and sizes. None are collected, so the objects are listed with NULL for each figure.
+//! Counters and sizes. None are collected, so the objects are listed with NULL for each figure.
 
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;
@@ -172,14 +172,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         sessions_fatal: int8 = NULL,
         sessions_killed: int8 = NULL,
         stats_reset: timestamptz = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_stats = 12053;
-        empty;
-        schemaname: name, tablename: name, attname: name, inherited: bool, null_frac: float4,
-        avg_width: int4, n_distinct: float4, most_common_vals: text, most_common_freqs: text,
-        histogram_bounds: text, correlation: float4, most_common_elems: text,
-        most_common_elem_freqs: text, elem_count_histogram: text,
     },
     // Sessions and their locks are not published.
     relation! {

@@ -44,7 +44,7 @@ impl Ddl<'_> {
         let (columns, query, tag) = match source {
             TableSource::Query(query) if !with_data => (self.result_columns(query)?, None, "CREATE TABLE AS"),
             TableSource::Query(query) => {
-                let query = self.frame.nest_query(self.text, query)?;
+                let query = self.frame.nest_query(self.text, query).await?;
                 (query.columns.clone(), Some(query), "SELECT")
             }
             TableSource::Execute(execute) => {

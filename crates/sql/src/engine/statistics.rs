@@ -1,0 +1,84 @@
+//! The statistics of tables, from which the optimizer estimates.
+//!
+//! ```text
+//! ANALYZE, refresh ─ sample ─> record in the store ─ refresh ─> cache of each process ─> plans
+//! a plan that finds nothing usable ─ quick sample ───────────────^
+//! ```
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `sample` | draws rows, at a bounded cost |
+//! | `analyze`, `distribution` | the statistics of a table from these rows; those of a column |
+//! | `policy` | the parameters of a table, and when its sample is too old |
+//! | `record`, `stored` | the stored format; reads and writes it |
+//! | `cache` | what a process knows, with the rows that it has changed since |
+//! | `transaction` | what a transaction knows beyond that; ANALYZE |
+//! | `planning` | which statistics a statement needs, and when its plan is outdated |
+//! | `refresh` | the background task |
+//! | `shown` | loads them for `pg_class` and `pg_stats` |
+//!
+//! Statistics belong to the storage number of a table, so TRUNCATE and rewrites leave them behind.
+//! They are read and written in transactions of their own, which no other one conflicts with.
+//!
+//! Invariant: no other transaction sees a sample of rows or definitions that are not committed.
+
+mod analyze;
+mod cache;
+mod distribution;
+mod planning;
+mod policy;
+mod record;
+mod refresh;
+mod sample;
+mod shown;
+mod stored;
+mod transaction;
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_types::SqlResult;
+
+use self::cache::Cache;
+pub(super) use self::planning::{Assumptions, StatementMetadata, has_choice, scanned_tables};
+pub(super) use self::shown::Shown;
+pub(super) use self::transaction::{OwnSamples, TransactionStatistics};
+use super::{Clock, lock};
+
+/// The statistics of one database in this process.
+pub(super) struct Statistics {
+    store: Arc<dyn Store>,
+    clock: Clock,
+    /// The latest committed catalog that the engine knows.
+    catalog: Arc<Mutex<Arc<Catalog>>>,
+    cache: Mutex<Cache>,
+}
+
+impl Statistics {
+    pub(super) fn new(store: Arc<dyn Store>, clock: Clock, catalog: Arc<Mutex<Arc<Catalog>>>) -> Self {
+        Self {
+            store,
+            clock,
+            catalog,
+            cache: Mutex::default(),
+        }
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        lock(&self.cache)
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        lock(&self.catalog).clone()
+    }
+
+    /// The latest snapshot. Dropping it ends it.
+    async fn snapshot(&self) -> SqlResult<Box<dyn Transaction>> {
+        let begin = Begin {
+            read_only: true,
+            ..Begin::default()
+        };
+        self.store.begin(begin).await
+    }
+}

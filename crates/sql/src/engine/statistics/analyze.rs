@@ -1,0 +1,184 @@
+//! Computes the statistics of a table from a sample of its rows.
+
+use std::sync::Arc;
+
+use meridian_sql_executor::decode;
+use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
+use meridian_sql_ir::store::{Transaction, pause};
+use meridian_sql_types::memory::{Held, Memory};
+use meridian_sql_types::{Context, Datum, SqlResult};
+
+use super::distribution::Values;
+use super::sample::{Limits, Sample, draw};
+use super::{policy, record};
+
+/// The rows of a sample for each bucket of a histogram, after Chaudhuri, Motwani and Narasayya.
+const ROWS_PER_BUCKET: usize = 300;
+const QUICK_TARGET: usize = 20;
+/// The memory of a decoded value in a list that grows, without what it points to.
+const VALUE_BYTES: usize = 2 * size_of::<(Datum, u32)>();
+/// Other tasks run after so many decoded rows.
+const BATCH: usize = 1_000;
+
+/// How thorough a sample is.
+#[derive(Clone, Copy)]
+pub(super) enum Effort {
+    /// A statement waits for it, to be planned.
+    Quick,
+    /// With this `default_statistics_target`.
+    Full(usize),
+}
+
+impl Effort {
+    /// For a column with this SET STATISTICS.
+    fn target(self, own: Option<i32>) -> usize {
+        let own = own.and_then(|own| usize::try_from(own).ok());
+        match self {
+            Self::Quick => own.unwrap_or(QUICK_TARGET).min(QUICK_TARGET),
+            Self::Full(default) => own.unwrap_or(default),
+        }
+    }
+
+    /// The memory is that of the process, so the sample takes a small part of a statement's.
+    fn limits(self, table: &Table, memory: &Memory) -> Limits {
+        let keys = table.indexes.iter().flat_map(|index| &index.columns);
+        let expressions = keys.filter(|key| key.expression.is_some());
+        let targets: Vec<usize> = (table.visible().map(|column| column.statistics_target))
+            .chain(expressions.map(|key| key.statistics_target))
+            .map(|own| self.target(own))
+            .collect();
+        let rows = ROWS_PER_BUCKET * targets.iter().copied().max().unwrap_or_default().max(1);
+        let (bytes, scanned_rows, scanned_bytes, ranges) = match self {
+            Self::Quick => (8 << 20, 20_000, 4 << 20, 32),
+            Self::Full(_) => (64 << 20, rows.max(1_000_000), 128 << 20, 256),
+        };
+        Limits {
+            rows,
+            bytes: (memory.limit() / 4).min(bytes),
+            row_overhead: VALUE_BYTES * (targets.len() + 1),
+            scanned_rows: scanned_rows as u64,
+            scanned_bytes,
+            ranges,
+        }
+    }
+}
+
+/// The rows of a sample that an index has.
+struct Indexed<'a> {
+    index: &'a Index,
+    predicate: Option<Expr>,
+    /// Its expressions, by their positions among the keys.
+    keys: Vec<(usize, Expr, Values)>,
+    rows: usize,
+}
+
+impl<'a> Indexed<'a> {
+    fn new(table: &Table, index: &'a Index, env: &Env) -> SqlResult<Self> {
+        let mut binder = crate::binder(&env.catalog, &env.context, &[], "", Vec::new());
+        let (keys, predicate) = binder.index_rule(table, index)?;
+        let keys = keys.into_iter().zip(&index.columns).enumerate();
+        let keys = keys.filter(|(_, (_, key))| key.expression.is_some());
+        Ok(Self {
+            index,
+            predicate,
+            keys: keys.map(|(at, (key, _))| (at, key, Values::default())).collect(),
+            rows: 0,
+        })
+    }
+
+    /// An expression can fail for a row while the index is being built. That is the build's error.
+    fn add(&mut self, row: &Row, block: u32, env: &Env, held: &mut Held) -> SqlResult<()> {
+        let holds = |predicate: &Expr| predicate.holds(row, env).unwrap_or(false);
+        if self.predicate.as_ref().is_none_or(holds) {
+            self.rows += 1;
+            for (_, key, values) in &mut self.keys {
+                held.add(values.add(key.eval(row, env).unwrap_or_default(), block))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn statistics(self, sample: &Sample, effort: Effort) -> IndexStatistics {
+        let fraction = match self.predicate {
+            Some(_) if !sample.rows.is_empty() => self.rows as f64 / sample.rows.len() as f64,
+            _ => 1.0,
+        };
+        let expressions = self.keys.into_iter().filter_map(|(position, _, values)| {
+            let target = effort.target(self.index.columns.get(position)?.statistics_target);
+            Some((position, values.distribution(sample.total * fraction, target)?))
+        });
+        IndexStatistics {
+            fraction,
+            expressions: expressions.collect(),
+        }
+    }
+}
+
+/// The statistics of the rows that a transaction sees.
+pub(super) async fn analyze(
+    txn: &dyn Transaction,
+    table: &Table,
+    catalog: &Arc<Catalog>,
+    effort: Effort,
+    memory: &Memory,
+) -> SqlResult<TableStatistics> {
+    let mut held = memory.hold();
+    let range = keys::entries(table.storage, table.primary().map_or(0, |index| index.id));
+    let sample = draw(txn, range, effort.limits(table, memory), &mut held).await?;
+    // The expressions of indexes depend on neither the user nor a setting.
+    let env = Env {
+        context: Arc::new(Context::default()),
+        catalog: catalog.clone(),
+        params: Arc::default(),
+        outer: Vec::new(),
+    };
+    let indexes = table.indexes.iter().map(|index| Indexed::new(table, index, &env));
+    let mut indexes = indexes.collect::<SqlResult<Vec<_>>>()?;
+    let mut columns: Vec<Values> = table.columns.iter().map(|_| Values::default()).collect();
+    for batch in sample.rows.chunks(BATCH) {
+        for drawn in batch {
+            let row = decode(table, &drawn.stored, catalog)?;
+            for index in &mut indexes {
+                index.add(&row, drawn.block, &env, &mut held)?;
+            }
+            for (values, value) in columns.iter_mut().zip(row) {
+                held.add(values.add(value, drawn.block))?;
+            }
+        }
+        pause().await;
+    }
+    let bytes: usize = sample.rows.iter().map(|row| row.stored.len()).sum();
+    let mut statistics = TableStatistics {
+        rows: sample.total,
+        row_bytes: bytes as f64 / sample.rows.len().max(1) as f64,
+        ..TableStatistics::default()
+    };
+    for (column, values) in table.columns.iter().zip(columns) {
+        let found = of_column(column, values, sample.total, effort);
+        statistics.columns.extend(found.map(|found| (column.id, found)));
+        pause().await;
+    }
+    for index in indexes {
+        statistics
+            .indexes
+            .insert(index.index.id, index.statistics(&sample, effort));
+        pause().await;
+    }
+    record::make_fit(&mut statistics);
+    Ok(statistics)
+}
+
+fn of_column(column: &Column, values: Values, rows: f64, effort: Effort) -> Option<ColumnStatistics> {
+    if column.is_hidden {
+        return None;
+    }
+    let mut statistics = values.distribution(rows, effort.target(column.statistics_target))?;
+    match policy::number(&column.options, "n_distinct") {
+        Some(count) if count > 0.0 => statistics.distinct = count,
+        Some(fraction) if fraction < 0.0 => statistics.distinct = -fraction * rows,
+        _ => {}
+    }
+    Some(statistics)
+}

@@ -1,0 +1,132 @@
+//! Keeps statistics current in the background.
+//!
+//! Each process looks only after the tables that it has lately planned for or written. It adds its
+//! changes to their stored summaries, learns of those of others and of their samples, and samples a
+//! table whose summary says that this is due.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::{self, Catalog, Table};
+use meridian_sql_ir::statistics::Changes;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::settings::Settings;
+
+use super::analyze::{Effort, analyze};
+use super::record::Summary;
+use super::stored::{Sampled, summaries};
+use super::{Statistics, policy};
+use crate::engine::Engine;
+
+/// A table that keeps its size is sampled at most once in this time.
+const PAUSE_MICROS: i64 = 60_000_000;
+/// How many summaries are read at once, and how many tables one round samples at most.
+const CHUNK: usize = 1_000;
+const MAX_SAMPLES: usize = 100;
+/// A process reports its changes when they are this part of those that make a sample stale.
+const REPORTED_PART: f64 = 0.125;
+
+/// Whether a table needs a new sample, with changes that its summary lacks.
+fn is_due(table: &Table, summary: Option<Summary>, unreported: Changes, now: i64) -> bool {
+    let Some(summary) = summary else {
+        return unreported.changed as f64 > policy::threshold(table, 0.0);
+    };
+    let since = summary.since + unreported;
+    let may_repeat = now.saturating_sub(summary.time) >= PAUSE_MICROS
+        || policy::has_outgrown(summary.rows, summary.rows + since.added as f64);
+    may_repeat && since.changed as f64 > policy::threshold(table, summary.rows)
+}
+
+impl Engine {
+    /// Exchanges statistics with the other processes, and samples tables that have changed enough.
+    /// To be called every few seconds. An error for one table holds up no other.
+    pub fn refresh_statistics(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let statistics = &self.statistics;
+            let followed = statistics.cache().begin_round();
+            if followed.is_empty() {
+                return Ok(());
+            }
+            let catalog = catalog::load(&*statistics.snapshot().await?, &self.known_catalog()).await?;
+            self.learn(&catalog);
+            let mut tables = Vec::new();
+            for (oid, storage) in followed {
+                match catalog.table(oid).filter(|table| table.storage == storage) {
+                    Some(table) => tables.push(table),
+                    None => statistics.cache().remove(storage),
+                }
+            }
+            let (mut result, mut due) = (Ok(()), Vec::new());
+            for tables in tables.chunks(CHUNK) {
+                result = result.and(statistics.exchange(tables, &mut due).await);
+            }
+            due.retain(|(_, table)| {
+                policy::is_automatic(table) && !catalog.is_temporary_schema(table.schema)
+            });
+            due.sort_by_key(|(time, _)| *time);
+            for (_, table) in due.into_iter().take(MAX_SAMPLES) {
+                result = result.and(self.sample(table, &catalog).await);
+            }
+            result
+        })
+    }
+
+    async fn sample(&self, table: &Table, catalog: &Arc<Catalog>) -> SqlResult<()> {
+        const TARGET: &str = "default_statistics_target";
+        let mut configured = self.options.settings.iter().filter(|(name, _)| name == TARGET);
+        let target = configured.next_back().and_then(|(_, value)| value.parse().ok());
+        let target = target.unwrap_or_else(|| Settings::default().integer(TARGET) as usize);
+        let (time, start) = ((self.clock)(), self.statistics.cache().entry(table).total);
+        let txn = self.statistics.snapshot().await?;
+        let found = analyze(&*txn, table, catalog, Effort::Full(target), &self.memory()).await?;
+        let sampled = Sampled {
+            statistics: Arc::new(found),
+            time,
+            changed: 0,
+        };
+        self.statistics.publish(table, sampled, start, false).await
+    }
+}
+
+impl Statistics {
+    /// Adds the tables that need a sample to `due`, with the times of their last ones.
+    async fn exchange<'a>(
+        &self,
+        tables: &[&'a Table],
+        due: &mut Vec<(Option<i64>, &'a Table)>,
+    ) -> SqlResult<()> {
+        let (txn, mut result) = (self.snapshot().await?, Ok(()));
+        for (table, summary) in tables.iter().zip(summaries(&*txn, tables).await?) {
+            if self.cache().entry(table).known.is_some() {
+                result = result.and(self.follow(&*txn, table, summary).await);
+            }
+            let (total, unreported, is_provisional) = {
+                let mut cache = self.cache();
+                let entry = cache.entry(table);
+                summary.iter().for_each(|summary| entry.see(summary));
+                (entry.total, entry.unreported(), entry.is_provisional)
+            };
+            if is_provisional || is_due(table, summary, unreported, (self.clock)()) {
+                due.push((summary.map(|summary| summary.time), table));
+            }
+            let least = summary.map(|summary| REPORTED_PART * policy::threshold(table, summary.rows));
+            if least.is_some_and(|least| unreported.changed as f64 > least) {
+                result = result.and(self.report(table, total, unreported).await);
+            }
+        }
+        result
+    }
+
+    async fn report(&self, table: &Table, total: Changes, unreported: Changes) -> SqlResult<()> {
+        let add = |old: Option<Summary>| {
+            old.map(|old| Summary {
+                since: old.since + unreported,
+                ..old
+            })
+        };
+        if let Some(summary) = self.write(table, None, &add).await? {
+            self.cache().entry(table).set_reported(total, &summary);
+        }
+        Ok(())
+    }
+}

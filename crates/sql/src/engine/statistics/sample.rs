@@ -1,0 +1,247 @@
+//! Draws a uniform sample of the rows of a table, and counts them, at a bounded cost.
+//!
+//! The first rows are all read. For most tables that is everything. The rest of a larger one is
+//! estimated like the size of a search tree, by Knuth's method with several paths at once:
+//!
+//! 1. Halve each range of keys that is left, and read a block of rows from the start of each half.
+//! 2. If too many halves have further rows, keep some at random. Their rows then stand for those of
+//!    the others too, which is their weight.
+//!
+//! That is unbiased however the keys are distributed, and reads a number of blocks that grows with
+//! the logarithm of the table's size. Rows stay as they are stored.
+
+use std::collections::BinaryHeap;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use meridian_sql_ir::store::{KeyValue, Scan, Transaction, pause};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::random::Random;
+
+/// The most rows and, roughly, bytes of a block.
+const BLOCK_ROWS: u64 = 64;
+const BLOCK_BYTES: usize = 64 << 10;
+/// How many ranges are read at the same time.
+const CONCURRENCY: usize = 8;
+/// How often ranges are halved at most. What is left then is not counted.
+const MAX_DEPTH: usize = 96;
+
+/// What a sample may cost.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    /// How many rows it has at most.
+    pub(super) rows: usize,
+    /// The memory for them, and what each takes beside its stored form.
+    pub(super) bytes: usize,
+    pub(super) row_overhead: usize,
+    /// How many rows, or bytes, are read one after the other.
+    pub(super) scanned_rows: u64,
+    pub(super) scanned_bytes: usize,
+    /// How many ranges are kept after that.
+    pub(super) ranges: usize,
+}
+
+/// Rows of a table, each of which was as likely to be drawn.
+pub(super) struct Sample {
+    pub(super) rows: Vec<Drawn>,
+    /// How many rows the table has.
+    pub(super) total: f64,
+}
+
+/// A row of a sample.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Drawn {
+    /// The bits of a positive random number, which sort as it does. The rows with the least stay.
+    priority: u64,
+    /// Rows with the same number were drawn together, because they are neighbours.
+    pub(super) block: u32,
+    pub(super) stored: Bytes,
+}
+
+/// The rows with the least priorities so far.
+struct Reservoir<'a> {
+    limits: Limits,
+    random: Random,
+    rows: BinaryHeap<Drawn>,
+    /// Invariant: `rows` has all rows whose priority is below this, and no others.
+    threshold: f64,
+    total: f64,
+    blocks: u32,
+    held: &'a mut Held,
+}
+
+type Range = (Bytes, Bytes);
+
+impl Reservoir<'_> {
+    /// Offers a row that stands for `weight` rows of the table.
+    fn offer(&mut self, stored: &[u8], weight: f64) -> SqlResult<()> {
+        self.total += weight;
+        let priority = self.random.fraction() / weight;
+        if priority >= self.threshold {
+            return Ok(());
+        }
+        self.held.add(stored.len() + self.limits.row_overhead)?;
+        self.rows.push(Drawn {
+            priority: priority.to_bits(),
+            block: self.blocks,
+            // A slice would keep the whole message of the store in memory.
+            stored: Bytes::copy_from_slice(stored),
+        });
+        while self.rows.len() > self.limits.rows || self.held.bytes() > self.limits.bytes {
+            let Some(last) = self.rows.pop() else { break };
+            self.held.release(last.stored.len() + self.limits.row_overhead);
+            self.threshold = f64::from_bits(last.priority);
+        }
+        Ok(())
+    }
+
+    /// Offers the first rows of a range, and returns the rest of it.
+    async fn scan(&mut self, txn: &dyn Transaction, (start, end): Range) -> SqlResult<Option<Range>> {
+        let scan = Scan {
+            start,
+            end: end.clone(),
+            limit: self.limits.scanned_rows,
+            ..Scan::default()
+        };
+        let (mut pages, mut rows, mut bytes) = (txn.scan(scan).await?, 0, 0);
+        loop {
+            let page = pages.next().await?;
+            let Some((last, _)) = page.last() else {
+                return Ok(None);
+            };
+            for (_, stored) in &page {
+                self.blocks += 1;
+                self.offer(stored, 1.0)?;
+                (rows, bytes) = (rows + 1, bytes + stored.len());
+            }
+            if rows >= self.limits.scanned_rows || bytes >= self.limits.scanned_bytes {
+                return Ok(Some((after(last), end)));
+            }
+            pause().await;
+        }
+    }
+
+    /// Offers a block of each half of these ranges, and returns what is left of the halves.
+    async fn descend(
+        &mut self,
+        txn: &dyn Transaction,
+        ranges: &[Range],
+        weight: f64,
+    ) -> SqlResult<Vec<Range>> {
+        let mut left = Vec::new();
+        for ranges in ranges.chunks(CONCURRENCY) {
+            let halves = try_join_all(ranges.iter().map(|range| halves(txn, range))).await?;
+            let blocks = halves.into_iter().flatten().map(|half| block(txn, half));
+            for (rows, rest) in try_join_all(blocks).await? {
+                self.blocks += 1;
+                for (_, stored) in &rows {
+                    self.offer(stored, weight)?;
+                }
+                left.extend(rest);
+            }
+            pause().await;
+        }
+        Ok(left)
+    }
+}
+
+/// Samples a range of rows. The same rows always give the same sample. `held` counts it.
+pub(super) async fn draw(
+    txn: &dyn Transaction,
+    range: Range,
+    limits: Limits,
+    held: &mut Held,
+) -> SqlResult<Sample> {
+    let mut reservoir = Reservoir {
+        limits,
+        random: Random::new(0, |_| {}),
+        rows: BinaryHeap::new(),
+        threshold: 1.0,
+        total: 0.0,
+        blocks: 0,
+        held,
+    };
+    let mut ranges = Vec::from_iter(reservoir.scan(txn, range).await?);
+    let mut weight = 1.0;
+    for _ in 0..MAX_DEPTH {
+        if ranges.len() > limits.ranges {
+            weight *= ranges.len() as f64 / limits.ranges as f64;
+            ranges = thinned(&ranges, limits.ranges, &reservoir.random);
+        }
+        ranges = reservoir.descend(txn, &ranges, weight).await?;
+    }
+    // No row may be more likely to be in the sample than those that were least likely to be read.
+    let mut rows = reservoir.rows.into_vec();
+    rows.retain(|row| f64::from_bits(row.priority) < 1.0 / weight);
+    let total = reservoir.total.round();
+    Ok(Sample { rows, total })
+}
+
+/// So many of the ranges, evenly spaced from a random start.
+fn thinned(ranges: &[Range], count: usize, random: &Random) -> Vec<Range> {
+    let (step, start) = (ranges.len() as f64 / count as f64, random.fraction());
+    let positions = (0..count).map(|number| ((number as f64 + start) * step) as usize);
+    positions.filter_map(|at| ranges.get(at).cloned()).collect()
+}
+
+/// Divides a range in the middle between its start and its last key.
+async fn halves(txn: &dyn Transaction, (start, end): &Range) -> SqlResult<Vec<Range>> {
+    let scan = Scan {
+        start: start.clone(),
+        end: end.clone(),
+        limit: 1,
+        reverse: true,
+        ..Scan::default()
+    };
+    let Some((last, _)) = txn.scan(scan).await?.next().await?.pop() else {
+        return Ok(Vec::new());
+    };
+    let middle = middle(start, &last);
+    let mut halves = vec![(start.clone(), middle.clone()), (middle, after(&last))];
+    halves.retain(|(start, end)| start < end);
+    Ok(halves)
+}
+
+/// A key from `low` to `high`, which is not less than `low`.
+fn middle(low: &Bytes, high: &Bytes) -> Bytes {
+    let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
+    let number = |key: &Bytes| {
+        let bytes = key.iter().skip(common).copied().chain([0; 8]).take(8);
+        bytes.fold(0, |number, byte| number << 8 | u64::from(byte))
+    };
+    let middle = number(low).midpoint(number(high)).to_be_bytes();
+    Bytes::from([&low.slice(..common)[..], &middle].concat()).clamp(low.clone(), high.clone())
+}
+
+/// The first rows of a range, and the rest of it.
+async fn block(txn: &dyn Transaction, (start, end): Range) -> SqlResult<(Vec<KeyValue>, Option<Range>)> {
+    let scan = Scan {
+        start,
+        end: end.clone(),
+        limit: BLOCK_ROWS + 1,
+        ..Scan::default()
+    };
+    let (mut pages, mut rows, mut bytes) = (txn.scan(scan).await?, Vec::new(), 0);
+    loop {
+        let page = pages.next().await?;
+        if page.is_empty() {
+            return Ok((rows, None));
+        }
+        for (key, stored) in page {
+            if rows.len() as u64 >= BLOCK_ROWS || bytes >= BLOCK_BYTES {
+                return Ok((rows, Some((Bytes::copy_from_slice(&key), end))));
+            }
+            bytes += stored.len();
+            rows.push((key, stored));
+        }
+    }
+}
+
+/// The next possible key.
+fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+#[cfg(test)]
+mod tests;

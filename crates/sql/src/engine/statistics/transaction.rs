@@ -1,0 +1,281 @@
+//! The statistics as one transaction sees them: those of the process, with its own changes, and the
+//! samples of tables that it has created, altered or written. Its commit publishes those.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use meridian_sql_executor::TransactionScope;
+use meridian_sql_ir::catalog::{Catalog, Table};
+use meridian_sql_ir::statistics::{Changes, TableStatistics};
+use meridian_sql_types::SqlResult;
+
+use super::analyze::{Effort, analyze};
+use super::cache::Known;
+use super::stored::Sampled;
+use super::{Statistics, policy, record};
+use crate::engine::{Frame, lock};
+
+/// The statistics of a transaction.
+pub(in crate::engine) struct TransactionStatistics {
+    pub(super) shared: Arc<Statistics>,
+    /// Its commit checks all that it reads, so it must not read others' tables for a sample.
+    is_serializable: bool,
+    own: Mutex<OwnSamples>,
+}
+
+/// By the storage numbers of their tables.
+#[derive(Clone, Default)]
+pub(in crate::engine) struct OwnSamples(BTreeMap<u32, OwnSample>);
+
+#[derive(Clone)]
+struct OwnSample {
+    known: Known,
+    /// For a sample of ANALYZE: what to store, and which changes of the transaction it reflects.
+    analyzed: Option<(Sampled, Changes)>,
+}
+
+/// What a transaction has done with the rows of a table.
+fn changes(scope: &TransactionScope, table: &Table) -> Changes {
+    let all = lock(&scope.changes);
+    all.get(&(table.oid, table.storage)).copied().unwrap_or_default()
+}
+
+/// What a plan lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lack {
+    Sample,
+    /// The table is far larger now.
+    RecentSample,
+    Index,
+}
+
+fn lack(table: &Table, known: Option<(Arc<TableStatistics>, f64)>) -> Option<Lack> {
+    match known {
+        None => Some(Lack::Sample),
+        Some((sample, rows)) if policy::has_outgrown(sample.rows, rows) && policy::is_automatic(table) => {
+            Some(Lack::RecentSample)
+        }
+        Some((sample, _)) => policy::lacks_index(table, &sample).then_some(Lack::Index),
+    }
+}
+
+impl Lack {
+    /// Fills the gap with a quick sample, which was begun at this count of added rows.
+    fn fill(self, known: Option<&Known>, mut quick: TableStatistics, added: i64) -> Known {
+        let Some(known) = known.filter(|_| self == Self::Index) else {
+            return Known::new(Arc::new(quick), added);
+        };
+        let mut sample = (*known.sample).clone();
+        quick.indexes.append(&mut sample.indexes);
+        sample.indexes = quick.indexes;
+        Known::new(Arc::new(sample), known.base)
+    }
+}
+
+impl Statistics {
+    /// Gives the process usable statistics of a committed table: the stored ones, or a quick sample.
+    async fn provide(&self, table: &Table, catalog: &Arc<Catalog>, frame: &Frame) -> SqlResult<()> {
+        let lack = || {
+            let mut cache = self.cache();
+            let known = cache.known(table.storage);
+            lack(
+                table,
+                known.map(|(known, added)| (known.sample.clone(), known.rows(added))),
+            )
+        };
+        let gate = self.cache().entry(table).gate.clone();
+        let _alone = gate.lock().await;
+        if lack().is_none() {
+            return Ok(());
+        }
+        let start = self.cache().entry(table).total;
+        let txn = self.snapshot().await?;
+        self.load(&*txn, table).await?;
+        let Some(lack) = lack() else { return Ok(()) };
+        let quick = analyze(&*txn, table, catalog, Effort::Quick, &frame.run.memory).await?;
+        let mut cache = self.cache();
+        let entry = cache.entry(table);
+        entry.known = Some(lack.fill(entry.known.as_ref(), quick, start.added));
+        entry.is_provisional = true;
+        cache.trim();
+        Ok(())
+    }
+}
+
+impl TransactionStatistics {
+    pub(in crate::engine) fn new(shared: Arc<Statistics>, is_serializable: bool) -> Self {
+        Self {
+            shared,
+            is_serializable,
+            own: Mutex::default(),
+        }
+    }
+
+    /// For a savepoint, or another run of the transaction.
+    pub(in crate::engine) fn own_samples(&self) -> OwnSamples {
+        lock(&self.own).clone()
+    }
+
+    pub(in crate::engine) fn restore(&self, samples: OwnSamples) {
+        *lock(&self.own) = samples;
+    }
+
+    /// What ANALYZE has found in this transaction, and not stored yet.
+    pub(super) fn analyzed(&self, table: &Table) -> Option<Arc<TableStatistics>> {
+        let own = lock(&self.own);
+        let (sampled, _) = own.0.get(&table.storage)?.analyzed.as_ref()?;
+        Some(sampled.statistics.clone())
+    }
+
+    /// Calls `read` with the sample of a table and the number of its rows now.
+    pub(super) fn with_known<T>(
+        &self,
+        table: &Table,
+        scope: &TransactionScope,
+        read: impl FnOnce(&mut Known, f64) -> T,
+    ) -> Option<T> {
+        let added = changes(scope, table).added;
+        let (mut own, mut cache) = (lock(&self.own), self.shared.cache());
+        let (known, committed) = match own.0.get_mut(&table.storage) {
+            Some(own) => (&mut own.known, 0),
+            None => cache.known(table.storage)?,
+        };
+        let rows = known.rows(committed.saturating_add(added));
+        Some(read(known, rows))
+    }
+
+    /// Whether others see a table differently, and whether a sample may then use the transaction.
+    fn privacy(&self, table: &Table, scope: &TransactionScope) -> (bool, bool) {
+        let catalog = self.shared.catalog();
+        let committed = catalog.table(table.oid);
+        let is_own = committed != Some(table) || changes(scope, table).changed > 0;
+        let is_shared = committed.is_some_and(|committed| committed.storage == table.storage);
+        (is_own, is_own && !(self.is_serializable && is_shared))
+    }
+
+    fn lack(&self, table: &Table, scope: &TransactionScope) -> Option<Lack> {
+        lack(
+            table,
+            self.with_known(table, scope, |known, rows| (known.sample.clone(), rows)),
+        )
+    }
+
+    /// Whether a plan can do with what is known of a table.
+    pub(in crate::engine) fn suffice(&self, table: &Table, frame: &Frame) -> bool {
+        self.lack(table, &frame.run.transaction).is_none()
+    }
+
+    /// Finds out enough about a table to plan a statement.
+    pub(in crate::engine) async fn provide(&self, table: &Table, frame: &Frame) -> SqlResult<()> {
+        let (catalog, run) = (self.shared.catalog(), &frame.run);
+        if let Some(committed) = catalog
+            .table(table.oid)
+            .filter(|found| found.storage == table.storage)
+        {
+            // The statement can run without, and may not need the part of the store that has failed.
+            let _ = self.shared.provide(committed, &catalog, frame).await;
+        }
+        let (_, reads_own) = self.privacy(table, &run.transaction);
+        let Some(lack) = self.lack(table, &run.transaction).filter(|_| reads_own) else {
+            return Ok(());
+        };
+        let quick = analyze(&*run.txn, table, &frame.env.catalog, Effort::Quick, &run.memory).await?;
+        let added = changes(&run.transaction, table).added;
+        let before = self.with_known(table, &run.transaction, |known, rows| {
+            Known::new(known.scaled(rows), added)
+        });
+        let known = lack.fill(before.as_ref(), quick, added);
+        let mut own = lock(&self.own);
+        let analyzed = own.0.remove(&table.storage).and_then(|own| own.analyzed);
+        own.0.insert(table.storage, OwnSample { known, analyzed });
+        Ok(())
+    }
+
+    /// ANALYZE. `columns`: the ids of those that it names, if any.
+    pub(in crate::engine) async fn analyze(
+        &self,
+        table: &Table,
+        columns: &[u32],
+        frame: &Frame,
+    ) -> SqlResult<()> {
+        let (shared, run, env) = (&self.shared, &frame.run, &frame.env);
+        let (is_own, reads_own) = self.privacy(table, &run.transaction);
+        let (time, start) = ((shared.clock)(), shared.cache().entry(table).total);
+        let snapshot = shared.snapshot().await?;
+        let (txn, seen) = match reads_own {
+            true => (&*run.txn, changes(&run.transaction, table)),
+            false => (&*snapshot, Changes::default()),
+        };
+        let target = env.context.settings.integer("default_statistics_target");
+        let effort = Effort::Full(target.try_into().unwrap_or_default());
+        let mut statistics = analyze(txn, table, &env.catalog, effort, &run.memory).await?;
+        let mut changed = 0;
+        if !columns.is_empty() {
+            let summary = super::stored::summaries(&*snapshot, &[table])
+                .await?
+                .pop()
+                .flatten();
+            let stored = match &summary {
+                Some(summary) => {
+                    super::stored::distributions(&*snapshot, table, summary, &env.catalog).await?
+                }
+                None => None,
+            };
+            let older = self.analyzed(table).or(stored.map(Arc::new)).unwrap_or_default();
+            keep_other_columns(&mut statistics, columns, &older);
+            let unreported = shared.cache().entry(table).unreported() + seen;
+            changed = summary.map_or(statistics.rows as i64, |summary| {
+                (summary.since + unreported).changed
+            });
+        }
+        let sampled = Sampled {
+            statistics: Arc::new(statistics),
+            time,
+            changed,
+        };
+        if !is_own {
+            return shared.publish(table, sampled, start, true).await;
+        }
+        let own = OwnSample {
+            known: Known::new(sampled.statistics.clone(), seen.added),
+            analyzed: Some((sampled, seen)),
+        };
+        lock(&self.own).0.insert(table.storage, own);
+        Ok(())
+    }
+
+    /// Counts the rows that the transaction has committed. Returns whether it has samples.
+    pub(in crate::engine) fn count_committed(&self, scope: &TransactionScope) -> bool {
+        let changes = lock(&scope.changes);
+        if !changes.is_empty() {
+            let (time, mut cache) = ((self.shared.clock)(), self.shared.cache());
+            for ((table, storage), changes) in changes.iter() {
+                cache.count(*table, *storage, *changes, time);
+            }
+        }
+        drop(changes);
+        !lock(&self.own).0.is_empty()
+    }
+
+    /// Stores the samples of ANALYZE after the commit, which has left this catalog.
+    pub(in crate::engine) async fn publish(&self, scope: &TransactionScope, catalog: &Catalog) {
+        let mut own = std::mem::take(&mut *lock(&self.own));
+        for table in catalog.tables() {
+            if let Some((sampled, seen)) = own.0.remove(&table.storage).and_then(|own| own.analyzed) {
+                let later = changes(scope, table) - seen;
+                let start = self.shared.cache().entry(table).total - later;
+                // The transaction is committed, so it cannot fail. The background task catches up.
+                let _ = self.shared.publish(table, sampled, start, true).await;
+            }
+        }
+    }
+}
+
+fn keep_other_columns(statistics: &mut TableStatistics, named: &[u32], older: &TableStatistics) {
+    statistics.columns.retain(|id, _| named.contains(id));
+    let others = older.columns.iter().filter(|(id, _)| !named.contains(id));
+    statistics
+        .columns
+        .extend(others.map(|(id, column)| (*id, column.clone())));
+    record::make_fit(statistics);
+}

@@ -142,7 +142,7 @@ mod tests {
         let Action::Sql(args) = Cli::try_parse_from(["kv-bench", "sql"]).unwrap().action else {
             panic!();
         };
-        assert_eq!(args.workload, SqlWorkload::ALL);
+        assert_eq!(args.workload, SqlWorkload::ALL.map(sql::Choice::Operation));
         assert_eq!(args.systems, [SystemKind::Meridian, SystemKind::Postgres]);
         let line = "kv-bench sql --workload tpcb --scale 50 --clients 64 --regions 3 --delay a-b=30ms --json";
         assert!(Cli::try_parse_from(line.split(' ')).is_ok());

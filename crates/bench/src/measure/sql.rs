@@ -1,6 +1,10 @@
 //! PostgreSQL clients that run a workload in SQL. Each has its own connection and prepared
 //! statements, and waits for each answer before it sends the next statement, as pgbench does.
 
+pub mod queries;
+pub mod scripts;
+pub mod tpcc;
+
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use tokio_postgres::Statement;
@@ -14,13 +18,9 @@ use crate::system::conflicts::ConflictRetries;
 use crate::system::{Region, SqlSession, System, message_of};
 use crate::workload::sql::{Call, SqlGenerator, SqlSize, SqlWorkload, create_tables};
 
-/// What the clients of one measurement do.
+/// The clients and the times of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct SqlLoad {
-    /// What they run.
-    pub workload: SqlWorkload,
-    /// The tables.
-    pub size: SqlSize,
     /// The seed of all operations.
     pub seed: u64,
     /// The number of the measurement. Each has its own operations.
@@ -33,14 +33,22 @@ pub struct SqlLoad {
     pub length: std::time::Duration,
 }
 
+impl SqlLoad {
+    fn times(&self) -> Times {
+        Times {
+            warm_up: self.warm_up,
+            length: self.length,
+            rate: None,
+        }
+    }
+}
+
 /// Creates the tables and their rows.
 ///
 /// # Errors
 /// A statement fails.
 pub async fn load_tables(system: &dyn System, size: SqlSize) -> Result<()> {
-    let address = system.sql_addresses(None)?.into_iter().next();
-    let address = address.ok_or_else(|| Error::Usage(format!("{} does not serve SQL", system.kind())))?;
-    let session = SqlSession::connect(address).await?;
+    let session = scripts::connect(system, "public").await?;
     for statement in create_tables(size) {
         session.query_first(&statement).await?;
     }
@@ -54,6 +62,8 @@ pub async fn load_tables(system: &dyn System, size: SqlSize) -> Result<()> {
 pub async fn measure_sql(
     system: &dyn System,
     regions: &[Option<Region>],
+    workload: SqlWorkload,
+    size: SqlSize,
     load: SqlLoad,
     timer: &ArrivalTimer,
 ) -> Result<Measured> {
@@ -63,18 +73,13 @@ pub async fn measure_sql(
         let addresses = addresses.iter().cycle().zip(first..).take(load.clients);
         let clients = addresses.map(async |(address, index)| {
             let session = SqlSession::connect(*address).await?;
-            let generator = SqlGenerator::new(load.workload, load.size, load.seed, load.number, index);
-            let client = SqlClient::prepare(session, load.workload, generator).await?;
+            let generator = SqlGenerator::new(workload, size, load.seed, load.number, index);
+            let client = SqlClient::prepare(session, workload, generator).await?;
             Ok::<_, Error>(Box::new(client) as Box<dyn Worker>)
         });
         by_region.push((*region, try_join_all(clients).await?));
     }
-    let times = Times {
-        warm_up: load.warm_up,
-        length: load.length,
-        rate: None,
-    };
-    Ok(run(system, by_region, times, timer).await)
+    Ok(run(system, by_region, load.times(), timer).await)
 }
 
 /// A client with its connection and the generator of its operations.
@@ -90,6 +95,13 @@ enum Problem {
     /// It can run again.
     Conflict,
     Failure(Failure),
+}
+
+impl Problem {
+    fn missing_row() -> Self {
+        let what = "a row that was written before is missing";
+        Self::Failure(Failure::Failed(what.to_owned()))
+    }
 }
 
 impl From<tokio_postgres::Error> for Problem {
@@ -134,31 +146,35 @@ impl SqlClient {
             };
             // All rows were written before.
             if rows == 0 && !values.is_empty() {
-                let what = "a row that was written before is missing";
-                return Err(Problem::Failure(Failure::Failed(what.to_owned())));
+                return Err(Problem::missing_row());
             }
         }
         Ok(())
     }
+}
 
-    async fn run_until_committed(&self, calls: &[Call]) -> Result<Success, Failure> {
-        let mut retries = ConflictRetries::new();
-        loop {
-            let attempt = self.attempt(calls).await;
-            if attempt.is_err() && self.is_transaction {
-                // The next transaction must not start inside this one.
-                let _ = self.session.client.batch_execute("ROLLBACK").await;
+/// Makes attempts until one has no conflict.
+async fn until_committed<F: Future<Output = Result<(), Problem>>>(
+    session: &SqlSession,
+    is_transaction: bool,
+    attempt: impl Fn() -> F,
+) -> Result<Success, Failure> {
+    let mut retries = ConflictRetries::new();
+    loop {
+        let outcome = attempt().await;
+        if outcome.is_err() && is_transaction {
+            // The next transaction must not start inside this one.
+            let _ = session.client.batch_execute("ROLLBACK").await;
+        }
+        match outcome {
+            Ok(()) => {
+                return Ok(Success {
+                    aborts: retries.conflicts(),
+                    is_transaction,
+                });
             }
-            match attempt {
-                Ok(()) => {
-                    return Ok(Success {
-                        aborts: retries.conflicts(),
-                        is_transaction: self.is_transaction,
-                    });
-                }
-                Err(Problem::Conflict) => retries.delay().await?,
-                Err(Problem::Failure(failure)) => return Err(failure),
-            }
+            Err(Problem::Conflict) => retries.delay().await?,
+            Err(Problem::Failure(failure)) => return Err(failure),
         }
     }
 }
@@ -166,6 +182,8 @@ impl SqlClient {
 impl Worker for SqlClient {
     fn run_one(&mut self) -> BoxFuture<'_, Result<Success, Failure>> {
         let calls = self.generator.draw();
-        async move { self.run_until_committed(&calls).await }.boxed()
+        let this = &*self;
+        async move { until_committed(&this.session, this.is_transaction, || this.attempt(&calls)).await }
+            .boxed()
     }
 }

@@ -39,6 +39,15 @@ impl SqlSession {
         Ok(Self { client, driver })
     }
 
+    /// Makes names refer to the tables of a schema, and times look the same on all systems.
+    ///
+    /// # Errors
+    /// The server refuses the settings.
+    pub async fn use_schema(&self, schema: &str) -> Result<()> {
+        let settings = format!("SET search_path = {schema}; SET timezone = 'UTC'");
+        self.query_first(&settings).await.map(drop)
+    }
+
     /// Runs a statement and returns the first column of its first row.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use kv_bench::command::compare::{RunArgs, measure_all};
 use kv_bench::command::overload::{OverloadArgs, overload};
 use kv_bench::command::running::RunningSystems;
 use kv_bench::command::sql;
+use kv_bench::measure::sql::scripts::connect;
 use kv_bench::system::SystemKind;
 use kv_bench::workload::Workload;
 use kv_bench::workload::sql::SqlWorkload;
@@ -155,4 +156,57 @@ async fn every_sql_workload_runs() {
         let has_transactions = ["tpcb", "simple-update", "ten-statements"].contains(&result.workload);
         assert_eq!(result.aborts_per_commit.is_some(), has_transactions, "{result:?}");
     }
+}
+
+/// All files load, and each query gives the same answer in all of its runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_query_of_the_suites_runs() {
+    let dir = tempfile::tempdir().unwrap();
+    let line = "kv-bench sql --systems dev --workload everyday,reports,in-list,many-joins --rows 2000 --keys 100 \
+                --timeout 120 --most-runs 2";
+    let Action::Sql(args) = parsed(line, dir.path()) else {
+        panic!("{line}");
+    };
+    let running = sql::start(&args).await.unwrap();
+    let results = sql::measure_suites(&running, &args).await.unwrap();
+    running.stop().await;
+    let count = |workload| {
+        results
+            .iter()
+            .filter(|result| result.workload == workload)
+            .count()
+    };
+    assert_eq!(
+        ["load", "everyday", "reports", "in-list", "many-joins"].map(count),
+        [4, 54, 22, 4, 9]
+    );
+    for result in &results {
+        assert!(result.failure.is_none() && result.p50_ms.is_some(), "{result:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tpcc_stays_consistent_and_its_checks_find_a_lost_line() {
+    let dir = tempfile::tempdir().unwrap();
+    let line = "kv-bench sql --systems dev --workload tpcc --rows 2000 --scale 2 --keys 100 --clients 3 --seconds 4 --warm-up 0";
+    let Action::Sql(args) = parsed(line, dir.path()) else {
+        panic!("{line}");
+    };
+    let running = sql::start(&args).await.unwrap();
+    let results = sql::measure_all(&running, &args, |_| ()).await.unwrap();
+    assert!(
+        results[0].ops_per_s > 0.0 && results[0].errors == 0,
+        "{results:?}"
+    );
+    sql::check_consistency(&running, &args).await.unwrap();
+    let session = connect(running.systems[0].as_ref(), "tpcc").await.unwrap();
+    let lose = "DELETE FROM order_line WHERE (warehouse, district, order_id, line) = (1, 1, 1, 1)";
+    session.query_first(lose).await.unwrap();
+    let error = sql::check_consistency(&running, &args).await.unwrap_err();
+    assert!(
+        error.to_string().contains("an order has all its lines"),
+        "{error}"
+    );
+    drop(session);
+    running.stop().await;
 }

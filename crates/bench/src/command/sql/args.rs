@@ -1,13 +1,51 @@
 //! Flags of `sql`.
 
-use clap::Args;
+use std::sync::LazyLock;
+use std::time::Duration;
 
-use super::super::args::{CommonArgs, RoundsArgs};
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
+
+use super::super::args::{CommonArgs, RoundsArgs, seconds};
+use crate::measure::sql::queries::Limits;
 use crate::system::SystemKind;
-use crate::workload::sql::{SqlSize, SqlWorkload};
+use crate::workload::sql::{SqlSize, SqlWorkload, Suite, Variables, tpcc};
 
 /// With pgbench's largest scale here, the numbers of accounts are still integers of 32 bits.
 const MOST_ROWS: i32 = 2_000_000;
+
+/// A value of `--workload`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    /// Clients repeat one operation.
+    Operation(SqlWorkload),
+    /// Clients run TPC-C's transactions.
+    Tpcc,
+    /// One client times each query of a suite.
+    Suite(Suite),
+}
+
+impl ValueEnum for Choice {
+    fn value_variants<'a>() -> &'a [Self] {
+        static ALL: LazyLock<Vec<Choice>> = LazyLock::new(|| {
+            let operations = SqlWorkload::ALL.into_iter().map(Choice::Operation);
+            let suites = Suite::value_variants().iter().copied().map(Choice::Suite);
+            operations.chain([Choice::Tpcc]).chain(suites).collect()
+        });
+        &ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::Operation(workload) => workload.to_possible_value(),
+            Self::Tpcc => {
+                let help = "TPC-C's five transactions, and its checks of consistency afterwards";
+                Some(PossibleValue::new(tpcc::NAME).help(help))
+            }
+            Self::Suite(suite) => suite.to_possible_value(),
+        }
+    }
+}
 
 /// Flags of `kv-bench sql`.
 #[derive(Debug, Args)]
@@ -22,11 +60,21 @@ pub struct SqlArgs {
         value_delimiter = ',',
         default_value = "point-read,get,point-update,tpcb,simple-update,select-only,range,join,aggregate,ten-statements"
     )]
-    pub workload: Vec<SqlWorkload>,
+    pub workload: Vec<Choice>,
     /// pgbench's scale: the number of branches, with as many accounts each as there
-    /// are keys.
+    /// are keys. Also the number of TPC-C's warehouses.
     #[arg(long, default_value = "10", value_parser = clap::value_parser!(i32).range(1..=1_000))]
     pub scale: i32,
+    /// The purchases of everyday and in-list, and the lines of the sales of reports. tpcc has the
+    /// standard's sizes with 2000000.
+    #[arg(long, default_value = "200000", value_parser = clap::value_parser!(i32).range(2_000..=5_000_000))]
+    pub rows: i32,
+    /// Seconds after which a query of everyday, reports, in-list or many-joins has failed.
+    #[arg(long, default_value = "10", value_parser = seconds)]
+    pub timeout: Duration,
+    /// The most runs of such a query on each system. Slow queries get fewer.
+    #[arg(long, default_value = "51", value_parser = clap::value_parser!(u16).range(1..))]
+    pub most_runs: u16,
     /// Clients and times.
     #[command(flatten)]
     pub rounds: RoundsArgs,
@@ -36,6 +84,30 @@ pub struct SqlArgs {
 }
 
 impl SqlArgs {
+    /// The chosen suites of queries.
+    pub fn suites(&self) -> impl Iterator<Item = Suite> {
+        self.workload.iter().filter_map(|choice| match choice {
+            Choice::Suite(suite) => Some(*suite),
+            Choice::Operation(_) | Choice::Tpcc => None,
+        })
+    }
+
+    /// How long and how often the queries of suites run.
+    pub fn limits(&self) -> Limits {
+        Limits {
+            time: self.timeout,
+            runs: self.most_runs.into(),
+        }
+    }
+
+    /// The sizes for the files of statements.
+    pub fn variables(&self) -> Variables {
+        Variables {
+            rows: self.rows,
+            warehouses: self.scale,
+        }
+    }
+
     /// How many rows to load.
     pub fn size(&self) -> SqlSize {
         SqlSize {

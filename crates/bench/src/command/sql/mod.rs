@@ -1,20 +1,26 @@
 //! `sql`: runs the same statements through the same driver on Meridian and on PostgreSQL.
 
 mod args;
+mod query_result;
+mod suites;
 
-pub use args::SqlArgs;
+pub use args::{Choice, SqlArgs};
+pub use query_result::QueryResult;
+pub use suites::measure_suites;
 
 use super::result::{WorkloadResult, table};
 use super::running::RunningSystems;
 use super::turns::{Measurement, in_turns, show_result};
 use crate::error::{Error, Result};
 use crate::load::ArrivalTimer;
+use crate::measure::sql::scripts::load;
+use crate::measure::sql::tpcc::{check_tpcc, measure_tpcc};
 use crate::measure::sql::{SqlLoad, load_tables, measure_sql};
 use crate::measure::{LoadOptions, measure};
 use crate::output::{note, print};
 use crate::system::{MeridianOptions, SystemKind};
 use crate::timer;
-use crate::workload::sql::SqlWorkload;
+use crate::workload::sql::{SqlWorkload, tpcc};
 use crate::workload::{Generators, Workload};
 
 /// The systems that serve SQL to everyone who connects.
@@ -23,24 +29,49 @@ const SYSTEMS: [SystemKind; 3] = [SystemKind::Dev, SystemKind::Meridian, SystemK
 /// Starts the systems, measures them and prints the results.
 ///
 /// # Errors
-/// A system does not start, a measurement fails, or the results cannot be printed.
+/// A system does not start, a measurement, a query or a check fails, or the results cannot be
+/// printed.
 pub async fn run(args: &SqlArgs) -> Result<()> {
     let running = start(args).await?;
-    let mut printed = Ok(());
-    let results = measure_all(&running, args, |result| {
-        printed = show_result(result, args.common.json);
-    });
-    let results = results.await;
+    let outcome = measure_and_print(&running, args).await;
     running.stop().await;
-    let results = results?;
-    printed?;
-    if args.common.json {
-        return Ok(());
-    }
-    print(&table(&results))
+    outcome
 }
 
-/// Starts the systems with all tables.
+async fn measure_and_print(running: &RunningSystems, args: &SqlArgs) -> Result<()> {
+    let queries = measure_suites(running, args).await?;
+    suites::print_suites(running, args, &queries)?;
+    let mut printed = Ok(());
+    let results = measure_all(running, args, |result| {
+        printed = show_result(result, args.common.json);
+    });
+    let results = results.await?;
+    printed?;
+    if !args.common.json && !results.is_empty() {
+        print(&table(&results))?;
+    }
+    check_consistency(running, args).await?;
+    suites::require_success(&queries)
+}
+
+/// Checks what TPC-C's transactions have left, if they were chosen.
+///
+/// # Errors
+/// A condition of consistency does not hold.
+pub async fn check_consistency(running: &RunningSystems, args: &SqlArgs) -> Result<()> {
+    if args.workload.contains(&Choice::Tpcc) {
+        for system in &running.systems {
+            check_tpcc(system.as_ref(), args.variables()).await?;
+            note(&format!(
+                "{}: TPC-C's conditions of consistency hold",
+                system.kind()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Starts the systems with the tables of the chosen workloads. Suites load their own.
 ///
 /// # Errors
 /// A system does not start, or does not serve SQL.
@@ -56,14 +87,24 @@ pub async fn start(args: &SqlArgs) -> Result<RunningSystems> {
     };
     let most_clients = args.rounds.most_clients();
     let running = RunningSystems::start_with(&args.systems, &args.common, most_clients, meridian).await?;
+    let has_operations = args
+        .workload
+        .iter()
+        .any(|choice| matches!(choice, Choice::Operation(_)));
     for system in &running.systems {
-        note(&format!("{}: creating the tables", system.kind()));
-        load_tables(system.as_ref(), args.size()).await?;
+        if has_operations {
+            note(&format!("{}: creating the tables", system.kind()));
+            load_tables(system.as_ref(), args.size()).await?;
+        }
+        if args.workload.contains(&Choice::Tpcc) {
+            note(&format!("{}: loading {}", system.kind(), tpcc::TABLES.name));
+            load(system.as_ref(), tpcc::NAME, tpcc::TABLES, args.variables()).await?;
+        }
     }
     Ok(running)
 }
 
-/// Makes all measurements, and passes each result to `show` as soon as it is complete.
+/// Makes all measurements of throughput, and passes each result to `show` when it is complete.
 ///
 /// # Errors
 /// Clients cannot connect.
@@ -75,17 +116,20 @@ pub async fn measure_all(
     let timer = ArrivalTimer::Exact(timer::exact()?);
     let regions = running.regions.of_clients();
     let (mut results, mut number) = (Vec::new(), 0);
-    for workload in &args.workload {
+    for choice in &args.workload {
+        let (name, operation) = match choice {
+            Choice::Operation(workload) => (workload.name(), Some(*workload)),
+            Choice::Tpcc => (tpcc::NAME, None),
+            Choice::Suite(_) => continue,
+        };
         for clients in &args.rounds.clients {
             let measurement = Measurement {
-                workload: workload.name(),
+                workload: name,
                 clients: *clients as usize,
                 rounds: args.rounds.rounds,
                 rate: None,
             };
             let load = SqlLoad {
-                workload: *workload,
-                size: args.size(),
                 seed: args.common.seed,
                 number,
                 clients: measurement.clients,
@@ -94,11 +138,14 @@ pub async fn measure_all(
             };
             let measured = in_turns(running, measurement, async |system, round| {
                 let number = number + round;
-                if *workload == SqlWorkload::Get {
-                    let load = get(args, load, number);
-                    return measure(system, &regions, load, &timer).await;
+                let load = SqlLoad { number, ..load };
+                match operation {
+                    Some(SqlWorkload::Get) => measure(system, &regions, get(args, load), &timer).await,
+                    Some(workload) => {
+                        measure_sql(system, &regions, workload, args.size(), load, &timer).await
+                    }
+                    None => measure_tpcc(system, &regions, args.variables(), load, &timer).await,
                 }
-                measure_sql(system, &regions, SqlLoad { number, ..load }, &timer).await
             });
             let measured = measured.await?;
             number += measurement.rounds;
@@ -110,9 +157,9 @@ pub async fn measure_all(
 }
 
 /// The key-value interface with the same clients and times.
-fn get(args: &SqlArgs, load: SqlLoad, number: u32) -> LoadOptions {
+fn get(args: &SqlArgs, load: SqlLoad) -> LoadOptions {
     LoadOptions {
-        generators: Generators::new(Workload::Get, args.common.data_size(), load.seed, number),
+        generators: Generators::new(Workload::Get, args.common.data_size(), load.seed, load.number),
         clients: load.clients,
         warm_up: load.warm_up,
         length: load.length,

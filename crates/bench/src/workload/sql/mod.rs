@@ -1,13 +1,18 @@
 //! The workloads in SQL: the same statements for every system.
 
 mod generator;
+mod script;
+mod suite;
 mod tables;
+pub mod tpcc;
 
 use std::fmt;
 
 use clap::ValueEnum;
 
 pub use generator::{Call, SqlGenerator};
+pub use script::{Block, Script, Step, Variables};
+pub use suite::Suite;
 pub use tables::{SqlSize, create_tables};
 
 /// A workload in SQL.

@@ -196,8 +196,13 @@ async fn sql(
     let tls = node.tls.as_ref().map(|status| status.tls.clone());
     let budget =
         meridian_sql_gateway::budget(node.node.settings.memory_bytes.or_else(crate::memory::available));
+    let data_dir = node.node.data_dir.clone().filter(|dir| dir.is_dir());
+    let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
+    let options = meridian_sql_gateway::Options::within(budget)
+        .settings(node.file.cluster.sql.clone())
+        .temp_files(&temp_dir, node.node.settings.sql_temp_bytes);
     let started = meridian_sql_gateway::start_with(
-        meridian_sql_gateway::Options::within(budget).settings(node.file.cluster.sql.clone()),
+        options,
         config,
         common.env.clone(),
         node.access.clone(),

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{BATCH, Output, Rows, Run, produce};
+use super::stream::Pace;
+use super::{BATCH, Output, Rows, Run, pause, produce};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::memory::{Held, size};
@@ -42,12 +44,32 @@ impl Made for () {
 /// Collects the rows that an operator computes, and sends them batch by batch.
 pub(super) struct Batch {
     rows: Vec<Row>,
+    max_rows: usize,
     bytes: usize,
     /// These rows, or those that were sent last if they are larger: the reader may still have them.
     held: Held,
 }
 
 impl Batch {
+    pub(super) fn new(held: Held, max_rows: usize) -> Self {
+        Self {
+            rows: Vec::new(),
+            max_rows,
+            bytes: 0,
+            held,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes the rows, for a reader that counts them itself.
+    pub(super) fn take(&mut self) -> Vec<Row> {
+        self.bytes = 0;
+        std::mem::take(&mut self.rows)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -56,7 +78,7 @@ impl Batch {
     pub(super) fn push(&mut self, row: Row) -> SqlResult<bool> {
         self.bytes = self.bytes.saturating_add(size::owned_row(&row));
         self.rows.push(row);
-        let is_full = self.rows.len() >= BATCH || self.bytes >= BATCH_BYTES;
+        let is_full = self.rows.len() >= self.max_rows || self.bytes >= BATCH_BYTES;
         if is_full {
             self.held.set(self.bytes)?;
         }
@@ -137,10 +159,19 @@ impl Fetch {
 
 impl Run {
     pub(super) fn batch(&self) -> Batch {
-        Batch {
-            rows: Vec::new(),
-            bytes: 0,
-            held: self.memory.hold(),
+        Batch::new(self.memory.hold(), self.batch_rows())
+    }
+
+    /// The setting `meridian.batch_rows`.
+    pub(super) fn batch_rows(&self) -> usize {
+        self.batch_rows.get().copied().unwrap_or(BATCH)
+    }
+
+    /// The same rows, in smaller batches if the session asks for those.
+    pub(super) fn rebatched<'a>(&self, rows: Rows<'a>) -> Rows<'a> {
+        match self.batch_rows() < BATCH {
+            true => self.mapped(rows, |row| Ok(Some((row, 0)))),
+            false => rows,
         }
     }
 
@@ -153,14 +184,25 @@ impl Run {
     ) -> Rows<'a, R> {
         let mut held = self.memory.hold();
         let mut rest = Vec::new().into_iter();
-        let mut failure = None;
+        let (mut failure, max_rows) = (None, self.batch_rows());
+        let (mut pace, mut pausing) = (Pace::default(), None::<BoxFuture<'static, ()>>);
         let batches = stream::poll_fn(move |context| {
             loop {
-                let (mut results, mut bytes) = (Vec::with_capacity(rest.len().min(BATCH)), 0_usize);
+                if let Some(pause) = &mut pausing {
+                    ready!(pause.as_mut().poll(context));
+                    pausing = None;
+                }
+                let (mut results, mut bytes) = (Vec::with_capacity(rest.len().min(max_rows)), 0_usize);
                 while bytes < BATCH_BYTES
+                    && results.len() < max_rows
                     && failure.is_none()
+                    && pausing.is_none()
                     && let Some(row) = rest.next()
                 {
+                    // A page of a scan can be long, and a filter may pass none of its rows.
+                    if pace.is_due(1) {
+                        pausing = Some(Box::pin(pause()));
+                    }
                     match map(row) {
                         Ok(Some((result, size))) => {
                             bytes = bytes.saturating_add(size);
@@ -177,8 +219,12 @@ impl Run {
                 if let Some(error) = failure.take() {
                     return Poll::Ready(Some(Err(error)));
                 }
+                if pausing.is_some() {
+                    continue;
+                }
                 match ready!(input.poll_next_unpin(context)) {
-                    Some(batch) => rest = batch?.into_iter(),
+                    // The input pauses between its batches.
+                    Some(batch) => (rest, pace) = (batch?.into_iter(), Pace::default()),
                     None => return Poll::Ready(None),
                 }
             }

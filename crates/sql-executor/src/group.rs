@@ -1,188 +1,43 @@
-//! GROUP BY and aggregate functions.
+//! GROUP BY, by hashing.
+//!
+//! When memory is full, the groups in it go on, and the rows of all others are spilled to
+//! partitions by the hashes of their keys. Each partition is then grouped in the same way. So no
+//! state of an aggregate is ever written, and the rows of a group keep their order.
 
-use std::collections::{BTreeMap, HashSet};
+mod state;
+
 use std::sync::Arc;
 
-use indexmap::IndexMap;
-use indexmap::map::Entry;
+use futures::TryStreamExt;
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::plan::{Grouping, Plan, has_uneven_padding};
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::{Datum, SqlResult};
 
-use super::set::insert_counted;
-use super::sort::{HashKey, compare, eval_keys, trimmed};
-use super::{Rows, Run, produce};
-use meridian_sql_functions::Accumulator;
-use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
-use meridian_sql_ir::function::{Descriptor, Implementation};
-use meridian_sql_ir::plan::{AggregateCall, Grouping, has_uneven_padding};
-use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+pub(crate) use self::state::accumulator;
+use self::state::{Aggregator, State};
+use crate::eval::is_plain;
+use crate::sort::trimmed;
+use crate::spill::{Partitions, Spill, Tape};
+use crate::stream::Pace;
+use crate::tables::{Flat, KeyTable, eval_into, hash_key};
+use crate::{Output, Rows, Run, produce};
 
-/// The state of one aggregate in one group.
-struct State {
-    accumulator: Box<dyn Accumulator>,
-    /// The memory of the accumulator after the last row.
-    bytes: usize,
-    kept: Option<Box<Kept>>,
-}
-
-/// The arguments that an aggregate with DISTINCT or ORDER BY keeps.
-#[derive(Default)]
-struct Kept {
-    /// The arguments so far, for DISTINCT.
-    seen: HashSet<HashKey>,
-    /// The arguments with their sort keys, for ORDER BY.
-    ordered: Vec<(Row, Row)>,
-}
-
-/// The state of an aggregate before its first row.
-pub(crate) fn accumulator(function: &Descriptor, args: &[Expr]) -> SqlResult<Box<dyn Accumulator>> {
-    let Implementation::Aggregate(aggregate) = function.implementation else {
-        return Err(SqlError::internal(format!(
-            "{} is not an aggregate",
-            function.name
-        )));
-    };
-    Ok((aggregate.begin)(
-        &args.iter().map(|arg| arg.ty.oid).collect::<Vec<_>>(),
-    ))
-}
-
-impl State {
-    fn new(call: &AggregateCall) -> SqlResult<Self> {
-        let accumulator = accumulator(call.function, &call.args)?;
-        Ok(Self {
-            bytes: accumulator.bytes(),
-            accumulator,
-            kept: None,
+impl Run {
+    pub(crate) fn group<'a>(&'a self, grouping: &'a Grouping, env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let spill = self.spill(&env);
+            let mut groups = Groups::new(grouping, &env, spill, 0);
+            groups.add_input(self, &env).await?;
+            let mut waiting = groups.finish(&mut out).await?;
+            while let Some((depth, tape)) = waiting.pop() {
+                let mut groups = Groups::new(grouping, &env, spill, depth);
+                groups.add_spilled(tape.rows()).await?;
+                waiting.extend(groups.finish(&mut out).await?);
+            }
+            Ok(())
         })
     }
-
-    #[inline]
-    fn add(&mut self, call: &AggregateCall, row: &[Datum], env: &Env, held: &mut Held) -> SqlResult<()> {
-        // Most aggregates take a column as it is, or nothing.
-        let is_plain = call.filter.is_none() && !call.is_distinct && call.order.is_empty();
-        match call.args.as_slice() {
-            [] if is_plain => self.accumulator.add(&[]),
-            [arg] if is_plain => match arg.at_hand(row, env) {
-                Some(value) if !value.is_null() => self.accumulator.add(std::slice::from_ref(value)),
-                _ => self.add_evaluated(call, row, env, held),
-            },
-            _ => self.add_evaluated(call, row, env, held),
-        }
-    }
-
-    #[inline(never)]
-    fn add_evaluated(
-        &mut self,
-        call: &AggregateCall,
-        row: &[Datum],
-        env: &Env,
-        held: &mut Held,
-    ) -> SqlResult<()> {
-        if let Some(filter) = &call.filter
-            && !filter.holds(row, env)?
-        {
-            return Ok(());
-        }
-        // One argument needs no allocation.
-        let (one, several);
-        let args: &[Datum] = match call.args.as_slice() {
-            [arg] => {
-                one = [arg.eval(row, env)?];
-                &one
-            }
-            args => {
-                several = eval_all(args, row, env)?;
-                &several
-            }
-        };
-        if call.function.is_strict && args.iter().any(Datum::is_null) {
-            return Ok(());
-        }
-        if !call.is_distinct && call.order.is_empty() {
-            return self.accumulator.add(args);
-        }
-        if self.kept.is_none() {
-            // With the smallest buffer of a list or hash table.
-            held.add(size_of::<Kept>() + 4 * size_of::<(Row, Row)>())?;
-        }
-        let kept = self.kept.get_or_insert_default();
-        if call.is_distinct
-            && !insert_counted(&mut kept.seen, trimmed(args.to_vec(), &padded(&call.args)), held)?
-        {
-            return Ok(());
-        }
-        if call.order.is_empty() {
-            return self.accumulator.add(args);
-        }
-        let (keys, args) = (eval_keys(&call.order, row, env)?, args.to_vec());
-        held.add_row(&keys, size::slot::<Row>())?;
-        held.add_row(&args, size::slot::<Row>())?;
-        kept.ordered.push((keys, args));
-        Ok(())
-    }
-
-    /// Counts what the accumulator has grown.
-    #[inline]
-    fn count(&mut self, held: &mut Held) -> SqlResult<()> {
-        let bytes = self.accumulator.bytes();
-        if bytes > self.bytes {
-            held.add(bytes - self.bytes)?;
-            self.bytes = bytes;
-        }
-        Ok(())
-    }
-
-    fn result(&mut self, call: &AggregateCall, env: &Env, held: &mut Held) -> SqlResult<Datum> {
-        let mut ordered = self.kept.take().map(|kept| kept.ordered).unwrap_or_default();
-        ordered.sort_by(|(a, _), (b, _)| compare(a, b, &call.order));
-        for (_, args) in ordered {
-            self.accumulator.add(&args)?;
-            self.count(held)?;
-        }
-        self.accumulator.result(&env.context)
-    }
-}
-
-/// Adds a row to a group.
-fn add(
-    states: &mut [State],
-    grouping: &Grouping,
-    row: &[Datum],
-    env: &Env,
-    held: &mut Held,
-) -> SqlResult<()> {
-    for (state, call) in states.iter_mut().zip(&grouping.aggregates) {
-        state.add(call, row, env, held)?;
-        state.count(held)?;
-    }
-    Ok(())
-}
-
-/// The groups in the order of their first rows, by the number of their grouping set and their keys.
-type Groups = IndexMap<(usize, HashKey), Box<[State]>>;
-
-/// The memory of a group in `Groups`: its entry with the hash, and its position in the hash table.
-const GROUP_SLOT: usize = size::slot::<(usize, (usize, HashKey), Box<[State]>)>() + size::slot::<usize>();
-
-/// The states of a group, which begins if it is new.
-fn group<'a>(
-    groups: &'a mut Groups,
-    key: (usize, HashKey),
-    grouping: &Grouping,
-    held: &mut Held,
-) -> SqlResult<&'a mut [State]> {
-    Ok(match groups.entry(key) {
-        Entry::Occupied(found) => found.into_mut(),
-        Entry::Vacant(new) => {
-            let states: Box<[State]> = grouping
-                .aggregates
-                .iter()
-                .map(State::new)
-                .collect::<SqlResult<_>>()?;
-            held.add_row(&new.key().1.0, GROUP_SLOT + states_bytes(&states))?;
-            new.insert(states)
-        }
-    })
 }
 
 /// The positions of the expressions whose trailing spaces do not count.
@@ -195,71 +50,243 @@ fn padded(exprs: &[Expr]) -> Vec<usize> {
         .collect()
 }
 
-fn states_bytes(states: &[State]) -> usize {
-    size_of_val(states) + states.iter().map(|state| state.bytes).sum::<usize>()
+/// The groups in memory, in the order of their first rows.
+///
+/// The key of a group has the values of GROUP BY. With several grouping sets, those that its set
+/// lacks are NULL, and the number of the set follows.
+struct Groups<'a> {
+    grouping: &'a Grouping,
+    env: &'a Env,
+    spill: &'a Arc<Spill>,
+    aggregators: Vec<Aggregator<'a>>,
+    table: KeyTable,
+    states: Flat<State>,
+    /// The keys that the table has without trailing spaces.
+    padded: Vec<usize>,
+    /// If there are such, the keys as the first rows had them.
+    untrimmed: Flat<Datum>,
+    /// Keys, each followed by a row.
+    spilled: Option<Partitions>,
+    /// How often these rows were spilled before.
+    depth: u64,
+    held: Held,
 }
 
-impl Run {
-    pub(crate) fn group<'a>(&'a self, grouping: &'a Grouping, env: Arc<Env>) -> Rows<'a> {
-        produce(move |mut out| async move {
-            let mut held = self.memory.hold();
-            let mut groups = Groups::new();
-            // By its number, the keys of a group as its first row had them, if they are trimmed.
-            let (padded, mut untrimmed) = (padded(&grouping.keys), BTreeMap::new());
-            // One group needs no keys.
-            let is_single = grouping.keys.is_empty() && grouping.sets.len() == 1;
-            let add_row = |row: &[Datum]| {
-                if is_single && let Some((_, states)) = groups.first_mut() {
-                    return add(states, grouping, row, &env, &mut held);
-                }
-                let keys = eval_all(&grouping.keys, row, &env)?;
-                for (number, set) in grouping.sets.iter().enumerate() {
-                    let key =
-                        keys.iter()
-                            .enumerate()
-                            .map(|(position, value)| match set.contains(&position) {
-                                true => value.clone(),
-                                false => Datum::Null,
-                            });
-                    let (known, hashed) = (groups.len(), HashKey(trimmed(key.clone().collect(), &padded)));
-                    let states = group(&mut groups, (number, hashed), grouping, &mut held)?;
-                    add(states, grouping, row, &env, &mut held)?;
-                    if !padded.is_empty() && groups.len() > known {
-                        held.add_row(
-                            untrimmed.entry(known).or_insert(key.collect()),
-                            size::slot::<Row>(),
-                        )?;
-                    }
-                }
-                Ok(())
+impl<'a> Groups<'a> {
+    fn new(grouping: &'a Grouping, env: &'a Env, spill: &'a Arc<Spill>, depth: u64) -> Self {
+        Self {
+            grouping,
+            env,
+            spill,
+            aggregators: grouping.aggregates.iter().map(Aggregator::new).collect(),
+            table: KeyTable::new(),
+            states: Flat::new(grouping.aggregates.len()),
+            padded: padded(&grouping.keys),
+            untrimmed: Flat::new(grouping.keys.len()),
+            spilled: None,
+            depth,
+            held: spill.hold(),
+        }
+    }
+
+    async fn add_input(&mut self, run: &Run, env: &Arc<Env>) -> SqlResult<()> {
+        let Grouping {
+            input, keys, sets, ..
+        } = self.grouping;
+        // A projection is computed row by row into the same memory.
+        let (input, projection) = match input {
+            Plan::Project(inner, exprs) if run.fusible(inner).is_some() && exprs.iter().all(is_plain) => {
+                (&**inner, Some(exprs))
+            }
+            _ => (input, None),
+        };
+        let is_simple = matches!(sets.as_slice(), [set] if (0..keys.len()).all(|key| set.contains(&key)));
+        let (mut projected, mut values, mut key) = (Row::new(), Row::new(), Row::new());
+        let add_row = |row: &[Datum]| {
+            let row = match projection {
+                Some(exprs) => eval_into(&mut projected, exprs, row, env).map(|()| projected.as_slice())?,
+                None => row,
             };
-            self.for_each_row(&grouping.input, env.clone(), add_row).await?;
-            // A set without keys has a group even if there are no rows.
-            for (number, _) in grouping.sets.iter().enumerate().filter(|(_, set)| set.is_empty()) {
-                let key = HashKey(vec![Datum::Null; grouping.keys.len()]);
-                group(&mut groups, (number, key), grouping, &mut held)?;
+            if is_simple && keys.is_empty() && self.table.len() > 0 {
+                return self.add_to(0, row);
             }
-            let mut batch = self.batch();
-            for (index, ((number, HashKey(key)), mut states)) in groups.into_iter().enumerate() {
-                let mut row = untrimmed.remove(&index).unwrap_or(key);
-                let set = grouping.sets.get(number).map(Vec::as_slice).unwrap_or_default();
-                let key_bytes = size::owned_row(&row);
-                row.reserve_exact(states.len() + grouping.groupings.len());
-                for (state, call) in states.iter_mut().zip(&grouping.aggregates) {
-                    row.push(state.result(call, &env, &mut held)?);
-                }
-                for keys in &grouping.groupings {
-                    // One bit for each argument: 1 if the grouping set does not have it.
-                    row.push(Datum::Int4(
-                        keys.iter()
-                            .fold(0, |bits, key| bits << 1 | i32::from(!set.contains(key))),
-                    ));
-                }
-                held.release(key_bytes + states_bytes(&states));
-                drop(states);
-                batch.add(row, &mut out).await?;
+            eval_into(&mut values, keys, row, env)?;
+            if is_simple {
+                return self.add(&values, row);
             }
-            batch.send(&mut out).await
-        })
+            (0..sets.len()).try_for_each(|set| {
+                self.key_in_set(set, &values, &mut key);
+                self.add(&key, row)
+            })
+        };
+        run.for_each_row(input, env.clone(), add_row).await?;
+        // A set without keys has a group even if there are no rows.
+        for (set, _) in sets.iter().enumerate().filter(|(_, set)| set.is_empty()) {
+            self.key_in_set(set, &[], &mut key);
+            self.group(&key, &[])?;
+        }
+        Ok(())
+    }
+
+    async fn add_spilled(&mut self, mut rows: Rows<'_>) -> SqlResult<()> {
+        let width = self.grouping.keys.len() + usize::from(self.grouping.sets.len() > 1);
+        while let Some(batch) = rows.try_next().await? {
+            for (key, row) in batch.iter().filter_map(|row| row.split_at_checked(width)) {
+                self.add(key, row)?;
+            }
+            self.spill.flush().await?;
+        }
+        Ok(())
+    }
+
+    fn key_in_set(&self, number: usize, values: &[Datum], key: &mut Row) {
+        let Grouping { keys, sets, .. } = self.grouping;
+        key.clear();
+        key.resize(keys.len(), Datum::Null);
+        for position in sets.get(number).into_iter().flatten() {
+            if let (Some(to), Some(value)) = (key.get_mut(*position), values.get(*position)) {
+                to.clone_from(value);
+            }
+        }
+        if sets.len() > 1 {
+            key.push(Datum::Int4(i32::try_from(number).unwrap_or(i32::MAX)));
+        }
+    }
+
+    /// The grouping set of a key.
+    fn set_of(&self, key: &[Datum]) -> &'a [usize] {
+        let number = key.get(self.grouping.keys.len()).and_then(Datum::as_int);
+        let number = number.and_then(|number| usize::try_from(number).ok());
+        self.grouping
+            .sets
+            .get(number.unwrap_or(0))
+            .map(Vec::as_slice)
+            .unwrap_or_default()
+    }
+
+    #[inline]
+    fn add(&mut self, key: &[Datum], row: &[Datum]) -> SqlResult<()> {
+        match self.group(key, row)? {
+            Some(group) => self.add_to(group, row),
+            None => Ok(()),
+        }
+    }
+
+    #[inline]
+    fn add_to(&mut self, group: usize, row: &[Datum]) -> SqlResult<()> {
+        for (aggregator, state) in self.aggregators.iter_mut().zip(self.states.get_mut(group)) {
+            aggregator.add((group, state), row, self.env, &mut self.held)?;
+        }
+        Ok(())
+    }
+
+    /// The number of a row's group, which begins if it is new. `None`: the row was spilled instead.
+    #[inline]
+    fn group(&mut self, key: &[Datum], row: &[Datum]) -> SqlResult<Option<usize>> {
+        let has_spaces = |at: &usize| {
+            key.get(*at)
+                .and_then(Datum::as_text)
+                .is_some_and(|text| text.ends_with(' '))
+        };
+        let without_spaces = self
+            .padded
+            .iter()
+            .any(has_spaces)
+            .then(|| trimmed(key.to_vec(), &self.padded));
+        let hashed = without_spaces.as_deref().unwrap_or(key);
+        let hash = hash_key(hashed);
+        if let Some(group) = self.table.find(hash, hashed) {
+            return Ok(Some(group));
+        }
+        // Memory can become free again, but a group must not begin after rows of it were spilled.
+        let is_full = self.spilled.is_some() || self.spill.is_table_full(self.table.len(), &self.held);
+        if is_full && !self.set_of(key).is_empty() {
+            let spilled = self
+                .spilled
+                .get_or_insert_with(|| Partitions::new(self.spill, self.depth));
+            return spilled.push(hash, key.iter().chain(row)).map(|_| None);
+        }
+        self.begin(key)?;
+        self.table.push(hash, hashed, &mut self.held).map(Some)
+    }
+
+    fn begin(&mut self, key: &[Datum]) -> SqlResult<()> {
+        if !self.padded.is_empty() {
+            let values = key.get(..self.grouping.keys.len()).unwrap_or_default();
+            self.held.add_values(values, 0)?;
+            self.untrimmed.push(values.iter().cloned());
+        }
+        let mut counted = Ok(());
+        self.states.push(self.aggregators.iter().map(|aggregator| {
+            let state = aggregator.begin();
+            let state =
+                state.and_then(|state| self.held.add(size_of::<State>() + state.bytes()).map(|()| state));
+            state.unwrap_or_else(|error| {
+                counted = Err(error);
+                State::Count(0)
+            })
+        }));
+        counted
+    }
+
+    /// Sends the groups, and returns the partitions of the other rows with their depth.
+    async fn finish(mut self, out: &mut Output) -> SqlResult<Vec<(u64, Arc<Tape>)>> {
+        let tapes = match self.spilled.take() {
+            Some(partitions) => partitions.finish().await?,
+            None => Vec::new(),
+        };
+        let (mut batch, mut pace, mut freed) = (self.spill.batch(), Pace::default(), 0);
+        for group in 0..self.table.len() {
+            for (aggregator, state) in self.aggregators.iter().zip(self.states.get_mut(group)) {
+                if let State::Ordered(rows) = state {
+                    pace.step(rows.len()).await;
+                    Box::pin(aggregator.add_ordered(state, self.spill, &mut self.held)).await?;
+                }
+                freed += state.bytes();
+            }
+            if batch.push(self.take_row(group)?)? {
+                self.held.release(std::mem::take(&mut freed));
+                batch.send(out).await?;
+            }
+        }
+        self.held.release(freed);
+        batch.send(out).await?;
+        self.table.keys.discard().await;
+        self.states.discard().await;
+        for aggregator in self.aggregators {
+            aggregator.seen.keys.discard().await;
+        }
+        let tapes = tapes.into_iter().filter(|tape| tape.len() > 0);
+        Ok(tapes.map(|tape| (self.depth + 1, tape)).collect())
+    }
+
+    /// The result for a group.
+    fn take_row(&mut self, group: usize) -> SqlResult<Row> {
+        let Grouping {
+            keys,
+            aggregates,
+            groupings,
+            ..
+        } = self.grouping;
+        let set = self.set_of(self.table.keys.get(group));
+        let values = match self.padded.is_empty() {
+            true => self.table.keys.get_mut(group),
+            false => self.untrimmed.get_mut(group),
+        };
+        let mut row = Vec::with_capacity(keys.len() + aggregates.len() + groupings.len());
+        row.extend(values.iter_mut().take(keys.len()).map(std::mem::take));
+        for state in self.states.get_mut(group) {
+            row.push(state::result(
+                std::mem::replace(state, State::Count(0)),
+                self.env,
+            )?);
+        }
+        // One bit for each argument of GROUPING: 1 if the grouping set does not have it.
+        let bits = |keys: &Vec<usize>| {
+            keys.iter()
+                .fold(0, |bits, key| bits << 1 | i32::from(!set.contains(key)))
+        };
+        row.extend(groupings.iter().map(bits).map(Datum::Int4));
+        Ok(row)
     }
 }

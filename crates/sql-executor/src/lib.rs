@@ -1,8 +1,8 @@
 //! Runs physical plans.
 //!
 //! Each operator is a stream of batches of rows, which pulls from the streams of its inputs. So a
-//! query with LIMIT reads no more than it needs, and only operators that need all rows keep them in
-//! memory. No batch is empty.
+//! query with LIMIT reads no more than it needs, and only operators that need all rows keep them, in
+//! memory or in a temporary file. No batch is empty.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -12,6 +12,8 @@
 //! | `scan`, `rows` | reads tables; rows as keys and values |
 //! | `point` | point queries, without a transaction |
 //! | `join`, `group`, `window`, `sort`, `set`, `cte`, `functions` | the other operators |
+//! | `hash_join`, `tables` | joins by hashing; rows and hash tables in flat arrays |
+//! | `spill` | temporary files, for rows beyond `work_mem` |
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
 //! | `modify`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
@@ -37,6 +39,7 @@ mod eval;
 mod foreign_keys;
 mod functions;
 mod group;
+mod hash_join;
 mod hash_lookup;
 mod join;
 mod key_types;
@@ -54,8 +57,10 @@ mod sequence;
 mod set;
 mod snapshot;
 mod sort;
+mod spill;
 mod stream;
 mod subquery;
+mod tables;
 mod waiting;
 mod window;
 mod write;
@@ -78,6 +83,7 @@ pub use meridian_sql_types::memory::Memory;
 pub use rows::{Entry, add_labels, entries, entry, rest_of_key, row_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
+pub use spill::{TempFile, TempFiles, TempSpace};
 pub use write::Writer;
 
 pub use meridian_sql_ir::store::pause;

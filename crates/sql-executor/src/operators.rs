@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_ir::expr::{Env, Expr, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Kind, eval_all};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::size;
@@ -19,18 +19,35 @@ enum RowStep<'a> {
     Project(&'a [Expr]),
 }
 
+/// Which column an expression is.
+fn position(expr: &Expr) -> Option<usize> {
+    match expr.kind {
+        Kind::Column(position) => Some(position),
+        _ => None,
+    }
+}
+
 impl Run {
     /// The rows of a plan.
     pub fn rows<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
+        let batch_rows = || usize::try_from(env.context.settings.integer("meridian.batch_rows"));
+        self.batch_rows
+            .get_or_init(|| batch_rows().unwrap_or(BATCH).max(1));
+        self.started(plan, move || self.operator(plan, env))
+    }
+
+    /// The rows of the operator that `start` makes for a plan.
+    pub(crate) fn started<'a>(&'a self, plan: &'a Plan, start: impl FnOnce() -> Rows<'a>) -> Rows<'a> {
+        let start = || self.measured(plan, self.rebatched(start()));
         let is_shallow = match plan {
             Plan::Project(input, _) => matches!(**input, Plan::Scan(_)),
             plan => matches!(plan, Plan::Scan(_) | Plan::Values(_)),
         };
         if is_shallow {
-            return self.measured(plan, self.operator(plan, env));
+            return start();
         }
         // Each operator polls its inputs, so the stack grows with the depth of the plan.
-        let mut rows = with_stack(|| self.measured(plan, self.operator(plan, env)));
+        let mut rows = with_stack(start);
         stream::poll_fn(move |context| with_stack(|| rows.poll_next_unpin(context))).boxed()
     }
 
@@ -43,7 +60,7 @@ impl Run {
         Ok(count)
     }
 
-    fn operator<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
+    pub(crate) fn operator<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         match plan {
             Plan::Values(rows) => self.values(rows, env),
             Plan::Scan(scan) => self.scan(scan, env, false),
@@ -67,7 +84,7 @@ impl Run {
             Plan::Join(join) => self.join(join, env),
             Plan::Aggregate(grouping) => self.group(grouping, env),
             Plan::Window(input, calls) => self.window(input, calls, env),
-            Plan::Sort(input, keys) => self.sort(input, keys, env),
+            Plan::Sort(input, keys) => self.sort(input, keys, None, env),
             Plan::Distinct(input, keys) => self.distinct(input, keys, env),
             Plan::Limit(input, limit) => self.limit(input, limit, env),
             Plan::Set {
@@ -109,7 +126,7 @@ impl Run {
 
     fn filter<'a>(&'a self, input: &'a Plan, condition: &'a Expr, env: Arc<Env>) -> Rows<'a> {
         if !is_plain(condition) {
-            return self.lazily(input, RowStep::Filter(condition), env);
+            return self.lazily(self.rows(input, env.clone()), RowStep::Filter(condition), env);
         }
         // The input still counts the memory of these rows.
         self.mapped(self.rows(input, env.clone()), move |row| {
@@ -118,13 +135,27 @@ impl Run {
     }
 
     fn project<'a>(&'a self, input: &'a Plan, exprs: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
+        if let Some(scan) = self.fusible(input)
+            && exprs.iter().all(is_plain)
+        {
+            return self.map_scan(scan, env, false, |row, env| eval_all(exprs, row, env));
+        }
+        // EXPLAIN ANALYZE needs the rows of the join.
+        if let (Plan::Join(join), None) = (input, &self.measures)
+            && join.lookup.is_none()
+            && !join.is_lateral
+            && let Some(columns) = exprs.iter().map(position).collect()
+        {
+            return self.narrowed_hash_join(join, columns, env);
+        }
+        self.projected(self.rows(input, env.clone()), exprs, env)
+    }
+
+    pub(crate) fn projected<'a>(&'a self, input: Rows<'a>, exprs: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
         if !exprs.iter().all(is_plain) {
             return self.lazily(input, RowStep::Project(exprs), env);
         }
-        if let Some(scan) = self.fusible(input) {
-            return self.map_scan(scan, env, false, |row, env| eval_all(exprs, row, env));
-        }
-        self.mapped(self.rows(input, env.clone()), move |row| {
+        self.mapped(input, move |row| {
             let made = eval_all(exprs, &row, &env)?;
             // Values that are only handed on still have two owners, and are not counted.
             let bytes = size::owned_row(&made);
@@ -134,14 +165,13 @@ impl Run {
 
     /// Evaluates expressions that are volatile or can wait. A volatile one is evaluated only for
     /// rows that the reader asks for. Otherwise batches begin small, in case it wants few.
-    fn lazily<'a>(&'a self, input: &'a Plan, step: RowStep<'a>, env: Arc<Env>) -> Rows<'a> {
+    fn lazily<'a>(&'a self, mut input: Rows<'a>, step: RowStep<'a>, env: Arc<Env>) -> Rows<'a> {
         let has_effects = match step {
             RowStep::Filter(condition) => is_volatile(condition),
             RowStep::Project(exprs) => exprs.iter().any(is_volatile),
         };
         let max_rows = if has_effects { 1 } else { BATCH };
         produce(move |mut out| async move {
-            let mut input = self.rows(input, env.clone());
             let (mut batch, mut wanted) = (self.batch(), 1);
             while let Some(rows) = input.try_next().await? {
                 for row in rows {

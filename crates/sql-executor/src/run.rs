@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
@@ -18,6 +18,7 @@ use crate::cache::ResultCache;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
 use crate::snapshot::Snapshot;
+use crate::spill::{Spill, TempSpace};
 use crate::{
     HeldLocks, Locking, Locks, Measures, PendingCheck, PendingSequences, PostponedChecks, SequenceCall,
     SequenceCalls, SequenceState, Sequences, SessionLocks,
@@ -45,6 +46,8 @@ pub struct SessionScope {
     pub locks: Arc<SessionLocks>,
     /// The time: microseconds since 2000-01-01 UTC.
     pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
+    /// Where operators spill to. `None`: their rows must fit into memory.
+    pub temp_space: Option<Arc<TempSpace>>,
     /// Binds stored definitions.
     pub definitions: &'static dyn Definitions,
 }
@@ -127,6 +130,7 @@ pub(crate) struct StatementScope {
     /// What it has done with the advisory locks of its session.
     pub(crate) advisory_calls: Mutex<AdvisoryCalls>,
     pub(crate) write_locks: Mutex<WriteLocks>,
+    pub(crate) spill: OnceLock<Arc<Spill>>,
 }
 
 /// One execution of one plan. A nested statement gets its own, from [`Run::nested`].
@@ -157,6 +161,9 @@ pub struct Run {
     pub(crate) snapshot: Snapshot,
     pub(crate) ctes: Ctes,
     pub(crate) results: ResultCache,
+    pub(crate) batch_rows: OnceLock<usize>,
+    /// How often subqueries have started.
+    pub(crate) subquery_runs: AtomicU32,
 }
 
 impl Run {
@@ -173,6 +180,7 @@ impl Run {
             next_row: AtomicU32::new(0),
             advisory_calls: Mutex::new(AdvisoryCalls::after(earlier.advisory)),
             write_locks: Mutex::default(),
+            spill: OnceLock::new(),
         };
         Self::within(txn, session, transaction, Arc::new(statement), Arc::new(memory))
     }
@@ -218,6 +226,8 @@ impl Run {
             snapshot: Snapshot::default(),
             ctes: Ctes::default(),
             results: ResultCache::default(),
+            batch_rows: OnceLock::new(),
+            subquery_runs: AtomicU32::new(0),
         }
     }
 

@@ -86,12 +86,15 @@ impl Run {
     ) -> SqlResult<()> {
         if let Some(scan) = self.fusible(plan) {
             let mut batches = self.map_scan(scan, env, false, |row, _| visit(row));
-            while batches.try_next().await?.is_some() {}
+            while batches.try_next().await?.is_some() {
+                self.flush_spilled().await?;
+            }
             return Ok(());
         }
         let mut batches = self.rows(plan, env);
         while let Some(batch) = batches.try_next().await? {
             batch.iter().try_for_each(|row| visit(row))?;
+            self.flush_spilled().await?;
         }
         Ok(())
     }

@@ -1,33 +1,35 @@
 //! DISTINCT, UNION, INTERSECT and EXCEPT.
+//!
+//! All keep a tally for each key. When memory is full, the rows with other keys are sorted by
+//! these, tallied key by key, and sorted back into their order, on which DISTINCT ON relies.
 
-use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-
-use super::sort::{HashKey, trimmed};
-use super::{Rows, Run, produce};
-use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{Plan, SetOperation};
-use meridian_sql_types::SqlResult;
-use meridian_sql_types::memory::Held;
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::{Datum, SqlResult};
+
+use crate::sort::{Order, Sorter, trimmed};
+use crate::spill::Spill;
+use crate::stream::Cursor;
+use crate::tables::{KeyTable, eval_into, hash_key, is_same_key};
+use crate::{Output, Rows, Run, produce};
 
 impl Run {
     pub(crate) fn distinct<'a>(&'a self, input: &'a Plan, keys: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
-            let mut seen = Seen::new(self.memory.hold());
-            let mut input = self.rows(input, env.clone());
-            while let Some(batch) = input.try_next().await? {
-                let mut fresh = Vec::new();
-                for row in batch {
-                    if seen.insert(eval_all(keys, &row, &env)?)? {
-                        fresh.push(row);
-                    }
-                }
-                out.send(fresh).await;
-            }
-            Ok(())
+            let mut tallies = Tallies::new(
+                SetOperation::Union,
+                false,
+                Key::Computed(keys, &env),
+                self.spill(&env),
+            );
+            tallies
+                .add(self.rows(input, env.clone()), Side::Left, &mut out)
+                .await?;
+            tallies.finish(&mut out).await
         })
     }
 
@@ -40,97 +42,212 @@ impl Run {
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
-            let mut seen = Seen::new(self.memory.hold());
-            if operation == SetOperation::Union {
+            let rows = |input| self.rows(input, env.clone());
+            if operation == SetOperation::Union && all {
                 for input in inputs {
-                    let mut input = self.rows(input, env.clone());
-                    while let Some(mut batch) = input.try_next().await? {
-                        if !all {
-                            batch = seen.fresh(batch, padded)?;
-                        }
-                        out.send(batch).await;
-                    }
+                    out.forward(rows(input)).await?;
                 }
                 return Ok(());
             }
-            let [left, right] = inputs else { return Ok(()) };
-            // How often the right side has each row.
-            let mut counts: HashMap<HashKey, usize> = HashMap::new();
-            let mut held = self.memory.hold();
-            let mut right = self.rows(right, env.clone());
-            while let Some(batch) = right.try_next().await? {
-                for row in batch {
-                    match counts.entry(HashKey(trimmed(row, padded))) {
-                        Entry::Occupied(mut count) => *count.get_mut() += 1,
-                        Entry::Vacant(count) => {
-                            held.add_row(&count.key().0, HashKey::SLOT)?;
-                            count.insert(1);
-                        }
-                    }
-                }
+            let mut tallies = Tallies::new(operation, all, Key::Row(padded), self.spill(&env));
+            let mut inputs = inputs;
+            if operation != SetOperation::Union
+                && let Some(right) = inputs.split_off_last()
+            {
+                tallies.add(rows(right), Side::Right, &mut out).await?;
             }
-            drop(right);
-            let mut left = self.rows(left, env.clone());
-            while let Some(mut batch) = left.try_next().await? {
-                batch.retain(|row| {
-                    let key = HashKey(trimmed(row.clone(), padded));
-                    let is_right = match counts.get_mut(&key) {
-                        Some(count) if !all => *count > 0,
-                        Some(count) if *count > 0 => {
-                            *count -= 1;
-                            true
-                        }
-                        _ => false,
-                    };
-                    is_right == (operation == SetOperation::Intersect)
-                });
-                if !all {
-                    batch = seen.fresh(batch, padded)?;
-                }
-                out.send(batch).await;
+            for input in inputs {
+                tallies.add(rows(input), Side::Left, &mut out).await?;
             }
-            Ok(())
+            tallies.finish(&mut out).await
         })
     }
 }
 
-/// The distinct rows so far.
+/// By what rows are compared.
+enum Key<'a> {
+    Computed(&'a [Expr], &'a Env),
+    /// All columns; these without their trailing spaces.
+    Row(&'a [usize]),
+}
+
+/// Only left rows are returned. All right ones come before them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Left,
+    Right,
+}
+
+/// What is known about one key.
+#[derive(Clone, Copy, Default)]
+struct Tally {
+    /// How many right rows are not yet used up.
+    right: u64,
+    has_left: bool,
+}
+
+impl Tally {
+    /// Counts a row, and says whether it is returned.
+    fn add(&mut self, side: Side, operation: SetOperation, all: bool) -> bool {
+        if side == Side::Right {
+            self.right += 1;
+            return false;
+        }
+        let (is_right, is_first) = (self.right > 0, !self.has_left);
+        self.right = self.right.saturating_sub(1);
+        self.has_left = true;
+        (all || is_first) && is_right == (operation == SetOperation::Intersect)
+    }
+}
+
+struct Tallies<'a> {
+    operation: SetOperation,
+    all: bool,
+    key: Key<'a>,
+    spill: &'a Arc<Spill>,
+    table: KeyTable,
+    by_key: Vec<Tally>,
+    /// The width of the keys, and rows of a key and, for the left side, a number and the row.
+    spilled: Option<(usize, Box<Sorter>)>,
+    count: i64,
+    held: Held,
+}
+
+impl<'a> Tallies<'a> {
+    fn new(operation: SetOperation, all: bool, key: Key<'a>, spill: &'a Arc<Spill>) -> Self {
+        Self {
+            operation,
+            all,
+            key,
+            spill,
+            table: KeyTable::new(),
+            by_key: Vec::new(),
+            spilled: None,
+            count: 0,
+            held: spill.hold(),
+        }
+    }
+
+    async fn add(&mut self, mut rows: Rows<'_>, side: Side, out: &mut Output) -> SqlResult<()> {
+        let mut buffer = Row::new();
+        while let Some(batch) = rows.try_next().await? {
+            let mut returned = Vec::new();
+            for row in batch {
+                let key = match self.key {
+                    Key::Row([]) => &row,
+                    Key::Row(padded) => {
+                        buffer = trimmed(row.clone(), padded);
+                        &buffer
+                    }
+                    Key::Computed(keys, env) => eval_into(&mut buffer, keys, &row, env).map(|()| &buffer)?,
+                };
+                match self.is_returned(key, side)? {
+                    Some(true) => returned.push(row),
+                    Some(false) => {}
+                    None => Box::pin(self.spill_row(key, &row, side)).await?,
+                }
+            }
+            out.send(returned).await;
+        }
+        Ok(())
+    }
+
+    /// Counts a row. `None`: there is no room for its key.
+    fn is_returned(&mut self, key: &[Datum], side: Side) -> SqlResult<Option<bool>> {
+        let hash = hash_key(key);
+        let position = match self.table.find(hash, key) {
+            Some(position) => position,
+            None if self.spilled.is_some() => return Ok(None),
+            // Such a row changes nothing for later ones.
+            None if side == Side::Left && (self.all || self.operation == SetOperation::Intersect) => {
+                return Ok(Some(self.operation != SetOperation::Intersect));
+            }
+            None if self.spill.is_table_full(self.table.len(), &self.held) => return Ok(None),
+            None => {
+                self.held.add(size::slot::<Tally>())?;
+                self.by_key.push(Tally::default());
+                self.table.push(hash, key, &mut self.held)?
+            }
+        };
+        Ok(self
+            .by_key
+            .get_mut(position)
+            .map(|tally| tally.add(side, self.operation, self.all)))
+    }
+
+    async fn spill_row(&mut self, key: &[Datum], row: &[Datum], side: Side) -> SqlResult<()> {
+        let (_, sorter) = self.spilled.get_or_insert_with(|| {
+            let order = Order::ascending(0..key.len());
+            (key.len(), Box::new(Sorter::new(self.spill, order, None)))
+        });
+        self.count += 1;
+        let spilled = match side {
+            Side::Left => [key, &[Datum::Int8(self.count)], row].concat(),
+            Side::Right => key.to_vec(),
+        };
+        sorter.add(spilled).await
+    }
+
+    /// Sends the spilled rows that are returned.
+    async fn finish(self, out: &mut Output) -> SqlResult<()> {
+        self.table.keys.discard().await;
+        drop((self.by_key, self.held));
+        let Some((width, by_key)) = self.spilled else {
+            return Ok(());
+        };
+        let mut rows = Cursor::new(by_key.finish(usize::MAX));
+        let mut by_number = Box::new(Sorter::new(self.spill, Order::ascending([0]), None));
+        let (mut key, mut tally) = (Row::new(), Tally::default());
+        while let Some(mut row) = rows.next().await? {
+            let numbered = row.split_off(width);
+            if !is_same_key(&row, &key) {
+                tally = Tally::default();
+            }
+            key = row;
+            let side = if numbered.is_empty() {
+                Side::Right
+            } else {
+                Side::Left
+            };
+            if tally.add(side, self.operation, self.all) {
+                by_number.add(numbered).await?;
+            }
+        }
+        let mut rows = by_number.finish(usize::MAX);
+        while let Some(mut batch) = rows.try_next().await? {
+            batch.iter_mut().for_each(|row| drop(row.remove(0)));
+            out.send(batch).await;
+        }
+        Ok(())
+    }
+}
+
+/// The distinct rows so far, which stay in memory.
 pub(super) struct Seen {
-    rows: HashSet<HashKey>,
+    rows: KeyTable,
     held: Held,
 }
 
 impl Seen {
     pub(super) fn new(held: Held) -> Self {
         Self {
-            rows: HashSet::new(),
+            rows: KeyTable::new(),
             held,
         }
-    }
-
-    /// Returns whether a row is new.
-    fn insert(&mut self, row: Row) -> SqlResult<bool> {
-        insert_counted(&mut self.rows, row, &mut self.held)
     }
 
     /// The rows that are new.
     pub(super) fn fresh(&mut self, rows: Vec<Row>, padded: &[usize]) -> SqlResult<Vec<Row>> {
         let mut fresh = Vec::new();
         for row in rows {
-            if self.insert(trimmed(row.clone(), padded))? {
+            let without_spaces = (!padded.is_empty()).then(|| trimmed(row.clone(), padded));
+            if self
+                .rows
+                .insert(without_spaces.as_ref().unwrap_or(&row), &mut self.held)?
+            {
                 fresh.push(row);
             }
         }
         Ok(fresh)
     }
-}
-
-/// Adds a row to a set, and counts it if it is new. Returns whether it is.
-pub(super) fn insert_counted(set: &mut HashSet<HashKey>, row: Row, held: &mut Held) -> SqlResult<bool> {
-    let key = HashKey(row);
-    if set.contains(&key) {
-        return Ok(false);
-    }
-    held.add_row(&key.0, HashKey::SLOT)?;
-    Ok(set.insert(key))
 }

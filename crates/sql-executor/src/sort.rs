@@ -1,17 +1,24 @@
 //! ORDER BY, LIMIT, and rows as keys of hash tables.
 
+mod merge;
+mod order;
+mod sorter;
+
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use futures::TryStreamExt;
 
+pub(crate) use self::merge::Top;
+pub(crate) use self::order::Order;
+use self::order::SortColumn;
+pub(crate) use self::sorter::Sorter;
+use super::tables::{eval_into, hash_key, is_same_key};
 use super::{Rows, Run, produce};
-use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::size;
-use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// Values as a key of a hash table. NULLs are equal.
@@ -25,16 +32,7 @@ impl HashKey {
 
 impl PartialEq for HashKey {
     fn eq(&self, other: &Self) -> bool {
-        self.0.len() == other.0.len()
-            && self
-                .0
-                .iter()
-                .zip(&other.0)
-                .all(|(a, b)| match (a.is_null(), b.is_null()) {
-                    (true, true) => true,
-                    (false, false) => order::compare(a, b) == Ordering::Equal,
-                    _ => false,
-                })
+        self.0.len() == other.0.len() && is_same_key(&self.0, &other.0)
     }
 }
 
@@ -42,12 +40,7 @@ impl Eq for HashKey {}
 
 impl Hash for HashKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        for value in &self.0 {
-            match value {
-                Datum::Null => state.write_u8(0),
-                value => order::hash(value, state),
-            }
-        }
+        state.write_u64(hash_key(&self.0));
     }
 }
 
@@ -76,15 +69,7 @@ pub(crate) fn eval_keys(keys: &[SortKey], row: &[Datum], env: &Env) -> SqlResult
 /// Compares the values of sort keys.
 pub(crate) fn compare(a: &[Datum], b: &[Datum], keys: &[SortKey]) -> Ordering {
     for ((a, b), key) in a.iter().zip(b).zip(keys) {
-        let found = match (a.is_null(), b.is_null()) {
-            (true, true) => Ordering::Equal,
-            (true, false) if key.nulls_first => Ordering::Less,
-            (true, false) => Ordering::Greater,
-            (false, true) if key.nulls_first => Ordering::Greater,
-            (false, true) => Ordering::Less,
-            (false, false) if key.is_descending => order::compare(b, a),
-            (false, false) => order::compare(a, b),
-        };
+        let found = SortColumn::new(key, 0).compare(a, b);
         if found != Ordering::Equal {
             return found;
         }
@@ -92,29 +77,98 @@ pub(crate) fn compare(a: &[Datum], b: &[Datum], keys: &[SortKey]) -> Ordering {
     Ordering::Equal
 }
 
+/// Where rows with so many columns have the values of some expressions, if those that are not
+/// columns are appended. Also returns these.
+pub(crate) fn key_positions<'a>(
+    keys: impl Iterator<Item = &'a Expr>,
+    width: usize,
+) -> (Vec<usize>, Vec<&'a Expr>) {
+    let mut computed = Vec::new();
+    let positions = keys.map(|key| match key.kind {
+        Kind::Column(position) if position < width => position,
+        _ => {
+            computed.push(key);
+            width + computed.len() - 1
+        }
+    });
+    (positions.collect(), computed)
+}
+
+/// Whether a plan is a sort, perhaps below projections, that finds the same ties as these keys.
+fn is_sort_for(plan: &Plan, ties: Option<&[SortKey]>) -> bool {
+    match (plan, ties) {
+        (Plan::Sort(_, keys), ties) => ties.is_none_or(|ties| ties == keys),
+        (Plan::Project(input, _), None) => is_sort_for(input, None),
+        (Plan::Project(input, exprs), Some(ties)) => {
+            let mut ties = ties.to_vec();
+            for key in &mut ties {
+                key.expr.replace(&mut |node| match node.kind {
+                    Kind::Column(position) => exprs.get(position).cloned(),
+                    _ => None,
+                });
+            }
+            is_sort_for(input, Some(&ties))
+        }
+        _ => false,
+    }
+}
+
 impl Run {
-    pub(crate) fn sort<'a>(&'a self, input: &'a Plan, keys: &'a [SortKey], env: Arc<Env>) -> Rows<'a> {
+    pub(crate) fn sort<'a>(
+        &'a self,
+        input: &'a Plan,
+        keys: &'a [SortKey],
+        top: Option<Top>,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
         produce(move |mut out| async move {
-            let mut held = self.memory.hold();
-            let mut rows = Vec::new();
             let mut input = self.rows(input, env.clone());
-            while let Some(batch) = input.try_next().await? {
-                for row in batch {
-                    let key = eval_keys(keys, &row, &env)?;
-                    held.add_row(&key, size::slot::<Row>())?;
-                    held.add_row(&row, size::slot::<Row>())?;
-                    rows.push((key, row));
+            let Some(mut batch) = input.try_next().await? else {
+                return Ok(());
+            };
+            let width = batch.first().map_or(0, Vec::len);
+            let (positions, computed) = key_positions(keys.iter().map(|key| &key.expr), width);
+            let order = Order::of(keys, positions);
+            let (mut sorter, mut values) = (Sorter::new(self.spill(&env), order, top), Row::new());
+            loop {
+                for mut row in batch {
+                    if !computed.is_empty() {
+                        eval_into(&mut values, computed.iter().copied(), &row, &env)?;
+                        row.reserve_exact(values.len());
+                        row.append(&mut values);
+                    }
+                    sorter.add(row).await?;
+                }
+                match input.try_next().await? {
+                    Some(next) => batch = next,
+                    None => break,
                 }
             }
-            rows.sort_by(|(a, _), (b, _)| compare(a, b, keys));
-            out.send_held(rows.into_iter().map(|(_, row)| row), &mut held)
-                .await;
-            Ok(())
+            drop(input);
+            out.forward(sorter.finish(width)).await
         })
     }
 
     pub(crate) fn limit<'a>(&'a self, input: &'a Plan, limit: &'a Limit, env: Arc<Env>) -> Rows<'a> {
-        self.limit_of(limit, env.clone(), move |_| self.rows(input, env))
+        self.limit_of(limit, env.clone(), move |needed| {
+            let ties = limit.with_ties.as_deref();
+            match needed.and_then(|rows| usize::try_from(rows).ok()) {
+                Some(rows) if is_sort_for(input, ties) => {
+                    let with_ties = ties.is_some();
+                    self.top_rows(input, Top { rows, with_ties }, env)
+                }
+                _ => self.rows(input, env),
+            }
+        })
+    }
+
+    /// The first rows of a plan that passes [`is_sort_for`].
+    fn top_rows<'a>(&'a self, plan: &'a Plan, top: Top, env: Arc<Env>) -> Rows<'a> {
+        self.started(plan, move || match plan {
+            Plan::Sort(input, keys) => self.sort(input, keys, Some(top), env),
+            Plan::Project(input, exprs) => self.projected(self.top_rows(input, top, env.clone()), exprs, env),
+            _ => self.operator(plan, env),
+        })
     }
 
     /// `input` is told how many rows are needed, if there is a LIMIT.

@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::pause;
 use meridian_sql_types::SqlResult;
@@ -14,22 +14,91 @@ use crate::run::lock;
 
 /// How many rows operators hand on at once.
 pub const BATCH: usize = 256;
+/// An operator pauses after so many rows, which take well under a millisecond.
+const PAUSE_ROWS: usize = 1_024;
 /// A smaller batch counts as so many rows towards the next pause.
-const MIN_WEIGHT: usize = BATCH / 8;
+const MIN_WEIGHT: usize = PAUSE_ROWS / 8;
+
+/// Counts the work of an operator between its pauses.
+#[derive(Default)]
+pub(crate) struct Pace(usize);
+
+impl Pace {
+    /// Counts rows. Returns whether it is time to pause.
+    #[inline]
+    pub(crate) fn is_due(&mut self, rows: usize) -> bool {
+        self.0 += rows;
+        let is_due = self.0 >= PAUSE_ROWS;
+        if is_due {
+            self.0 = 0;
+        }
+        is_due
+    }
+
+    /// Counts rows, and pauses if it is time.
+    #[inline]
+    pub(crate) async fn step(&mut self, rows: usize) {
+        if self.is_due(rows) {
+            pause().await;
+        }
+    }
+}
 
 /// Rows, batch by batch. It must not be read after an error.
 pub type Rows<'a, R = Row> = BoxStream<'a, SqlResult<Vec<R>>>;
 
+/// Reads a stream row by row.
+pub(crate) struct Cursor<'a> {
+    batch: std::vec::IntoIter<Row>,
+    /// `None` after its end.
+    rest: Option<Rows<'a>>,
+}
+
+impl<'a> Cursor<'a> {
+    pub(crate) fn new(rows: Rows<'a>) -> Self {
+        Self {
+            batch: Vec::new().into_iter(),
+            rest: Some(rows),
+        }
+    }
+
+    pub(crate) async fn is_at_end(&mut self) -> SqlResult<bool> {
+        while self.is_between_batches()
+            && let Some(rest) = &mut self.rest
+        {
+            match rest.try_next().await? {
+                Some(batch) => self.batch = batch.into_iter(),
+                None => self.rest = None,
+            }
+        }
+        Ok(self.is_between_batches())
+    }
+
+    /// Whether the next row takes a call of the stream.
+    #[inline]
+    pub(crate) fn is_between_batches(&self) -> bool {
+        self.batch.as_slice().is_empty()
+    }
+
+    #[inline]
+    pub(crate) async fn next(&mut self) -> SqlResult<Option<Row>> {
+        if self.is_between_batches() {
+            self.is_at_end().await?;
+        }
+        Ok(self.batch.next())
+    }
+}
+
 /// Where an operator writes its rows.
 pub struct Output<R = Row> {
     slot: Arc<Mutex<Vec<R>>>,
-    since_pause: usize,
+    pace: Pace,
 }
 
 impl<R> Output<R> {
     /// Hands on rows, and waits until the reader wants more.
     pub async fn send(&mut self, rows: Vec<R>) {
-        self.since_pause += rows.len().max(MIN_WEIGHT);
+        let weight = rows.len().max(MIN_WEIGHT);
         let mut is_taken = rows.is_empty();
         *lock(&self.slot) = rows;
         // This needs no waker: the stream finds the rows in the slot, and is ready.
@@ -38,10 +107,7 @@ impl<R> Output<R> {
             false => Poll::Pending,
         })
         .await;
-        if self.since_pause >= BATCH {
-            self.since_pause = 0;
-            pause().await;
-        }
+        self.pace.step(weight).await;
     }
 
     /// Hands on many rows in batches.
@@ -65,7 +131,7 @@ where
     let slot = Arc::<Mutex<Vec<R>>>::default();
     let output = Output {
         slot: slot.clone(),
-        since_pause: 0,
+        pace: Pace::default(),
     };
     generator(Box::pin(work(output)), slot)
 }

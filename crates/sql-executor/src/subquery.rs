@@ -1,8 +1,8 @@
 //! Subqueries in expressions. Each runs when its value is first needed, and again only if a row
 //! that it refers to has changed.
 
-use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::TryStreamExt;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
@@ -14,9 +14,10 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::batches::collect;
 use crate::eval::Evaluator;
-use crate::set::insert_counted;
-use crate::sort::HashKey;
+use crate::tables::{KeyTable, hash_key};
 use crate::{BATCH, Rows, pause};
+
+const RUNS_PER_PAUSE: u32 = 8;
 
 impl<'a> Evaluator<'a> {
     pub(crate) async fn subquery(self, subplan: &'a SubPlan, ty: Type) -> SqlResult<Datum> {
@@ -30,9 +31,9 @@ impl<'a> Evaluator<'a> {
                         self.keep(subplan, set, held)
                     }
                 };
-                match set.complete.is_empty() && set.with_nulls.is_empty() {
+                match set.complete.len() + set.with_nulls.len() == 0 {
                     true => Ok(Datum::Bool(false)),
-                    false => Ok(set.contains(&HashKey(self.values(values).await?))),
+                    false => Ok(set.contains(&self.values(values).await?)),
                 }
             }
             SubPlanKind::Any(test) => self.quantified(subplan, test, true).await,
@@ -59,7 +60,9 @@ impl<'a> Evaluator<'a> {
 
     async fn start(self, subplan: &'a SubPlan) -> Rows<'a> {
         // Each of many short runs would end before its first pause.
-        pause().await;
+        if self.run.subquery_runs.fetch_add(1, Relaxed) % RUNS_PER_PAUSE == RUNS_PER_PAUSE - 1 {
+            pause().await;
+        }
         self.run.rows(&subplan.plan, self.inside())
     }
 
@@ -188,15 +191,17 @@ async fn array(mut rows: Rows<'_>, ty: Type, env: &Env, held: &mut Held) -> SqlR
 }
 
 /// The distinct rows of a subquery, for IN.
-#[derive(Default)]
 struct RowSet {
-    complete: HashSet<HashKey>,
-    with_nulls: HashSet<HashKey>,
+    complete: KeyTable,
+    with_nulls: KeyTable,
 }
 
 impl RowSet {
     async fn new(mut rows: Rows<'_>, held: &mut Held) -> SqlResult<Self> {
-        let mut set = Self::default();
+        let mut set = Self {
+            complete: KeyTable::new(),
+            with_nulls: KeyTable::new(),
+        };
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
                 let part = if row.iter().any(Datum::is_null) {
@@ -204,25 +209,22 @@ impl RowSet {
                 } else {
                     &mut set.complete
                 };
-                insert_counted(part, row, held)?;
+                part.insert(&row, held)?;
             }
         }
         Ok(set)
     }
 
     /// NULL if no row equals the key, but one differs only where either is NULL.
-    fn contains(&self, key: &HashKey) -> Datum {
-        if self.complete.contains(key) {
+    fn contains(&self, key: &[Datum]) -> Datum {
+        if self.complete.find(hash_key(key), key).is_some() {
             return Datum::Bool(true);
         }
-        let may_equal = |row: &HashKey| {
-            row.0
-                .iter()
-                .zip(&key.0)
-                .all(|(a, b)| a.is_null() || b.is_null() || order::compare(a, b).is_eq())
-        };
-        let is_unknown = self.with_nulls.iter().any(may_equal)
-            || (key.0.iter().any(Datum::is_null) && self.complete.iter().any(may_equal));
+        let may_equal = |(a, b): (&Datum, &Datum)| a.is_null() || b.is_null() || order::compare(a, b).is_eq();
+        let may_have =
+            |rows: &KeyTable| (0..rows.len()).any(|at| rows.keys.get(at).iter().zip(key).all(may_equal));
+        let is_unknown =
+            may_have(&self.with_nulls) || (key.iter().any(Datum::is_null) && may_have(&self.complete));
         if is_unknown {
             Datum::Null
         } else {

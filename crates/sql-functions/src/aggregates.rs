@@ -2,16 +2,13 @@
 
 use std::cmp::Ordering;
 
-use num_bigint::BigInt;
-
-use super::args::{any, float, float4, int, numeric};
+use super::args::{any, float, float4};
 use super::arithmetic::check_float;
-use super::numeric::{self, from_int};
-use super::{Accumulator, Aggregate};
+use super::{Accumulator, Aggregate, ExactSum};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::types::order::compare;
-use meridian_sql_types::value::{Interval, Numeric};
+use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// count
@@ -30,71 +27,14 @@ impl Accumulator for Count {
 }
 
 /// Whether an accumulator returns the sum or the average.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wanted {
     /// The sum.
     Sum,
     /// The sum, as bigint.
     ShortSum,
     /// The average.
     Average,
-}
-
-/// The sum or average of integers.
-struct Integers {
-    wanted: Wanted,
-    count: i64,
-    sum: i128,
-}
-
-impl Accumulator for Integers {
-    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
-        self.count += 1;
-        self.sum += i128::from(int(args, 0)?);
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        if self.count == 0 {
-            return Ok(Datum::Null);
-        }
-        match self.wanted {
-            Wanted::Sum => Ok(Datum::Numeric(from_int(self.sum))),
-            Wanted::ShortSum => super::arithmetic::to_int8(i64::try_from(self.sum).ok()),
-            Wanted::Average => {
-                numeric::divide(&from_int(self.sum), &from_int(self.count)).map(Datum::Numeric)
-            }
-        }
-    }
-}
-
-/// The sum or average of numerics.
-struct Numerics {
-    wanted: Wanted,
-    count: i64,
-    sum: Numeric,
-}
-
-impl Accumulator for Numerics {
-    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
-        self.count += 1;
-        self.sum = numeric::add(&self.sum, numeric(args, 0)?)?;
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        if self.count == 0 {
-            return Ok(Datum::Null);
-        }
-        match self.wanted {
-            Wanted::Average => numeric::divide(&self.sum, &from_int(self.count)).map(Datum::Numeric),
-            Wanted::Sum | Wanted::ShortSum => Ok(Datum::Numeric(self.sum.clone())),
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        size_of::<Self>() + size::numeric(&self.sum)
-    }
 }
 
 /// The sum or average of double precision.
@@ -240,6 +180,9 @@ pub const fn strict(
 }
 
 macro_rules! begin {
+    ($wanted:ident) => {
+        |_| Box::new(ExactSum::new(Wanted::$wanted))
+    };
     ($type:ident, $wanted:ident, $sum:expr) => {
         |_| {
             Box::new($type {
@@ -257,23 +200,14 @@ const NO_INTERVAL: Interval = Interval {
     micros: 0,
 };
 
-fn zero() -> Numeric {
-    from_int(BigInt::ZERO)
-}
-
 /// count, sum and avg.
 pub const SUMS: &[Aggregate] = &[
     strict("count", &[], Oid::INT8, |_| Box::<Count>::default()),
     strict("count", &[Oid::ANY], Oid::INT8, |_| Box::<Count>::default()),
-    strict("sum", &[Oid::INT2], Oid::INT8, begin!(Integers, ShortSum, 0)),
-    strict("sum", &[Oid::INT4], Oid::INT8, begin!(Integers, ShortSum, 0)),
-    strict("sum", &[Oid::INT8], Oid::NUMERIC, begin!(Integers, Sum, 0)),
-    strict(
-        "sum",
-        &[Oid::NUMERIC],
-        Oid::NUMERIC,
-        begin!(Numerics, Sum, zero()),
-    ),
+    strict("sum", &[Oid::INT2], Oid::INT8, begin!(ShortSum)),
+    strict("sum", &[Oid::INT4], Oid::INT8, begin!(ShortSum)),
+    strict("sum", &[Oid::INT8], Oid::NUMERIC, begin!(Sum)),
+    strict("sum", &[Oid::NUMERIC], Oid::NUMERIC, begin!(Sum)),
     strict("sum", &[Oid::FLOAT4], Oid::FLOAT4, |_| {
         Box::<ShortFloats>::default()
     }),
@@ -284,15 +218,10 @@ pub const SUMS: &[Aggregate] = &[
         Oid::INTERVAL,
         begin!(Intervals, Sum, NO_INTERVAL),
     ),
-    strict("avg", &[Oid::INT2], Oid::NUMERIC, begin!(Integers, Average, 0)),
-    strict("avg", &[Oid::INT4], Oid::NUMERIC, begin!(Integers, Average, 0)),
-    strict("avg", &[Oid::INT8], Oid::NUMERIC, begin!(Integers, Average, 0)),
-    strict(
-        "avg",
-        &[Oid::NUMERIC],
-        Oid::NUMERIC,
-        begin!(Numerics, Average, zero()),
-    ),
+    strict("avg", &[Oid::INT2], Oid::NUMERIC, begin!(Average)),
+    strict("avg", &[Oid::INT4], Oid::NUMERIC, begin!(Average)),
+    strict("avg", &[Oid::INT8], Oid::NUMERIC, begin!(Average)),
+    strict("avg", &[Oid::NUMERIC], Oid::NUMERIC, begin!(Average)),
     strict("avg", &[Oid::FLOAT4], Oid::FLOAT8, begin!(Floats, Average, 0.0)),
     strict("avg", &[Oid::FLOAT8], Oid::FLOAT8, begin!(Floats, Average, 0.0)),
     strict(

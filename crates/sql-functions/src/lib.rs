@@ -34,6 +34,7 @@ pub mod collation;
 mod collect;
 mod compare;
 mod degrees;
+mod exact_sum;
 pub mod extensions;
 mod hashes;
 mod ids;
@@ -65,6 +66,7 @@ mod tests;
 use std::fmt;
 
 pub use array_assign::{set_element, set_slice};
+pub use exact_sum::ExactSum;
 
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 

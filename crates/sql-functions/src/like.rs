@@ -45,22 +45,26 @@ fn token(pattern: &str, escape: Option<char>) -> SqlResult<Option<(Token, usize)
     Ok(Some((token, first.len_utf8())))
 }
 
-/// Compares with a pattern that has `%` at its ends only, as most have. `None` if it has more.
+/// Compares with a pattern whose only special character is `%`, as most are. `None` for others.
 fn matches_simple(text: &str, pattern: &str, escape: Option<char>) -> Option<bool> {
-    let after_start = pattern.strip_prefix('%');
-    let rest = after_start.unwrap_or(pattern);
-    let before_end = rest.strip_suffix('%');
-    let literal = before_end.unwrap_or(rest);
-    let is_special = |character| matches!(character, '%' | '_') || Some(character) == escape;
-    if escape == Some('%') || literal.contains(is_special) {
+    if pattern.contains(|character| character == '_' || Some(character) == escape) {
         return None;
     }
-    Some(match (after_start.is_some(), before_end.is_some()) {
-        (false, false) => text == literal,
-        (false, true) => text.starts_with(literal),
-        (true, false) => text.ends_with(literal),
-        (true, true) => text.contains(literal),
-    })
+    let mut parts = pattern.split('%');
+    let first = parts.next()?;
+    let Some(last) = parts.next_back() else {
+        return Some(text == first);
+    };
+    let between = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    // `contains` is much faster than `split_once`, and most texts fail.
+    let skip = |rest: &'_ str, part: &str| {
+        rest.contains(part)
+            .then(|| rest.find(part))?
+            .map(|at| at + part.len())
+    };
+    let rest =
+        between.and_then(|between| parts.try_fold(between, |rest, part| rest.get(skip(rest, part)?..)));
+    Some(rest.is_some())
 }
 
 /// Whether the pattern matches the whole text. After a mismatch only the last `%` takes one

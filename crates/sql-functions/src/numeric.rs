@@ -9,6 +9,7 @@ use num_bigint::{BigInt, Sign};
 use num_traits::{Signed, ToPrimitive, Zero};
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::numeric::Small;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -45,7 +46,10 @@ pub struct Digits {
 
 /// A power of ten.
 pub fn ten_to(exponent: i64) -> BigInt {
-    BigInt::from(10).pow(u32::try_from(exponent.max(0)).unwrap_or(u32::MAX))
+    let exponent = u32::try_from(exponent.max(0)).unwrap_or(u32::MAX);
+    10_u64
+        .checked_pow(exponent)
+        .map_or_else(|| BigInt::from(10).pow(exponent), BigInt::from)
 }
 
 /// Divides and rounds halves away from zero.
@@ -293,9 +297,18 @@ pub fn from_int(value: impl Into<BigInt>) -> Numeric {
     Numeric::Finite(BigDecimal::new(value.into(), 0))
 }
 
+/// The result of an operation, if it and its operands are small.
+#[inline]
+fn small(a: &Numeric, b: &Numeric, operation: fn(Small, Small) -> Option<Small>) -> Option<Numeric> {
+    operation(Small::of(a)?, Small::of(b)?).map(Numeric::from)
+}
+
 /// `a + b`
 pub fn add(a: &Numeric, b: &Numeric) -> SqlResult<Numeric> {
     use Numeric::{Finite, Infinity, NaN, NegativeInfinity};
+    if let Some(result) = small(a, b, Small::checked_add) {
+        return Ok(result);
+    }
     match (a, b) {
         (Finite(a), Finite(b)) => Digits::from(a).add(&b.into()).finish(),
         (NaN, _) | (_, NaN) | (Infinity, NegativeInfinity) | (NegativeInfinity, Infinity) => Ok(NaN),
@@ -315,6 +328,9 @@ pub fn negate(a: &Numeric) -> Numeric {
 
 /// `a - b`
 pub fn subtract(a: &Numeric, b: &Numeric) -> SqlResult<Numeric> {
+    if let Some(result) = small(a, b, Small::checked_sub) {
+        return Ok(result);
+    }
     match (a, b) {
         (Numeric::Finite(a), Numeric::Finite(b)) => Digits::from(a).subtract(&b.into()).finish(),
         _ => add(a, &negate(b)),
@@ -323,6 +339,9 @@ pub fn subtract(a: &Numeric, b: &Numeric) -> SqlResult<Numeric> {
 
 /// `a * b`
 pub fn multiply(a: &Numeric, b: &Numeric) -> SqlResult<Numeric> {
+    if let Some(result) = small(a, b, Small::checked_mul) {
+        return Ok(result);
+    }
     match (a, b) {
         (Numeric::Finite(a), Numeric::Finite(b)) => Digits::from(a).multiply(&b.into()).finish(),
         (Numeric::NaN, _) | (_, Numeric::NaN) => Ok(Numeric::NaN),

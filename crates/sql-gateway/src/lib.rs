@@ -9,6 +9,7 @@
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store` | the cluster as the engine's store |
 //! | `shared_reads` | reads the keys of several sessions in one request |
+//! | `temp_files` | the files that statements spill to |
 //! | `service` | the role `sql` of a node |
 #![forbid(unsafe_code)]
 
@@ -18,10 +19,12 @@ mod service;
 mod shared_reads;
 mod store;
 mod tasks;
+mod temp_files;
 mod token;
 mod users;
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -29,6 +32,7 @@ use futures::future::{BoxFuture, Either, select};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_sql::engine::{self, Clock, Engine, Engines};
+use meridian_sql::execute::TempSpace;
 use meridian_sql::memory::Budget;
 use meridian_sql::roles::SharedDirectory;
 use meridian_tls::NodeTls;
@@ -55,15 +59,32 @@ const EPOCH: i64 = 946_684_800;
 pub struct Options {
     budget: Arc<Budget>,
     settings: Vec<(String, String)>,
+    temp_space: Option<Arc<TempSpace>>,
 }
 
 impl Options {
-    /// All sessions stay within this [`budget`] of memory, which servers can share.
+    /// All sessions stay within this [`budget`] of memory, which servers can share. They spill
+    /// to the system's directory for temporary files, if that is writable.
     pub fn within(budget: Arc<Budget>) -> Self {
         Self {
             budget,
             settings: Vec::new(),
+            temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
         }
+    }
+
+    /// Statements spill to the disk of this directory, within `quota_bytes` for all of them. The
+    /// default is a quarter of the free space, and at most 16 GiB. With a quota of 0, or if the
+    /// directory is not writable, they keep their rows in memory.
+    #[must_use]
+    pub fn temp_files(mut self, directory: &Path, quota_bytes: Option<u64>) -> Self {
+        let space = (quota_bytes != Some(0)).then(|| temp_files::space(directory.into(), quota_bytes));
+        self.temp_space = space.transpose().unwrap_or_else(|error| {
+            let directory = directory.display();
+            tracing::warn!(%directory, %error, "SQL cannot spill to disk: set data_dir or TMPDIR to a writable directory");
+            None
+        });
+        self
     }
 
     /// Sessions begin with these settings, unless their database, their role or their client gives
@@ -140,7 +161,11 @@ pub fn serve_with(
 
 /// The engines of the databases of a cluster.
 fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Options) -> Arc<Engines> {
-    let Options { budget, settings } = options;
+    let Options {
+        budget,
+        settings,
+        temp_space,
+    } = options;
     let users = access.map(|access| SharedDirectory(Arc::new(Users::new(access.clone()))));
     Arc::new(Engines::new(Engine::with_budget(
         Arc::new(ClientStore::new(client)),
@@ -148,6 +173,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         engine::Options {
             memory: budget.statement_limit(),
             settings,
+            temp_space,
             ..engine::Options::default()
         },
         users.unwrap_or_default(),

@@ -7,6 +7,7 @@ mod arrays;
 mod compare;
 mod equality;
 mod eval;
+mod quick;
 mod walk;
 
 use std::cmp::Ordering;

@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::task::Poll;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -287,14 +286,7 @@ pub trait Store: Send + Sync {
 /// Lets other tasks of the process run. Operators that compute for long call it between batches,
 /// so that one client's query does not stop the others.
 pub async fn pause() {
-    let mut has_paused = false;
-    std::future::poll_fn(|context| {
-        if has_paused {
-            return Poll::Ready(());
-        }
-        has_paused = true;
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+    // A task that merely woke itself would run dozens of times before the runtime polls sockets
+    // and timers. This needs no runtime.
+    tokio::task::yield_now().await;
 }

@@ -240,6 +240,21 @@ impl Held {
             .try_for_each(|row| self.add_row(row, size::slot::<Vec<Datum>>()))
     }
 
+    /// Counts values that are kept in a flat array, and `more` bytes.
+    #[inline]
+    pub fn add_values(&mut self, values: &[Datum], more: usize) -> SqlResult<()> {
+        let owned = values.iter().map(|value| self.uncounted(value));
+        let bytes = owned.fold(more + size_of_val(values), usize::saturating_add);
+        self.add(bytes)
+    }
+
+    /// Whether so much of the statement's memory or of the budget is in use that operators should
+    /// spill.
+    pub fn is_scarce(&self) -> bool {
+        let Account { used, limit, budget } = &*self.account;
+        used.load(Relaxed) > limit / 2 || budget.used() > budget.statement_limit()
+    }
+
     /// Counts a value of a list.
     pub fn add_value(&mut self, value: &Datum) -> SqlResult<()> {
         let bytes = self.uncounted(value);

@@ -79,7 +79,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, release_left};
+use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
 use meridian_sql_ir::catalog::{Catalog, Job};
 use meridian_sql_ir::store::Store;
 use meridian_sql_types::memory::Budget;
@@ -116,6 +116,8 @@ pub struct Options {
     pub settings: Vec<(String, String)>,
     /// Gives the bytes of random UUIDs and secrets. `None`: the operating system does.
     pub random_bytes: Option<fn(&mut [u8])>,
+    /// Where statements spill the rows that exceed `work_mem`. `None`: they keep them in memory.
+    pub temp_space: Option<Arc<TempSpace>>,
 }
 
 impl Default for Options {
@@ -128,6 +130,7 @@ impl Default for Options {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             settings: Vec::new(),
             random_bytes: None,
+            temp_space: None,
         }
     }
 }

@@ -372,6 +372,7 @@ fn engine(client: Client, ahead: Duration) -> Arc<Engine> {
         Arc::new(now),
         Options {
             load_rows: LOAD_ROWS,
+            temp_space: Some(meridian_sql::execute::TempSpace::in_memory(64 << 20)),
             // In a static program, the crate `rand` does not go through the seam of libc.
             random_bytes: Some(|bytes| assert!(crate::seams::fill_random(bytes))),
             ..Options::default()

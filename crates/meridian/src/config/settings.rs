@@ -137,6 +137,9 @@ pub struct ServiceSettings {
     /// The memory that the process may use, in bytes. Limits that are not configured follow from
     /// it. Default: the memory of the machine or container.
     pub memory_bytes: Option<u64>,
+    /// The most that the temporary files of SQL may take, in bytes; 0: none are used. Default: a
+    /// quarter of the free space of their disk, and at most 16 GiB.
+    pub sql_temp_bytes: Option<u64>,
     /// `[node.settings.journal]`.
     pub journal: meridian_journal::Config,
     /// `[node.settings.adjudicator]`.

@@ -2,7 +2,7 @@
 
 use meridian_sql_types::{Datum, SqlResult};
 
-use super::Env;
+use super::{Env, quick};
 use crate::function::Descriptor;
 
 /// `left op ANY (values)`, or ALL.
@@ -14,10 +14,12 @@ pub(super) fn quantified(
     env: &Env,
 ) -> SqlResult<Datum> {
     let mut result = Datum::Bool(is_all);
-    let mut pair = [left.clone(), Datum::Null];
     for value in values {
-        pair[1] = value.clone();
-        match operator.invoke(&pair, env)?.as_bool() {
+        let found = match quick::compare(operator, left, value) {
+            None => operator.invoke(&[left.clone(), value.clone()], env)?.as_bool(),
+            found => found,
+        };
+        match found {
             Some(found) if found != is_all => return Ok(Datum::Bool(found)),
             Some(_) => {}
             None => result = Datum::Null,

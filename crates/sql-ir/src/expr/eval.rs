@@ -11,7 +11,7 @@ use meridian_sql_types::value::Record;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::compare::quantified;
-use super::{Expr, Kind, Row, arrays};
+use super::{Expr, Kind, Row, arrays, quick};
 use crate::catalog::Catalog;
 use crate::function::Descriptor;
 
@@ -77,8 +77,10 @@ impl Expr {
     }
 
     /// Whether the condition is true for the row. NULL is not.
+    #[inline]
     pub fn holds(&self, row: &[Datum], env: &Env) -> SqlResult<bool> {
-        Ok(self.eval(row, env)?.as_bool() == Some(true))
+        let operand = &Datum::Null;
+        Ok(Evaluator { row, env, operand }.truth(self)? == Some(true))
     }
 
     /// The value of this node, given those of its [children](Self::children). Not for leaves, for
@@ -135,48 +137,96 @@ impl Expr {
 }
 
 /// What the leaves of an expression refer to.
-struct Evaluator<'a> {
+pub(super) struct Evaluator<'a> {
     row: &'a [Datum],
     env: &'a Env,
     operand: &'a Datum,
 }
 
 impl Evaluator<'_> {
+    /// The value, if it exists already.
+    #[inline]
+    pub(super) fn borrowed<'a>(&'a self, expr: &'a Expr) -> Option<&'a Datum> {
+        match &expr.kind {
+            Kind::Column(index) => self.row.get(*index),
+            Kind::Const(value) => Some(value),
+            Kind::Param(index) => self.env.params.get(*index),
+            Kind::Outer(level, index) => self.env.outer.iter().rev().nth(*level)?.get(*index),
+            Kind::Operand => Some(self.operand),
+            Kind::Cast { input, .. } if keeps_value(input.ty, expr.ty) => input.at_hand(self.row, self.env),
+            _ => None,
+        }
+    }
+
     #[inline]
     fn value(&self, expr: &Expr) -> SqlResult<Datum> {
-        with_stack(|| self.compute(expr))
+        match self.borrowed(expr) {
+            Some(value) => Ok(value.clone()),
+            None => self.computed(expr),
+        }
+    }
+
+    fn computed(&self, expr: &Expr) -> SqlResult<Datum> {
+        match self.number(expr) {
+            Some(number) => Ok(number),
+            None => with_stack(|| self.compute(expr)),
+        }
+    }
+
+    /// The value, whose memory is counted if it is new.
+    #[inline]
+    fn counted(&self, expr: &Expr, scratch: &mut Scratch<'_>) -> SqlResult<Datum> {
+        if let Some(value) = self.borrowed(expr) {
+            return Ok(value.clone());
+        }
+        let value = self.computed(expr)?;
+        scratch.add(size::owned(&value))?;
+        Ok(value)
     }
 
     fn values(&self, exprs: &[Expr], scratch: &mut Scratch<'_>) -> SqlResult<Row> {
         // `collect` would not know the length.
         let mut values = Vec::with_capacity(exprs.len());
         for expr in exprs {
-            values.push(match expr.at_hand(self.row, self.env) {
-                Some(value) => value.clone(),
-                None => {
-                    let value = self.value(expr)?;
-                    scratch.add(size::owned(&value))?;
-                    value
-                }
-            });
+            match self.borrowed(expr) {
+                Some(value) => values.push(value.clone()),
+                None => values.push(self.counted(expr, scratch)?),
+            }
         }
         Ok(values)
     }
 
+    /// The value of a condition. `None` is NULL.
+    #[inline]
+    fn truth(&self, condition: &Expr) -> SqlResult<Option<bool>> {
+        if let Kind::Call { function, args } = &condition.kind
+            && let [a, b] = args.as_slice()
+            && let (Some(a), Some(b)) = (self.borrowed(a), self.borrowed(b))
+            && let Some(found) = quick::compare(function, a, b)
+        {
+            return Ok(Some(found));
+        }
+        self.computed_truth(condition)
+    }
+
+    fn computed_truth(&self, condition: &Expr) -> SqlResult<Option<bool>> {
+        match &condition.kind {
+            Kind::And(operands) => with_stack(|| self.connective(operands, false)),
+            Kind::Or(operands) => with_stack(|| self.connective(operands, true)),
+            _ => Ok(self.value(condition)?.as_bool()),
+        }
+    }
+
     fn compute(&self, expr: &Expr) -> SqlResult<Datum> {
-        let Self { row, env, operand } = *self;
+        let Self { row, env, .. } = *self;
         match &expr.kind {
-            Kind::Const(value) => Ok(value.clone()),
-            Kind::Column(index) => row.get(*index).cloned().ok_or_else(missing),
-            Kind::Outer(level, index) => {
-                let row = env.outer.iter().rev().nth(*level);
-                row.and_then(|row| row.get(*index)).cloned().ok_or_else(missing)
+            Kind::Const(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Operand => {
+                self.borrowed(expr).cloned().ok_or_else(missing)
             }
             Kind::Param(index) => env.params.get(*index).cloned().ok_or_else(|| {
                 let message = format!("there is no parameter ${}", index + 1);
                 SqlError::new(state::UNDEFINED_PARAMETER, message)
             }),
-            Kind::Operand => Ok(operand.clone()),
             Kind::Var(_) | Kind::Subquery(_) => Err(SqlError::internal("an expression was not lowered")),
             Kind::SubPlan(_) => Err(SqlError::internal(
                 "a subquery was evaluated outside the executor",
@@ -187,11 +237,10 @@ impl Evaluator<'_> {
                 scratch.add(size::owned(&value))?;
                 body.eval_with_operand(row, env, &value)
             }
-            Kind::And(operands) => self.connective(operands, false),
-            Kind::Or(operands) => self.connective(operands, true),
+            Kind::And(_) | Kind::Or(_) => Ok(self.computed_truth(expr)?.map_or(Datum::Null, Datum::Bool)),
             Kind::Case(branches, otherwise) => {
                 for (condition, result) in branches {
-                    if self.value(condition)?.as_bool() == Some(true) {
+                    if self.truth(condition)? == Some(true) {
                         return self.value(result);
                     }
                 }
@@ -217,10 +266,18 @@ impl Evaluator<'_> {
             | Kind::NamedRow(args, _) => {
                 expr.apply(self.values(args, &mut env.context.memory.scratch())?, env)
             }
-            Kind::IsDistinct(a, b)
-            | Kind::Quantified {
-                left: a, array: b, ..
-            } => expr.apply(vec![self.value(a)?, self.value(b)?], env),
+            Kind::Quantified {
+                left,
+                array,
+                function,
+                is_all,
+            } => match (self.borrowed(left), self.borrowed(array)) {
+                (Some(left), Some(Datum::Array(array))) => {
+                    quantified(left, &array.values, function, *is_all, env)
+                }
+                _ => expr.apply(vec![self.value(left)?, self.value(array)?], env),
+            },
+            Kind::IsDistinct(a, b) => expr.apply(vec![self.value(a)?, self.value(b)?], env),
             Kind::Subscript { .. } => {
                 let values = expr.children().into_iter().map(|child| self.value(child));
                 expr.apply(values.collect::<SqlResult<_>>()?, env)
@@ -229,11 +286,10 @@ impl Evaluator<'_> {
     }
 
     fn call(&self, function: &Descriptor, args: &[Expr], result: Oid) -> SqlResult<Datum> {
-        // Most calls combine two columns or constants, which needs no allocation.
-        if let [a, b] = args
-            && let (Some(a), Some(b)) = (a.at_hand(self.row, self.env), b.at_hand(self.row, self.env))
+        if let [arg] = args
+            && let Some(value) = self.borrowed(arg)
         {
-            return call(function, &[a.clone(), b.clone()], result, self.env);
+            return call(function, std::slice::from_ref(value), result, self.env);
         }
         // PostgreSQL folds such a call while planning, so its other arguments cannot fail.
         if function.is_strict
@@ -244,21 +300,40 @@ impl Evaluator<'_> {
             return Ok(Datum::Null);
         }
         let mut scratch = self.env.context.memory.scratch();
-        call(function, &self.values(args, &mut scratch)?, result, self.env)
+        let mut value = |arg| self.counted(arg, &mut scratch);
+        // Few arguments need no allocation.
+        match args {
+            [a] => call(function, &[value(a)?], result, self.env),
+            [a, b] => {
+                let values = [value(a)?, value(b)?];
+                match quick::compare(function, &values[0], &values[1]) {
+                    Some(found) => Ok(Datum::Bool(found)),
+                    None => call(function, &values, result, self.env),
+                }
+            }
+            [a, b, c] => call(function, &[value(a)?, value(b)?, value(c)?], result, self.env),
+            _ => call(function, &self.values(args, &mut scratch)?, result, self.env),
+        }
     }
 
     /// AND or OR. An operand with the value `deciding` makes the others irrelevant.
-    fn connective(&self, operands: &[Expr], deciding: bool) -> SqlResult<Datum> {
-        let mut result = Datum::Bool(!deciding);
+    fn connective(&self, operands: &[Expr], deciding: bool) -> SqlResult<Option<bool>> {
+        let mut result = Some(!deciding);
         for operand in operands {
-            match self.value(operand)?.as_bool() {
-                Some(value) if value == deciding => return Ok(Datum::Bool(deciding)),
+            match self.truth(operand)? {
+                Some(value) if value == deciding => return Ok(Some(deciding)),
                 Some(_) => {}
-                None => result = Datum::Null,
+                None => result = None,
             }
         }
         Ok(result)
     }
+}
+
+/// Whether a cast only changes the type.
+#[inline]
+fn keeps_value(from: Type, to: Type) -> bool {
+    to.modifier < 0 && (from.oid == to.oid || (from.oid, to.oid) == (Oid::VARCHAR, Oid::TEXT))
 }
 
 /// Calls a function, after reserving the memory that it works with.

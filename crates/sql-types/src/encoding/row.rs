@@ -244,9 +244,12 @@ fn append_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Appends what `write` appends, after its length.
 fn append_part(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let mut part = Vec::new();
-    write(&mut part);
-    append_bytes(&part, out);
+    let start = out.len();
+    write(out);
+    let len = out.len() - start;
+    append_unsigned(len as u64, out);
+    let written = out.get_mut(start..).unwrap_or_default();
+    written.rotate_left(len);
 }
 
 fn append_elements(values: &[Datum], out: &mut Vec<u8>) {
@@ -260,12 +263,27 @@ fn append_elements(values: &[Datum], out: &mut Vec<u8>) {
 fn append_decimal(number: &BigDecimal, out: &mut Vec<u8>) {
     let (integer, scale) = number.as_bigint_and_scale();
     append_signed(scale, out);
-    out.extend(integer.to_signed_bytes_le());
+    match i64::try_from(&*integer) {
+        // The fewest bytes that hold the sign too.
+        Ok(small) => {
+            let bits = i64::BITS + 1 - (small ^ (small >> 63)).leading_zeros();
+            out.extend(small.to_le_bytes().iter().take(bits.div_ceil(8) as usize));
+        }
+        Err(_) => out.extend(integer.to_signed_bytes_le()),
+    }
 }
 
 fn take_decimal(mut part: &[u8]) -> SqlResult<BigDecimal> {
     let scale = take_signed(&mut part)?;
-    Ok(BigDecimal::new(BigInt::from_signed_bytes_le(part), scale))
+    let digits = match part {
+        // This way allocates nothing.
+        [low @ .., high] if part.len() <= size_of::<i64>() => {
+            let append = |number: i64, byte: &u8| number << 8 | i64::from(*byte);
+            low.iter().rfold(high.cast_signed().into(), append).into()
+        }
+        _ => BigInt::from_signed_bytes_le(part),
+    };
+    Ok(BigDecimal::new(digits, scale))
 }
 
 fn take_fixed<const N: usize>(bytes: &mut &[u8]) -> SqlResult<[u8; N]> {

@@ -65,11 +65,13 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
             return Ok(Datum::Int4(text::char_byte(text).cast_signed().into()));
         }
         (Datum::Text(text), Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR | Oid::UNKNOWN) => {
-            return Ok(if from == Oid::BPCHAR && to.oid != Oid::BPCHAR {
-                Datum::text(text.trim_end_matches(' '))
-            } else {
-                value
-            });
+            return Ok(
+                if from == Oid::BPCHAR && to.oid != Oid::BPCHAR && text.ends_with(' ') {
+                    Datum::text(text.trim_end_matches(' '))
+                } else {
+                    value
+                },
+            );
         }
         (Datum::Text(text), Oid::NAME) if from == Oid::BPCHAR => {
             return Ok(Datum::text(text::truncate_name(text).trim_end_matches(' ')));

@@ -4,6 +4,8 @@
 //! never negative. Like PostgreSQL, numbers have up to 131072 digits before the point and 16383
 //! after it.
 
+mod small;
+
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
@@ -11,6 +13,7 @@ use bigdecimal::BigDecimal;
 use num_bigint::{BigInt, BigUint, Sign};
 use num_traits::{ToPrimitive, Zero};
 
+pub use self::small::Small;
 use super::float;
 use super::text::{invalid, is_space};
 use crate::error::state;
@@ -295,6 +298,9 @@ pub fn compare(a: &Numeric, b: &Numeric) -> Ordering {
             Numeric::NaN => 3,
         }
     }
+    if let Some(found) = Small::of(a).and_then(|a| a.checked_cmp(Small::of(b)?)) {
+        return found;
+    }
     match (a, b) {
         (Numeric::Finite(a), Numeric::Finite(b)) => a.cmp(b),
         _ => rank(a).cmp(&rank(b)),
@@ -331,7 +337,13 @@ pub fn hash(value: &Numeric, state: &mut impl Hasher) {
         Numeric::NegativeInfinity => state.write_u8(1),
         Numeric::Infinity => state.write_u8(2),
         Numeric::NaN => state.write_u8(3),
-        Numeric::Finite(number) => normalized(number).hash(state),
+        Numeric::Finite(number) => {
+            let (integer, scale) = normalized(number);
+            match integer.to_i64() {
+                Some(small) => (small, scale).hash(state),
+                None => (integer, scale).hash(state),
+            }
+        }
     }
 }
 
@@ -361,6 +373,9 @@ pub fn out_of_range(name: &str) -> SqlError {
 
 /// The nearest double precision number.
 pub fn to_f64(value: &Numeric) -> SqlResult<f64> {
+    if let Some(nearest) = Small::of(value).and_then(Small::to_f64) {
+        return Ok(nearest);
+    }
     let mut text = String::new();
     write(value, &mut text);
     float::parse_f64(&text)

@@ -227,6 +227,7 @@ impl Engine {
             sequence_state: state.clone(),
             locks: open.locks.clone(),
             clock: self.clock.clone(),
+            temp_space: self.options.temp_space.clone(),
             definitions: &StoredDefinitions,
         };
         let mut run = Run::new(

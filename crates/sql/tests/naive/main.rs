@@ -8,17 +8,19 @@
 //! | `evaluate` | the second evaluator |
 //! | `store` | a store in memory for the engine |
 //! | `plans` | recorded plans, on the same store |
+//! | `spilling` | temporary files, their limits, and the top rows of sorts |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 mod evaluate;
 mod generate;
 mod plans;
 mod query;
+mod spilling;
 mod store;
 
 use std::sync::Arc;
 
-use meridian_sql::engine::{Engine, EngineSession, Options};
+use meridian_sql::engine::{Engine, EngineSession};
 use meridian_sql::session::{Execution, Session};
 use meridian_sql::value::Numeric;
 use meridian_sql::{Datum, SqlResult};
@@ -44,10 +46,10 @@ struct Database {
 impl Database {
     async fn new(seed: u64, rng: &mut StdRng) -> Self {
         let store = Arc::new(store::MemoryStore::default());
-        let engine = Engine::new(store, Arc::new(|| 0), Options::default());
+        let engine = Engine::new(store, Arc::new(|| 0), spilling::options(1 << 30));
         let mut database = Self {
             seed,
-            session: engine.session("test", &[]).unwrap(),
+            session: engine.session("test", &spilling::settings(seed)).unwrap(),
             engine,
             tables: (0..TABLES).map(|_| generate::table(rng)).collect(),
         };

@@ -1,0 +1,150 @@
+//! Sequences of spilled rows, which are written once and then read from their start.
+
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use foldhash::quality::FixedState;
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::{Datum, SqlResult};
+
+use super::{BLOCK_BYTES, Spill, codec};
+use crate::{Rows, produce};
+
+/// Into how many parts rows are divided at once.
+const PARTITIONS: usize = 16;
+
+/// Spilled rows. Their blocks are free again when it is dropped.
+pub(crate) struct Tape {
+    spill: Arc<Spill>,
+    /// Offsets and lengths. Rows can span blocks.
+    blocks: Vec<(u64, usize)>,
+    len: usize,
+}
+
+impl Drop for Tape {
+    fn drop(&mut self) {
+        self.spill.free(self.blocks.iter().map(|(offset, _)| *offset));
+    }
+}
+
+impl Tape {
+    /// How many rows it has.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn rows(self: Arc<Self>) -> Rows<'static> {
+        produce(move |mut out| async move {
+            let (mut batch, mut held) = (self.spill.batch(), self.spill.hold());
+            let mut buffer = Vec::new();
+            for (offset, len) in &self.blocks {
+                held.set(2 * (buffer.len() + len))?;
+                buffer.extend_from_slice(&self.spill.load(*offset, *len).await?);
+                let mut rest = buffer.as_slice();
+                while let Some(row) = codec::decode(&mut rest)? {
+                    batch.add(row, &mut out).await?;
+                }
+                if rest.len() < buffer.len() {
+                    buffer = rest.to_vec();
+                }
+                batch.send(&mut out).await?;
+            }
+            buffer.is_empty().then_some(()).ok_or_else(codec::damaged)
+        })
+    }
+
+    fn append(&mut self, block: Bytes) -> SqlResult<()> {
+        let len = block.len();
+        self.blocks.push((self.spill.store(block)?, len));
+        Ok(())
+    }
+}
+
+/// A tape while it is written.
+pub(crate) struct TapeWriter {
+    tape: Tape,
+    buffer: Vec<u8>,
+    held: Held,
+}
+
+impl TapeWriter {
+    pub(crate) fn new(spill: &Arc<Spill>) -> Self {
+        Self {
+            tape: Tape {
+                spill: spill.clone(),
+                blocks: Vec::new(),
+                len: 0,
+            },
+            buffer: Vec::new(),
+            held: spill.hold(),
+        }
+    }
+
+    /// Appends a row. Returns whether there is something for [`Spill::flush`].
+    pub(crate) fn push<'a>(&mut self, row: impl Iterator<Item = &'a Datum> + Clone) -> SqlResult<bool> {
+        let bytes = row.clone().map(size::heap);
+        let bytes = bytes
+            .fold(self.buffer.len(), usize::saturating_add)
+            .saturating_mul(2);
+        self.held.set(bytes.max(self.held.bytes()))?;
+        codec::encode(row, &mut self.buffer)?;
+        self.tape.len += 1;
+        if self.buffer.len() < BLOCK_BYTES {
+            return Ok(false);
+        }
+        let rest = self
+            .buffer
+            .split_off(self.buffer.len() / BLOCK_BYTES * BLOCK_BYTES);
+        let mut full = Bytes::from(std::mem::replace(&mut self.buffer, rest));
+        self.held.set(2 * self.buffer.len())?;
+        while !full.is_empty() {
+            self.tape.append(full.split_to(BLOCK_BYTES))?;
+        }
+        Ok(true)
+    }
+
+    pub(crate) async fn finish(mut self) -> SqlResult<Arc<Tape>> {
+        if !self.buffer.is_empty() {
+            self.tape.append(self.buffer.into())?;
+        }
+        self.tape.spill.flush().await?;
+        Ok(Arc::new(self.tape))
+    }
+}
+
+/// Divides rows by the hashes of their keys.
+pub(crate) struct Partitions {
+    writers: Vec<TapeWriter>,
+    hasher: FixedState,
+}
+
+impl Partitions {
+    /// `depth`: how often these rows were divided before. Each time divides them in another way.
+    pub(crate) fn new(spill: &Arc<Spill>, depth: u64) -> Self {
+        Self {
+            writers: (0..PARTITIONS).map(|_| TapeWriter::new(spill)).collect(),
+            hasher: FixedState::with_seed(depth),
+        }
+    }
+
+    /// Appends a row to its partition. Returns whether there is something for [`Spill::flush`].
+    pub(crate) fn push<'a>(
+        &mut self,
+        hash: u64,
+        row: impl Iterator<Item = &'a Datum> + Clone,
+    ) -> SqlResult<bool> {
+        let partition = self.hasher.hash_one(hash) as usize % PARTITIONS;
+        self.writers
+            .get_mut(partition)
+            .map_or(Ok(false), |writer| writer.push(row))
+    }
+
+    pub(crate) async fn finish(self) -> SqlResult<Vec<Arc<Tape>>> {
+        let mut tapes = Vec::with_capacity(PARTITIONS);
+        for writer in self.writers {
+            tapes.push(writer.finish().await?);
+        }
+        Ok(tapes)
+    }
+}

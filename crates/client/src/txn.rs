@@ -99,6 +99,7 @@ impl TimeLimit {
 pub(crate) struct TxnState {
     pub(crate) token: CommitToken,
     snapshot: Option<Snapshot>,
+    cluster_version: u32,
     /// An operation was sent that may have fixed the snapshot.
     has_read: bool,
     pub(crate) locking: Option<Box<Locking>>,
@@ -137,6 +138,7 @@ impl OpenTxn {
             let answer = state.began.as_mut().and_then(|began| began.try_recv().ok());
             if let Some(Ok(Reply::Began(began))) = &answer {
                 state.learn(began.token.as_ref());
+                state.cluster_version = began.cluster_version;
             }
             if answer.is_some() {
                 state.began = None;
@@ -234,6 +236,7 @@ impl OpenTxn {
         let state = TxnState {
             token,
             snapshot: None,
+            cluster_version: 0,
             has_read: false,
             locking: None,
             calls: options.trace.then(Calls::default),
@@ -278,6 +281,14 @@ impl Txn {
     /// reads the present, unless it can be [refreshed](Self::refresh).
     pub fn snapshot(&self) -> Option<Snapshot> {
         self.open.lock().snapshot
+    }
+
+    /// A version that the cluster had reached when the transaction began. It is known after the
+    /// first read. 0: not known.
+    pub fn cluster_version(&self) -> u32 {
+        // An error stays in the transaction, for its next call.
+        let _ = self.open.check();
+        self.open.lock().cluster_version
     }
 
     /// Where the time of the transaction went, if it was begun with [`TxnOptions::trace`]. It lists

@@ -168,13 +168,16 @@ impl Node {
         let all: Vec<Arc<dyn Service>> = services.iter().map(|running| running.service.clone()).collect();
         let mut health = NodeHealth::new(all.clone(), draining.clone());
         // Routers and SQL nodes pass their calls on to query processors.
-        let is_gated = start.roles.contains(&Role::Query) && start.file.cluster.has_supported_version();
+        let named = ClusterVersion::from_wire(start.file.cluster.version.unwrap_or_default());
+        let is_gated = start.roles.contains(&Role::Query) && named >= ClusterVersion::LOCKS;
         let gate = is_gated.then(VersionGate::default);
         if let Some(gate) = &gate {
-            tokio::spawn(
-                gate.clone()
-                    .open_in_time(common.map.clone(), health.clone(), draining.clone()),
-            );
+            tokio::spawn(gate.clone().open_in_time(
+                named,
+                common.map.clone(),
+                health.clone(),
+                draining.clone(),
+            ));
             health = health.behind(gate.clone());
         }
         let address = start.node.address.clone();

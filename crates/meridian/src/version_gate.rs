@@ -34,10 +34,11 @@ impl VersionGate {
         self.0.is_cancelled()
     }
 
-    /// Opens when the map has this program's version, when the node drains, or [`LONGEST_WAIT`]
+    /// Opens when the map has the version `named`, when the node drains, or [`LONGEST_WAIT`]
     /// after its services have become ready.
     pub(crate) async fn open_in_time(
         self,
+        named: ClusterVersion,
         mut map: watch::Receiver<Arc<RangeMap>>,
         services: NodeHealth,
         draining: CancellationToken,
@@ -50,10 +51,10 @@ impl VersionGate {
         };
         tokio::select! {
             biased;
-            _ = map.wait_for(|map| map.cluster_version >= ClusterVersion::SUPPORTED) => {}
+            _ = map.wait_for(|map| map.cluster_version >= named) => {}
             () = draining.cancelled() => {}
             () = overdue => tracing::warn!(
-                "the cluster version of the configuration is not in force yet, so locks are off: see `kv-cli doctor`"
+                "the cluster version of the configuration is not in force yet, so its features are off: see `kv-cli doctor`"
             ),
         }
         self.0.cancel();
@@ -114,7 +115,10 @@ mod tests {
         let (gate, draining) = (VersionGate::default(), CancellationToken::new());
         let (sender, map) = watch::channel(Arc::new(RangeMap::single(vec!["a".into()])));
         let services = NodeHealth::new(Vec::new(), draining.clone());
-        tokio::spawn(gate.clone().open_in_time(map, services, draining));
+        tokio::spawn(
+            gate.clone()
+                .open_in_time(ClusterVersion::LOCKS, map, services, draining),
+        );
         let routes = gate.hold(Routes::default());
         (gate, routes, sender)
     }
@@ -133,7 +137,7 @@ mod tests {
         routes.call(request("/meridian.v1.Node/Status")).await.unwrap();
         tokio::time::sleep(LONGEST_WAIT / 2).await;
         assert!((&mut held).now_or_never().is_none());
-        map.send_modify(|map| *map = Arc::new(map.with_cluster_version(ClusterVersion::SUPPORTED).unwrap()));
+        map.send_modify(|map| *map = Arc::new(map.with_cluster_version(ClusterVersion::LOCKS).unwrap()));
         tokio::time::sleep(READY_INTERVAL).await;
         assert!(held.now_or_never().is_some());
     }

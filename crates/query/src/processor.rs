@@ -222,6 +222,7 @@ impl Processor {
         BeginResponse {
             transaction: handle.encode(),
             token: Some(txn.token().into()),
+            cluster_version: self.owners.map().cluster_version.0,
         }
     }
 

@@ -93,7 +93,9 @@ impl Writer<'_> {
             .iter()
             .flat_map(|(columns, rows)| columns.iter().chain(rows));
         let generated = self.rules.generated.iter().map(|(_, value)| value);
+        let mut indexes = self.table.indexes.iter();
         point::is_possible(&modify.input)
+            && !indexes.any(|index| index.stored_columns().contains(&column.id))
             && !modify.returns_rows
             && modify.check_options.is_empty()
             && !indexed

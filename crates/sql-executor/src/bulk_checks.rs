@@ -7,16 +7,15 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::limits::MAX_TXN_READS;
 
-use super::foreign_keys::{positions, resolve, values};
+use super::foreign_keys::resolve;
 use super::key_types::KeyTypes;
-use super::referring::referring_index;
+use super::parents::CHUNK;
+use super::referring::Search;
 use super::sort::HashKey;
 use super::{PendingCheck, Run};
 
 /// How many referenced rows are locked one by one. A transaction has a limited number of locks.
 const MAX_LOCKS: usize = MAX_TXN_READS * 4 / 5;
-/// How many of them are read at once.
-const CHUNK: usize = 1_000;
 
 /// The checks of a COPY. They wait for its end, because a row may refer to a later one.
 #[derive(Default)]
@@ -62,8 +61,7 @@ impl Run {
         postponed.map(|postponed| postponed.checks).unwrap_or_default()
     }
 
-    /// Drops the checks of values that no row refers to, where each would otherwise scan the whole
-    /// referring table.
+    /// Drops the checks of values that no row refers to, with one search for each foreign key.
     pub(super) async fn without_unreferenced(
         &self,
         mut checks: Vec<PendingCheck>,
@@ -79,16 +77,12 @@ impl Run {
             let Some((child, key, parent)) = resolve(&env.catalog, id) else {
                 continue;
             };
-            let types = KeyTypes::new(child, parent, key);
-            if gone.len() == 1 || types.are_alike() && referring_index(child, key).is_some() {
+            if gone.len() == 1 {
                 continue;
             }
-            let positions = positions(child, &key.columns);
-            let rows = self.referring(child, key, &types, &gone, env).await?;
-            let referenced: HashSet<_> = rows
-                .iter()
-                .map(|row| HashKey(types.referenced(&values(row, &positions), &env.context)))
-                .collect();
+            let types = KeyTypes::new(child, parent, key);
+            let search = Search::referenced(child, key, &types, &gone);
+            let referenced = self.referenced_values(&search, env).await?;
             checks.retain(|check| {
                 check.key() != id
                     || removed_values(check).is_none_or(|gone| referenced.contains(&HashKey(gone.clone())))

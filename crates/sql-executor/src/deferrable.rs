@@ -118,8 +118,9 @@ impl Run {
             if page.is_empty() {
                 return Ok(repeated);
             }
-            for (mut key, row) in page {
-                // The key of an entry ends with that of its row, which is also its value.
+            for (mut key, value) in page {
+                // The key of an entry ends with that of its row.
+                let (row, _) = index.split_entry(&value);
                 key.truncate(key.len().saturating_sub(row.len()));
                 if key == previous {
                     repeated.insert(previous);

@@ -8,18 +8,16 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, PoisonError};
 
-use bytes::Bytes;
-use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table, keys};
+use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-use meridian_types::LockMode;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::Run;
 use super::duplicates::{constraint_names, shown};
 use super::key_types::KeyTypes;
-use super::referring::referring_index;
-use super::rows::{append, decode, row_key, row_key_of};
+use super::referring::Search;
+use super::rows::{decode, row_key};
 use super::sort::HashKey;
 use super::write::Writer;
 
@@ -118,6 +116,11 @@ impl Writer<'_> {
             && self.env.context.settings.text("session_replication_role") != "replica"
     }
 
+    /// Whether new rows may queue checks.
+    pub(crate) fn checks_later(&self) -> bool {
+        !self.table.foreign_keys.is_empty() || self.table.indexes.iter().any(|index| index.is_deferrable)
+    }
+
     /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
     pub(crate) fn check_parents(&mut self, old: Option<&Row>, row: &Row) {
         self.check_deferrable(old, row);
@@ -179,7 +182,8 @@ impl Run {
         }));
         let checks = self.without_unreferenced(checks, env).await?;
         let checks = self.without_unique(checks, env).await?;
-        for check in self.check_in_bulk(checks, env).await? {
+        let checks = self.check_in_bulk(checks, env).await?;
+        for check in self.without_present_parents(checks, env).await? {
             let key = check.key();
             match check {
                 PendingCheck::Parent { values, row, .. } => {
@@ -244,10 +248,10 @@ impl Run {
             return Ok(());
         };
         let types = KeyTypes::new(child, parent, key);
-        let children = self
-            .referring(child, key, &types, std::slice::from_ref(gone), env)
-            .await?;
-        if children.is_empty() || action == Action::NoAction && self.has_parent(parent, key, gone).await? {
+        let search = Search::referenced(child, key, &types, std::slice::from_ref(gone));
+        if !self.has_referring(&search, env).await?
+            || action == Action::NoAction && self.has_parent(parent, key, gone).await?
+        {
             return Ok(());
         }
         let what = format!(
@@ -279,110 +283,17 @@ impl Run {
                 return Ok(true);
             }
         }
-        let others = match referring_index(child, key).filter(|_| !wanted.iter().any(Datum::is_null)) {
-            Some(index) => self.through_index(child, key, index, vec![wanted], env).await?,
-            None => {
-                let is_wanted = |values: Row| is_same(&values, wanted);
-                self.through_table(child, key, &is_wanted, env).await?
-            }
-        };
-        Ok(!others.is_empty())
+        let search = Search::exact(child, key, wanted);
+        self.has_referring(&search, env).await
     }
 
     /// Whether the row that a foreign key means exists.
     async fn has_parent(&self, parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<bool> {
-        let Some(key) = parent_key(parent, key, wanted)? else {
-            return Ok(false);
-        };
-        self.keep_definition(parent).await?;
-        // Before the cluster version with locks, other nodes may not write guard keys.
-        let has_guards = self.locking.snapshot.is_some() && !self.locking.has_new_parents;
-        let Some(found) = self
-            .txn
-            .get(vec![key.clone()], !has_guards)
+        Ok(self
+            .have_parents(parent, key, std::slice::from_ref(wanted))
             .await?
-            .pop()
-            .flatten()
-        else {
-            return Ok(false);
-        };
-        if has_guards {
-            let guard = match keys::index_of(&key) == parent.primary().map(|index| index.id) {
-                true => keys::guard(&key),
-                false => keys::guard(&row_key_of(parent, &found)),
-            };
-            self.want_lock(&guard, LockMode::RowShare);
-            self.txn.check_at_commit(guard).await?;
-        }
-        Ok(true)
+            == [true])
     }
-
-    /// The first of these values whose row does not exist. With `for_update`, the commit fails if
-    /// one of the others is deleted meanwhile.
-    pub async fn first_orphan(
-        &self,
-        (child, parent): (&Table, &Table),
-        key: &ForeignKey,
-        wanted: &[Row],
-        for_update: bool,
-        context: &Context,
-    ) -> SqlResult<Option<usize>> {
-        let types = KeyTypes::new(child, parent, key);
-        let mut keys = Vec::with_capacity(wanted.len());
-        for (position, wanted) in wanted.iter().enumerate() {
-            match parent_key(parent, key, &types.referenced(wanted, context))? {
-                Some(key) => keys.push(key),
-                None => return Ok(Some(position)),
-            }
-        }
-        if keys.is_empty() {
-            return Ok(None);
-        }
-        if for_update {
-            self.keep_definition(parent).await?;
-        }
-        let found = self.txn.get(keys, for_update).await?;
-        Ok(found.iter().position(Option::is_none))
-    }
-
-    /// Lets the commit fail if others change which rows a foreign key can refer to.
-    pub async fn lock_parents(&self, parent: &Table, key: &ForeignKey) -> SqlResult<()> {
-        let index = parent.unique_over(&key.to_columns);
-        let Some(index) = index.and_then(|position| parent.indexes.get(position)) else {
-            return Ok(());
-        };
-        self.keep_definition(parent).await?;
-        let (start, end) = keys::entries(parent.storage, index.id);
-        self.txn.check_range(start, end).await
-    }
-}
-
-/// The key under which the row must be that a foreign key means. `None`: no row can have these
-/// values.
-fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Option<Bytes>> {
-    let position = parent.unique_over(&key.to_columns);
-    let index = position.and_then(|position| Some((position, parent.indexes.get(position)?)));
-    let Some((position, index)) = index else {
-        let what = format!("no unique index for the foreign key {}", key.name);
-        return Err(SqlError::internal(what));
-    };
-    if wanted.iter().any(Datum::is_null) {
-        return Ok(None);
-    }
-    let mut ordered = Vec::new();
-    for part in &index.columns {
-        let at = key.to_columns.iter().position(|id| *id == part.column);
-        let value = at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default();
-        let column = parent.columns.iter().find(|column| column.id == part.column);
-        let ty = column.map_or(Oid::TEXT.into(), |column| column.ty);
-        match super::rows::as_stored(value, ty)? {
-            Some(value) => ordered.push(value),
-            None => return Ok(None),
-        }
-    }
-    let mut out = keys::index(parent.storage, index.id);
-    append(&mut out, parent, position, &ordered);
-    Ok(Some(out.into()))
 }
 
 /// `Key (a, b)=(1, 2)`, without the values for a user who may not read them.

@@ -19,9 +19,12 @@ impl KeyTypes {
         Self(types.collect())
     }
 
-    /// Whether values of the two sides can be compared as they are.
-    pub(super) fn are_alike(&self) -> bool {
-        self.0.iter().all(|(from, to)| are_alike(*from, *to))
+    /// Whether the values of the two sides can be compared as they are, in the column at this
+    /// position of the key.
+    pub(super) fn is_alike(&self, position: usize) -> bool {
+        self.0
+            .get(position)
+            .is_some_and(|(from, to)| are_alike(*from, *to))
     }
 
     /// The referenced values that equal these referring ones. NULL where none can.

@@ -18,6 +18,7 @@
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
 //! | `modify`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
 //! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
+//! | `parents`, `referring` | find the rows on the two sides of a foreign key |
 //! | `locks` | the row and table locks of a transaction |
 //! | `additions` | finds updates that commute |
 //! | `claims` | unique indexes while they are built |
@@ -47,6 +48,7 @@ mod locks;
 mod measure;
 mod modify;
 mod operators;
+mod parents;
 pub mod point;
 mod referential_actions;
 mod referring;
@@ -80,6 +82,7 @@ pub use locks::{
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
+pub use modify::next_chunk;
 pub use rows::{Entry, add_labels, entries, entry, rest_of_key, row_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};

@@ -1,17 +1,20 @@
-//! The operator for INSERT, UPDATE and DELETE. It reads its whole input before it writes a row, so
-//! that the input does not see these writes.
+//! The operator for INSERT, UPDATE and DELETE. The input must not see these writes, so it is read
+//! completely first, unless it belongs to an INSERT and does not read the table.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::TryStreamExt;
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_ir::plan::{Modify, OnConflict, Operation};
+use meridian_sql_ir::plan::{Modify, OnConflict, Operation, Plan};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::stack::with_stack;
 
-use crate::{Rows, Run, Writer, produce};
+use crate::{BATCH_BYTES, Rows, Run, Writer, produce};
 
 /// How many rows are checked and inserted at once.
 const CHUNK: usize = 1_000;
@@ -35,11 +38,20 @@ impl Run {
                 returned: Vec::new(),
                 held: self.memory.hold(),
             };
-            let rows = self.all_rows(&modify.input, env, &mut modifier.held).await?;
             let count = match &modify.operation {
-                Operation::Insert(conflict) => modifier.insert(rows, conflict.as_ref()).await?,
-                Operation::Update(set) => modifier.update(rows, set).await?,
-                Operation::Delete => modifier.delete(rows).await?,
+                Operation::Insert(conflict) if !may_read(&modify.input, modify.table.storage) => {
+                    modifier
+                        .insert_stream(self.rows(&modify.input, env), conflict.as_ref())
+                        .await?
+                }
+                operation => {
+                    let rows = self.all_rows(&modify.input, env, &mut modifier.held).await?;
+                    match operation {
+                        Operation::Insert(conflict) => modifier.insert(rows, conflict.as_ref()).await?,
+                        Operation::Update(set) => modifier.update(rows, set).await?,
+                        Operation::Delete => modifier.delete(rows).await?,
+                    }
+                }
             };
             if let Some(writer) = self.snapshot.defer(modifier.writer) {
                 writer.finish().await?;
@@ -54,7 +66,67 @@ impl Run {
     }
 }
 
+/// False only if a plan certainly does not read the table with this number.
+fn may_read(plan: &Plan, storage: u32) -> bool {
+    let (mut has_inputs, mut reads) = (false, false);
+    plan.for_each_input(&mut |input| {
+        has_inputs = true;
+        reads |= may_read(input, storage);
+    });
+    let mut subplans = plan.subplans().into_iter();
+    reads |= subplans.any(|subplan| with_stack(|| may_read(&subplan.plan, storage)));
+    reads
+        || match plan {
+            Plan::Scan(scan) => scan.table.storage == storage,
+            Plan::Join(join) => join
+                .lookup
+                .as_ref()
+                .is_some_and(|scan| scan.table.storage == storage),
+            Plan::Values(_) | Plan::Function(_) => false,
+            _ => !has_inputs,
+        }
+}
+
+/// The next rows of a stream, enough for one write. They count as long as `held` does. Also
+/// returns whether the stream has ended.
+pub async fn next_chunk(rows: &mut Rows<'_>, held: &mut Held) -> SqlResult<(Vec<Row>, bool)> {
+    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    while chunk.len() < CHUNK * 3 / 4 && bytes < BATCH_BYTES {
+        let Some(batch) = rows.try_next().await? else {
+            return Ok((chunk, true));
+        };
+        let added = batch.iter().map(size::owned_row).sum();
+        held.add(added)?;
+        bytes += added;
+        chunk.extend(batch);
+    }
+    Ok((chunk, false))
+}
+
 impl Modifier<'_> {
+    /// Inserts rows while they are computed. So a load needs little memory, and one that is too
+    /// large for its transaction fails early.
+    async fn insert_stream(&mut self, mut rows: Rows<'_>, conflict: Option<&OnConflict>) -> SqlResult<usize> {
+        let (run, mut count) = (self.writer.run, 0);
+        loop {
+            let mut held = run.memory.hold();
+            let (chunk, is_last) = next_chunk(&mut rows, &mut held).await?;
+            if self.modify.returns_rows || conflict.is_some() || self.writer.checks_later() {
+                // Something of each row stays until the statement ends.
+                drop(held);
+                self.held.add_rows(&chunk)?;
+            }
+            count += self.insert(chunk, conflict).await?;
+            if is_last {
+                return Ok(count);
+            }
+            if run.txn.may_overflow(0, 0) {
+                // The store reports with a read that there were too many writes.
+                run.txn.get(vec![keys::catalog_version()], false).await?;
+            }
+        }
+    }
+
     async fn insert(&mut self, rows: Vec<Row>, conflict: Option<&OnConflict>) -> SqlResult<usize> {
         let (mut rows, mut count) = (rows.into_iter(), 0);
         while rows.len() > 0 {

@@ -12,6 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::foreign_keys::{PendingCheck, positions, resolve, values};
 use super::key_types::KeyTypes;
+use super::referring::Search;
 use super::rows::encode_value;
 use super::sort::HashKey;
 use super::write::Writer;
@@ -102,7 +103,8 @@ impl Writer<'_> {
                 continue;
             };
             let types = KeyTypes::new(child, parent, key);
-            let rows = self.run.referring(child, key, &types, &action.old, &env).await?;
+            let search = Search::referenced(child, key, &types, &action.old);
+            let rows = self.run.referring(&search, &env).await?;
             if rows.is_empty() {
                 continue;
             }

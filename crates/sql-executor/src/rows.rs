@@ -3,12 +3,12 @@
 //! The first index of a table holds its rows: all values that are not NULL, each with the id of its
 //! column. An entry of another index holds the rest of the row's key after the prefix of the first
 //! index. That rest is also the end of the entry's key, unless the index is unique and no value is
-//! NULL.
+//! NULL. Included columns follow it in the value: see [`covering_value`].
 
 use bytes::Bytes;
 
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::catalog::{Catalog, Index, Table, covering_value, keys};
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::{key, row};
@@ -21,7 +21,7 @@ pub struct Entry {
     pub index: usize,
     /// Its key.
     pub key: Bytes,
-    /// The row, or the end of the row's key.
+    /// The row, or the end of the row's key with the included columns.
     pub value: Bytes,
     /// Whether another row with this key would break a rule.
     pub is_unique: bool,
@@ -46,18 +46,27 @@ pub fn row_key(table: &Table, values: &[Datum]) -> Bytes {
     out.into()
 }
 
-/// The key of the row that an entry of another index names.
-pub(crate) fn row_key_of(table: &Table, rest: &[u8]) -> Bytes {
+/// The end of the row's key in the value of an entry of the index at this position.
+fn rest_in<'v>(table: &Table, index: usize, value: &'v [u8]) -> &'v [u8] {
+    table
+        .indexes
+        .get(index)
+        .map_or(value, |index| index.split_entry(value).0)
+}
+
+/// The key of the row that the value of an entry names. `index`: the position of its index, not 0.
+pub(crate) fn row_key_of(table: &Table, index: usize, value: &[u8]) -> Bytes {
     let mut out = keys::index(table.storage, table.indexes.first().map_or(0, |index| index.id));
-    out.extend_from_slice(rest);
+    out.extend_from_slice(rest_in(table, index, value));
     out.into()
 }
 
 /// The same for many entries, in one buffer.
-pub(super) fn row_keys_of(table: &Table, rests: &[Bytes]) -> Vec<Bytes> {
-    let prefix = row_key_of(table, &[]);
+pub(super) fn row_keys_of(table: &Table, index: usize, values: &[Bytes]) -> Vec<Bytes> {
+    let prefix = row_key(table, &[]);
+    let rests: Vec<&[u8]> = values.iter().map(|value| rest_in(table, index, value)).collect();
     let mut all = Vec::with_capacity(rests.iter().map(|rest| prefix.len() + rest.len()).sum());
-    for rest in rests {
+    for rest in &rests {
         all.extend_from_slice(&prefix);
         all.extend_from_slice(rest);
     }
@@ -117,20 +126,32 @@ pub fn entry(
     {
         return Ok(None);
     }
-    let indexed = eval_all(columns, values, env)?;
-    let mut key = keys::index(table.storage, index.id);
-    append(&mut key, table, position, &indexed);
+    let (mut key, mut has_null) = (keys::index(table.storage, index.id), false);
+    for (expr, column) in columns.iter().zip(&index.columns) {
+        let value = expr.eval(values, env)?;
+        has_null |= value.is_null();
+        key::append(&value, column.is_descending, &mut key);
+    }
     // NULLs differ from each other, unless the index says otherwise.
-    let is_unique = index.is_unique && (index.nulls_not_distinct || !indexed.iter().any(Datum::is_null));
+    let is_unique = index.is_unique && (index.nulls_not_distinct || !has_null);
     if !is_unique {
         key.extend_from_slice(rest);
     }
     Ok(Some(Entry {
         index: position,
         key: key.into(),
-        value: rest.clone(),
+        value: entry_value(table, index, rest, values),
         is_unique,
     }))
+}
+
+fn entry_value(table: &Table, index: &Index, rest: &Bytes, values: &[Datum]) -> Bytes {
+    if !index.stores_included {
+        return rest.clone();
+    }
+    let columns = table.columns.iter().map(|column| column.id).zip(values);
+    let included: Vec<_> = columns.filter(|(id, _)| index.included.contains(id)).collect();
+    covering_value(rest, &included).into()
 }
 
 /// The stored form of a row.

@@ -207,7 +207,7 @@ impl Run {
         if scan.index == 0 {
             return out.send_stored(values, &mut held).await;
         }
-        let keys = row_keys_of(&scan.table, &values);
+        let keys = row_keys_of(&scan.table, scan.index, &values);
         let mut keys = keys.as_slice();
         while let Some(keys) = fetch.next(&mut keys) {
             let rows = self.get(keys, for_update).await?;

@@ -15,6 +15,7 @@ use meridian_client::{
 use meridian_sql::error::{ErrorNames, state};
 use meridian_sql::store::{self, Begin, KeyValue, Outcome, Pages, Scan, Store, Transaction, Validation};
 use meridian_sql::{SqlError, SqlResult};
+use meridian_types::ClusterVersion;
 
 use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
@@ -90,6 +91,13 @@ impl Store for ClientStore {
 
     fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
         async move { self.client.locks().await.map_err(error) }.boxed()
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        let ended = |error: tokio::task::JoinError| Err(SqlError::internal(error.to_string()));
+        tokio::spawn(work)
+            .map(move |result| result.unwrap_or_else(ended))
+            .boxed()
     }
 
     fn wait(&self) -> BoxFuture<'_, ()> {
@@ -312,6 +320,10 @@ impl Validation for ClientTransaction {
             .map(|(start, end)| KeyRange::new(Key(start), Key(end)));
         let checked = self.handle.check_since(Timestamp(since), keys, ranges.collect());
         async move { checked.await.map_err(error) }.boxed()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::from_wire(self.handle.cluster_version())
     }
 
     fn set_commit_options(&self, options: store::CommitOptions) {

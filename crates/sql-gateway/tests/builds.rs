@@ -206,7 +206,13 @@ async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool
 #[tokio::test]
 async fn an_index_has_all_entries_though_others_write_and_builders_die() {
     for seed in 0..6 {
-        for columns in ["(a)", "(b DESC, a)", "(a, c) WHERE b > 2", "((a + b), lower(c))"] {
+        for columns in [
+            "(a)",
+            "(b DESC, a)",
+            "(a, c) WHERE b > 2",
+            "((a + b), lower(c))",
+            "(a) INCLUDE (b, c)",
+        ] {
             assert!(build(seed, "", columns, false).await);
         }
     }
@@ -217,6 +223,10 @@ async fn a_unique_index_is_complete_or_removed() {
     let mut removed = 0;
     for seed in 0..10 {
         assert!(build(seed, "UNIQUE", "(a)", true).await, "seed {seed}");
+        assert!(
+            build(seed, "UNIQUE", "(a) INCLUDE (b)", true).await,
+            "seed {seed}"
+        );
         assert!(build(seed, "UNIQUE", "(a, id) WHERE b > 1", false).await);
         removed += usize::from(!build(seed, "UNIQUE", "(a)", false).await);
     }

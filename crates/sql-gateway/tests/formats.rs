@@ -186,6 +186,61 @@ async fn tables_of_every_format_are_read_completely() {
     assert_eq!(rows(&cluster, changed).await, ["16", "2", "t"]);
 }
 
+const INCLUDING: &str = "
+    CREATE TABLE t (id int PRIMARY KEY, a int, b text, c numeric, UNIQUE (b) INCLUDE (c));
+    CREATE INDEX t_a ON t (a) INCLUDE (c, b);
+    INSERT INTO t VALUES (1, 5, 'included', 1.50), (2, 5, NULL, NULL);";
+
+/// How many values of the store have the text of the first row of [`INCLUDING`].
+async fn copies(cluster: &FakeCluster) -> usize {
+    let client = cluster.client();
+    let tables = KeyRange::prefix([PREFIX, b"t"].concat().into());
+    let all = client.scan(tables, ScanOptions::default()).await.unwrap();
+    let has_text = |value: &[u8]| value.windows(8).any(|part| part == b"included");
+    all.iter().filter(|row| has_text(&row.value)).count()
+}
+
+async fn check_including(cluster: &FakeCluster) {
+    let text = "SELECT id, b, c FROM t WHERE a = 5 ORDER BY id;
+        INSERT INTO t VALUES (3, 0, 'included', 0) ON CONFLICT (b) DO UPDATE SET c = t.c RETURNING id;
+        SELECT a, c FROM t WHERE b = 'included'";
+    assert_eq!(
+        rows(cluster, text).await,
+        ["1|included|1.50", "2|NULL|NULL", "1", "5|1.50"]
+    );
+}
+
+#[tokio::test]
+async fn entries_with_included_columns_are_read() {
+    if is_to_be_written("included") {
+        let cluster = FakeCluster::new();
+        rows(&cluster, INCLUDING).await;
+        write_fixture("included", &cluster, Vec::new()).await;
+    }
+    let (cluster, _) = load("included").await;
+    assert_eq!(copies(&cluster).await, 2);
+    check_including(&cluster).await;
+}
+
+#[tokio::test]
+async fn entries_get_included_columns_only_with_the_cluster_version_and_a_reindex() {
+    let old = FakeCluster::new();
+    old.disable_locks();
+    rows(&old, INCLUDING).await;
+    check_including(&old).await;
+    let raised = FakeCluster::new();
+    let (from, to) = (old.client(), raised.client());
+    let all = from.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
+    for row in all.await.unwrap() {
+        to.put(row.key, row.value).await.unwrap();
+    }
+    rows(&raised, "UPDATE t SET c = c + 1; UPDATE t SET c = c - 1").await;
+    assert_eq!(copies(&raised).await, 1);
+    rows(&raised, "REINDEX INDEX t_a").await;
+    assert_eq!(copies(&raised).await, 2);
+    check_including(&raised).await;
+}
+
 /// The rows of all views, for a session that reads dates otherwise than their author did.
 async fn view_rows(cluster: &FakeCluster) -> Vec<String> {
     let mut found = Vec::new();

@@ -8,7 +8,7 @@ use meridian_sql_types::value::EnumValue;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, FIRST_OID, Index, Table, keys};
+use crate::catalog::{Catalog, FIRST_OID, Index, Table, keys, split_covering};
 use crate::expr::Row;
 use crate::plan::TableScan;
 
@@ -21,8 +21,10 @@ const BIGINTS: Oid = Oid(1016);
 pub struct RowDecoder {
     /// The number of columns of the table.
     width: usize,
-    /// What is taken from a stored row, in the order of the ids.
+    /// What is taken from a stored row or from included columns, in the order of the ids.
     stored: Vec<StoredColumn>,
+    /// Whether the values of the entries have included columns.
+    has_included: bool,
     /// What is taken from the key of a secondary index's entry.
     indexed: Vec<KeyColumn>,
     /// What is taken from the primary key in its value.
@@ -89,7 +91,18 @@ impl RowDecoder {
                 }));
             return decoder;
         }
-        let mut left: Vec<usize> = wanted().map(|(position, _)| position).collect();
+        let (included, mut left) = (included(table, index), Vec::new());
+        decoder.has_included = !included.is_empty();
+        for (position, column) in wanted() {
+            match included.contains(&column.id) {
+                true => decoder.stored.push(StoredColumn {
+                    position,
+                    id: column.id,
+                    missing: None,
+                }),
+                false => left.push(position),
+            }
+        }
         decoder.primary = key_columns(table, table.indexes.first(), &mut left, catalog);
         decoder.indexed = key_columns(table, table.indexes.get(index), &mut left, catalog);
         decoder
@@ -102,7 +115,12 @@ impl RowDecoder {
             columns.any(|(found, ty, _)| found == position && is_restorable(ty))
         };
         let mut wanted = (0..table.columns.len()).filter(|position| is_projected(projection, *position));
-        index == 0 || wanted.all(|position| is_in(index, position) || is_in(0, position))
+        let is_included = |position: usize| {
+            let column = table.columns.get(position);
+            column.is_some_and(|column| included(table, index).contains(&column.id))
+        };
+        index == 0
+            || wanted.all(|position| is_in(index, position) || is_in(0, position) || is_included(position))
     }
 
     /// Decodes an entry into a row that is empty, or that holds an earlier result. The other
@@ -113,14 +131,18 @@ impl RowDecoder {
             row.reserve_exact(self.width.saturating_sub(row.len()));
             row.resize_with(self.width, Datum::default);
         }
+        let (primary, stored) = match self.has_included {
+            true => split_covering(value),
+            false => (value, value),
+        };
         if !self.stored.is_empty() {
-            self.decode_stored(value, row)?;
+            self.decode_stored(stored, row)?;
         }
         if !self.indexed.is_empty() {
             decode_key(&self.indexed, keys::after_index(key), row)?;
         }
         if !self.primary.is_empty() {
-            decode_key(&self.primary, value, row)?;
+            decode_key(&self.primary, primary, row)?;
         }
         for labels in &self.labels {
             labels.add_to(slot(row, labels.position)?);
@@ -152,6 +174,11 @@ impl RowDecoder {
         }
         Ok(())
     }
+}
+
+/// The ids of the columns in the values of the index at this position.
+fn included(table: &Table, index: usize) -> &[u32] {
+    table.indexes.get(index).map_or(&[], Index::stored_columns)
 }
 
 fn is_projected(projection: Option<&[bool]>, position: usize) -> bool {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{Addition, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 
 /// How a transaction is isolated, and what it reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -154,6 +154,15 @@ pub trait Transaction: Send + Sync {
             Ok(())
         })
     }
+    /// The same for many ranges of one table, in a transaction that has written.
+    fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            for (start, end) in ranges {
+                self.check_range(start, end).await?;
+            }
+            Ok(())
+        })
+    }
     /// Begins a scan. It does not see later writes.
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
     /// Begins a scan of many ascending, disjoint ranges of one index. It reads what a scan of each
@@ -221,6 +230,8 @@ pub trait Validation: Send + Sync {
         keys: Vec<Bytes>,
         ranges: Vec<(Bytes, Bytes)>,
     ) -> BoxFuture<'_, SqlResult<()>>;
+    /// A version that the cluster has reached. It may be too low before the first read.
+    fn cluster_version(&self) -> ClusterVersion;
     /// Sets the options of the commit.
     fn set_commit_options(&self, options: CommitOptions);
 }
@@ -266,6 +277,11 @@ pub trait Store: Send + Sync {
     /// The locks of all databases, under the keys of the whole store.
     fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Starts work that goes on while its caller does something else, and returns its result. A
+    /// simple store does it when the result is awaited.
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        work
     }
     /// Lets about a second pass, before the engine looks again for what others do.
     fn wait(&self) -> BoxFuture<'_, ()> {

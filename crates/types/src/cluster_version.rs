@@ -17,8 +17,10 @@ impl ClusterVersion {
     pub const CHECKED_MEMBERS: Self = Self(2);
     /// Owners keep locks and check from earlier snapshots, and SQL nodes write guard keys.
     pub const LOCKS: Self = Self(3);
+    /// SQL nodes read and write index entries that hold included columns.
+    pub const INCLUDED_COLUMNS: Self = Self(4);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::LOCKS;
+    pub const SUPPORTED: Self = Self::INCLUDED_COLUMNS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -170,8 +170,13 @@ impl Session {
         }
         let txn = Txn::new(id, state.generation, begin);
         self.txns.insert(number, txn);
+        let version = match state.locks {
+            Some(_) => meridian_types::ClusterVersion::SUPPORTED,
+            None => meridian_types::ClusterVersion::CHECKED_MEMBERS,
+        };
         Ok(Reply::Began(v1::BeginResponse {
             transaction: Bytes::new(),
+            cluster_version: version.0,
             token: Some(token(id, 0).into()),
         }))
     }

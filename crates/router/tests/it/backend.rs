@@ -340,7 +340,7 @@ impl Kv for Backend {
         };
         Ok(Response::new(v1::BeginResponse {
             transaction: handle.encode(),
-            token: None,
+            ..v1::BeginResponse::default()
         }))
     }
 

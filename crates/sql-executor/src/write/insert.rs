@@ -112,7 +112,7 @@ impl Writer<'_> {
             None => Ok(None),
             Some((entry, _)) if !is_arbiter(entry.index) => Err(self.duplicate(entry, row)),
             Some((entry, _)) if entry.index == 0 => Ok(Some(entry.key.clone())),
-            Some((_, holder)) => Ok(Some(row_key_of(&self.table, holder))),
+            Some((entry, holder)) => Ok(Some(row_key_of(&self.table, entry.index, holder))),
         }
     }
 

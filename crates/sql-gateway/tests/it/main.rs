@@ -17,6 +17,7 @@ mod migrations;
 mod nodes;
 mod ordered_sequences;
 mod orphans;
+mod round_trips;
 mod row_locks;
 mod sequences;
 mod server;

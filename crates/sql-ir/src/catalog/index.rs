@@ -1,6 +1,7 @@
 //! The descriptor of an index.
 
-use meridian_sql_types::Oid;
+use meridian_sql_types::encoding::row;
+use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
 use super::StorageParameters;
@@ -38,9 +39,13 @@ pub struct Index {
     /// The number in keys of an index that gets its entries when it is complete: REINDEX.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u32>,
-    /// INCLUDE: columns that the index names, although queries take them from the row.
+    /// INCLUDE: columns that are no part of its key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub included: Vec<u32>,
+    /// Whether its entries hold these columns. Not so if they were written before the cluster had
+    /// the version for that, or if they are the rows.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub stores_included: bool,
     /// Whether it belongs to a DEFERRABLE constraint. Duplicates may exist until that is checked,
     /// so its entries are those of a non-unique index.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -104,12 +109,27 @@ impl Index {
             is_building: false,
             replaces: None,
             included: Vec::new(),
+            stores_included: false,
             is_deferrable: false,
             is_deferred: false,
             is_hash: false,
             options: Vec::new(),
             is_clustered: false,
             is_replica_identity: false,
+        }
+    }
+
+    /// The ids of the columns that the values of its entries hold.
+    pub fn stored_columns(&self) -> &[u32] {
+        if self.stores_included { &self.included } else { &[] }
+    }
+
+    /// The parts of an entry's value: the end of the row's key, and the stored columns as a row.
+    /// Not for the index that holds the rows.
+    pub fn split_entry<'v>(&self, value: &'v [u8]) -> (&'v [u8], &'v [u8]) {
+        match self.stores_included {
+            true => split_covering(value),
+            false => (value, &[]),
         }
     }
 
@@ -150,6 +170,23 @@ impl Index {
                 .iter()
                 .all(|id| self.columns.iter().any(|key| key.column == *id))
     }
+}
+
+/// The value of an entry with included columns: the length of `rest` in two bytes, `rest`, which is
+/// the end of the row's key, and the columns as a row.
+pub fn covering_value(rest: &[u8], columns: &[(u32, &Datum)]) -> Vec<u8> {
+    // The store refuses the row of a longer key.
+    let length = u16::try_from(rest.len()).unwrap_or(u16::MAX);
+    let mut value = [&length.to_be_bytes(), rest].concat();
+    row::encode(columns, &mut value);
+    value
+}
+
+/// The reverse of [`covering_value`]. A damaged value names no row.
+pub(crate) fn split_covering(value: &[u8]) -> (&[u8], &[u8]) {
+    let parts = value.split_first_chunk();
+    let parts = parts.and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()));
+    parts.unwrap_or_default()
 }
 
 impl IndexColumn {

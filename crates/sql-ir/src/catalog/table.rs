@@ -165,12 +165,14 @@ impl Table {
         constraints.map(|(position, index)| (index, position == 0 || index.is_primary))
     }
 
-    /// Says that all indexes are complete: the rows were written anew, or there are none.
-    pub fn set_built(&mut self) {
+    /// Says that all indexes are complete: the rows are written anew, or there are none.
+    /// `may_include`: whether entries may hold included columns.
+    pub fn set_built(&mut self, may_include: bool) {
         self.indexes.retain(|index| index.replaces.is_none());
-        self.indexes
-            .iter_mut()
-            .for_each(|index| index.is_building = false);
+        for (position, index) in self.indexes.iter_mut().enumerate() {
+            index.is_building = false;
+            index.stores_included = may_include && position > 0 && !index.included.is_empty();
+        }
     }
 
     /// Says that an index is complete. One that was built for another one gives it its entries, and
@@ -184,7 +186,10 @@ impl Table {
         self.part_comments
             .retain(|comment| comment.is_constraint || comment.oid != index);
         match self.indexes.iter_mut().find(|known| known.id == replaced) {
-            Some(old) => Some(std::mem::replace(&mut old.id, new.id)),
+            Some(old) => {
+                old.stores_included = new.stores_included;
+                Some(std::mem::replace(&mut old.id, new.id))
+            }
             // It was dropped meanwhile.
             None => Some(new.id),
         }

@@ -40,7 +40,7 @@ impl Ddl<'_> {
         for mut table in tables {
             self.discard(table.storage).await?;
             table.storage = self.oid().await?.0;
-            table.set_built();
+            table.set_built(self.may_include());
             self.put(Object::Table(table));
         }
         for sequence in sequences {

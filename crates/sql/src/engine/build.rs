@@ -15,14 +15,18 @@
 //! Locks only keep the builder from starving: it queues for a row on which it loses again and
 //! again, and for the table before it changes the descriptor.
 //!
-//! Any process can continue a job, because its position is committed together with the entries.
+//! Any process can continue a job, because its position is never committed before the entries.
 //! Two builders of one index conflict in the job, so one of them gives way.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `step` | one transaction of a builder |
+//! | `batches` | overlapping transactions, while there are no conflicts |
+//! | `entries` | the entries for some rows |
 //! | `statement` | CREATE INDEX, and what happens if it is cancelled |
 
+mod batches;
+mod entries;
 mod statement;
 mod step;
 
@@ -72,6 +76,10 @@ impl Pace {
             conflicts: 0,
             ..self
         }
+    }
+
+    fn is_steady(self) -> bool {
+        self.rows == self.limit && self.conflicts == 0
     }
 
     fn is_starving(self) -> bool {

@@ -13,6 +13,7 @@
 //! If the transaction does not commit, the rows are deleted like those of a dropped table. After a
 //! conflict they stay until its rollback, because the engine may run it again and publish them.
 
+mod chunks;
 mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,13 +31,10 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 
+use self::chunks::Chunks;
 use self::undo::UndoLog;
 use super::Clock;
 
-/// Rows are committed when they have so many keys or bytes. With one more, they must still fit into
-/// a transaction.
-const CHUNK: usize = MAX_TXN_KEYS * 2 / 5;
-const CHUNK_BYTES: usize = MAX_TXN_BYTES * 2 / 5;
 /// How long a load may take: 23 hours.
 const MAX_MICROS: i64 = 82_800_000_000;
 /// When its rows are deleted unless something keeps them. The clocks of processes may differ, so
@@ -64,14 +62,7 @@ struct State {
     storages: BTreeMap<u32, Rows>,
     /// When the first number was taken.
     began: Option<i64>,
-    writing: Option<Box<dyn Transaction>>,
-    /// The writes of `writing`, and their bytes.
-    count: usize,
-    bytes: usize,
-    /// Sees all writes that were committed.
-    reading: Option<Arc<dyn Transaction>>,
-    /// Some writes were not committed, so the rows are incomplete.
-    is_incomplete: bool,
+    chunks: Chunks,
     undo: UndoLog,
 }
 
@@ -80,6 +71,8 @@ struct State {
 struct Rows {
     /// The transaction has dropped or emptied their table again.
     is_dropped: bool,
+    /// An earlier run of the transaction has written them.
+    is_adopted: bool,
     writes: u64,
 }
 
@@ -116,7 +109,8 @@ impl BulkLoad {
     pub(super) async fn writes(&self, storage: u32) -> Option<u64> {
         let state = self.state.lock().await;
         let rows = state.storages.get(&storage).filter(|rows| !rows.is_dropped);
-        rows.filter(|_| !state.is_incomplete).map(|rows| rows.writes)
+        rows.filter(|_| !state.chunks.is_incomplete())
+            .map(|rows| rows.writes)
     }
 
     /// Gives the rows under a number to a transaction that publishes them instead of this one.
@@ -127,14 +121,25 @@ impl BulkLoad {
         };
         if let Some(rows) = rows {
             let mut state = to.state.lock().await;
-            state.storages.insert(storage, rows);
+            state.storages.insert(
+                storage,
+                Rows {
+                    is_adopted: true,
+                    ..rows
+                },
+            );
             state.began = state.began.min(began).or(began);
         }
     }
 
     /// Whether some of its rows may not be committed.
     pub(super) async fn is_incomplete(&self) -> bool {
-        self.state.lock().await.is_incomplete
+        self.state.lock().await.chunks.is_incomplete()
+    }
+
+    /// Commits all rows that were written ahead.
+    pub(super) async fn flush(&self) -> SqlResult<()> {
+        self.state.lock().await.chunks.flush(&self.store).await
     }
 
     /// Takes over all loads of a transaction that this one redoes.
@@ -148,25 +153,21 @@ impl BulkLoad {
         if let Some(rows) = state.storages.get_mut(&storage) {
             rows.writes += 1;
         }
-        let writing = state.take_writing(&*self.store).await?;
-        state.undo.note(storage, &key, &*writing).await?;
-        state.write(writing, key, value).await
+        if state.undo.admits(storage, &key) {
+            let old = state
+                .get(&*self.store, storage, std::slice::from_ref(&key))
+                .await?
+                .pop();
+            state.undo.note(key.clone(), old.flatten());
+        }
+        state.chunks.write(&self.store, key, value).await
     }
 
     /// A transaction that sees all rows that were written.
     async fn reading(&self) -> SqlResult<Arc<dyn Transaction>> {
-        let mut state = self.state.lock().await;
-        state.flush().await?;
-        if let Some(reading) = &state.reading {
-            return Ok(reading.clone());
-        }
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
-        let reading: Arc<dyn Transaction> = self.store.begin(begin).await?.into();
-        state.reading = Some(reading.clone());
-        Ok(reading)
+        let chunks = &mut self.state.lock().await.chunks;
+        chunks.flush(&self.store).await?;
+        chunks.committed(&*self.store).await
     }
 
     async fn take_number(&self) -> SqlResult<u32> {
@@ -196,9 +197,9 @@ impl BulkLoad {
     /// Lets rows be deleted now instead of tomorrow: all, or those that are no longer wanted.
     async fn abandon(&self, all: bool) {
         let mut state = self.state.lock().await;
-        if let Some(writing) = state.writing.take() {
-            writing.rollback().await;
-        }
+        // Rows that arrived after their deletion would stay for ever.
+        let _ = state.chunks.settle().await;
+        state.chunks = Chunks::default();
         let mut storages = std::mem::take(&mut state.storages);
         storages.retain(|_, rows| all || rows.is_dropped);
         if storages.is_empty() {
@@ -221,43 +222,14 @@ impl State {
         wanted.map(|(storage, _)| *storage).collect()
     }
 
-    async fn take_writing(&mut self, store: &dyn Store) -> SqlResult<Box<dyn Transaction>> {
-        match self.writing.take() {
-            Some(writing) => Ok(writing),
-            None => store.begin(Begin::default()).await,
-        }
-    }
-
-    async fn write(
+    async fn get(
         &mut self,
-        writing: Box<dyn Transaction>,
-        key: Bytes,
-        value: Option<Bytes>,
-    ) -> SqlResult<()> {
-        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-        match value {
-            Some(value) => writing.put(key, value).await?,
-            None => writing.delete(key).await?,
-        }
-        self.writing = Some(writing);
-        self.count += 1;
-        if self.count >= CHUNK || self.bytes >= CHUNK_BYTES {
-            self.flush().await?;
-        }
-        Ok(())
-    }
-
-    /// Commits what was written.
-    async fn flush(&mut self) -> SqlResult<()> {
-        if let Some(writing) = self.writing.take() {
-            (self.count, self.bytes) = (0, 0);
-            self.reading = None;
-            // True until the commit has succeeded, also if its caller gives up.
-            let was_incomplete = std::mem::replace(&mut self.is_incomplete, true);
-            writing.commit().await?;
-            self.is_incomplete = was_incomplete;
-        }
-        Ok(())
+        store: &dyn Store,
+        storage: u32,
+        keys: &[Bytes],
+    ) -> SqlResult<Vec<Option<Bytes>>> {
+        let is_adopted = self.storages.get(&storage).is_none_or(|rows| rows.is_adopted);
+        self.chunks.get(store, keys, is_adopted).await
     }
 }
 
@@ -266,10 +238,12 @@ impl Transaction for BulkLoad {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         async move {
             // The keys of one call belong to one table.
-            match keys.first() {
-                Some(key) if self.is_ahead(key).await => self.reading().await?.get(keys, false).await,
-                _ => self.main.get(keys, for_update).await,
+            if let Some(key) = keys.first()
+                && let Some(storage) = self.ahead_of(key).await
+            {
+                return self.state.lock().await.get(&*self.store, storage, &keys).await;
             }
+            self.main.get(keys, for_update).await
         }
         .boxed()
     }
@@ -290,6 +264,16 @@ impl Transaction for BulkLoad {
             match self.is_ahead(&start).await {
                 true => Ok(()),
                 false => self.main.check_range(start, end).await,
+            }
+        }
+        .boxed()
+    }
+
+    fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            match ranges.first() {
+                Some((start, _)) if self.is_ahead(start).await => Ok(()),
+                _ => self.main.check_ranges(ranges).await,
             }
         }
         .boxed()
@@ -414,7 +398,7 @@ impl Transaction for BulkLoad {
             let (wanted, began) = {
                 let mut state = self.state.lock().await;
                 if !is_broken(Rule::RowsFirst) {
-                    state.flush().await?;
+                    state.chunks.flush(&self.store).await?;
                 }
                 (state.wanted(), state.began)
             };
@@ -427,7 +411,7 @@ impl Transaction for BulkLoad {
             }
             self.main.commit().await?;
             if is_broken(Rule::RowsFirst) {
-                self.state.lock().await.flush().await?;
+                self.flush().await?;
             }
             self.abandon(false).await;
             Ok(())

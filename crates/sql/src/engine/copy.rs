@@ -378,17 +378,19 @@ impl EngineSession {
             .check(copy.frame.run.end_postponing(), &copy.frame.env)
             .await?;
         self.lock_writes(&copy.frame).await?;
-        self.keep_loaded(&copy).await;
+        self.keep_loaded(&copy).await?;
         self.apply_requested_settings()?;
         Ok(format!("COPY {}", copy.count))
     }
 
     /// Lets the transaction run again although the data was sent once, if it has no other effect
     /// than rows that were committed ahead.
-    async fn keep_loaded(&mut self, copy: &CopyIn) {
+    async fn keep_loaded(&mut self, copy: &CopyIn) -> SqlResult<()> {
         let (Some(table), Some(open)) = (&copy.bulk_load, &mut self.open) else {
-            return;
+            return Ok(());
         };
+        // The next run gets only what is committed.
+        open.bulk_load.flush().await?;
         let takes_numbers = !copy.frame.run.sequence_calls().made.is_empty();
         if let Some(writes) = open.bulk_load.writes(table.storage).await
             && !takes_numbers
@@ -400,6 +402,7 @@ impl EngineSession {
             });
             open.is_replayable = true;
         }
+        Ok(())
     }
 
     pub(super) async fn copy_rows(&mut self, portal: Portal) -> SqlResult<(Vec<Bytes>, Option<String>)> {

@@ -392,6 +392,19 @@ impl Transaction for History {
         self.inner.check_range(start, end)
     }
 
+    fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
+        ranges
+            .iter()
+            .for_each(|(start, end)| self.note_span(start, end, true));
+        match self.snapshot() {
+            // This waits for no answer.
+            Some(since) => {
+                async move { self.control()?.check_since(since, Vec::new(), ranges).await }.boxed()
+            }
+            None => self.inner.check_ranges(ranges),
+        }
+    }
+
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         self.note_span(&scan.start, &scan.end, scan.for_update || self.is_serializable);
         self.inner.scan(scan)

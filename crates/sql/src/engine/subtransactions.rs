@@ -320,6 +320,10 @@ impl Transaction for Subtransactions {
         self.0.inner.check_range(start, end)
     }
 
+    fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
+        self.0.inner.check_ranges(ranges)
+    }
+
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         self.0.inner.scan(scan)
     }

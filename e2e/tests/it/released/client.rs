@@ -143,6 +143,7 @@ async fn operations(txn: &Txn) -> Result<()> {
     let _: Txn = txn.clone();
     let _: TxnId = Txn::id(txn);
     let _: CommitToken = Txn::token(txn);
+    let _: u32 = Txn::cluster_version(txn);
     let _: Option<Trace> = Txn::trace(txn);
     let _: Option<KvError> = Txn::failure(txn);
     if let Some(Snapshot { timestamp, age }) = Txn::snapshot(txn) {

@@ -159,10 +159,10 @@ async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
     assert!(
         cluster
             .kv_cli("a", &["status"])
-            .contains("cluster version 1 (can be raised to 3)")
+            .contains("cluster version 1 (can be raised to 4)")
     );
-    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "3");
-    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 3"));
+    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "4");
+    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 4"));
     for node in nodes_in_order(&cluster) {
         let said = refusal(&released(commit), cluster.config(), &node).await;
         assert!(said.contains("unknown field `version`"), "{node}: {said}");

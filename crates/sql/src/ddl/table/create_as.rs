@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Checks;
-use meridian_sql_executor::Writer;
+use meridian_sql_executor::{Writer, next_chunk};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Ident, TableSource};
@@ -14,9 +14,6 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 use super::columns::stored_collation;
 use crate::ddl::Ddl;
 use crate::engine::Nested;
-
-/// How many rows are written at once.
-const CHUNK: usize = 1_000;
 
 impl Ddl<'_> {
     pub(in crate::ddl) async fn create_table_as(
@@ -100,18 +97,15 @@ impl Ddl<'_> {
             table.storage = number;
         }
         self.put_table(table.clone());
-        let mut held = self.run.memory.hold();
-        let rows = query
-            .frame
-            .run
-            .all_rows(&query.plan, query.frame.env.clone(), &mut held)
-            .await?;
-        let count = u64::try_from(rows.len()).unwrap_or(u64::MAX);
         let rules = Arc::new(self.binder().rules(&table)?);
         let mut writer = Writer::new(self.run, self.env(), Arc::new(table), rules).await?;
-        let mut rows = rows.into_iter();
-        while !rows.as_slice().is_empty() {
-            let mut chunk: Vec<_> = rows.by_ref().take(CHUNK).collect();
+        let mut rows = query.frame.run.rows(&query.plan, query.frame.env.clone());
+        let (mut count, mut is_last) = (0, false);
+        while !is_last {
+            let mut held = self.run.memory.hold();
+            let mut chunk;
+            (chunk, is_last) = next_chunk(&mut rows, &mut held).await?;
+            count += u64::try_from(chunk.len()).unwrap_or_default();
             // The writer fills in the hidden key.
             chunk.iter_mut().for_each(|row| row.push(Datum::Null));
             writer.insert(chunk, None).await?;

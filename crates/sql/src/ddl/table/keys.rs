@@ -4,6 +4,7 @@ use meridian_sql_ir::catalog::{Column, Index, IndexColumn, Table};
 use meridian_sql_parser::ast::{self, Ident};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_types::ClusterVersion;
 
 use super::constraints::Attributes;
 use super::hints::check_tablespace;
@@ -97,6 +98,7 @@ impl Ddl<'_> {
         }
         let oid = self.oid().await?;
         (index.oid, index.id) = (oid, next_index_id(table));
+        index.stores_included = !index.included.is_empty() && !holds_rows(&index) && self.may_include();
         if holds_rows(&index) {
             remove_hidden_key(table);
             // The position says so.
@@ -106,6 +108,12 @@ impl Ddl<'_> {
             table.indexes.push(index);
         }
         Ok(oid)
+    }
+
+    /// Whether new entries may hold included columns, which older nodes would misread.
+    pub(in crate::ddl) fn may_include(&self) -> bool {
+        let validation = self.run.txn.validation();
+        validation.is_none_or(|cluster| cluster.cluster_version() >= ClusterVersion::INCLUDED_COLUMNS)
     }
 
     /// Gives a table a hidden column under which its rows are stored.

@@ -1,26 +1,22 @@
 //! One transaction of a builder.
 
-use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use meridian_sql_executor::{Waiting, decode, entry, lock_on, not_unique, rest_of_key};
+use meridian_sql_executor::{Waiting, lock_on};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
-use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::{LockMode, LockWait};
 
 use super::super::Engine;
 use super::super::contention::Conflict;
 use super::super::transaction::TransactionState;
 use super::Pace;
+use super::entries::{next_rows, put_all};
 
-/// A step ends with the page that brings its rows to so many bytes.
-const STEP_BYTES: usize = 4 << 20;
 /// How many conflicts a step bears before it gives up the lock of the table.
 const LOCKED_CONFLICTS: usize = 20;
 /// After an hour, no transaction is open that began before.
@@ -97,7 +93,7 @@ impl Engine {
             index,
             builder,
             takes_over,
-            pace: _,
+            pace,
             total,
         } = work;
         let txn = &*open.txn;
@@ -123,7 +119,9 @@ impl Engine {
             Some((table, _)) => {
                 job.builder = builder;
                 job.rows_total = total.unwrap_or(job.rows_total);
-                self.add_next(open, table, &mut job, rows).await?;
+                if !(pace.is_steady() && self.add_batches(table, &mut job, rows).await?) {
+                    self.add_next(open, table, &mut job, rows).await?;
+                }
                 built = Some(table.storage);
             }
         }
@@ -157,48 +155,9 @@ impl Engine {
             }
             return change(txn, table).await;
         };
-        let context = Arc::new(Context {
-            database: self.options.database.clone(),
-            ..Context::default()
-        });
-        let env = Env {
-            context,
-            catalog: open.catalog.clone(),
-            params: Arc::new([]),
-            outer: Vec::new(),
-        };
-        let wanted = match entries_of(table, job.index, &rows, &env) {
-            Ok(wanted) => wanted,
+        match self.missing_entries(open, table, job.index, &rows).await? {
+            Ok(entries) => put_all(txn, entries).await?,
             Err(error) => return give_up(txn, table, job, &error).await,
-        };
-        let unique: Vec<Bytes> = wanted
-            .iter()
-            .filter(|wanted| wanted.is_unique)
-            .map(|wanted| wanted.key.clone())
-            .collect();
-        let mut holders = HashMap::new();
-        if !unique.is_empty() {
-            let found = txn.get(unique.clone(), false).await?;
-            holders.extend(
-                unique
-                    .into_iter()
-                    .zip(found)
-                    .filter_map(|(key, row)| Some((key, row?))),
-            );
-        }
-        for wanted in wanted {
-            if wanted.is_unique {
-                match holders.get(&wanted.key) {
-                    // A writer has added it.
-                    Some(holder) if *holder == wanted.value => continue,
-                    Some(_) => {
-                        let error = duplicate(table, job.index, &wanted.row, &env)?;
-                        return give_up(txn, table, job, &error).await;
-                    }
-                    None => holders.insert(wanted.key.clone(), wanted.value.clone()),
-                };
-            }
-            txn.put(wanted.key, wanted.value).await?;
         }
         job.position = last.to_vec();
         job.rows_done += u64::try_from(rows.len()).unwrap_or_default();
@@ -299,77 +258,6 @@ async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
         .take(vec![lock_on(key, LockMode::ForShare)], Vec::new(), waiting)
         .await?;
     Ok(grant.map(|grant| held.note_outdated(grant.newest.0)).is_some())
-}
-
-/// An entry that must exist, with the row that it belongs to.
-struct Wanted {
-    key: Bytes,
-    value: Bytes,
-    is_unique: bool,
-    row: Row,
-}
-
-/// The entries of an index for these rows.
-fn entries_of(table: &Table, index: Oid, rows: &[KeyValue], env: &Env) -> SqlResult<Vec<Wanted>> {
-    let rules = crate::binder(&env.catalog, &env.context, &[], "", Vec::new()).rules(table)?;
-    let position = position_of(table, index);
-    let mut all = Vec::with_capacity(rows.len());
-    for (key, value) in rows {
-        let row = decode(table, value, &env.catalog)?;
-        if let Some(found) = entry(table, &rules, position, &rest_of_key(key), &row, env)? {
-            all.push(Wanted {
-                key: found.key,
-                value: found.value,
-                is_unique: found.is_unique,
-                row,
-            });
-        }
-    }
-    Ok(all)
-}
-
-fn duplicate(table: &Table, index: Oid, row: &Row, env: &Env) -> SqlResult<SqlError> {
-    let rules = crate::binder(&env.catalog, &env.context, &[], "", Vec::new()).rules(table)?;
-    Ok(not_unique(table, &rules, position_of(table, index), row, env))
-}
-
-fn position_of(table: &Table, index: Oid) -> usize {
-    let position = table.indexes.iter().position(|known| known.oid == index);
-    position.unwrap_or(table.indexes.len())
-}
-
-/// The rows after a position.
-async fn next_rows(
-    txn: &dyn Transaction,
-    table: &Table,
-    position: &[u8],
-    limit: u64,
-) -> SqlResult<Vec<KeyValue>> {
-    let primary = table.primary().map_or(0, |index| index.id);
-    let (mut start, end) = keys::entries(table.storage, primary);
-    if !position.is_empty() {
-        start = [position, &[0]].concat().into();
-    }
-    let scan = Scan {
-        start,
-        end,
-        limit,
-        ..Scan::default()
-    };
-    let mut pages = txn.scan(scan).await?;
-    let (mut rows, mut bytes) = (Vec::new(), 0);
-    while bytes < STEP_BYTES {
-        let page = pages.next().await?;
-        if page.is_empty() {
-            break;
-        }
-        bytes += page
-            .iter()
-            .map(|(key, value)| key.len() + value.len())
-            .sum::<usize>();
-        rows.extend(page);
-    }
-    Ok(rows)
 }
 
 /// Ends the job and removes the index, because of an error that will not go away.

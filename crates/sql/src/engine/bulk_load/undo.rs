@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -38,27 +37,22 @@ struct Savepoint {
 }
 
 impl UndoLog {
-    /// Comes before each write through `writing`.
-    pub(super) async fn note(
-        &mut self,
-        storage: u32,
-        key: &Bytes,
-        writing: &dyn Transaction,
-    ) -> SqlResult<()> {
-        if !self
+    /// Comes before each write. Returns whether [`Self::note`] must follow.
+    pub(super) fn admits(&mut self, storage: u32, key: &Bytes) -> bool {
+        let is_needed = self
             .savepoints
             .last()
-            .is_some_and(|last| last.wanted.contains(&storage))
-        {
-            return Ok(());
+            .is_some_and(|last| last.wanted.contains(&storage));
+        if is_needed {
+            self.bytes += ENTRY_BYTES + key.len();
         }
-        self.bytes += ENTRY_BYTES + key.len();
-        if self.bytes <= MAX_BYTES {
-            let old = writing.get(vec![key.clone()], false).await?.pop().flatten();
-            self.bytes += old.as_ref().map_or(0, Bytes::len);
-            self.entries.push((key.clone(), old));
-        }
-        Ok(())
+        is_needed && self.bytes <= MAX_BYTES
+    }
+
+    /// Keeps the value that a key has before its write.
+    pub(super) fn note(&mut self, key: Bytes, old: Option<Bytes>) {
+        self.bytes += old.as_ref().map_or(0, Bytes::len);
+        self.entries.push((key, old));
     }
 
     fn index(&self, name: &str) -> SqlResult<usize> {
@@ -73,7 +67,7 @@ impl UndoLog {
 impl BulkLoad {
     pub(super) async fn mark(&self, name: String) -> SqlResult<()> {
         let mut state = self.state.lock().await;
-        state.flush().await?;
+        state.chunks.flush(&self.store).await?;
         let savepoint = Savepoint {
             name,
             wanted: state.wanted(),
@@ -101,8 +95,10 @@ impl BulkLoad {
             return Ok(());
         };
         let (entries, bytes) = (savepoint.entries, savepoint.bytes);
+        // A failure matters only if there is something to undo.
+        let _ = state.chunks.settle().await;
         // A commit whose outcome is unknown might still arrive after the old values.
-        if state.undo.bytes > bytes && (state.undo.bytes > MAX_BYTES || state.is_incomplete) {
+        if state.undo.bytes > bytes && (state.undo.bytes > MAX_BYTES || state.chunks.is_incomplete()) {
             let what =
                 "cannot roll back large or interrupted changes of a table that this transaction has loaded";
             return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
@@ -114,11 +110,10 @@ impl BulkLoad {
         // The log stays whole until the end, so that a cancelled rollback can be repeated.
         for index in (entries..state.undo.entries.len()).rev() {
             if let Some((key, old)) = state.undo.entries.get(index).cloned() {
-                let writing = state.take_writing(&*self.store).await?;
-                state.write(writing, key, old).await?;
+                state.chunks.write(&self.store, key, old).await?;
             }
         }
-        state.flush().await?;
+        state.chunks.flush(&self.store).await?;
         state.undo.entries.truncate(entries);
         state.undo.bytes = bytes;
         Ok(())

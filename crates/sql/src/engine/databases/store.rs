@@ -12,7 +12,7 @@ use meridian_sql_ir::store::{
     Begin, CommitOptions, Hop, KeyValue, Locker, Outcome, Pages, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 
 /// The part of a store that belongs to one database.
 pub(super) struct DatabaseStore {
@@ -43,6 +43,10 @@ impl Store for DatabaseStore {
 
     fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
         self.inner.locks()
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        self.inner.spawn(work)
     }
 
     fn wait(&self) -> BoxFuture<'_, ()> {
@@ -110,6 +114,11 @@ impl Transaction for DatabaseTransaction {
     fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         let (start, end) = self.outer_range(&start, &end);
         self.inner.check_range(start, end)
+    }
+
+    fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
+        let outer = ranges.iter().map(|(start, end)| self.outer_range(start, end));
+        self.inner.check_ranges(outer.collect())
     }
 
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
@@ -222,6 +231,11 @@ impl Validation for DatabaseTransaction {
             .map(|(start, end)| self.outer_range(start, end))
             .collect();
         async move { self.inner_validation()?.check_since(since, keys, ranges).await }.boxed()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        let inner = self.inner.validation();
+        inner.map(Validation::cluster_version).unwrap_or_default()
     }
 
     fn set_commit_options(&self, mut options: CommitOptions) {

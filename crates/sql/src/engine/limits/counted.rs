@@ -71,6 +71,10 @@ impl Transaction for Counted {
         self.inner.check_range(start, end)
     }
 
+    fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.check_ranges(ranges)
+    }
+
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         self.inner.scan(scan)
     }

@@ -201,7 +201,7 @@ async fn tables_privileges_and_the_archive_of_a_released_version_survive_an_upgr
     );
 
     upgrade(&mut cluster, &["sql-1"]).await;
-    assert_eq!(cluster.kv_cli("", &["raise-version"]).trim(), "3");
+    assert_eq!(cluster.kv_cli("", &["raise-version"]).trim(), "4");
     tickets.push(server.order("new"));
     server.assert_holds(&["old", "mixed", "new"]);
     assert!(tickets.is_sorted_by(|a, b| a < b), "{tickets:?}");

@@ -1,0 +1,202 @@
+//! How often statements that write many rows read from the store, and how much.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use meridian_client::Builder;
+use meridian_client::fake::FakeCluster;
+use meridian_sql::SqlResult;
+use meridian_sql::engine::{Engine, EngineSession, Options};
+use meridian_sql::session::Session;
+use meridian_sql::store::{Begin, KeyValue, Pages, Scan, Store, Transaction, Validation};
+use meridian_sql_gateway::ClientStore;
+use tokio_postgres::error::SqlState;
+
+use super::server::{Server, code, rows};
+
+#[derive(Default)]
+struct Reads {
+    calls: AtomicUsize,
+    keys: AtomicUsize,
+}
+
+/// A store, transaction or scan whose reads are counted.
+struct Counting<T>(T, Arc<Reads>);
+
+impl Store for Counting<ClientStore> {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        let wrap = |txn| Box::new(Counting(txn, self.1.clone())) as Box<dyn Transaction>;
+        self.0.begin(begin).map_ok(wrap).boxed()
+    }
+}
+
+impl Counting<Box<dyn Transaction>> {
+    fn pages(&self, pages: Box<dyn Pages>) -> Box<dyn Pages> {
+        self.1.calls.fetch_add(1, Relaxed);
+        Box::new(Counting(pages, self.1.clone()))
+    }
+}
+
+impl Transaction for Counting<Box<dyn Transaction>> {
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        self.1.calls.fetch_add(1, Relaxed);
+        self.1.keys.fetch_add(keys.len(), Relaxed);
+        self.0.get(keys, for_update)
+    }
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.0.scan(scan).map_ok(|pages| self.pages(pages)).boxed()
+    }
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.0
+            .scan_ranges(ranges)
+            .map_ok(|pages| self.pages(pages))
+            .boxed()
+    }
+    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.0.put(key, value)
+    }
+    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.0.delete(key)
+    }
+    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.0.savepoint(name)
+    }
+    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.0.rollback_to(name)
+    }
+    fn validation(&self) -> Option<&dyn Validation> {
+        self.0.validation()
+    }
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        self.0.commit()
+    }
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        self.0.rollback()
+    }
+}
+
+impl Pages for Counting<Box<dyn Pages>> {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
+        let count = |page: &Vec<KeyValue>| _ = self.1.keys.fetch_add(page.len(), Relaxed);
+        self.0.next().inspect_ok(count).boxed()
+    }
+}
+
+struct Database {
+    engine: Arc<Engine>,
+    session: EngineSession,
+    reads: Arc<Reads>,
+}
+
+impl Database {
+    fn new() -> Self {
+        let client = FakeCluster::new().client_with(Builder::default().changes_tables());
+        let reads = Arc::<Reads>::default();
+        let store = Arc::new(Counting(ClientStore::new(client), reads.clone()));
+        let engine = Engine::new(store, Arc::new(|| 0), Options::default());
+        let session = engine.session("me", &[]).unwrap();
+        Self {
+            engine,
+            session,
+            reads,
+        }
+    }
+
+    /// Runs statements without results. Returns how often they have read, and how many keys.
+    async fn run(&mut self, text: &str) -> (usize, usize) {
+        for statement in self.session.parse(text).unwrap() {
+            let prepared = self.session.prepare(&statement, &[]).await.unwrap();
+            self.session.execute(prepared, Vec::new()).await.unwrap();
+            self.session.sync().await.unwrap();
+        }
+        (
+            self.reads.calls.swap(0, Relaxed),
+            self.reads.keys.swap(0, Relaxed),
+        )
+    }
+}
+
+const PARENT: &str = "CREATE TABLE parent (a int, b int, PRIMARY KEY (a, b));
+    INSERT INTO parent SELECT n, n FROM generate_series(1, 2000) n";
+
+#[tokio::test]
+async fn referring_rows_are_found_in_batches_through_any_index_that_helps() {
+    for index in [
+        "(a, b)",
+        "(b DESC, a)",
+        "(b)",
+        "(a, id)",
+        "(a, b) WHERE b IS NOT NULL",
+    ] {
+        for action in ["CASCADE", "NO ACTION"] {
+            let mut database = Database::new();
+            database.run(PARENT).await;
+            let first = if action == "CASCADE" { 1 } else { 101 };
+            let child = format!(
+                "CREATE TABLE child (id int PRIMARY KEY, a int, b int, FOREIGN KEY (a, b) REFERENCES parent ON DELETE {action});
+                CREATE INDEX ON child {index};
+                INSERT INTO child SELECT n, n, n FROM generate_series({first}, 2000) n"
+            );
+            database.run(&child).await;
+            let (calls, keys) = database.run("DELETE FROM parent WHERE a <= 100").await;
+            assert!(
+                calls < 15 && keys < 500,
+                "{index}, {action}: {calls} calls, {keys} keys"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn referenced_rows_are_read_together() {
+    let mut database = Database::new();
+    database.run(PARENT).await;
+    database
+        .run("CREATE TABLE child (a int, b int, FOREIGN KEY (a, b) REFERENCES parent)")
+        .await;
+    let (calls, _) = database
+        .run("INSERT INTO child SELECT n, n FROM generate_series(1, 500) n")
+        .await;
+    assert!(calls < 6, "{calls} calls");
+}
+
+#[tokio::test]
+async fn a_load_does_not_ask_the_store_whether_its_keys_are_new() {
+    let mut database = Database::new();
+    database
+        .run("CREATE TABLE t (id int PRIMARY KEY, code text UNIQUE, n int)")
+        .await;
+    let load = "INSERT INTO t SELECT n, md5(n::text), n % 7 FROM generate_series(1, 20000) n";
+    let (_, keys) = database.run(load).await;
+    // The first attempt reads until its transaction is full.
+    assert!(keys < 13_000, "{keys} keys");
+    database.run("CREATE INDEX ON t (n) INCLUDE (code)").await;
+    assert_eq!(database.engine.verify().await.unwrap(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_row_that_begins_to_refer_to_deleted_ones_stops_their_deletion() {
+    for index in ["(a, b)", "(a)"] {
+        let server = Server::open().await;
+        let (deleting, other) = (server.connect().await, server.connect().await);
+        let schema = format!(
+            "CREATE TABLE parent (a int, b int, PRIMARY KEY (a, b));
+            CREATE TABLE child (id int PRIMARY KEY, a int, b int, FOREIGN KEY (a, b) REFERENCES parent);
+            CREATE INDEX ON child {index};
+            INSERT INTO parent VALUES (1, 1), (1, 2), (2, 2); INSERT INTO child VALUES (1, 1, 1)"
+        );
+        rows(&other, &schema).await;
+        rows(&deleting, "BEGIN; DELETE FROM parent WHERE b = 2").await;
+        rows(&other, "UPDATE child SET b = 2").await;
+        let refused = code(&deleting, "COMMIT").await;
+        let codes = [
+            SqlState::T_R_SERIALIZATION_FAILURE,
+            SqlState::FOREIGN_KEY_VIOLATION,
+        ];
+        assert!(codes.contains(&refused), "{index}: {refused:?}");
+        assert_eq!(rows(&other, "SELECT count(*) FROM parent").await, ["3"]);
+    }
+}

@@ -2,7 +2,6 @@
 
 mod assignments;
 mod conflict;
-mod implication;
 mod insert;
 mod target;
 mod views;

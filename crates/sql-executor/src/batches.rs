@@ -128,15 +128,6 @@ impl Output {
     }
 }
 
-impl Output<Bytes> {
-    /// Hands on rows as they are stored.
-    pub(super) async fn send_stored(&mut self, rows: Vec<Bytes>, held: &mut Held) -> SqlResult<()> {
-        held.set(rows.iter().map(Bytes::len).sum())?;
-        self.send(rows).await;
-        Ok(())
-    }
-}
-
 /// How many rows to read by their keys next. Their size is known only afterwards.
 pub(super) struct Fetch(usize);
 
@@ -151,8 +142,8 @@ impl Fetch {
             .filter(|keys| !keys.is_empty())
     }
 
-    pub(super) fn learn(&mut self, rows: &[Bytes]) {
-        let largest = rows.iter().map(Bytes::len).max().unwrap_or(0);
+    pub(super) fn learn<'a>(&mut self, rows: impl IntoIterator<Item = &'a Bytes>) {
+        let largest = rows.into_iter().map(Bytes::len).max().unwrap_or(0);
         self.0 = (FETCH_BYTES / largest.max(1)).clamp(1, MAX_KEYS);
     }
 }

@@ -16,7 +16,7 @@ use crate::sort::Sorter;
 use crate::spill::Spill;
 use crate::stream::{Cursor, Pace};
 use crate::tables::eval_into;
-use crate::{Output, Rows, Run, pause, produce};
+use crate::{Output, Rows, Run, pause};
 
 /// Whether left rows without a match are returned.
 fn keeps_lone_left(kind: JoinKind) -> bool {
@@ -32,43 +32,15 @@ impl Run {
     pub(crate) async fn hash_join(
         &self,
         join: &Join,
+        columns: Option<Vec<usize>>,
         left: Rows<'_>,
         env: &Arc<Env>,
         out: &mut Output,
     ) -> SqlResult<()> {
         let right = || self.rows(&join.right, env.clone());
-        HashJoin::new(self, join, None, env, out).run(left, right).await
-    }
-
-    /// The same with other right rows.
-    pub(crate) async fn hash_join_of(
-        &self,
-        join: &Join,
-        left: Rows<'_>,
-        right: Rows<'_>,
-        env: &Arc<Env>,
-        out: &mut Output,
-    ) -> SqlResult<()> {
-        HashJoin::new(self, join, None, env, out)
-            .run(left, || right)
+        HashJoin::new(self, join, columns, env, out)
+            .run(left, right)
             .await
-    }
-
-    /// Some columns of a join's rows.
-    pub(crate) fn narrowed_hash_join<'a>(
-        &'a self,
-        join: &'a Join,
-        columns: Vec<usize>,
-        env: Arc<Env>,
-    ) -> Rows<'a> {
-        produce(move |mut out| async move {
-            let (left, right) = (self.rows(&join.left, env.clone()), || {
-                self.rows(&join.right, env.clone())
-            });
-            HashJoin::new(self, join, Some(columns), &env, &mut out)
-                .run(left, right)
-                .await
-        })
     }
 }
 

@@ -45,6 +45,7 @@ mod hash_lookup;
 mod join;
 mod key_types;
 mod locks;
+mod lookup_join;
 mod measure;
 mod modify;
 mod operators;

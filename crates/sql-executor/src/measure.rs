@@ -44,6 +44,18 @@ impl Measures {
 }
 
 impl Run {
+    /// Counts a run of an operator whose rows were all read at once.
+    pub(crate) fn count_loop<T>(&self, operator: &T, rows: usize, began: i64) {
+        let Some(measures) = &self.measures else { return };
+        let micros = (self.now() - began).max(0);
+        measures.change(key(operator), |measure| {
+            measure.loops += 1;
+            measure.rows += u64::try_from(rows).unwrap_or_default();
+            measure.first_micros += micros;
+            measure.total_micros += micros;
+        });
+    }
+
     /// The rows of an operator, which are counted for EXPLAIN ANALYZE.
     pub(crate) fn measured<'a, T>(&'a self, operator: &T, rows: Rows<'a>) -> Rows<'a> {
         let Some(measures) = &self.measures else {

@@ -78,10 +78,6 @@ fn may_read(plan: &Plan, storage: u32) -> bool {
     reads
         || match plan {
             Plan::Scan(scan) => scan.table.storage == storage,
-            Plan::Join(join) => join
-                .lookup
-                .as_ref()
-                .is_some_and(|scan| scan.table.storage == storage),
             Plan::Values(_) | Plan::Function(_) => false,
             _ => !has_inputs,
         }

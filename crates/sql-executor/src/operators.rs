@@ -81,7 +81,7 @@ impl Run {
             }),
             Plan::Project(input, exprs) => self.project(input, exprs, env),
             Plan::HashLookup(lookup) => self.hash_lookup(lookup, env),
-            Plan::Join(join) => self.join(join, env),
+            Plan::Join(join) => self.join(join, None, env),
             Plan::Aggregate(grouping) => self.group(grouping, env),
             Plan::Window(input, calls) => self.window(input, calls, env),
             Plan::Sort(input, keys) => self.sort(input, keys, None, env),
@@ -142,11 +142,9 @@ impl Run {
         }
         // EXPLAIN ANALYZE needs the rows of the join.
         if let (Plan::Join(join), None) = (input, &self.measures)
-            && join.lookup.is_none()
-            && !join.is_lateral
             && let Some(columns) = exprs.iter().map(position).collect()
         {
-            return self.narrowed_hash_join(join, columns, env);
+            return self.join(join, Some(columns), env);
         }
         self.projected(self.rows(input, env.clone()), exprs, env)
     }

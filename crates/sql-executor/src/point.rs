@@ -25,17 +25,17 @@ fn table(plan: &Plan) -> Option<&TableScan> {
 
 /// Whether a query may read single rows only.
 pub fn is_possible(plan: &Plan) -> bool {
-    table(plan).is_some_and(|scan| {
-        let index = scan.table.indexes.first();
-        let width = index.map(|index| index.columns.len());
-        // The rows are in the first index. In others there are only their keys.
-        scan.index == 0 && width == Some(scan.equal.len() + usize::from(scan.any.is_some()))
-    })
+    // The rows are in the first index. In others there are only their keys.
+    table(plan).is_some_and(is_point)
+}
+
+fn is_point(scan: &TableScan) -> bool {
+    scan.index == 0 && scan.reads_single_keys()
 }
 
 /// The keys of all rows that a query reads. `None`: it needs more than single rows.
 pub fn keys(plan: &Plan, env: &Env) -> SqlResult<Option<Vec<Bytes>>> {
-    let Some(scan) = table(plan) else {
+    let Some(scan) = table(plan).filter(|scan| scan.reads_single_keys()) else {
         return Ok(None);
     };
     let key = |span| match span {

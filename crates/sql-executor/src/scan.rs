@@ -1,21 +1,21 @@
 //! Reads tables through their indexes.
 
+mod entries;
 mod spans;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::TryStreamExt;
 
-pub(crate) use self::spans::{Span, spans};
-use super::batches::{Fetch, Made};
-use super::rows::{missing_row, row_keys_of};
-use super::{Output, Rows, Run, produce};
+use self::entries::Reader;
+pub(crate) use self::spans::{Span, merged, spans};
+use super::batches::Made;
+use super::{Rows, Run, produce};
 
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{Plan, TableScan};
-use meridian_sql_ir::store::Scan;
+use meridian_sql_ir::store::KeyValue;
 use meridian_sql_types::{Datum, SqlResult};
 
 /// The first page of a scan with LIMIT is at least this long.
@@ -64,8 +64,8 @@ impl Run {
         mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
         let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
-        self.mapped(self.stored(scan, env.clone(), for_update), move |stored| {
-            decoder.decode(&[], &stored, &mut row)?;
+        self.mapped(self.stored(scan, env.clone(), for_update), move |(key, value)| {
+            decoder.decode(&key, &value, &mut row)?;
             if let Some(filter) = &scan.filter
                 && !filter.holds(&row, &env)?
             {
@@ -99,32 +99,27 @@ impl Run {
         Ok(())
     }
 
-    /// The rows that the index names, as they are stored.
-    fn stored<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>, for_update: bool) -> Rows<'a, Bytes> {
-        produce(move |mut out| async move {
-            let mut keys = Vec::new();
-            let spans = match scan.bounds().any(Expr::can_wait) {
-                true => spans(&Box::pin(self.with_constant_bounds(scan, &env)).await?, &env)?,
-                false => spans(scan, &env)?,
+    /// The entries that a scan finds, with their rows as they are stored.
+    fn stored<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>, for_update: bool) -> Rows<'a, KeyValue> {
+        produce(move |out| async move {
+            let evaluated = match scan.bounds().any(Expr::can_wait) {
+                true => Some(Box::new(Box::pin(self.with_constant_bounds(scan, &env)).await?)),
+                false => None,
             };
-            for span in spans {
-                match span {
-                    Span::Key(key) => keys.push(key),
-                    Span::Range(start, end) => {
-                        self.range(scan, start, end, &env, for_update, &mut out).await?
-                    }
-                }
-            }
-            let (mut fetch, mut keys) = (Fetch::new(), keys.as_slice());
-            while let Some(keys) = fetch.next(&mut keys) {
-                let found = self.get(keys, for_update).await?;
-                let found: Vec<Bytes> = found.into_iter().flatten().collect();
-                fetch.learn(&found);
-                self.emit(scan, found, for_update, &mut Fetch::new(), &mut out)
-                    .await?;
-            }
-            Ok(())
+            let bounded = evaluated.as_deref().unwrap_or(scan);
+            let mut reader = Reader::new(self, scan, for_update, first_page(scan, &env)?, out);
+            let spans = match bounded.union.as_slice() {
+                [] => spans(bounded, &env)?,
+                parts => Box::pin(reader.united(parts, &env)).await?,
+            };
+            reader.read(spans).await
         })
+    }
+
+    /// The same for spans of its index, which are in ascending order.
+    pub(crate) fn read_spans<'a>(&'a self, scan: &'a TableScan, spans: Vec<Span>) -> Rows<'a, KeyValue> {
+        self.transaction.locks.note_read(scan.table.storage);
+        produce(move |out| async move { Reader::new(self, scan, false, 0, out).read(spans).await })
     }
 
     async fn with_constant_bounds(&self, scan: &TableScan, env: &Arc<Env>) -> SqlResult<TableScan> {
@@ -133,92 +128,6 @@ impl Run {
             *bound = Expr::constant(self.eval(bound, &[], env).await?, bound.ty);
         }
         Ok(scan)
-    }
-
-    async fn get(&self, keys: &[Bytes], for_update: bool) -> SqlResult<Vec<Option<Bytes>>> {
-        let mut values = self.txn.get(keys.to_vec(), for_update).await?;
-        self.snapshot.restore_values(keys, &mut values);
-        Ok(values)
-    }
-
-    /// Reads a range of an index. With LIMIT the first pages are short.
-    async fn range(
-        &self,
-        scan: &TableScan,
-        mut start: Bytes,
-        mut end: Bytes,
-        env: &Env,
-        for_update: bool,
-        out: &mut Output<Bytes>,
-    ) -> SqlResult<()> {
-        let (mut limit, mut fetch) = (first_page(scan, env)?, Fetch::new());
-        loop {
-            let request = Scan {
-                start: start.clone(),
-                end: end.clone(),
-                limit,
-                reverse: scan.is_reverse,
-                for_update,
-            };
-            let mut pages = self.txn.scan(request).await?;
-            let mut read = 0;
-            loop {
-                let mut page = pages.next().await?;
-                let is_last = page.is_empty();
-                if is_last && limit > 0 && read >= limit {
-                    break;
-                }
-                read += u64::try_from(page.len()).unwrap_or_default();
-                // The page covers `from..to`, and `start..end` is left.
-                let (from, to) = match page.last() {
-                    None => (start.clone(), end.clone()),
-                    Some((last, _)) if scan.is_reverse => {
-                        (last.clone(), std::mem::replace(&mut end, last.clone()))
-                    }
-                    Some((last, _)) => (
-                        std::mem::replace(&mut start, [&last[..], &[0]].concat().into()),
-                        start.clone(),
-                    ),
-                };
-                self.snapshot.restore_page(&mut page, &from, &to, scan.is_reverse);
-                let values = page.into_iter().map(|(_, value)| value).collect();
-                self.emit(scan, values, for_update, &mut fetch, out).await?;
-                if is_last {
-                    return Ok(());
-                }
-            }
-            limit = limit.saturating_mul(4);
-        }
-    }
-
-    /// Hands on the rows of these entries.
-    async fn emit(
-        &self,
-        scan: &TableScan,
-        values: Vec<Bytes>,
-        for_update: bool,
-        fetch: &mut Fetch,
-        out: &mut Output<Bytes>,
-    ) -> SqlResult<()> {
-        if values.is_empty() {
-            return Ok(());
-        }
-        let mut held = self.memory.hold();
-        if scan.index == 0 {
-            return out.send_stored(values, &mut held).await;
-        }
-        let keys = row_keys_of(&scan.table, scan.index, &values);
-        let mut keys = keys.as_slice();
-        while let Some(keys) = fetch.next(&mut keys) {
-            let rows = self.get(keys, for_update).await?;
-            let values: Vec<Bytes> = rows
-                .into_iter()
-                .map(|row| row.ok_or_else(|| missing_row(&scan.table)))
-                .collect::<SqlResult<_>>()?;
-            fetch.learn(&values);
-            out.send_stored(values, &mut held).await?;
-        }
-        Ok(())
     }
 }
 

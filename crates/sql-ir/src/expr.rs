@@ -7,6 +7,7 @@ mod arrays;
 mod compare;
 mod equality;
 mod eval;
+mod implication;
 mod quick;
 mod walk;
 
@@ -19,6 +20,7 @@ use meridian_sql_types::{Datum, Oid, Type};
 
 pub use arrays::check_dimensions;
 pub use eval::{Env, eval_all};
+pub use implication::implies;
 
 use crate::function::Descriptor;
 use crate::logical::Subquery;

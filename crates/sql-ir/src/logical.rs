@@ -168,6 +168,11 @@ impl JoinKind {
         !matches!(self, Self::Semi | Self::Anti)
     }
 
+    /// Whether the result follows the left input row by row, with nothing after its end.
+    pub fn streams_left(self) -> bool {
+        matches!(self, Self::Inner | Self::Left | Self::Semi | Self::Anti)
+    }
+
     /// The kind that gives the same rows with the inputs swapped.
     #[must_use]
     pub fn commuted(self) -> Self {

@@ -3,12 +3,14 @@
 //! Expressions that [can wait](Expr::can_wait) stand anywhere but in the filter of a scan, in keys
 //! to sort, group or hash by, and in aggregate and window calls. A projection below computes those.
 
+mod bounds;
 mod modify;
 mod subplan;
 mod walk;
 
 use std::sync::Arc;
 
+pub use bounds::{KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::{Oid, Type};
 pub use modify::{ConflictUpdate, Modify, OnConflict, Operation};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
@@ -133,16 +135,17 @@ pub struct TableScan {
     pub table: Arc<Table>,
     /// The position of the index in the table's list.
     pub index: usize,
-    /// The values of the first columns of the index.
-    pub equal: Vec<Expr>,
-    /// The lower bound of the next column, and whether it is included.
-    pub from: Option<(Expr, bool)>,
-    /// Its upper bound.
-    pub to: Option<(Expr, bool)>,
-    /// Instead of bounds, an array of values for the next column.
-    pub any: Option<Expr>,
+    /// The values of the first keys of the index.
+    pub prefix: Vec<KeyMatch>,
+    /// The range of the next key.
+    pub range: Option<KeyRange>,
+    /// Instead of bounds: scans that each find some of the rows. These are read once each, in the
+    /// order of the primary key.
+    pub union: Vec<TableScan>,
     /// Whether to read backwards.
     pub is_reverse: bool,
+    /// Whether the NULLs of the key after the prefix come at the other end than in the index.
+    pub moves_nulls: bool,
     /// A condition for each row.
     pub filter: Option<Expr>,
     /// LIMIT and OFFSET, if probably no more rows than their sum are needed.
@@ -163,11 +166,11 @@ impl TableScan {
         Self {
             table,
             index: 0,
-            equal: Vec::new(),
-            from: None,
-            to: None,
-            any: None,
+            prefix: Vec::new(),
+            range: None,
+            union: Vec::new(),
             is_reverse: false,
+            moves_nulls: false,
             filter: None,
             limit: Vec::new(),
             projection: None,
@@ -177,16 +180,32 @@ impl TableScan {
         }
     }
 
+    /// Whether it reads only a part of the index.
+    pub fn is_bounded(&self) -> bool {
+        !self.prefix.is_empty() || self.range.is_some() || !self.union.is_empty()
+    }
+
+    /// Whether each of its bounds is a whole key of a unique index.
+    pub fn reads_single_keys(&self) -> bool {
+        let index = self.table.indexes.get(self.index);
+        index.is_some_and(|index| index.is_unique && index.columns.len() == self.prefix.len())
+            && self.prefix.iter().all(|key| key.value().is_some())
+    }
+
     /// The expressions that say which part of the index is read.
     pub fn bounds(&self) -> impl Iterator<Item = &Expr> {
-        let range = self.from.iter().chain(&self.to).map(|(bound, _)| bound);
-        self.equal.iter().chain(&self.any).chain(range)
+        std::iter::once(self).chain(&self.union).flat_map(|scan| {
+            let range = scan.range.iter().flat_map(KeyRange::values);
+            scan.prefix.iter().filter_map(KeyMatch::value).chain(range)
+        })
     }
 
     /// The same expressions, to change them.
     pub fn bounds_mut(&mut self) -> Vec<&mut Expr> {
-        let range = self.from.iter_mut().chain(&mut self.to).map(|(bound, _)| bound);
-        self.equal.iter_mut().chain(&mut self.any).chain(range).collect()
+        let prefix = self.prefix.iter_mut().filter_map(KeyMatch::value_mut);
+        let range = self.range.iter_mut().flat_map(KeyRange::values_mut);
+        let union = self.union.iter_mut().flat_map(Self::bounds_mut);
+        prefix.chain(range).chain(union).collect()
     }
 }
 
@@ -227,13 +246,27 @@ pub struct Join {
     pub condition: Option<Expr>,
     /// Whether the right input runs for each left row, which is its nearest enclosing one.
     pub is_lateral: bool,
-    /// Reads the right rows for one left row, which is its nearest enclosing one. It replaces the
-    /// right input if there are few left rows.
-    pub lookup: Option<TableScan>,
+    /// Replaces the right input as long as there are few left rows.
+    pub lookup: Option<Lookup>,
     /// Whether the operators above rely on the order of the left input.
     pub keeps_order: bool,
     /// What the optimizer expects.
     pub estimate: Estimate,
+}
+
+/// Finds the right rows of a join through an index. The number of left rows decides while the
+/// statement runs whether it is used, so that a wrong estimate does little harm.
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    /// At least the right rows for one left row, which is its nearest enclosing one.
+    pub plan: Plan,
+    /// Whether one request can serve many left rows: the plan is a scan, perhaps with a projection,
+    /// and only its bounds use the left row.
+    pub is_batched: bool,
+    /// For further left rows the right input is read.
+    pub max_rows: usize,
+    /// Whether lookups begin at once. Otherwise only if the left input ends within `max_rows`.
+    pub is_expected: bool,
 }
 
 /// GROUP BY. Its row has the keys, the aggregates, and the values of GROUPING.

@@ -1,123 +1,104 @@
-//! Orders inner joins: as they were written, except that an input waits until a condition connects
-//! it to the earlier ones. That avoids cross products without knowing any sizes.
+//! Chooses the order and the methods of joins by their cost.
+//!
+//! `graph` takes a tree of joins apart into inputs and conditions, and `search` puts them together
+//! again: by dynamic programming for few inputs, greedily for many.
+
+mod graph;
+mod search;
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::function::Comparison;
-use meridian_sql_ir::logical::{ColumnSet, Join, JoinKind, Plan, free_columns};
-use meridian_sql_types::stack::with_stack;
+use meridian_sql_ir::logical::{ColumnId, JoinKind, Plan};
+use meridian_sql_ir::plan::Estimate;
 
-use crate::properties::{calls_volatile, comparison, is_volatile};
+use self::graph::{Condition, Graph};
+use self::search::{Method, Search, Shape, Step};
+use crate::estimate::Estimator;
+use crate::ordering::Wanted;
+use crate::properties::hash_key;
 
-/// A set of inputs, with one bit for each.
-type Inputs = u64;
-
-pub(crate) fn choose(plan: &mut Plan) {
-    if !(3..=Inputs::BITS).contains(&count_inputs(plan)) {
-        plan.subqueries_mut(&mut |subquery| choose(&mut subquery.query.plan));
-        return plan.for_each_input_mut(&mut choose);
-    }
-    let (mut inputs, mut conditions) = (Vec::new(), Vec::new());
-    flatten(plan.take(), &mut inputs, &mut conditions);
-    *plan = rebuild(inputs, conditions);
+/// Joins in the order in which they run.
+pub(crate) enum Tree {
+    /// An input, with what is wanted of it.
+    Input(Plan, Wanted),
+    Join(Box<Node>),
 }
 
-/// The order decides how often a condition or a lateral input is evaluated.
-fn is_reorderable(join: &Join) -> bool {
-    join.kind == JoinKind::Inner
-        && !join.condition.iter().any(is_volatile)
-        && (!calls_volatile(&join.right) || join.right.free_columns().is_empty())
+pub(crate) struct Node {
+    pub(crate) kind: JoinKind,
+    pub(crate) left: Tree,
+    pub(crate) right: Tree,
+    pub(crate) on: Vec<Expr>,
+    /// Conditions for the rows of an outer, semi or anti join.
+    pub(crate) after: Vec<Expr>,
+    /// How many left rows are expected, if lookups are cheapest for them.
+    pub(crate) lookups: Option<f64>,
+    pub(crate) estimate: Estimate,
 }
 
-fn count_inputs(plan: &Plan) -> u32 {
-    match plan {
-        Plan::Join(join) if is_reorderable(join) => {
-            with_stack(|| count_inputs(&join.left) + count_inputs(&join.right))
-        }
-        _ => 1,
-    }
+/// The cheapest tree for a join. `is_needed`: whether the operators above use a column.
+pub(crate) fn choose(
+    estimator: &Estimator<'_>,
+    join: &Plan,
+    is_needed: &dyn Fn(ColumnId) -> bool,
+    wanted: &Wanted,
+) -> Tree {
+    let graph = Graph::new(estimator, join, is_needed);
+    let search = Search::new(estimator, &graph);
+    let (best, first) = match estimator.is_optimizing {
+        true => search.best(wanted),
+        false => (search.as_written(), Wanted::default()),
+    };
+    tree(&graph, &best, first)
 }
 
-fn flatten(mut plan: Plan, inputs: &mut Vec<Plan>, conditions: &mut Vec<Expr>) {
-    if !matches!(&plan, Plan::Join(join) if is_reorderable(join)) {
-        choose(&mut plan);
-        return inputs.push(plan);
-    }
-    plan.subqueries_mut(&mut |subquery| choose(&mut subquery.query.plan));
-    plan.for_each_input_mut(&mut |input| flatten(input.take(), inputs, conditions));
-    plan.exprs_mut(&mut |condition| conditions.extend(condition.take().conjuncts()));
+/// What is expected of a join, without a search for its best order.
+pub(crate) fn estimate(estimator: &Estimator<'_>, join: &Plan) -> Estimate {
+    let graph = Graph::new(estimator, join, &|_| true);
+    Search::new(estimator, &graph).quick().estimate
 }
 
-struct Input {
-    plan: Plan,
-    bit: Inputs,
-    /// The inputs that it refers to laterally.
-    needs: Inputs,
-}
-
-/// How an input connects to the earlier ones, from best to worst.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Connection {
-    Equality,
-    Lateral,
-    Condition,
-    None,
-    NotYetPossible,
-}
-
-impl Input {
-    fn connection(&self, joined: Inputs, conditions: &[(Inputs, Expr)]) -> Connection {
-        if self.needs & !joined != 0 {
-            return Connection::NotYetPossible;
-        }
-        let usable = conditions.iter().filter(|(uses, _)| uses & !joined == self.bit);
-        let connections = usable.map(|(_, condition)| match comparison(condition) {
-            Some((Comparison::Equal, ..)) => Connection::Equality,
-            _ => Connection::Condition,
-        });
-        connections
-            .chain((self.needs != 0).then_some(Connection::Lateral))
-            .min()
-            .unwrap_or(Connection::None)
-    }
-}
-
-fn rebuild(plans: Vec<Plan>, conditions: Vec<Expr>) -> Plan {
-    let columns: Vec<ColumnSet> = plans.iter().map(Plan::columns).collect();
-    let inputs_of = |used: ColumnSet| -> Inputs {
-        let bits = columns
+/// `first`: what is wanted of the leftmost input.
+fn tree(graph: &Graph<'_>, step: &Step, first: Wanted) -> Tree {
+    let (left, right, method) = match &step.shape {
+        Shape::Input(input) => return Tree::Input(graph.input(*input).plan.clone(), first),
+        Shape::Join(left, right, method) => (left, right, *method),
+    };
+    let edge = graph.edge(left.inputs, right.inputs);
+    let exprs = |conditions: &[&Condition]| {
+        conditions
             .iter()
-            .enumerate()
-            .filter(|(_, columns)| !columns.is_disjoint(&used));
-        bits.map(|(index, _)| 1 << index).sum()
+            .map(|condition| condition.expr.clone())
+            .collect()
     };
-    let mut conditions: Vec<_> = conditions
-        .into_iter()
-        .map(|condition| (inputs_of(free_columns(&condition)), condition))
-        .collect();
-    let input = |(index, plan): (usize, Plan)| Input {
-        bit: 1 << index,
-        needs: inputs_of(plan.free_columns()),
-        plan,
-    };
-    let mut waiting: Vec<Input> = plans.into_iter().enumerate().map(input).collect();
-    let Input {
-        mut plan,
-        bit: mut joined,
-        ..
-    } = waiting.remove(0);
-    while let Some((index, _)) = waiting
-        .iter()
-        .enumerate()
-        .min_by_key(|(_, input)| input.connection(joined, &conditions))
-    {
-        let next = waiting.remove(index);
-        joined |= next.bit;
-        let ready = conditions.extract_if(.., |(uses, _)| *uses & !joined == 0);
-        plan = plan.join(
-            JoinKind::Inner,
-            next.plan,
-            Expr::all(ready.map(|(_, condition)| condition).collect()),
-        );
+    let (mut kind, mut lookups) = (edge.kind, None);
+    let mut sides = [tree(graph, left, first), tree(graph, right, Wanted::default())];
+    match method {
+        Method::Hash => {}
+        Method::Lookup => lookups = Some(left.estimate.rows),
+        Method::Commuted => {
+            kind = kind.commuted();
+            sides.swap(0, 1);
+        }
+        Method::Unique => {
+            (kind, lookups) = (JoinKind::Inner, Some(right.estimate.rows));
+            sides.swap(0, 1);
+            if let [Tree::Input(plan, _), _] = &mut sides {
+                let keys = edge
+                    .on
+                    .iter()
+                    .filter_map(|condition| condition.operand_over(right.inputs));
+                *plan = Plan::Distinct(Box::new(plan.take()), keys.cloned().map(hash_key).collect());
+            }
+        }
     }
-    plan
+    let [left, right] = sides;
+    Tree::Join(Box::new(Node {
+        kind,
+        left,
+        right,
+        on: exprs(&edge.on),
+        after: exprs(&edge.after),
+        lookups,
+        estimate: step.estimate,
+    }))
 }

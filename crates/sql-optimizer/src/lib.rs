@@ -1,26 +1,22 @@
 //! Rewrites a logical plan, and lowers it to a physical one.
 //!
-//! The optimizer follows rules and has no statistics. Its passes, in their order:
-//!
 //! | module | purpose |
 //! |---|---|
-//! | `ctes` | inlines WITH queries, and drops unused ones |
-//! | `aliases` | removes columns that only rename another |
-//! | `prune` | removes columns that nothing uses |
-//! | `fold` | constant folding |
-//! | `pullup` | moves projections above joins |
-//! | `pushdown` | predicate pushdown |
-//! | `join_order` | avoids cross products |
-//! | `lower` | assigns positions, and chooses how joins and subqueries run |
+//! | `rewrite` | the passes that improve a plan whatever the sizes of its tables |
+//! | `estimate` | cardinalities, from statistics |
+//! | `cost` | the cost model |
+//! | `restriction`, `access_path`, `ordering` | the cheapest index for conditions, order and limit |
+//! | `join_order` | the order and the methods of joins |
+//! | `lower` | asks these for their choices, and assigns positions to columns |
 //!
-//! Lowering asks `access_path` for an index, and `ordering` whether a sort is needed.
-//!
-//! A plan depends on neither parameters nor settings, so it can be kept for further executions.
+//! A plan can be kept for further executions as long as its [`Assumptions`] hold.
 #![forbid(unsafe_code)]
 
 mod access_path;
 mod aliases;
+mod cost;
 mod ctes;
+mod estimate;
 mod fold;
 mod join_order;
 mod leakproof;
@@ -30,6 +26,7 @@ mod properties;
 mod prune;
 mod pullup;
 mod pushdown;
+mod restriction;
 mod rewrite;
 
 use std::sync::Arc;
@@ -37,10 +34,14 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::logical::{self, Plan, Relation, TableRules};
+use meridian_sql_ir::logical::{self, Relation, TableRules};
 use meridian_sql_ir::plan;
 use meridian_sql_ir::statistics::TableStatistics;
 use meridian_sql_types::{Context, Oid, SqlResult};
+
+pub use self::cost::estimate_operator;
+pub use self::estimate::Assumptions;
+use self::estimate::Estimator;
 
 /// What the optimizer knows of a table beyond its descriptor.
 pub trait Metadata {
@@ -71,42 +72,42 @@ pub fn optimize(
     context: &Arc<Context>,
     catalog: &Arc<Catalog>,
 ) -> SqlResult<plan::Query> {
-    optimize_with(query, &constant_env(context, catalog), &())
+    optimize_with(query, &constant_env(context, catalog), &()).map(|(query, _)| query)
 }
 
-/// The physical plan of a statement. As in PostgreSQL, it fails if a constant expression does.
-/// The parameters of `env` serve only for estimates: the plan is right for all values.
-pub fn optimize_with(query: logical::Query, env: &Env, metadata: &dyn Metadata) -> SqlResult<plan::Query> {
+/// The physical plan of a statement, with the test for whether it can serve other parameters than
+/// those of `env`. As in PostgreSQL, it fails if a constant expression does.
+pub fn optimize_with(
+    query: logical::Query,
+    env: &Env,
+    metadata: &dyn Metadata,
+) -> SqlResult<(plan::Query, Assumptions)> {
     let logical::Query { plan, columns } = query;
     let mut relation = Relation {
         plan,
         columns: columns.iter().map(|column| column.id).collect(),
     };
+    let is_optimizing = env.context.settings.is_on("meridian.optimizer");
     let constants = constant_env(&env.context, &env.catalog);
-    rewrite::rewrite(&mut relation, &constants, metadata, true)?;
-    order_joins(&mut relation.plan);
-    Ok(plan::Query {
-        plan: lower::statement(relation)?,
-        columns,
-    })
+    rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
+    let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
+    let plan = lower::statement(relation, &estimator)?;
+    Ok((plan::Query { plan, columns }, estimator.into_assumptions()))
 }
 
 /// Prepares an expression that belongs to no query for the executor. It may name columns by
 /// position, outside of its subqueries.
 pub fn optimize_expr(mut expr: Expr, context: &Arc<Context>, catalog: &Arc<Catalog>) -> SqlResult<Expr> {
-    rewrite::standalone(&mut expr, &constant_env(context, catalog))?;
-    expr.transform(&mut |node| {
-        if let Kind::Subquery(subquery) = &mut node.kind {
-            order_joins(&mut subquery.query.plan);
+    let env = constant_env(context, catalog);
+    rewrite::standalone(&mut expr, &env)?;
+    let mut subqueries = Vec::new();
+    expr.walk(&mut |node| {
+        if let Kind::Subquery(subquery) = &node.kind {
+            subqueries.push(&subquery.query.plan);
         }
     });
-    lower::standalone(expr)
-}
-
-fn order_joins(plan: &mut Plan) {
-    if properties::contains(plan, &|plan| matches!(plan, Plan::Join(_))) {
-        join_order::choose(plan);
-    }
+    let estimator = Estimator::new(&subqueries, &env, &(), true);
+    lower::standalone(expr, &estimator)
 }
 
 fn constant_env(context: &Arc<Context>, catalog: &Arc<Catalog>) -> Env {

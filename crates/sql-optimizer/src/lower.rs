@@ -4,26 +4,27 @@ mod expr;
 mod filter;
 mod join;
 mod layout;
+mod lookup;
 mod modify;
 mod padding;
+mod sort;
 
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{self, ColumnId, CteId, Plan as Logical, Relation, visit_deep};
-use meridian_sql_ir::plan::{
-    Bound, Estimate, FunctionCall, FunctionScan, Grouping, Limit, Plan, SortKey, WindowCall,
-};
+use meridian_sql_ir::plan::{Bound, Estimate, FunctionCall, FunctionScan, Grouping, Plan, WindowCall};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::stack::with_stack;
 
 use self::layout::Lowered;
-use crate::ordering;
-use crate::properties::is_volatile;
+use crate::cost;
+use crate::estimate::Estimator;
+use crate::ordering::Wanted;
 
-pub(crate) fn statement(relation: Relation) -> SqlResult<Plan> {
+pub(crate) fn statement(relation: Relation, estimator: &Estimator<'_>) -> SqlResult<Plan> {
     let needs_snapshot = modify::reads_after_writing(&relation.plan);
-    let plan = Lowering::default().relation(relation)?;
+    let plan = Lowering::new(estimator).relation(relation)?;
     Ok(if needs_snapshot {
         Plan::Snapshot(Box::new(plan))
     } else {
@@ -31,13 +32,13 @@ pub(crate) fn statement(relation: Relation) -> SqlResult<Plan> {
     })
 }
 
-pub(crate) fn standalone(mut expr: Expr) -> SqlResult<Expr> {
-    Lowering::default().expr(&mut expr, &[])?;
+pub(crate) fn standalone(mut expr: Expr, estimator: &Estimator<'_>) -> SqlResult<Expr> {
+    Lowering::new(estimator).expr(&mut expr, &[])?;
     Ok(expr)
 }
 
-#[derive(Default)]
-struct Lowering {
+struct Lowering<'a> {
+    estimator: &'a Estimator<'a>,
     /// The enclosing rows, the nearest one last, as the executor will have them.
     outer: Vec<OuterRow>,
     /// The columns that the operators above the current one use.
@@ -45,6 +46,8 @@ struct Lowering {
     /// The innermost enclosing row that each WITH query and working table depends on.
     ctes: BTreeMap<CteId, Option<usize>>,
     is_in_cte: bool,
+    /// Of how many trees of joins the current operator is a part.
+    join_depth: usize,
 }
 
 struct OuterRow {
@@ -53,19 +56,48 @@ struct OuterRow {
     references: usize,
 }
 
-impl Lowering {
+impl<'a> Lowering<'a> {
+    fn new(estimator: &'a Estimator<'a>) -> Self {
+        Self {
+            estimator,
+            outer: Vec::new(),
+            live: Vec::new(),
+            ctes: BTreeMap::new(),
+            is_in_cte: false,
+            join_depth: 0,
+        }
+    }
+
     /// A plan with exactly the columns of the relation.
     fn relation(&mut self, relation: Relation) -> SqlResult<Plan> {
+        self.first_rows(relation, &Wanted::default())
+    }
+
+    /// The same for a reader that may stop early.
+    fn first_rows(&mut self, relation: Relation, wanted: &Wanted) -> SqlResult<Plan> {
         let above = self.live.len();
         self.live.extend(&relation.columns);
-        let lowered = self.plan(relation.plan)?;
+        let lowered = self.wanted(relation.plan, wanted)?;
         self.live.truncate(above);
         lowered.arrange(&relation.columns)
     }
 
     /// A plan that has at least the live columns.
     fn plan(&mut self, plan: Logical) -> SqlResult<Lowered> {
+        self.wanted(plan, &Wanted::default())
+    }
+
+    /// The same, made for what is wanted of it.
+    fn wanted(&mut self, plan: Logical, wanted: &Wanted) -> SqlResult<Lowered> {
         let above = self.live.len();
+        self.use_columns(&plan);
+        let lowered = with_stack(|| self.operator(plan, above, wanted));
+        self.live.truncate(above);
+        lowered
+    }
+
+    /// Makes the columns live that an operator uses.
+    fn use_columns(&mut self, plan: &Logical) {
         plan.exprs(&mut |expr| {
             visit_deep(expr, &mut |node| {
                 if let Kind::Var(id) = node.kind {
@@ -73,18 +105,19 @@ impl Lowering {
                 }
             });
         });
-        let lowered = with_stack(|| self.operator(plan, above));
-        self.live.truncate(above);
-        lowered
     }
 
     /// `above`: how many of the live columns are used above the operator rather than by it.
-    fn operator(&mut self, mut plan: Logical, above: usize) -> SqlResult<Lowered> {
+    fn operator(&mut self, mut plan: Logical, above: usize, wanted: &Wanted) -> SqlResult<Lowered> {
         padding::trim_keys(&mut plan);
-        let input = self.only_input(&mut plan)?;
+        let groups = match &plan {
+            Logical::Aggregate(_) => self.estimator.estimate(&plan).rows,
+            _ => 0.0,
+        };
+        let input = self.only_input(&mut plan, wanted)?;
         Ok(match plan {
             Logical::Values(rows, columns) => Lowered::new(Plan::Values(rows), columns),
-            Logical::Scan(..) => self.filter(plan, Vec::new())?,
+            Logical::Scan(..) => self.filter(plan, Vec::new(), above, wanted)?,
             Logical::System(relation, columns) => Lowered::new(Plan::System(relation), columns),
             Logical::Input(columns) => Lowered::new(Plan::Input, columns),
             Logical::Cte(id, columns) => {
@@ -106,15 +139,15 @@ impl Lowering {
                 )
             }
             Logical::Project(_, columns) => input.project(self.live_above(above), columns),
-            Logical::Filter(input, condition) => self.filter(*input, condition.conjuncts())?,
-            Logical::Join(join) => self.join(*join)?,
-            Logical::Aggregate(grouping) => aggregate(input, *grouping),
+            Logical::Filter(input, condition) => self.filter(*input, condition.conjuncts(), above, wanted)?,
+            Logical::Join(_) => self.join(plan, wanted)?,
+            Logical::Aggregate(grouping) => aggregate(input, *grouping, groups),
             Logical::Window(_, calls) => window(input, calls),
-            Logical::Sort(_, keys) => sort(input, keys),
+            Logical::Sort(input, keys) => self.sort(*input, keys, wanted)?,
             Logical::Distinct(_, mut keys) => input
                 .precompute(&mut keys)
                 .wrap(|input| Plan::Distinct(input, keys)),
-            Logical::Limit(_, clause) => limit(input, clause),
+            Logical::Limit(input, clause) => self.limit(*input, clause, true)?,
             // No condition moves any more.
             Logical::Barrier(_) => input,
             Logical::Lock(_, locks) => input.wrap(|input| Plan::Lock(input, locks)),
@@ -134,7 +167,7 @@ impl Lowering {
                     set.columns,
                 )
             }
-            Logical::With(cte, body) => self.with(*cte, *body)?,
+            Logical::With(cte, body) => self.with(*cte, *body, wanted)?,
             Logical::Recursive(recursive) => self.recursive(*recursive)?,
             Logical::Modify(modify) => self.modify(*modify, above)?,
         })
@@ -142,20 +175,20 @@ impl Lowering {
 
     /// For an operator whose expressions are all over one input or none: lowers both. Other
     /// operators are left as they are.
-    fn only_input(&mut self, plan: &mut Logical) -> SqlResult<Lowered> {
+    fn only_input(&mut self, plan: &mut Logical, wanted: &Wanted) -> SqlResult<Lowered> {
         let none = Lowered::new(Plan::Values(Vec::new()), Vec::new());
         let input = match plan {
             Logical::Values(..) | Logical::Functions(..) => none,
-            // These keep all rows in memory.
-            Logical::Sort(input, _) | Logical::Window(input, _) => {
-                self.plan(input.take())?.narrow(&self.live)
+            // It keeps all rows in memory.
+            Logical::Window(input, _) => self.plan(input.take())?.narrow(&self.live),
+            Logical::Project(input, columns) => {
+                self.wanted(input.take(), &sort::below_projection(wanted, columns))?
             }
-            Logical::Project(input, _)
-            | Logical::ProjectSet(input, _)
-            | Logical::Distinct(input, _)
-            | Logical::Limit(input, _)
-            | Logical::Barrier(input)
-            | Logical::Lock(input, _) => self.plan(input.take())?,
+            Logical::Distinct(input, _) | Logical::Barrier(input) => {
+                self.wanted(input.take(), &wanted.below(1.0))?
+            }
+            Logical::Lock(input, _) => self.locked(input.take())?,
+            Logical::ProjectSet(input, _) => self.plan(input.take())?,
             Logical::Aggregate(aggregate) => self.plan(aggregate.input.take())?,
             _ => return Ok(none),
         };
@@ -166,6 +199,19 @@ impl Lowering {
             }
         });
         result.map(|()| input)
+    }
+
+    /// The input of a locking clause. With SKIP LOCKED, more rows are read than its LIMIT returns.
+    fn locked(&mut self, mut input: Logical) -> SqlResult<Lowered> {
+        let above = self.live.len();
+        self.use_columns(&input);
+        padding::trim_keys(&mut input);
+        let lowered = match input {
+            Logical::Limit(input, clause) => self.limit(*input, clause, false),
+            input => self.plan(input),
+        };
+        self.live.truncate(above);
+        lowered
     }
 
     fn live_above(&self, above: usize) -> &[ColumnId] {
@@ -196,12 +242,13 @@ impl Lowering {
         ))
     }
 
-    fn with(&mut self, cte: logical::Cte, body: Logical) -> SqlResult<Lowered> {
+    fn with(&mut self, cte: logical::Cte, body: Logical, wanted: &Wanted) -> SqlResult<Lowered> {
+        self.estimator.define(&cte);
         let was_in_cte = std::mem::replace(&mut self.is_in_cte, true);
         let (query, depends_on) = self.tracked(|this| this.relation(cte.query))?;
         self.is_in_cte = was_in_cte;
         self.ctes.insert(cte.id, depends_on);
-        Ok(self.plan(body)?.wrap(|body| Plan::With {
+        Ok(self.wanted(body, wanted)?.wrap(|body| Plan::With {
             id: cte.id,
             query: Box::new(query),
             body,
@@ -249,7 +296,7 @@ fn function_scan(calls: Vec<FunctionCall>, ordinality: Option<ColumnId>) -> (Fun
     )
 }
 
-fn aggregate(input: Lowered, aggregate: logical::Aggregate) -> Lowered {
+fn aggregate(input: Lowered, aggregate: logical::Aggregate, groups: f64) -> Lowered {
     let (mut columns, mut keys): (Vec<_>, Vec<_>) = aggregate.keys.into_iter().unzip();
     let mut input = input.precompute(&mut keys);
     let mut aggregates = Vec::new();
@@ -264,13 +311,17 @@ fn aggregate(input: Lowered, aggregate: logical::Aggregate) -> Lowered {
     }
     columns.extend(aggregate.groupings.iter().map(|(id, _)| *id));
     let groupings = aggregate.groupings.into_iter().map(|(_, keys)| keys).collect();
+    let read = cost::estimate(&input.plan);
     let grouping = Grouping {
         input: input.plan,
         keys,
         sets: aggregate.sets,
         aggregates,
         groupings,
-        estimate: Estimate::default(),
+        estimate: Estimate {
+            rows: groups,
+            cost: read.cost + read.rows * cost::BUILD,
+        },
     };
     Lowered::new(Plan::Aggregate(Box::new(grouping)), columns)
 }
@@ -290,28 +341,4 @@ fn window(mut input: Lowered, calls: Vec<(ColumnId, WindowCall)>) -> Lowered {
     }
     input.columns.extend(ids);
     input.wrap(|input| Plan::Window(input, calls))
-}
-
-fn sort(mut input: Lowered, mut keys: Vec<SortKey>) -> Lowered {
-    if ordering::provide(&mut input.plan, &keys) {
-        return input;
-    }
-    input
-        .precompute(keys.iter_mut().map(|key| &mut key.expr))
-        .wrap(|input| Plan::Sort(input, keys))
-}
-
-fn limit(mut input: Lowered, mut limit: Box<Limit>) -> Lowered {
-    let counts = limit.count.iter().chain(&limit.offset);
-    // The scan evaluates them once more.
-    if limit.count.is_some()
-        && counts
-            .clone()
-            .all(|count| !count.can_wait() && !is_volatile(count))
-    {
-        ordering::limit_scan(&mut input.plan, counts.cloned().collect());
-    }
-    input
-        .precompute(limit.with_ties.iter_mut().flatten().map(|key| &mut key.expr))
-        .wrap(|input| Plan::Limit(input, limit))
 }

@@ -1,95 +1,121 @@
 //! Lets an index provide the order of ORDER BY, and tells scans about LIMIT.
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::plan::{Plan, SortKey, TableScan};
+use meridian_sql_ir::plan::{Plan, SortKey};
 
-use crate::access_path::key_column;
+use crate::estimate::IndexInfo;
+use crate::restriction::{Restriction, Test, is_same_key};
 
-/// Whether the plan returns its rows in this order, perhaps after choosing another index.
-pub(crate) fn provide(plan: &mut Plan, keys: &[SortKey]) -> bool {
-    try_provide(plan, keys).is_some()
+/// What the operators above a plan would like to get from it.
+#[derive(Clone, Default)]
+pub(crate) struct Wanted {
+    /// An order. Without it they sort.
+    pub(crate) order: Vec<SortKey>,
+    /// Whether the first keys of the order help too, because only the first rows are sorted.
+    pub(crate) accepts_prefix: bool,
+    /// About how many rows they read. `None`: all.
+    pub(crate) rows: Option<f64>,
+    /// LIMIT and OFFSET, if no more rows than their sum are ever read.
+    pub(crate) limit: Vec<Expr>,
 }
 
-fn try_provide(mut plan: &mut Plan, keys: &[SortKey]) -> Option<()> {
-    // NULL is the largest value in an index.
-    let key = |key: &SortKey| {
-        Some((
-            key_column(&key.expr).filter(|_| key.nulls_first == key.is_descending)?,
-            key.is_descending,
-        ))
+impl Wanted {
+    /// For a reader that stops after so many rows.
+    pub(crate) fn first(rows: f64) -> Self {
+        Self {
+            rows: Some(rows),
+            ..Self::default()
+        }
+    }
+
+    /// For the input of an operator that returns this fraction of its rows, in their order.
+    pub(crate) fn below(&self, selectivity: f64) -> Self {
+        Self {
+            order: self.order.clone(),
+            accepts_prefix: self.accepts_prefix,
+            rows: self.rows.map(|rows| rows / selectivity.max(f64::EPSILON)),
+            limit: Vec::new(),
+        }
+    }
+}
+
+/// How a scan of an index provides an order.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Provided {
+    /// How many of the first keys of the order.
+    pub(crate) keys: usize,
+    pub(crate) is_reverse: bool,
+    pub(crate) moves_nulls: bool,
+}
+
+/// `prefix`: how many keys of the index the scan matches with values.
+pub(crate) fn provided(
+    index: &IndexInfo,
+    prefix: usize,
+    restrictions: &[Restriction],
+    order: &[SortKey],
+) -> Provided {
+    let restricts = |expr: &Expr, test: &dyn Fn(&Test) -> bool| {
+        let mut own = restrictions.iter().filter(|found| is_same_key(&found.key, expr));
+        own.any(|found| test(&found.test))
     };
-    let mut keys: Vec<(usize, bool)> = keys.iter().map(key).collect::<Option<_>>()?;
-    loop {
-        if let Plan::HashLookup(lookup) = plan
-            && let Some(Plan::Scan(scan)) = &lookup.indexed
-        {
-            // The hash table would not have this order.
-            direction(scan, scan.index, &keys)?;
-            *plan = lookup.indexed.take()?;
-        }
-        match plan {
-            Plan::Project(input, exprs) => {
-                for (position, _) in &mut keys {
-                    *position = key_column(exprs.get(*position)?)?;
-                }
-                plan = input;
+    let is_fixed = |expr: &Expr| restricts(expr, &|test| matches!(test, Test::Equal(_) | Test::Null));
+    let may_be_null = |expr: &Expr| !restricts(expr, &|test| !matches!(test, Test::Null));
+    let own = index.keys.iter().take(index.width);
+    let is_total = index.is_unique
+        && own
+            .clone()
+            .all(|key| !key.is_nullable || key.expr.as_ref().is_some_and(|key| !may_be_null(key)));
+    let mut remaining = index
+        .keys
+        .iter()
+        .enumerate()
+        .take(if is_total { index.width } else { usize::MAX });
+    let (mut provided, mut direction) = (Provided::default(), None);
+    for (done, wanted) in order.iter().enumerate() {
+        let is_settled =
+            |expr: &Expr| is_fixed(expr) || order.iter().take(done).any(|key| is_same_key(&key.expr, expr));
+        if !is_settled(&wanted.expr) {
+            let Some((position, key)) = remaining.find(|(_, key)| !key.expr.as_ref().is_some_and(is_settled))
+            else {
+                // No two rows are equal so far, so further keys decide nothing.
+                provided.keys = order.len();
+                break;
+            };
+            let is_reverse = key.is_descending != wanted.is_descending;
+            // NULL is the largest value in an index.
+            let moves_nulls =
+                wanted.nulls_first != wanted.is_descending && key.is_nullable && may_be_null(&wanted.expr);
+            if !key.is(&wanted.expr)
+                || direction.is_some_and(|known| known != is_reverse)
+                || moves_nulls && position != prefix
+            {
+                break;
             }
-            Plan::Filter(input, _) | Plan::OneTimeFilter(input, _) => plan = input,
-            Plan::Scan(scan) => {
-                let is_free = scan.bounds().next().is_none();
-                let mut indexes = if is_free {
-                    0..scan.table.indexes.len()
-                } else {
-                    scan.index..scan.index + 1
-                };
-                (scan.index, scan.is_reverse) =
-                    indexes.find_map(|index| Some((index, direction(scan, index, &keys)?)))?;
-                return Some(());
-            }
-            _ => return None,
+            direction = Some(is_reverse);
+            provided.is_reverse = is_reverse;
+            provided.moves_nulls |= moves_nulls;
         }
+        provided.keys = done + 1;
     }
-}
-
-/// Whether an index must be read backwards for the order of `keys`, which are positions of columns
-/// with their directions. `None`: it does not have that order.
-fn direction(scan: &TableScan, index: usize, keys: &[(usize, bool)]) -> Option<bool> {
-    let table = &scan.table;
-    let index = table.indexes.get(index).filter(|index| index.has_all_rows())?;
-    let (fixed, free) = index.columns.split_at_checked(scan.equal.len())?;
-    let mut remaining = free.iter();
-    let mut is_reverse = None;
-    for (position, is_descending) in keys {
-        let id = table.columns.get(*position)?.id;
-        if fixed.iter().any(|key| key.column == id) {
-            continue;
-        }
-        let Some(next) = remaining.next() else {
-            // Further keys decide nothing, unless rows are equal so far. NULLs may repeat.
-            let is_not_null = free
-                .iter()
-                .all(|key| table.column(key.column).is_some_and(|column| column.not_null));
-            return (index.is_unique && (index.nulls_not_distinct || is_not_null))
-                .then_some(is_reverse.unwrap_or(false));
-        };
-        let wanted = next.is_descending != *is_descending;
-        if next.column != id || *is_reverse.get_or_insert(wanted) != wanted {
-            return None;
-        }
-    }
-    Some(is_reverse.unwrap_or(false))
+    provided
 }
 
 /// Tells the scan below that probably only the sum of `counts` rows are needed.
 pub(crate) fn limit_scan(mut plan: &mut Plan, counts: Vec<Expr>) {
-    while let Plan::Project(input, _) | Plan::Filter(input, _) | Plan::OneTimeFilter(input, _) = plan {
-        plan = input;
-    }
-    let source = match plan {
-        Plan::HashLookup(lookup) => lookup.indexed.as_mut(),
-        plan => Some(plan),
-    };
-    if let Some(Plan::Scan(scan)) = source {
-        scan.limit = counts;
+    loop {
+        plan = match plan {
+            Plan::Project(input, _)
+            | Plan::Filter(input, _)
+            | Plan::OneTimeFilter(input, _)
+            | Plan::Distinct(input, _) => input,
+            Plan::Join(join) if join.kind.returns_left() => &mut join.left,
+            Plan::HashLookup(lookup) => match &mut lookup.indexed {
+                Some(indexed) => indexed,
+                None => return,
+            },
+            Plan::Scan(scan) => return scan.limit = counts,
+            _ => return,
+        };
     }
 }

@@ -120,3 +120,15 @@ pub(crate) fn widened(expr: &Expr) -> Option<&Expr> {
     };
     (is_widening && expr.ty.modifier < 0).then_some(input)
 }
+
+/// The operands of a conjunction.
+pub(crate) fn conjuncts_of(condition: Option<&Expr>) -> Vec<&Expr> {
+    let (mut found, mut waiting) = (Vec::new(), Vec::from_iter(condition));
+    while let Some(condition) = waiting.pop() {
+        match &condition.kind {
+            Kind::And(operands) => waiting.extend(operands.iter().rev()),
+            _ => found.push(condition),
+        }
+    }
+    found
+}

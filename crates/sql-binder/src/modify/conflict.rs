@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Index, IndexColumn, Table};
-use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::expr::{Expr, Kind, implies};
 use meridian_sql_ir::logical::{ConflictUpdate, OnConflict};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast;
@@ -10,7 +10,6 @@ use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::implication::implies;
 use super::target::Target;
 use crate::scope::{Range, Scope};
 use crate::{Binder, Clause};

@@ -1,16 +1,17 @@
 //! Turns the bounds of a scan into keys and ranges of its index.
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::Index;
+use meridian_sql_ir::catalog::IndexColumn;
 use meridian_sql_ir::catalog::keys::{self, prefix_end};
-use meridian_sql_ir::expr::{Env, Expr};
-use meridian_sql_ir::plan::TableScan;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::{KeyBound, KeyMatch, KeyRange, TableScan};
 use meridian_sql_types::encoding::key;
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::rows::as_stored;
 
 /// What a scan reads.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Span {
     /// One entry of a unique index.
     Key(Bytes),
@@ -18,103 +19,195 @@ pub(crate) enum Span {
     Range(Bytes, Bytes),
 }
 
-/// The parts of the index that can have matching rows, in the order of the scan. They are exact
-/// for equalities, and may be wider for a range.
+/// The parts of the index within the bounds, in the order of the scan. All are of one kind. They
+/// are in the order of their keys, or in the reverse one, unless the scan moves NULLs.
 pub(crate) fn spans(scan: &TableScan, env: &Env) -> SqlResult<Vec<Span>> {
     let index = scan
         .table
         .indexes
         .get(scan.index)
         .ok_or_else(|| SqlError::internal("a scan of an index that does not exist"))?;
-    let encoder = Encoder { scan, index };
-    let mut prefix = keys::index(scan.table.storage, index.id);
-    for (position, value) in scan.equal.iter().enumerate() {
-        match encoder.extended(prefix, position, value.eval(&[], env)?)? {
-            Some(longer) => prefix = longer,
-            None => return Ok(Vec::new()),
+    let encoder = Encoder { scan, env };
+    let mut prefixes = vec![keys::index(scan.table.storage, index.id)];
+    for (position, wanted) in scan.prefix.iter().enumerate() {
+        encoder.extend(&mut prefixes, position, wanted)?;
+    }
+    let (mut spans, is_single) = (Vec::with_capacity(prefixes.len()), scan.reads_single_keys());
+    for prefix in prefixes {
+        match &scan.range {
+            Some(range) => spans.extend(encoder.range(&prefix, range)?),
+            None if is_single => spans.push(Span::Key(prefix.into())),
+            None if scan.moves_nulls => spans.extend(encoder.with_moved_nulls(&prefix)),
+            None => spans.push(range(under(prefix))),
         }
     }
-    let next = scan.equal.len();
-    if scan.from.is_some() || scan.to.is_some() {
-        return Ok(encoder.range(&prefix, env)?.into_iter().collect());
-    }
-    let Some(any) = &scan.any else {
-        return Ok(vec![encoder.all_under(prefix, next)]);
-    };
-    let mut prefixes = Vec::new();
-    if let Datum::Array(array) = any.eval(&[], env)? {
-        for value in &array.values {
-            prefixes.extend(encoder.extended(prefix.clone(), next, value.clone())?);
-        }
-    }
-    prefixes.sort_unstable();
-    prefixes.dedup();
     if scan.is_reverse {
-        prefixes.reverse();
+        spans.reverse();
     }
-    Ok(prefixes
-        .into_iter()
-        .map(|prefix| encoder.all_under(prefix, next + 1))
-        .collect())
+    Ok(spans)
+}
+
+/// The same entries as disjoint spans in the order of their keys.
+pub(crate) fn merged(mut spans: Vec<Span>) -> Vec<Span> {
+    spans.sort_unstable();
+    spans.dedup_by(|next, known| match (next, known) {
+        (Span::Range(start, end), Span::Range(_, known_end)) if *start <= *known_end => {
+            *known_end = std::mem::take(end).max(std::mem::take(known_end));
+            true
+        }
+        (next, known) => next == known,
+    });
+    spans
+}
+
+/// The keys that begin with a prefix.
+fn under(prefix: Vec<u8>) -> (Bytes, Bytes) {
+    let start = Bytes::from(prefix);
+    let end = prefix_end(&start);
+    (start, end)
+}
+
+fn range((start, end): (Bytes, Bytes)) -> Span {
+    Span::Range(start, end)
 }
 
 struct Encoder<'a> {
     scan: &'a TableScan,
-    index: &'a Index,
+    env: &'a Env,
 }
 
 impl Encoder<'_> {
-    /// Appends the value of the index column at `position`. `None`: no stored value equals it.
-    fn extended(&self, mut prefix: Vec<u8>, position: usize, value: Datum) -> SqlResult<Option<Vec<u8>>> {
-        let part = self.index.columns.get(position);
-        let stored = match part.and_then(|part| self.scan.table.column(part.column)) {
-            Some(column) => as_stored(value, column.ty)?,
-            None => Some(value),
-        };
-        Ok(stored.filter(|value| !value.is_null()).map(|value| {
-            key::append(&value, part.is_some_and(|part| part.is_descending), &mut prefix);
-            prefix
-        }))
+    fn part(&self, position: usize) -> Option<&IndexColumn> {
+        let indexes = &self.scan.table.indexes;
+        let own = &indexes.get(self.scan.index)?.columns;
+        own.iter().chain(&indexes.first()?.columns).nth(position)
     }
 
-    /// All entries that begin with the values of so many columns.
-    fn all_under(&self, prefix: Vec<u8>, columns: usize) -> Span {
-        let prefix = Bytes::from(prefix);
-        if self.index.is_unique && columns == self.index.columns.len() {
-            return Span::Key(prefix);
+    fn is_descending(&self, position: usize) -> bool {
+        self.part(position).is_some_and(|part| part.is_descending)
+    }
+
+    /// A value as the key at `position` has it. `None`: no stored value equals it.
+    fn stored(&self, position: usize, value: Datum) -> SqlResult<Option<Datum>> {
+        let column = self
+            .part(position)
+            .and_then(|part| self.scan.table.column(part.column));
+        match column {
+            _ if value.is_null() => Ok(None),
+            // Integers of all sizes have one encoding, so only padding needs the type.
+            Some(column) if column.ty.oid == Oid::BPCHAR => as_stored(value, column.ty),
+            _ => Ok(Some(value)),
         }
-        let end = prefix_end(&prefix);
-        Span::Range(prefix, end)
     }
 
-    fn range(&self, prefix: &[u8], env: &Env) -> SqlResult<Option<Span>> {
-        let position = self.scan.equal.len();
-        let edge = |bound: &Option<(Expr, bool)>, is_end: bool| -> SqlResult<Option<Bytes>> {
-            let key = match bound {
-                None => None,
-                Some((value, is_included)) => match value.eval(&[], env)? {
-                    Datum::Null => return Ok(None),
-                    value => self
-                        .extended(prefix.to_vec(), position, value)?
-                        .map(|key| (key, *is_included)),
-                },
+    fn appended(&self, prefix: &[u8], position: usize, value: &Datum) -> Vec<u8> {
+        let mut longer = Vec::with_capacity(prefix.len() + 16);
+        longer.extend_from_slice(prefix);
+        key::append(value, self.is_descending(position), &mut longer);
+        longer
+    }
+
+    /// Appends each wanted value to each prefix. The prefixes stay in ascending order.
+    fn extend(&self, prefixes: &mut Vec<Vec<u8>>, position: usize, wanted: &KeyMatch) -> SqlResult<()> {
+        let single = match wanted {
+            KeyMatch::Null => Some(Datum::Null),
+            KeyMatch::Equal(value) => self.stored(position, value.eval(&[], self.env)?)?,
+            KeyMatch::Any(array) => {
+                let mut longer = Vec::new();
+                if let Datum::Array(array) = array.eval(&[], self.env)? {
+                    for value in &array.values {
+                        if let Some(value) = self.stored(position, value.clone())? {
+                            longer.extend(
+                                prefixes
+                                    .iter()
+                                    .map(|prefix| self.appended(prefix, position, &value)),
+                            );
+                        }
+                    }
+                }
+                longer.sort_unstable();
+                longer.dedup();
+                *prefixes = longer;
+                return Ok(());
+            }
+        };
+        match single {
+            Some(value) => prefixes
+                .iter_mut()
+                .for_each(|prefix| key::append(&value, self.is_descending(position), prefix)),
+            None => prefixes.clear(),
+        }
+        Ok(())
+    }
+
+    /// The entries under a prefix whose next key is NULL, and the others.
+    fn nulls_and_values(&self, prefix: &[u8]) -> [(Bytes, Bytes); 2] {
+        let position = self.scan.prefix.len();
+        let ((start, end), nulls) = (
+            under(prefix.to_vec()),
+            under(self.appended(prefix, position, &Datum::Null)),
+        );
+        match self.is_descending(position) {
+            true => [nulls.clone(), (nulls.1, end)],
+            false => [nulls.clone(), (start, nulls.0)],
+        }
+    }
+
+    fn with_moved_nulls(&self, prefix: &[u8]) -> [Span; 2] {
+        let mut spans = self.nulls_and_values(prefix).map(range);
+        if self.is_descending(self.scan.prefix.len()) {
+            spans.reverse();
+        }
+        spans
+    }
+
+    /// `None`: no value is in the range.
+    fn range(&self, prefix: &[u8], range: &KeyRange) -> SqlResult<Option<Span>> {
+        let [_, (mut start, mut end)] = self.nulls_and_values(prefix);
+        let (first, last) = match self.is_descending(self.scan.prefix.len()) {
+            true => (&range.to, &range.from),
+            false => (&range.from, &range.to),
+        };
+        for (bound, is_start) in first
+            .iter()
+            .map(|bound| (bound, true))
+            .chain(last.iter().map(|bound| (bound, false)))
+        {
+            let Some(((before, after), is_included)) = self.edge(prefix, bound)? else {
+                return Ok(None);
             };
-            // For a bound beyond the values of the column, the filter decides.
-            let (key, is_included) = key.unwrap_or_else(|| (prefix.to_vec(), true));
-            let key = Bytes::from(key);
-            Ok(Some(if is_included == is_end {
-                prefix_end(&key)
-            } else {
-                key
-            }))
-        };
-        let (first, last) = match self.index.columns.get(position) {
-            Some(part) if part.is_descending => (&self.scan.to, &self.scan.from),
-            _ => (&self.scan.from, &self.scan.to),
-        };
-        let range = edge(first, false)?.zip(edge(last, true)?);
-        Ok(range
-            .filter(|(start, end)| start < end)
-            .map(|(start, end)| Span::Range(start, end)))
+            match is_start {
+                true => start = start.max(if is_included { before } else { after }),
+                false => end = end.min(if is_included { after } else { before }),
+            }
+        }
+        if let Some(text) = &range.starts_with {
+            let text @ Datum::Text(_) = text.eval(&[], self.env)? else {
+                return Ok(None);
+            };
+            let mut common = self.appended(prefix, self.scan.prefix.len(), &text);
+            // Without its terminator, the encoding of a text begins those of all longer ones.
+            common.pop();
+            let (before, after) = under(common);
+            (start, end) = (start.max(before), end.min(after));
+        }
+        Ok((start < end).then_some(Span::Range(start, end)))
+    }
+
+    /// The entries that equal a bound, and whether they are included. `None`: it is NULL.
+    fn edge(&self, prefix: &[u8], bound: &KeyBound) -> SqlResult<Option<((Bytes, Bytes), bool)>> {
+        let (mut edge, first) = (prefix.to_vec(), self.scan.prefix.len());
+        for (value, position) in bound.values.iter().zip(first..) {
+            let value = value.eval(&[], self.env)?;
+            if value.is_null() && position == first {
+                return Ok(None);
+            }
+            match self.stored(position, value)? {
+                Some(value) => key::append(&value, self.is_descending(position), &mut edge),
+                // The filter decides among the entries that are equal so far.
+                None => return Ok(Some((under(edge), true))),
+            }
+        }
+        Ok(Some((under(edge), bound.is_included)))
     }
 }

@@ -31,7 +31,14 @@ impl Plan {
             | Self::Lock(input, _)
             | Self::Snapshot(input) => visit(input),
             Self::HashLookup(lookup) => lookup.indexed.iter().chain([&lookup.input]).for_each(visit),
-            Self::Join(join) => [&join.left, &join.right].into_iter().for_each(visit),
+            Self::Join(join) => {
+                let lookup = join.lookup.iter().map(|lookup| &lookup.plan);
+                [&join.left]
+                    .into_iter()
+                    .chain(lookup)
+                    .chain([&join.right])
+                    .for_each(visit);
+            }
             Self::Aggregate(grouping) => visit(&grouping.input),
             Self::Set { inputs, .. } => inputs.iter().for_each(visit),
             Self::With { query, body, .. } => [&**query, body].into_iter().for_each(visit),

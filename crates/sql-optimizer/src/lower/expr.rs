@@ -11,13 +11,13 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::Lowering;
 use super::layout::{projection, undefined};
-use crate::ordering::limit_scan;
+use crate::ordering::{Wanted, limit_scan};
 use crate::properties::{calls_volatile, hash_key, hash_keys, is_volatile};
 
 /// A list of IN with so many values is searched through a hash table.
 const MIN_HASHED_LIST: usize = 64;
 
-impl Lowering {
+impl Lowering<'_> {
     /// Lowers an expression over a row with these columns.
     pub(super) fn expr(&mut self, expr: &mut Expr, row: &[ColumnId]) -> SqlResult<()> {
         let mut result = Ok(());
@@ -63,7 +63,12 @@ impl Lowering {
         let Subquery { query, mut kind } = subquery;
         let is_volatile = calls_volatile(&query.plan) || kind.test().is_some_and(is_volatile);
         let columns = query.columns.clone();
-        let (mut plan, depends_on) = self.inside(row, |this| this.tracked(|this| this.relation(query)))?;
+        let wanted = match kind {
+            SubqueryKind::Exists => Wanted::first(1.0),
+            _ => Wanted::default(),
+        };
+        let (mut plan, depends_on) =
+            self.inside(row, |this| this.tracked(|this| this.first_rows(query, &wanted)))?;
         let cache = (depends_on != Some(self.outer.len())).then(|| cache_key(depends_on));
         if let (SubqueryKind::Any(test), Some(_)) = (&kind, &cache)
             && let Some((mut values, mut keys)) = equated(test, &columns)

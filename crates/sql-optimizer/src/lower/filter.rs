@@ -2,37 +2,49 @@
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
-use meridian_sql_ir::logical::{ColumnId, Plan as Logical};
-use meridian_sql_ir::plan::{HashLookup, Plan, TableScan};
-use meridian_sql_types::SqlResult;
+use meridian_sql_ir::logical::{ColumnId, Plan as Logical, free_columns};
+use meridian_sql_ir::plan::{HashLookup, KeyMatch, Plan, TableScan};
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::expr::{cache_key, hash_long_lists};
 use super::{Lowered, Lowering};
-use crate::access_path;
+use crate::access_path::{self, Path, Request};
 use crate::leakproof::is_leakproof;
+use crate::ordering::Wanted;
 use crate::properties::{comparison, has_effects, hash_key, is_row_independent, is_volatile};
 
-impl Lowering {
-    pub(super) fn filter(&mut self, input: Logical, mut conditions: Vec<Expr>) -> SqlResult<Lowered> {
+impl Lowering<'_> {
+    /// `above`: how many of the live columns are used above the filter.
+    pub(super) fn filter(
+        &mut self,
+        input: Logical,
+        mut conditions: Vec<Expr>,
+        above: usize,
+        wanted: &Wanted,
+    ) -> SqlResult<Lowered> {
         let mut may_hash = !self.outer.is_empty() && !has_effects(&input);
-        let one_time: Vec<Expr>;
         let mut input = match input {
-            Logical::Scan(table, columns) => {
-                one_time = self.conditions(&mut conditions, &columns)?;
-                let mut scan = access_path::choose(&table, &mut conditions);
-                scan.projection = self.projection(&columns);
-                may_hash &= !scan
-                    .bounds()
-                    .any(|bound| is_correlated(bound) || bound.can_wait());
-                Lowered::new(index_or_hash(scan), columns)
+            Logical::Scan(_, columns) => {
+                let scan;
+                (scan, conditions) = self.scan(columns, conditions, above, wanted)?;
+                // A hash table keeps no order, and a scan with correlated bounds may have its own.
+                may_hash &= scan.ordered == 0
+                    && matches!(&scan.plan, Plan::Scan(scan) if !scan.bounds().any(|bound| is_correlated(bound) || bound.can_wait()));
+                scan
             }
             input => {
-                let (input, depends_on) = self.tracked(|this| this.plan(input))?;
-                one_time = self.conditions(&mut conditions, &input.columns)?;
-                may_hash &= depends_on.is_none();
+                let passing = |condition| self.estimator.passing(&input, condition);
+                let wanted = wanted.below(
+                    wanted
+                        .rows
+                        .map_or(1.0, |_| conditions.iter().map(passing).product()),
+                );
+                let (input, depends_on) = self.tracked(|this| this.wanted(input, &wanted))?;
+                may_hash &= depends_on.is_none() && input.ordered == 0;
                 input
             }
         };
+        let one_time = self.conditions(&mut conditions, &input.columns)?;
         conditions.iter_mut().for_each(hash_long_lists);
         if may_hash {
             input.plan = hash_lookup(input.plan, &mut conditions);
@@ -56,10 +68,69 @@ impl Lowering {
             .collect())
     }
 
-    /// Which columns of a scan are decoded.
-    pub(super) fn projection(&self, columns: &[ColumnId]) -> Option<Box<[bool]>> {
-        let is_live = |id| self.live.contains(id);
-        (!columns.iter().all(is_live)).then(|| columns.iter().map(is_live).collect())
+    /// The best scan of a table, and the conditions that remain.
+    fn scan(
+        &mut self,
+        columns: Vec<ColumnId>,
+        conditions: Vec<Expr>,
+        above: usize,
+        wanted: &Wanted,
+    ) -> SqlResult<(Lowered, Vec<Expr>)> {
+        let estimator = self.estimator;
+        let table = estimator
+            .scan(&columns)
+            .ok_or_else(|| SqlError::internal("a scan of an unknown table"))?;
+        let needed: Vec<ColumnId> = columns
+            .iter()
+            .copied()
+            .filter(|id| self.live_above(above).contains(id))
+            .collect();
+        let (borrowed, is_needed) = (Vec::from_iter(&conditions), |id| needed.contains(&id));
+        let path = access_path::choose(estimator, &Request::new(table, &borrowed, &is_needed, wanted));
+        let has_alternative = table.table.indexes.len() > 1 || self.join_depth > 0;
+        if has_alternative && !path.is_single_row() {
+            estimator.assume_rows(table, &borrowed);
+        }
+        let ordered = path.ordered;
+        let (scan, conditions) = self.path(path, &columns, conditions, &needed)?;
+        let plan = match ordered {
+            0 => index_or_hash(scan),
+            _ => Plan::Scan(scan),
+        };
+        Ok((
+            Lowered {
+                plan,
+                columns,
+                ordered,
+            },
+            conditions,
+        ))
+    }
+
+    /// The scan of a path with lowered bounds, and the conditions that it does not serve.
+    pub(super) fn path(
+        &mut self,
+        path: Path,
+        columns: &[ColumnId],
+        mut conditions: Vec<Expr>,
+        needed: &[ColumnId],
+    ) -> SqlResult<(TableScan, Vec<Expr>)> {
+        if path.is_custom {
+            self.estimator.assume_parameters();
+        }
+        let mut scan = path.scan;
+        scan.estimate = path.estimate;
+        self.exprs(scan.bounds_mut(), &[])?;
+        let mut positions = 0..;
+        conditions.retain(|_| {
+            positions
+                .next()
+                .is_some_and(|position| !path.served.contains(&position))
+        });
+        let tested: Vec<ColumnId> = conditions.iter().flat_map(free_columns).collect();
+        let is_read = |id| needed.contains(id) || tested.contains(id);
+        scan.projection = (!columns.iter().all(is_read)).then(|| columns.iter().map(is_read).collect());
+        Ok((scan, conditions))
     }
 }
 
@@ -124,32 +195,40 @@ fn hash_lookup(input: Plan, conditions: &mut Vec<Expr>) -> Plan {
 /// Each run of a correlated index scan is a round trip to the store. If there are many, reading the
 /// table once is cheaper.
 fn index_or_hash(scan: TableScan) -> Plan {
-    let has_only_equalities = scan.bounds().count() == scan.equal.len();
-    if !has_only_equalities || !scan.equal.iter().any(is_correlated) || scan.equal.iter().any(Expr::can_wait)
-    {
+    if !scan.bounds().any(is_correlated) {
         return Plan::Scan(scan);
     }
-    let table = &scan.table;
-    let columns = table
-        .indexes
-        .get(scan.index)
-        .into_iter()
-        .flat_map(|index| &index.columns)
-        .take(scan.equal.len());
-    let keys = columns.filter_map(|key| {
-        Some(Expr::column(
-            table.position(key.column)?,
-            table.column(key.column)?.ty,
-        ))
+    let Some((positions, values)) = equalities(&scan) else {
+        return Plan::Scan(scan);
+    };
+    let mut whole = TableScan::all(scan.table.clone());
+    whole.projection = scan.projection.clone().map(|read| {
+        let columns = read.iter().enumerate();
+        columns
+            .map(|(position, is_read)| *is_read || positions.contains(&position))
+            .collect()
     });
+    let key = |position: &usize| Some(Expr::column(*position, scan.table.columns.get(*position)?.ty));
     Plan::HashLookup(Box::new(HashLookup {
-        input: Plan::Scan(TableScan {
-            projection: scan.projection.clone(),
-            ..TableScan::all(table.clone())
-        }),
-        keys: keys.map(hash_key).collect(),
-        values: scan.equal.iter().cloned().map(hash_key).collect(),
+        input: Plan::Scan(whole),
+        keys: positions.iter().filter_map(key).map(hash_key).collect(),
+        values: values.into_iter().map(hash_key).collect(),
         indexed: Some(Plan::Scan(scan)),
         cache: cache_key(None),
     }))
+}
+
+/// If a scan only equates columns with plain values: the positions of the columns, and the values.
+fn equalities(scan: &TableScan) -> Option<(Vec<usize>, Vec<Expr>)> {
+    let index = scan.table.indexes.get(scan.index)?;
+    if !index.has_all_rows() || scan.range.is_some() || !scan.union.is_empty() {
+        return None;
+    }
+    let pair = |(at, key): (usize, &KeyMatch)| match key {
+        KeyMatch::Equal(value) if !value.can_wait() => {
+            Some((scan.table.position(index.columns.get(at)?.column)?, value.clone()))
+        }
+        _ => None,
+    };
+    scan.prefix.iter().enumerate().map(pair).collect()
 }

@@ -1,106 +1,135 @@
-//! Lowers joins: finds the keys of a hash join, and an index for lookups.
+//! Lowers joins in the order that `join_order` chooses, and finds the keys of their hash tables.
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::logical::{self, ColumnId, ColumnSet, Plan as Logical, free_columns};
-use meridian_sql_ir::plan::{Estimate, Join, JoinKind, Plan, TableScan};
-use meridian_sql_types::SqlResult;
+use meridian_sql_ir::logical::{ColumnSet, Plan as Logical, free_columns};
+use meridian_sql_ir::plan::{Join, JoinKind, Plan};
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
+use super::expr::hash_long_lists;
 use super::{Lowered, Lowering};
-use crate::access_path;
+use crate::join_order::{self, Node, Tree};
+use crate::ordering::{Wanted, limit_scan};
 use crate::properties::{hash_keys, is_volatile};
 
-impl Lowering {
-    pub(super) fn join(&mut self, join: logical::Join) -> SqlResult<Lowered> {
-        let logical::Join {
+impl Lowering<'_> {
+    pub(super) fn join(&mut self, join: Logical, wanted: &Wanted) -> SqlResult<Lowered> {
+        let live: ColumnSet = self.live.iter().copied().collect();
+        let tree = join_order::choose(self.estimator, &join, &|id| live.contains(&id), wanted);
+        drop(join);
+        self.join_depth += 1;
+        let lowered = self.tree(tree);
+        self.join_depth -= 1;
+        lowered
+    }
+
+    /// A plan with only the live columns.
+    fn tree(&mut self, tree: Tree) -> SqlResult<Lowered> {
+        let above = self.live.len();
+        let lowered = match tree {
+            Tree::Input(plan, wanted) => self.wanted(plan, &wanted),
+            Tree::Join(node) => with_stack(|| self.node(*node)),
+        };
+        self.live.truncate(above);
+        Ok(lowered?.narrow(&self.live))
+    }
+
+    fn node(&mut self, mut node: Node) -> SqlResult<Lowered> {
+        if node.lookups.is_some() {
+            super::lookup::lift_subqueries(&mut node);
+        }
+        let Node {
             kind,
             left,
-            mut right,
-            condition,
-        } = join;
-        let free = right.free_columns();
-        self.live.extend(&free);
-        let left = self.plan(left)?;
-        let uses_left = |used: &ColumnSet| left.columns.iter().any(|id| used.contains(id));
-        let is_lateral = uses_left(&free);
-        let right_columns = right.columns();
-        let is_left = |used: &ColumnSet| uses_left(used) && used.is_disjoint(&right_columns);
-        let is_right = |used: &ColumnSet| !uses_left(used) && !used.is_disjoint(&right_columns);
-        let (mut keys, mut equalities, mut residual) = (Vec::new(), Vec::new(), Vec::new());
-        for condition in condition.map(Expr::conjuncts).unwrap_or_default() {
-            match hash_keys(&condition, &is_left, &is_right) {
-                Some(pair) if !is_lateral && !is_volatile(&condition) => {
-                    keys.push(pair);
-                    equalities.push(condition);
-                }
-                _ => residual.push(condition),
-            }
-        }
-        let may_look_up = matches!(kind, JoinKind::Inner | JoinKind::Left)
-            && !keys.is_empty()
-            && !equalities.iter().any(Expr::can_wait);
-        let lookup = match may_look_up {
-            true => self.lookup(&left.columns, &mut right, equalities, &mut residual)?,
-            false => None,
+            right,
+            on,
+            mut after,
+            lookups,
+            estimate,
+        } = node;
+        self.live.extend(on.iter().chain(&after).flat_map(free_columns));
+        let (input, free) = match &right {
+            Tree::Input(plan, _) => (Some(plan), plan.free_columns()),
+            Tree::Join(_) => (None, ColumnSet::new()),
         };
-        let right = match (is_lateral, &lookup) {
-            (true, _) => self.inside(&left.columns, |this| this.plan(right))?,
-            (false, Some(_)) => self.plan(right)?,
-            (false, None) => self.plan(right)?.narrow(&self.live),
+        self.live.extend(&free);
+        let left = self.tree(left)?;
+        let is_lateral = left.columns.iter().any(|id| free.contains(id));
+        let streams_left = kind.streams_left();
+        let target = input
+            .filter(|_| streams_left && !is_lateral && self.may_look_up(input, &on))
+            .cloned();
+        let right = match is_lateral {
+            true => self.inside(&left.columns, |this| this.lateral(right, kind, on.is_empty()))?,
+            false => self.tree(right)?,
+        };
+        let (mut keys, mut residual) = split(&on, &left, &right, is_lateral);
+        let lookup = match target.filter(|_| !keys.iter().any(|(a, b)| a.can_wait() || b.can_wait())) {
+            Some(target) => self.lookup(target, &on, &left.columns, &right, lookups)?,
+            None => None,
         };
         self.exprs(keys.iter_mut().map(|(key, _)| key), &left.columns)?;
         self.exprs(keys.iter_mut().map(|(_, key)| key), &right.columns)?;
         let left = left.precompute(keys.iter_mut().map(|(key, _)| key));
         let right = right.precompute(keys.iter_mut().map(|(_, key)| key));
-        let (left_width, right_width) = (left.columns.len(), right.columns.len());
-        let mut columns = [left.columns, right.columns].concat();
-        self.exprs(&mut residual, &columns)?;
+        let both = [left.columns.as_slice(), &right.columns].concat();
+        self.exprs(&mut residual, &both)?;
+        let ordered = if streams_left { left.ordered } else { 0 };
         let join = Join {
             left: left.plan,
             right: right.plan,
-            left_width,
-            right_width,
+            left_width: left.columns.len(),
+            right_width: right.columns.len(),
             kind,
             keys,
             condition: Expr::all(residual),
             is_lateral,
             lookup,
-            keeps_order: false,
-            estimate: Estimate::default(),
+            keeps_order: ordered > 0,
+            estimate,
         };
-        if !kind.returns_right() {
-            columns.truncate(left_width);
-        }
-        Ok(Lowered::new(Plan::Join(Box::new(join)), columns))
+        let columns = match (kind.returns_left(), kind.returns_right()) {
+            (true, true) => both,
+            (true, false) => left.columns,
+            (false, _) => right.columns,
+        };
+        self.exprs(&mut after, &columns)?;
+        after.iter_mut().for_each(hash_long_lists);
+        let plan = Plan::Join(Box::new(join));
+        let plan = match Expr::all(after) {
+            Some(condition) => Plan::Filter(Box::new(plan), condition),
+            None => plan,
+        };
+        Ok(Lowered {
+            plan,
+            columns,
+            ordered,
+        })
     }
 
-    /// The scan that finds the right rows for one left row. Conditions of the right input that it
-    /// cannot evaluate move to `residual`.
-    fn lookup(
-        &mut self,
-        left: &[ColumnId],
-        right: &mut Logical,
-        equalities: Vec<Expr>,
-        residual: &mut Vec<Expr>,
-    ) -> SqlResult<Option<TableScan>> {
-        let (input, filter) = match &*right {
-            Logical::Filter(input, condition) if !is_volatile(condition) => (&**input, Some(condition)),
-            input => (input, None),
-        };
-        let Logical::Scan(table, columns) = input else {
-            return Ok(None);
-        };
-        let own = filter.cloned().map(Expr::conjuncts).unwrap_or_default();
-        let (waiting, plain): (Vec<_>, Vec<_>) = own.into_iter().partition(Expr::can_wait);
-        let mut conditions = [plain.clone(), equalities].concat();
-        self.inside(left, |this| this.exprs(&mut conditions, columns))?;
-        let Some(mut scan) = access_path::choose_lookup(table, &mut conditions) else {
-            return Ok(None);
-        };
-        self.live.extend(filter.into_iter().flat_map(free_columns));
-        scan.projection = self.projection(columns);
-        scan.filter = Expr::all(conditions);
-        *right = input.clone().filter(Expr::all(plain));
-        residual.splice(..0, waiting);
-        Ok(Some(scan))
+    fn lateral(&mut self, right: Tree, kind: JoinKind, is_unconditional: bool) -> SqlResult<Lowered> {
+        match right {
+            Tree::Input(plan, _) if !kind.returns_right() && is_unconditional => {
+                let mut lowered = self.tree(Tree::Input(plan, Wanted::first(1.0)))?;
+                limit_scan(&mut lowered.plan, vec![Expr::constant(Datum::Int8(1), Oid::INT8)]);
+                Ok(lowered)
+            }
+            right => self.tree(right),
+        }
     }
+}
+
+/// The keys of a hash table, and the other conditions.
+fn split(on: &[Expr], left: &Lowered, right: &Lowered, is_lateral: bool) -> (Vec<(Expr, Expr)>, Vec<Expr>) {
+    let uses = |side: &Lowered, used: &ColumnSet| side.columns.iter().any(|id| used.contains(id));
+    let is_left = |used: &ColumnSet| uses(left, used) && !uses(right, used);
+    let is_right = |used: &ColumnSet| uses(right, used) && !uses(left, used);
+    let (mut keys, mut residual) = (Vec::new(), Vec::new());
+    for condition in on {
+        match hash_keys(condition, &is_left, &is_right) {
+            Some(pair) if !is_lateral && !is_volatile(condition) => keys.push(pair),
+            _ => residual.push(condition.clone()),
+        }
+    }
+    (keys, residual)
 }

@@ -14,16 +14,25 @@ const ANONYMOUS: ColumnId = ColumnId(u32::MAX);
 pub(super) struct Lowered {
     pub(super) plan: Plan,
     pub(super) columns: Vec<ColumnId>,
+    /// How many keys of the wanted order its rows have.
+    pub(super) ordered: usize,
 }
 
 impl Lowered {
     pub(super) fn new(plan: Plan, columns: Vec<ColumnId>) -> Self {
-        Self { plan, columns }
+        Self {
+            plan,
+            columns,
+            ordered: 0,
+        }
     }
 
     /// Adds an operator that leaves the columns where they are.
     pub(super) fn wrap(self, operator: impl FnOnce(Box<Plan>) -> Plan) -> Self {
-        Self::new(operator(Box::new(self.plan)), self.columns)
+        Self {
+            plan: operator(Box::new(self.plan)),
+            ..self
+        }
     }
 
     /// Keeps the live columns, and adds computed ones.
@@ -37,7 +46,11 @@ impl Lowered {
             .map(|(position, id)| (*id, passed_on(position)))
             .chain(computed)
             .unzip();
-        Self::new(projection(self.plan, self.columns.len(), exprs), columns)
+        Self {
+            plan: projection(self.plan, self.columns.len(), exprs),
+            columns,
+            ..self
+        }
     }
 
     /// Keeps only the live columns.

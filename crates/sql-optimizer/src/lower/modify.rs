@@ -8,7 +8,7 @@ use super::layout::projection;
 use super::{Lowered, Lowering};
 use crate::properties::{contains, has_subquery};
 
-impl Lowering {
+impl Lowering<'_> {
     pub(super) fn modify(&mut self, modify: logical::Modify, above: usize) -> SqlResult<Lowered> {
         let logical::Modify {
             table,

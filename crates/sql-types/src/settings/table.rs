@@ -8,12 +8,16 @@ use super::units::Unit::{self, Blocks, Bytes, Kilobytes, Milliseconds, Seconds};
 
 /// The settings besides `search_path` on which a bound statement can depend, mostly through its
 /// constants. A change of one invalidates cached plans.
-pub(super) const READ_BY_BINDER: [&str; 9] = [
+pub(super) const READ_BY_BINDER: [&str; 13] = [
     "array_nulls",
     "bytea_output",
     "datestyle",
+    "enable_hashjoin",
+    "enable_nestloop",
+    "enable_seqscan",
     "extra_float_digits",
     "intervalstyle",
+    "meridian.optimizer",
     "quote_all_identifiers",
     "session_replication_role",
     "timezone",
@@ -173,6 +177,7 @@ pub static SETTINGS: &[Setting] = &[
     integer("max_wal_senders", "0", 0, 0).internal(),
     integer("meridian.batch_rows", "256", 1, 256),
     choice("meridian.limits", "default", &["default", "dsql"]),
+    switch("meridian.optimizer", "on"),
     switch("meridian.ordered_sequences", "off"),
     switch("meridian.read_committed", "off"),
     integer("meridian.spill_rows", "0", 0, MAX),

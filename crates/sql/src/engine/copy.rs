@@ -125,7 +125,7 @@ impl CopyTable {
         let mut binder = frame.binder(&frame.prepared.statement.text);
         let insert = binder.copy_into(&self.table, &self.positions, self.filter.as_ref())?;
         frame.check_parameters(&binder)?;
-        frame.optimize(insert)
+        frame.optimize(insert).map(|(plan, _)| plan)
     }
 }
 

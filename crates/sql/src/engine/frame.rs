@@ -114,6 +114,7 @@ impl Frame {
             columns,
             properties,
             assumptions: _,
+            parameters: _,
         } = Box::pin(self.plan(text, body, to)).await?;
         self.env = self.env_for(&properties).await?;
         Ok(Nested {
@@ -226,6 +227,7 @@ impl Frame {
             columns,
             properties,
             assumptions: _,
+            parameters: _,
         } = planned;
         self.check_access_mode(properties)?;
         let env = self.env_for(properties).await?;

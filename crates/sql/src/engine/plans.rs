@@ -8,7 +8,7 @@ use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::logical;
 use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
-use meridian_sql_optimizer::{optimize_expr, optimize_with};
+use meridian_sql_optimizer::{self as optimizer, optimize_expr, optimize_with};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::roles::Roles;
@@ -50,6 +50,7 @@ pub(super) struct StatementPlan {
     pub(super) columns: Vec<QueryColumn>,
     pub(super) properties: Properties,
     pub(super) assumptions: Assumptions,
+    pub(super) parameters: optimizer::Assumptions,
 }
 
 /// What a statement does, found before the optimizer may remove parts of it.
@@ -164,8 +165,10 @@ impl Frame {
             }
         }
         let assumptions = Assumptions::new(tables, self);
+        let (plan, parameters) = self.optimize(query)?;
         Ok(StatementPlan {
-            plan: self.optimize(query)?,
+            plan,
+            parameters,
             columns,
             properties,
             assumptions,
@@ -203,9 +206,10 @@ impl Frame {
     }
 
     /// The physical plan, by the statistics that are known now.
-    pub(super) fn optimize(&self, query: logical::Query) -> SqlResult<Arc<Plan>> {
+    pub(super) fn optimize(&self, query: logical::Query) -> SqlResult<(Arc<Plan>, optimizer::Assumptions)> {
         let metadata = StatementMetadata::new(self);
-        Ok(Arc::new(optimize_with(query, &self.env, &metadata)?.plan))
+        let (query, assumptions) = optimize_with(query, &self.env, &metadata)?;
+        Ok((Arc::new(query.plan), assumptions))
     }
 
     /// Plans the frame's own statement, whose columns the client knows already.
@@ -260,7 +264,9 @@ impl EngineSession {
     /// The plan of a frame's statement; kept for its next execution.
     pub(super) async fn plan(&mut self, frame: &Frame, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
         let cached = self.cached_plan(&frame.prepared, &frame.env.catalog);
-        if let Some(plan) = cached.filter(|plan| plan.assumptions.hold(frame)) {
+        if let Some(plan) =
+            cached.filter(|plan| plan.assumptions.hold(frame) && plan.parameters.hold(&frame.env))
+        {
             return Ok(plan.clone());
         }
         let plan = Box::pin(frame.plan_prepared(body)).await?;

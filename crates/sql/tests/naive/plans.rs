@@ -16,7 +16,7 @@ use crate::store::MemoryStore;
 const SEPARATOR: &str = "\n----";
 
 async fn record(session: &mut EngineSession, statement: &str) -> String {
-    let plan = rows(session, &format!("EXPLAIN VERBOSE {statement}")).await;
+    let plan = rows(session, &format!("EXPLAIN (VERBOSE, COSTS OFF) {statement}")).await;
     let mut lines = vec![format!("{statement}{SEPARATOR}")];
     for value in plan
         .unwrap_or_else(|error| panic!("{statement}: {error}"))

@@ -7,6 +7,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Options {
     pub(super) is_analyzed: bool,
+    pub(super) has_costs: bool,
     pub(super) has_timing: bool,
     /// Whether the times of planning and execution follow the plan.
     pub(super) has_summary: bool,
@@ -19,6 +20,7 @@ pub(super) struct Options {
 impl Options {
     pub(super) fn new(given: &[Parameter]) -> SqlResult<Self> {
         let (mut options, mut timing, mut summary, mut wal) = (Self::default(), None, None, false);
+        options.has_costs = true;
         for option in given {
             match option.name.value.as_str() {
                 "analyze" => options.is_analyzed = option.boolean()?,
@@ -27,8 +29,9 @@ impl Options {
                 "timing" => timing = Some(option.boolean()?),
                 "summary" => summary = Some(option.boolean()?),
                 "format" => options.is_json = is_json(&option.text()?)?,
-                // There are no estimates, shared buffers or WAL records to show.
-                "costs" | "buffers" => _ = option.boolean()?,
+                "costs" => options.has_costs = option.boolean()?,
+                // There are no shared buffers or WAL records to show.
+                "buffers" => _ = option.boolean()?,
                 "wal" => wal = option.boolean()?,
                 other => {
                     let message = format!("unrecognized EXPLAIN option \"{other}\"");

@@ -5,6 +5,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use super::Options;
 use super::tree::Node;
 use meridian_sql_executor::Measure;
+use meridian_sql_ir::plan::Estimate;
 use meridian_sql_ir::store::Hop;
 use meridian_sql_types::stack::with_stack;
 
@@ -106,6 +107,11 @@ fn millis(micros: i64) -> String {
     format!("{}.{:03}", micros / 1_000, micros % 1_000)
 }
 
+/// As in PostgreSQL, at least one row is expected.
+fn rows(estimate: Estimate) -> u64 {
+    estimate.rows.round().max(1.0) as u64
+}
+
 /// The averages of a loop: the microseconds until the first rows and until the end, and the rows.
 fn averages(measure: Measure) -> (i64, i64, u64) {
     let loops = measure.loops.max(1);
@@ -120,6 +126,9 @@ fn show(node: &Node, depth: usize, options: Options, lines: &mut Vec<String>) {
         0 => node.title.clone(),
         _ => format!("{}->  {}", " ".repeat(depth * 6 - 4), node.title),
     };
+    if let Some(estimate) = node.estimate.filter(|_| options.has_costs) {
+        line += &format!("  (cost={:.2} rows={})", estimate.cost, rows(estimate));
+    }
     if options.is_analyzed {
         line += &match node.measure {
             None => " (never executed)".to_owned(),
@@ -161,6 +170,10 @@ fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
     }
     if let Some(parent) = parent {
         object.add("Parent Relationship", Value::Text(parent.to_owned()));
+    }
+    if let Some(estimate) = node.estimate.filter(|_| options.has_costs) {
+        object.add("Total Cost", Value::Number(estimate.cost.round() as u64));
+        object.add("Plan Rows", Value::Number(rows(estimate)));
     }
     if options.is_verbose && !node.output.is_empty() {
         let output = node.output.iter().cloned().map(Value::Text);

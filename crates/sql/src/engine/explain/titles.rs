@@ -81,7 +81,9 @@ fn join(join: &Join) -> Node {
     };
     // With a lookup, the number of left rows decides while the statement runs.
     let (method, name) = match (join.keys.is_empty(), &join.lookup) {
-        (_, Some(_)) => ("Lookup or Hash", "Lookup or Hash Join"),
+        (true, Some(_)) => ("Lookup or Nested Loop", "Lookup or Nested Loop"),
+        (false, Some(lookup)) if lookup.is_expected => ("Lookup or Hash", "Lookup or Hash Join"),
+        (false, Some(_)) => ("Hash or Lookup", "Hash or Lookup Join"),
         (true, None) => ("Nested Loop", "Nested Loop"),
         (false, None) => ("Hash", "Hash Join"),
     };
@@ -92,17 +94,29 @@ fn join(join: &Join) -> Node {
     }
 }
 
-pub(super) fn scan(scan: &TableScan) -> Node {
+fn scan(scan: &TableScan) -> Node {
     let table = &scan.table.name;
-    let index = scan.table.indexes.get(scan.index).map_or("", |index| &index.name);
+    let name = |scan: &TableScan| scan.table.indexes.get(scan.index).map(|index| index.name.clone());
+    let mut indexes: Vec<String> = match scan.union.as_slice() {
+        [] => name(scan).into_iter().collect(),
+        arms => arms.iter().filter_map(name).collect(),
+    };
+    indexes.sort();
+    indexes.dedup();
+    let index = &indexes.join(", ");
+    let kind = match scan.union.is_empty() {
+        true if scan.is_index_only => "Index Only Scan",
+        true => "Index Scan",
+        false => "Index Union Scan",
+    };
     let (backward, direction) = if scan.is_reverse {
         (" Backward", "Backward")
     } else {
         ("", "Forward")
     };
-    let node = match scan.bounds().next().is_some() || scan.index > 0 {
-        true => Node::new("Index Scan")
-            .titled(format!("Index Scan{backward} using {index} on {table}"))
+    let node = match scan.is_bounded() || scan.index > 0 {
+        true => Node::new(kind)
+            .titled(format!("{kind}{backward} using {index} on {table}"))
             .with("Index Name", index),
         false => Node::new("Seq Scan").titled(format!("Seq Scan{backward} on {table}")),
     };

@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 
 use meridian_sql_executor::{Measure, Measures, measure_key};
+use meridian_sql_ir::catalog::{IndexColumn, definition_text};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
-use meridian_sql_ir::plan::{Grouping, Join, Plan, SortKey, SubPlan, SubPlanKind, TableScan};
+use meridian_sql_ir::plan::{
+    Estimate, Grouping, Join, KeyBound, KeyMatch, Plan, SortKey, SubPlan, SubPlanKind, TableScan,
+};
+use meridian_sql_optimizer::estimate_operator;
 use meridian_sql_types::stack::with_stack;
 
 use super::titles;
@@ -23,6 +27,8 @@ pub(super) struct Node {
     pub(super) fields: Vec<(&'static str, String)>,
     /// What it has done. `None`: it has not run.
     pub(super) measure: Option<Measure>,
+    /// What the optimizer expects. `None`: it is no operator.
+    pub(super) estimate: Option<Estimate>,
     pub(super) inputs: Vec<Node>,
     /// Its columns, for VERBOSE.
     pub(super) output: Vec<String>,
@@ -65,20 +71,32 @@ impl Describer<'_> {
         plan.for_each_input(&mut |input| {
             inputs.push(match (plan, inputs.first()) {
                 (Plan::Join(join), Some(left)) if join.is_lateral => self.inside(&left.output, input),
+                (Plan::Join(join), Some(left)) if !std::ptr::eq(input, &join.right) => {
+                    // A lookup has the names of the input that it replaces.
+                    let scans = self.scans.clone();
+                    let lookup = self.inside(&left.output, input);
+                    self.scans = scans;
+                    lookup
+                }
                 (Plan::Recursive { .. }, Some(_)) => self.inside(&[], input),
                 _ => self.node(input),
             });
         });
         let row = match plan {
-            Plan::Join(_) => inputs.iter().flat_map(|input| input.output.clone()).collect(),
+            Plan::Join(_) => {
+                let sides = inputs.first().into_iter().chain(inputs.last());
+                sides.flat_map(|input| input.output.clone()).collect()
+            }
             Plan::With { .. } => inputs.last().map(|body| body.output.clone()).unwrap_or_default(),
             _ => inputs
                 .first()
                 .map(|input| input.output.clone())
                 .unwrap_or_default(),
         };
+        let estimates: Vec<_> = inputs.iter().filter_map(|input| input.estimate).collect();
         let mut node = match titles::operator(plan) {
             Some(node) => Node {
+                estimate: Some(estimate_operator(plan, &estimates)),
                 inputs,
                 measure: self.measure(measure_key(plan)),
                 ..node
@@ -139,6 +157,12 @@ impl Describer<'_> {
                 written.chain(others.cloned()).collect()
             }
             Plan::Modify(_) => Vec::new(),
+            Plan::Join(join) if !join.kind.returns_right() => {
+                row.iter().take(join.left_width).cloned().collect()
+            }
+            Plan::Join(join) if !join.kind.returns_left() => {
+                row.iter().skip(join.left_width).cloned().collect()
+            }
             _ => row.to_vec(),
         }
     }
@@ -194,41 +218,70 @@ impl Describer<'_> {
             .collect();
         node.detail("Hash Cond", &pairs, " AND ");
         node.detail("Join Filter", &self.texts(&join.condition, row), "");
-        if let Some(scan) = &join.lookup {
-            let mut lookup = Node {
-                measure: self.measure(measure_key(scan)),
-                output: right.to_vec(),
-                ..titles::scan(scan)
-            };
-            self.outer.push(left.to_vec());
-            self.scan_details(scan, &mut lookup);
-            self.outer.pop();
-            node.inputs.insert(1, lookup);
+        if let Some(lookup) = &join.lookup {
+            node.details.push(("Max Lookups", lookup.max_rows.to_string()));
         }
     }
 
     fn scan_details(&self, scan: &TableScan, node: &mut Node) {
-        let bound = |position: usize, operator: &str, value: &Expr| {
-            let key = scan.table.indexes.get(scan.index)?.columns.get(position)?;
-            let column = node.output.get(scan.table.position(key.column)?)?;
-            Some(format!("({column} {operator} {})", self.text(value, &[])))
-        };
-        let mut bounds: Vec<_> = scan
-            .equal
+        let arms = scan
+            .union
             .iter()
-            .enumerate()
-            .filter_map(|(position, value)| bound(position, "=", value))
-            .collect();
-        let next = scan.equal.len();
-        bounds.extend(scan.any.iter().filter_map(|values| bound(next, "= ANY", values)));
-        for (edge, included, excluded) in [(&scan.from, ">=", ">"), (&scan.to, "<=", "<")] {
-            bounds.extend(edge.iter().filter_map(|(value, is_included)| {
-                bound(next, if *is_included { included } else { excluded }, value)
-            }));
-        }
-        node.detail("Index Cond", &bounds, " AND ");
+            .map(|arm| self.bounds(arm, &node.output).join(" AND "));
+        let arms: Vec<_> = arms.map(|arm| format!("({arm})")).collect();
+        node.detail("Index Cond", &arms, " OR ");
+        node.detail("Index Cond", &self.bounds(scan, &node.output), " AND ");
         node.detail("Filter", &self.texts(&scan.filter, &node.output), "");
         node.detail("Limit Hint", &self.texts(&scan.limit, &[]), " + ");
+    }
+
+    /// The bounds of a scan as conditions. `row`: the names of the table's columns.
+    fn bounds(&self, scan: &TableScan, row: &[String]) -> Vec<String> {
+        let indexes = [scan.index, 0]
+            .into_iter()
+            .filter_map(|index| scan.table.indexes.get(index));
+        let name = |key: &IndexColumn| {
+            let column = scan
+                .table
+                .position(key.column)
+                .and_then(|position| row.get(position));
+            let text = column
+                .map(String::as_str)
+                .or(key.expression.as_deref().map(definition_text));
+            text.map_or_else(unnamed, str::to_owned)
+        };
+        let keys: Vec<String> = indexes.flat_map(|index| &index.columns).map(name).collect();
+        let matches = keys.iter().zip(&scan.prefix).map(|(key, wanted)| match wanted {
+            KeyMatch::Equal(value) => format!("({key} = {})", self.text(value, &[])),
+            KeyMatch::Any(array) => format!("({key} = ANY {})", self.text(array, &[])),
+            KeyMatch::Null => format!("({key} IS NULL)"),
+        });
+        let mut bounds: Vec<_> = matches.collect();
+        let rest = keys.get(scan.prefix.len()..).unwrap_or_default();
+        let (Some(range), Some(key)) = (&scan.range, rest.first()) else {
+            return bounds;
+        };
+        for (end, included, excluded) in [(&range.from, ">=", ">"), (&range.to, "<=", "<")] {
+            let Some(KeyBound { values, is_included }) = end else {
+                continue;
+            };
+            let operator = if *is_included { included } else { excluded };
+            let (keys, texts) = (rest.get(..values.len()).unwrap_or(rest), self.texts(values, &[]));
+            bounds.push(match values.len() {
+                1 => format!("({key} {operator} {})", texts.concat()),
+                _ => format!("(ROW({}) {operator} ROW({}))", keys.join(", "), texts.join(", ")),
+            });
+        }
+        bounds.extend(
+            range
+                .starts_with
+                .iter()
+                .map(|text| format!("({key} ^@ {})", self.text(text, &[]))),
+        );
+        if bounds.len() == scan.prefix.len() {
+            bounds.push(format!("({key} IS NOT NULL)"));
+        }
+        bounds
     }
 
     /// The columns of a relation. If the plan reads it again, it gets another name.

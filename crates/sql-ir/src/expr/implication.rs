@@ -1,11 +1,12 @@
-//! Proves that one condition implies another, as the inference of partial indexes needs it.
+//! Proves that one condition implies another, for partial indexes.
 
-use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::function::Comparison;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::cast;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid};
+
+use super::{Expr, Kind};
+use crate::function::Comparison;
 
 /// Nested AND and OR can take exponential time, so a proof is given up after this many steps.
 const MAX_STEPS: usize = 100_000;
@@ -13,7 +14,7 @@ const MAX_STEPS: usize = 100_000;
 const MAX_LIST: usize = 100;
 
 /// Whether `wanted` is true for every row for which `given` is. False if no proof is found.
-pub(super) fn implies(given: &Expr, wanted: &Expr, context: &Context) -> bool {
+pub fn implies(given: &Expr, wanted: &Expr, context: &Context) -> bool {
     prove(&normalized(given, context), &normalized(wanted, context), &mut 0)
 }
 
@@ -49,8 +50,13 @@ fn comparisons_of_list(condition: &Expr) -> Option<Expr> {
         } if input.ty.oid.element() == Some(Oid::VARCHAR) && left.ty.oid == Oid::TEXT => input,
         _ => array,
     };
-    let Kind::Array(elements) = &list.kind else {
-        return None;
+    let elements = match &list.kind {
+        Kind::Array(elements) => elements.clone(),
+        Kind::Const(Datum::Array(list)) if list.values.len() <= MAX_LIST => {
+            let constant = |value: &Datum| Expr::constant(value.clone(), left.ty.oid);
+            list.values.iter().map(constant).collect()
+        }
+        _ => return None,
     };
     let is_scalar =
         |element: &Expr| matches!(&element.kind, Kind::Const(value) if !matches!(value, Datum::Array(_)));
@@ -96,7 +102,9 @@ fn implies_atom(given: &Expr, wanted: &Expr) -> bool {
         return is_strict_in(given, tested);
     }
     let ((value, given, known), (other, wanted, bound)) = (comparison(given), comparison(wanted));
-    if value != other {
+    // Constants of type `character` may be equal in spite of different bytes.
+    let is_padded = |constant: &Datum| constant.as_text().is_some_and(|text| text.ends_with(' '));
+    if value != other || value.ty.oid == Oid::BPCHAR && (is_padded(known) || is_padded(bound)) {
         return false;
     }
     let order = order::compare(known, bound);

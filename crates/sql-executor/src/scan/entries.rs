@@ -1,0 +1,231 @@
+//! Reads spans of an index, and the rows that its entries name.
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::TableScan;
+use meridian_sql_ir::store::{KeyValue, Scan};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::{Held, size};
+
+use super::spans::{Span, merged, spans};
+use crate::batches::Fetch;
+use crate::rows::{missing_row, row_keys_of};
+use crate::{Output, Rows, Run, produce};
+
+/// How many ranges one request reads.
+const MAX_RANGES: usize = 1_024;
+/// How many entries of a secondary index one request reads by their keys.
+const MAX_ENTRY_KEYS: usize = 1_000;
+
+/// A running scan. What it sends has the key of the index entry, and as its value the row, or that
+/// of the entry if the scan needs no rows.
+pub(super) struct Reader<'a> {
+    run: &'a Run,
+    scan: &'a TableScan,
+    for_update: bool,
+    fetches_rows: bool,
+    /// How many entries the next request asks for; 0: all.
+    limit: u64,
+    fetch: Fetch,
+    held: Held,
+    out: Output<KeyValue>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(
+        run: &'a Run,
+        scan: &'a TableScan,
+        for_update: bool,
+        limit: u64,
+        out: Output<KeyValue>,
+    ) -> Self {
+        Self {
+            run,
+            scan,
+            for_update,
+            fetches_rows: scan.index > 0 && !scan.is_index_only,
+            limit,
+            fetch: Fetch::new(),
+            held: run.memory.hold(),
+            out,
+        }
+    }
+
+    pub(super) async fn read(&mut self, spans: Vec<Span>) -> SqlResult<()> {
+        let (mut keys, mut ranges) = (Vec::new(), Vec::new());
+        for span in spans {
+            match span {
+                Span::Key(key) => keys.push(key),
+                Span::Range(start, end) => ranges.push((start, end)),
+            }
+        }
+        self.keys(&keys).await?;
+        let is_plain = self.limit == 0 && !self.for_update && !self.run.snapshot.is_active();
+        if ranges.len() > 1 && is_plain && !self.scan.is_reverse && !self.scan.moves_nulls {
+            return self.ranges(&ranges).await;
+        }
+        for (start, end) in ranges {
+            self.range(start, end).await?;
+        }
+        Ok(())
+    }
+
+    /// The keys of the rows that the scans of a union find, in the order of the scan.
+    pub(super) async fn united(&mut self, parts: &[TableScan], env: &Env) -> SqlResult<Vec<Span>> {
+        let (mut found, mut held) = (Vec::new(), self.run.memory.hold());
+        for (position, first) in parts.iter().enumerate() {
+            // All scans of one index share their requests.
+            if parts
+                .iter()
+                .take(position)
+                .any(|earlier| earlier.index == first.index)
+            {
+                continue;
+            }
+            let mut all = Vec::new();
+            for part in parts.iter().filter(|part| part.index == first.index) {
+                all.extend(spans(part, env)?);
+            }
+            let (keys, ranges): (Vec<_>, Vec<_>) = merged(all)
+                .into_iter()
+                .partition(|span| first.index == 0 && matches!(span, Span::Key(_)));
+            found.extend(keys);
+            let mut pages = self.entries_of(first, ranges);
+            while let Some(page) = pages.try_next().await? {
+                let (keys, values): (Vec<_>, Vec<_>) = page.into_iter().unzip();
+                let keys = match first.index {
+                    // A key shares the memory of its page.
+                    0 => keys.iter().map(|key| Bytes::copy_from_slice(key)).collect(),
+                    _ => row_keys_of(&first.table, first.index, &values),
+                };
+                held.add(keys.iter().map(|key| size::slot::<Span>() + key.len()).sum())?;
+                found.extend(keys.into_iter().map(Span::Key));
+            }
+        }
+        let mut found = merged(found);
+        if self.scan.is_reverse {
+            found.reverse();
+        }
+        Ok(found)
+    }
+
+    fn entries_of<'p>(&self, part: &'p TableScan, spans: Vec<Span>) -> Rows<'p, KeyValue>
+    where
+        'a: 'p,
+    {
+        let (run, for_update) = (self.run, self.for_update);
+        produce(move |out| async move {
+            let mut reader = Reader::new(run, part, for_update, 0, out);
+            reader.fetches_rows = false;
+            reader.read(spans).await
+        })
+    }
+
+    async fn get(&mut self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+        let mut values = self.run.txn.get(keys.to_vec(), self.for_update).await?;
+        self.run.snapshot.restore_values(keys, &mut values);
+        Ok(values)
+    }
+
+    async fn keys(&mut self, mut rest: &[Bytes]) -> SqlResult<()> {
+        while let Some(keys) = match self.scan.index {
+            0 => self.fetch.next(&mut rest),
+            _ => rest
+                .split_off(..rest.len().min(MAX_ENTRY_KEYS))
+                .filter(|keys| !keys.is_empty()),
+        } {
+            let found = keys.iter().zip(self.get(keys).await?);
+            let found: Vec<KeyValue> = found
+                .filter_map(|(key, value)| Some((key.clone(), value?)))
+                .collect();
+            if self.scan.index == 0 {
+                self.fetch.learn(found.iter().map(|(_, row)| row));
+            }
+            self.emit(found).await?;
+        }
+        Ok(())
+    }
+
+    async fn ranges(&mut self, ranges: &[(Bytes, Bytes)]) -> SqlResult<()> {
+        for ranges in ranges.chunks(MAX_RANGES) {
+            let mut pages = self.run.txn.scan_ranges(ranges.to_vec()).await?;
+            loop {
+                let page = pages.next().await?;
+                if page.is_empty() {
+                    break;
+                }
+                self.emit(page).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a range of an index. With LIMIT the first pages are short.
+    async fn range(&mut self, mut start: Bytes, mut end: Bytes) -> SqlResult<()> {
+        let is_reverse = self.scan.is_reverse;
+        loop {
+            let request = Scan {
+                start: start.clone(),
+                end: end.clone(),
+                limit: self.limit,
+                reverse: is_reverse,
+                for_update: self.for_update,
+            };
+            let mut pages = self.run.txn.scan(request).await?;
+            let mut read = 0;
+            loop {
+                let mut page = pages.next().await?;
+                let is_last = page.is_empty();
+                if is_last && self.limit > 0 && read >= self.limit {
+                    break;
+                }
+                read += u64::try_from(page.len()).unwrap_or_default();
+                // The page covers `from..to`, and `start..end` is left.
+                let (from, to) = match page.last() {
+                    None => (start.clone(), end.clone()),
+                    Some((last, _)) if is_reverse => {
+                        (last.clone(), std::mem::replace(&mut end, last.clone()))
+                    }
+                    Some((last, _)) => (
+                        std::mem::replace(&mut start, [&last[..], &[0]].concat().into()),
+                        start.clone(),
+                    ),
+                };
+                self.run.snapshot.restore_page(&mut page, &from, &to, is_reverse);
+                self.emit(page).await?;
+                if is_last {
+                    return Ok(());
+                }
+            }
+            self.limit = self.limit.saturating_mul(4);
+        }
+    }
+
+    /// Hands on these entries, with their rows if the scan needs them.
+    async fn emit(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
+        if !self.fetches_rows || entries.is_empty() {
+            return self.send(entries).await;
+        }
+        let (entry_keys, values): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
+        let row_keys = row_keys_of(&self.scan.table, self.scan.index, &values);
+        let (mut entry_keys, mut rest) = (entry_keys.into_iter(), row_keys.as_slice());
+        while let Some(keys) = self.fetch.next(&mut rest) {
+            let rows = self.get(keys).await?.into_iter().zip(&mut entry_keys);
+            let rows = rows.map(|(row, key)| Ok((key, row.ok_or_else(|| missing_row(&self.scan.table))?)));
+            let rows: Vec<KeyValue> = rows.collect::<SqlResult<_>>()?;
+            self.fetch.learn(rows.iter().map(|(_, row)| row));
+            self.send(rows).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
+        if !entries.is_empty() {
+            self.held
+                .set(entries.iter().map(|(_, value)| value.len()).sum())?;
+            self.out.send(entries).await;
+        }
+        Ok(())
+    }
+}

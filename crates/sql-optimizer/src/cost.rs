@@ -1,0 +1,77 @@
+//! The cost model. The unit is about a microsecond, with storage in the same region.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::plan::{Estimate, Plan};
+
+use crate::estimate::{DEFAULT_ROWS, DEFAULT_SELECTIVITY};
+
+/// A request to storage.
+pub(crate) const ROUND_TRIP: f64 = 100.0;
+/// Scanning and decoding an entry of an index.
+pub(crate) const ENTRY: f64 = 0.2;
+/// Reading a key among many in one request.
+pub(crate) const GET: f64 = 1.5;
+/// Finding the start of a range among many in one request.
+pub(crate) const SEEK: f64 = 3.0;
+/// Adding a row to a hash table.
+pub(crate) const BUILD: f64 = 0.1;
+/// Searching a hash table, or testing a pair of rows.
+pub(crate) const PROBE: f64 = 0.04;
+/// Handing on a row.
+pub(crate) const OUTPUT: f64 = 0.05;
+/// How many left rows of a join share the round trips of their lookups.
+pub(crate) const LOOKUP_BATCH: f64 = 256.0;
+/// Comparing two rows.
+const COMPARISON: f64 = 0.02;
+
+/// Sorting rows, of which perhaps only the first are wanted.
+pub(crate) fn sort(rows: f64, wanted: Option<f64>) -> f64 {
+    let kept = wanted.map_or(rows, |wanted| wanted.min(rows));
+    rows * (OUTPUT + COMPARISON * kept.max(2.0).log2())
+}
+
+/// The number of some things, for estimates.
+pub(crate) fn count(number: usize) -> f64 {
+    number as f64
+}
+
+/// What is expected of a physical operator, given the estimates of its inputs. Scans, joins and
+/// aggregates carry their own, from the statistics.
+pub fn estimate_operator(plan: &Plan, inputs: &[Estimate]) -> Estimate {
+    let rows: f64 = inputs.iter().map(|input| input.rows).sum();
+    let cost: f64 = inputs.iter().map(|input| input.cost).sum();
+    let (rows, cost) = match (plan, inputs) {
+        (Plan::Scan(scan), _) => return scan.estimate,
+        (Plan::Join(join), _) => return join.estimate,
+        (Plan::Aggregate(grouping), _) => return grouping.estimate,
+        (Plan::HashLookup(lookup), [indexed, ..]) if lookup.indexed.is_some() => return *indexed,
+        (Plan::Values(rows), _) => (count(rows.len()), count(rows.len()) * OUTPUT),
+        (_, []) => (DEFAULT_ROWS, DEFAULT_ROWS * OUTPUT),
+        (Plan::Filter(..) | Plan::HashLookup(_), _) => (rows * DEFAULT_SELECTIVITY, cost + rows * PROBE),
+        (Plan::Sort(..) | Plan::Window(..), _) => (rows, cost + sort(rows, None)),
+        (Plan::Distinct(..), _) => (rows, cost + rows * BUILD),
+        (Plan::Limit(_, limit), _) => {
+            let wanted = limit.count.as_ref().and_then(constant_count);
+            (wanted.map_or(rows, |wanted| wanted.min(rows)), cost)
+        }
+        (Plan::With { .. }, [_, body]) => (body.rows, cost),
+        _ => (rows, cost),
+    };
+    Estimate { rows, cost }
+}
+
+/// What is expected of a physical plan.
+pub(crate) fn estimate(plan: &Plan) -> Estimate {
+    let mut inputs = Vec::new();
+    if !matches!(plan, Plan::Join(_) | Plan::Aggregate(_)) {
+        plan.for_each_input(&mut |input| inputs.push(estimate(input)));
+    }
+    estimate_operator(plan, &inputs)
+}
+
+fn constant_count(count: &Expr) -> Option<f64> {
+    match &count.kind {
+        Kind::Const(value) => value.as_int().map(|count| count.max(0) as f64),
+        _ => None,
+    }
+}

@@ -1,0 +1,85 @@
+//! Whether a plan also suits other parameters than those for which it was made.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::function::Volatility;
+use meridian_sql_ir::logical::ColumnId;
+
+use super::tables::Tables;
+use super::{Estimator, ScanInfo};
+
+/// A plan suits estimates that differ by less than this factor.
+const TOLERANCE: f64 = 8.0;
+/// Differences among smaller numbers of rows change no plan.
+const MIN_ROWS: f64 = 25.0;
+
+/// What a plan assumes about the values of its parameters, and of stable functions like `now()`.
+#[derive(Default)]
+pub struct Assumptions {
+    /// Whether the plan is right only for the present values.
+    is_custom: bool,
+    tables: Option<Arc<Tables>>,
+    filters: Vec<Filter>,
+}
+
+/// The conditions of a scan, and how many rows were expected to pass.
+struct Filter {
+    columns: Vec<ColumnId>,
+    conditions: Vec<Expr>,
+    rows: f64,
+}
+
+impl Assumptions {
+    /// Whether the plan can serve another execution. If not, the statement must be planned again.
+    pub fn hold(&self, env: &Env) -> bool {
+        let Some(tables) = self.tables.as_ref().filter(|_| !self.is_custom) else {
+            return !self.is_custom;
+        };
+        let estimator = Estimator::over(tables.clone(), env, &(), true);
+        self.filters.iter().all(|filter| {
+            let conditions: Vec<_> = filter.conditions.iter().collect();
+            estimator.scan(&filter.columns).is_some_and(|scan| {
+                let rows = estimator.filtered_rows(scan, &conditions).max(MIN_ROWS);
+                (1.0 / TOLERANCE..TOLERANCE).contains(&(rows / filter.rows.max(MIN_ROWS)))
+            })
+        })
+    }
+}
+
+impl Estimator<'_> {
+    /// How many rows of a table pass these conditions.
+    pub(crate) fn filtered_rows(&self, scan: &ScanInfo, conditions: &[&Expr]) -> f64 {
+        let selectivity = self.selectivity(conditions, &|id| scan.columns.contains(&id));
+        (self.table_rows(scan) * selectivity).max(1.0)
+    }
+
+    /// Notes that the plan depends on how many rows pass these conditions.
+    pub(crate) fn assume_rows(&self, scan: &ScanInfo, conditions: &[&Expr]) {
+        let varies = |condition: &&Expr| {
+            condition.any(&mut |node| match node.kind {
+                Kind::Subquery(_) => false,
+                _ => matches!(node.kind, Kind::Param(_)) || node.own_volatility() == Volatility::Stable,
+            })
+        };
+        if conditions.iter().any(varies) && self.table_rows(scan) >= MIN_ROWS * TOLERANCE {
+            let filter = Filter {
+                columns: scan.columns.clone(),
+                conditions: conditions.iter().copied().cloned().collect(),
+                rows: self.filtered_rows(scan, conditions),
+            };
+            let mut assumptions = self.assumptions.borrow_mut();
+            assumptions.tables = Some(self.tables.clone());
+            assumptions.filters.push(filter);
+        }
+    }
+
+    /// Notes that the plan would be wrong for other parameters.
+    pub(crate) fn assume_parameters(&self) {
+        self.assumptions.borrow_mut().is_custom = true;
+    }
+
+    pub(crate) fn into_assumptions(self) -> Assumptions {
+        self.assumptions.into_inner()
+    }
+}

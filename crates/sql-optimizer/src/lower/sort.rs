@@ -1,0 +1,132 @@
+//! Lowers ORDER BY and LIMIT, and tells their inputs what they want.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::logical::{ColumnId, Plan as Logical, free_columns};
+use meridian_sql_ir::plan::{Limit, Plan, SortKey};
+use meridian_sql_types::{Datum, Oid, SqlResult};
+
+use super::{Lowered, Lowering};
+use crate::ordering::{Wanted, limit_scan};
+use crate::properties::is_volatile;
+use crate::prune::substitute;
+
+/// The rows that LIMIT and OFFSET take together. NULL: all.
+static TAKEN: Descriptor = Descriptor::pure("limit_and_offset", &[Oid::INT8], Oid::INT8, |_, counts| {
+    let limit = counts.first().and_then(Datum::as_int);
+    let sum = counts
+        .iter()
+        .filter_map(Datum::as_int)
+        .fold(0, i64::saturating_add);
+    Ok(limit.map_or(Datum::Null, |_| Datum::Int8(sum.max(0))))
+})
+.variadic()
+.with_nulls();
+
+impl Lowering<'_> {
+    pub(super) fn sort(
+        &mut self,
+        input: Logical,
+        mut keys: Vec<SortKey>,
+        wanted: &Wanted,
+    ) -> SqlResult<Lowered> {
+        let is_plain = |key: &&SortKey| !key.expr.can_wait() && !is_volatile(&key.expr);
+        let below = Wanted {
+            order: keys.iter().take_while(is_plain).cloned().collect(),
+            accepts_prefix: !wanted.limit.is_empty(),
+            rows: wanted.rows,
+            limit: Vec::new(),
+        };
+        let is_useful = below.order.len() == keys.len() || below.accepts_prefix && !below.order.is_empty();
+        let mut input = self.wanted(input, &if is_useful { below } else { Wanted::default() })?;
+        let ordered = std::mem::take(&mut input.ordered);
+        if ordered == keys.len() {
+            return Ok(input);
+        }
+        // A sort keeps its rows in memory.
+        input = input.narrow(&self.live);
+        self.exprs(keys.iter_mut().map(|key| &mut key.expr), &input.columns)?;
+        if ordered > 0 && !wanted.limit.is_empty() {
+            // No row after the last one that is wanted, and its ties, can be among the first.
+            let mut counts = wanted.limit.clone();
+            self.exprs(&mut counts, &[])?;
+            limit_scan(&mut input.plan, counts.clone());
+            let limit = Limit {
+                offset: None,
+                count: Some(Expr::call(&TAKEN, counts, Oid::INT8)),
+                with_ties: Some(keys.iter().take(ordered).cloned().collect()),
+            };
+            input = input.wrap(|input| Plan::Limit(input, Box::new(limit)));
+        }
+        let input = input.precompute(keys.iter_mut().map(|key| &mut key.expr));
+        Ok(input.wrap(|input| Plan::Sort(input, keys)))
+    }
+
+    /// `is_exact`: whether no more rows are read than it returns and skips.
+    pub(super) fn limit(
+        &mut self,
+        input: Logical,
+        mut limit: Box<Limit>,
+        is_exact: bool,
+    ) -> SqlResult<Lowered> {
+        let counts =
+            |limit: &Limit| -> Vec<Expr> { limit.count.iter().chain(&limit.offset).cloned().collect() };
+        // The operators below evaluate them once more.
+        let is_plain = limit.count.is_some()
+            && counts(&limit)
+                .iter()
+                .all(|count| !count.can_wait() && !is_volatile(count));
+        let wanted = Wanted {
+            rows: self.estimator.limit(&limit),
+            limit: if is_plain && is_exact {
+                counts(&limit)
+            } else {
+                Vec::new()
+            },
+            ..Wanted::default()
+        };
+        let mut input = self.wanted(input, &wanted)?;
+        let Limit {
+            offset,
+            count,
+            with_ties,
+        } = &mut *limit;
+        let ties = with_ties.iter_mut().flatten().map(|key| &mut key.expr);
+        self.exprs(offset.iter_mut().chain(count).chain(ties), &input.columns)?;
+        if is_plain {
+            limit_scan(&mut input.plan, counts(&limit));
+        }
+        let input = input.precompute(limit.with_ties.iter_mut().flatten().map(|key| &mut key.expr));
+        Ok(input.wrap(|input| Plan::Limit(input, limit)))
+    }
+}
+
+/// What is wanted of the input of a projection that defines these columns.
+pub(super) fn below_projection(wanted: &Wanted, columns: &[(ColumnId, Expr)]) -> Wanted {
+    let definition = |id: &ColumnId| {
+        columns
+            .iter()
+            .find(|(known, _)| known == id)
+            .map(|(_, expr)| expr)
+    };
+    let is_plain = |id: &ColumnId| definition(id).is_none_or(|expr| !expr.can_wait() && !is_volatile(expr));
+    let mut below = wanted.clone();
+    let plain = below
+        .order
+        .iter()
+        .take_while(|key| free_columns(&key.expr).iter().all(is_plain))
+        .count();
+    if plain < below.order.len() {
+        if plain == 0 || !below.accepts_prefix {
+            return Wanted::default();
+        }
+        below.order.truncate(plain);
+    }
+    for key in &mut below.order {
+        key.expr.replace(&mut |node| match &node.kind {
+            Kind::Var(id) => Some(substitute(definition(id)?.clone(), node)),
+            _ => None,
+        });
+    }
+    below
+}

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::TryStreamExt;
 use meridian_sql_ir::expr::{Env, Row, eval_all};
-use meridian_sql_ir::plan::HashLookup;
+use meridian_sql_ir::plan::{HashLookup, Plan};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
@@ -17,9 +17,9 @@ use crate::{Rows, Run, produce};
 /// With an index, the table is first tried after so many runs, and again whenever their number has
 /// doubled.
 const MIN_INDEXED_RUNS: usize = 256;
-/// About so many rows can be scanned in the time of one lookup. An attempt ends when it has cost as
-/// much as the runs before it, so a large table does little harm.
-const ROWS_PER_RUN: usize = 64;
+/// About so many rows can be hashed in the time of one prefetched lookup. An attempt ends when it
+/// has cost as much as the runs before it, so a large table does little harm.
+const ROWS_PER_RUN: usize = 16;
 /// An index is good enough, so the table must not take memory that other operators need.
 const MAX_INDEXED_BYTES: usize = 16 << 20;
 
@@ -58,6 +58,14 @@ impl Run {
         })
     }
 
+    /// Whether the runs of a lookup no longer read the table.
+    pub(crate) fn has_hash_table(&self, lookup: &HashLookup, env: &Env) -> bool {
+        matches!(
+            self.results.get::<State>(&lookup.cache, env).as_deref(),
+            Some(State::Built(_))
+        )
+    }
+
     async fn lookup_state(&self, lookup: &HashLookup, env: &Arc<Env>) -> SqlResult<Arc<State>> {
         let mut held = self.memory.hold();
         let Some(known) = self.results.get::<State>(&lookup.cache, env) else {
@@ -75,6 +83,9 @@ impl Run {
             }
             _ => return Ok(known),
         };
+        if matches!(&lookup.input, Plan::Scan(scan) if scan.entries > max_rows as f64) {
+            return Ok(known);
+        }
         let next = match self.build(lookup, env, &mut held, max_rows, max_bytes).await {
             Ok(Some(table)) => State::Built(table),
             Ok(None) if held.bytes() <= max_bytes => return Ok(known),

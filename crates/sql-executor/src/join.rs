@@ -38,6 +38,7 @@ impl Run {
             NestedLoop::new(self, join, columns, env),
         );
         while let Some(batch) = left.try_next().await? {
+            self.prefetch(&join.right, &batch, env).await?;
             for row in &batch {
                 nested.one(&join.right, row, out).await?;
             }

@@ -51,6 +51,7 @@ mod modify;
 mod operators;
 mod parents;
 pub mod point;
+mod prefetch;
 mod referential_actions;
 mod referring;
 mod rows;

@@ -13,7 +13,8 @@ use meridian_sql_types::{Datum, SqlResult};
 
 use crate::batches::Batch;
 use crate::eval::is_plain;
-use crate::scan::{Span, merged, spans};
+use crate::prefetch::spans_for_each;
+use crate::scan::{Span, merged};
 use crate::{Output, Run, pause};
 
 /// How many left rows share a request at most.
@@ -42,20 +43,6 @@ pub(crate) struct NestedLoop<'a> {
 struct Found {
     rows: Vec<(Bytes, Row)>,
     _held: Held,
-}
-
-impl Found {
-    fn within(&self, span: &Span) -> &[(Bytes, Row)] {
-        let before = |bound: &Bytes| self.rows.partition_point(|(key, _)| key < bound);
-        let range = match span {
-            Span::Key(wanted) => {
-                let first = before(wanted);
-                first..first + usize::from(self.rows.get(first).is_some_and(|(key, _)| key == wanted))
-            }
-            Span::Range(start, end) => before(start)..before(end),
-        };
-        self.rows.get(range).unwrap_or_default()
-    }
 }
 
 impl Run {
@@ -109,6 +96,9 @@ impl<'a> NestedLoop<'a> {
     }
 
     async fn look_up(&mut self, lookup: &Lookup, mut left: &[Row], out: &mut Output) -> SqlResult<()> {
+        if !lookup.is_batched {
+            self.run.prefetch(&lookup.plan, left, self.env).await?;
+        }
         while let Some(first) = left.first() {
             let chunk = left.get(..self.chunk).unwrap_or(left);
             let done = match scan_of(&lookup.plan).filter(|_| lookup.is_batched && self.chunk > 1) {
@@ -142,14 +132,8 @@ impl<'a> NestedLoop<'a> {
     /// Joins a chunk with one request. Returns how many left rows are done: all, or none if their
     /// right rows are too many.
     async fn batched(&mut self, scan: ScanOf<'_>, left: &[Row], out: &mut Output) -> SqlResult<usize> {
-        let mut inside = self.env.inside(Arc::default());
-        let mut wanted = Vec::with_capacity(left.len());
-        for row in left {
-            if let Some(enclosing) = inside.outer.last_mut() {
-                Arc::make_mut(enclosing).clone_from(row);
-            }
-            wanted.push(spans(scan.scan, &inside)?);
-        }
+        let wanted: Vec<_> = spans_for_each(scan.scan, left, self.env).collect::<SqlResult<_>>()?;
+        let inside = self.env.inside(Arc::default());
         let Some(found) = self.read(scan, merged(wanted.concat()), &inside).await? else {
             self.chunk = (left.len() / 8).max(1);
             return Ok(0);
@@ -158,7 +142,7 @@ impl<'a> NestedLoop<'a> {
             let mut is_matched = false;
             for span in spans {
                 is_matched |= self
-                    .pair(row, found.within(span).iter().map(|(_, row)| row), out)
+                    .pair(row, span.select(&found.rows).iter().map(|(_, row)| row), out)
                     .await?;
             }
             self.finish(row, is_matched, out).await?;

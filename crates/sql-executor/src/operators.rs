@@ -10,6 +10,7 @@ use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 
 use crate::eval::{is_plain, is_volatile};
+use crate::prefetch::correlated_plans;
 use crate::{BATCH, Rows, Run, produce};
 
 /// What a filter or a projection does to a row.
@@ -164,14 +165,19 @@ impl Run {
     /// Evaluates expressions that are volatile or can wait. A volatile one is evaluated only for
     /// rows that the reader asks for. Otherwise batches begin small, in case it wants few.
     fn lazily<'a>(&'a self, mut input: Rows<'a>, step: RowStep<'a>, env: Arc<Env>) -> Rows<'a> {
-        let has_effects = match step {
-            RowStep::Filter(condition) => is_volatile(condition),
-            RowStep::Project(exprs) => exprs.iter().any(is_volatile),
+        let exprs = match step {
+            RowStep::Filter(condition) => std::slice::from_ref(condition),
+            RowStep::Project(exprs) => exprs,
         };
+        let has_effects = exprs.iter().any(is_volatile);
         let max_rows = if has_effects { 1 } else { BATCH };
         produce(move |mut out| async move {
             let (mut batch, mut wanted) = (self.batch(), 1);
+            let correlated = correlated_plans(exprs);
             while let Some(rows) = input.try_next().await? {
+                for plan in &correlated {
+                    self.prefetch(plan, &rows, &env).await?;
+                }
                 for row in rows {
                     let result = match step {
                         RowStep::Filter(condition) => self

@@ -17,6 +17,7 @@ use crate::advisory::{AdvisoryCall, AdvisoryCalls};
 use crate::cache::ResultCache;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
+use crate::prefetch::Prefetched;
 use crate::snapshot::Snapshot;
 use crate::spill::{Spill, TempSpace};
 use crate::{
@@ -161,6 +162,7 @@ pub struct Run {
     pub(crate) snapshot: Snapshot,
     pub(crate) ctes: Ctes,
     pub(crate) results: ResultCache,
+    pub(crate) prefetched: Prefetched,
     pub(crate) batch_rows: OnceLock<usize>,
     /// How often subqueries have started.
     pub(crate) subquery_runs: AtomicU32,
@@ -226,6 +228,7 @@ impl Run {
             snapshot: Snapshot::default(),
             ctes: Ctes::default(),
             results: ResultCache::default(),
+            prefetched: Prefetched::default(),
             batch_rows: OnceLock::new(),
             subquery_runs: AtomicU32::new(0),
         }

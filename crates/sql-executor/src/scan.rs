@@ -112,7 +112,10 @@ impl Run {
                 [] => spans(bounded, &env)?,
                 parts => Box::pin(reader.united(parts, &env)).await?,
             };
-            reader.read(spans).await
+            match self.prefetched.get(scan, &spans) {
+                Some(entries) => reader.send(entries).await,
+                None => reader.read(spans).await,
+            }
         })
     }
 

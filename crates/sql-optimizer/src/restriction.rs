@@ -1,6 +1,7 @@
 //! What conditions say about single keys, in the terms in which an index can serve them.
 
 mod conversions;
+mod enclosing;
 mod patterns;
 
 use meridian_sql_ir::expr::{Expr, Kind};
@@ -141,8 +142,23 @@ impl Collector<'_> {
                 (_, Some((key, prefix))) if self.is_value(&prefix) => {
                     self.push(key, Test::StartsWith(prefix), false);
                 }
-                _ => {}
+                _ => {
+                    if let Some((key, bounds)) = enclosing::bounds(condition) {
+                        self.enclose(key, bounds);
+                    }
+                }
             },
+        }
+    }
+
+    /// Adds bounds that are wider than their condition.
+    fn enclose(&mut self, key: &Expr, bounds: Vec<(Comparison, Expr)>) {
+        for (operator, value) in bounds {
+            if self.is_value(&value)
+                && let Some(test) = Test::compare(operator, value, Vec::new())
+            {
+                self.push(key, test, false);
+            }
         }
     }
 
@@ -157,12 +173,7 @@ impl Collector<'_> {
 
     fn compare(&mut self, operator: Comparison, key: &Expr, value: &Expr, is_exact: bool) {
         if let Some((column, bounds)) = conversions::bounds(operator, key, value) {
-            for (operator, value) in bounds {
-                if let Some(test) = Test::compare(operator, value, Vec::new()) {
-                    self.push(column, test, false);
-                }
-            }
-            return;
+            return self.enclose(column, bounds);
         }
         // Padding decides the order of stored values, and not that of comparisons.
         let is_exact = is_exact && (operator == Comparison::Equal || key.ty.oid != Oid::BPCHAR);

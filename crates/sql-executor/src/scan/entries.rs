@@ -220,7 +220,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    async fn send(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
+    pub(super) async fn send(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
         if !entries.is_empty() {
             self.held
                 .set(entries.iter().map(|(_, value)| value.len()).sum())?;

@@ -3,12 +3,13 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_ir::logical::{ColumnId, Plan as Logical, free_columns};
-use meridian_sql_ir::plan::{HashLookup, KeyMatch, Plan, TableScan};
+use meridian_sql_ir::plan::{Estimate, HashLookup, KeyMatch, Plan, TableScan};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::expr::{cache_key, hash_long_lists};
 use super::{Lowered, Lowering};
 use crate::access_path::{self, Path, Request};
+use crate::cost;
 use crate::leakproof::is_leakproof;
 use crate::ordering::Wanted;
 use crate::properties::{comparison, has_effects, hash_key, is_row_independent, is_volatile};
@@ -94,7 +95,7 @@ impl Lowering<'_> {
         let ordered = path.ordered;
         let (scan, conditions) = self.path(path, &columns, conditions, &needed)?;
         let plan = match ordered {
-            0 => index_or_hash(scan),
+            0 => index_or_hash(scan, || estimator.table_rows(table)),
             _ => Plan::Scan(scan),
         };
         Ok((
@@ -194,7 +195,7 @@ fn hash_lookup(input: Plan, conditions: &mut Vec<Expr>) -> Plan {
 
 /// Each run of a correlated index scan is a round trip to the store. If there are many, reading the
 /// table once is cheaper.
-fn index_or_hash(scan: TableScan) -> Plan {
+fn index_or_hash(scan: TableScan, table_rows: impl FnOnce() -> f64) -> Plan {
     if !scan.bounds().any(is_correlated) {
         return Plan::Scan(scan);
     }
@@ -202,6 +203,11 @@ fn index_or_hash(scan: TableScan) -> Plan {
         return Plan::Scan(scan);
     };
     let mut whole = TableScan::all(scan.table.clone());
+    whole.entries = table_rows();
+    whole.estimate = Estimate {
+        rows: whole.entries,
+        cost: cost::ROUND_TRIP + whole.entries * cost::ENTRY,
+    };
     whole.projection = scan.projection.clone().map(|read| {
         let columns = read.iter().enumerate();
         columns

@@ -1,0 +1,177 @@
+//! Prefetching for correlated scans.
+//!
+//! A subquery or a lateral input runs for one row after another, and each run would be a round trip
+//! to storage. So the entries that a batch of rows will ask for are read first, in one request.
+//! They stay valid: a statement that reads after it has written reads from a snapshot.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
+use meridian_sql_ir::plan::{Plan, TableScan};
+use meridian_sql_ir::store::KeyValue;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::{Held, size};
+
+use crate::Run;
+use crate::eval::is_plain;
+use crate::measure::key;
+use crate::run::lock;
+use crate::scan::{Span, merged, spans};
+
+/// A scan that is expected to read more entries in each run gains little. With a limit it may lose.
+const MAX_ENTRIES: f64 = 200.0;
+const MAX_LIMITED_ENTRIES: f64 = 50.0;
+/// If the entries for a batch need more memory, the scan is not prefetched any more.
+const MAX_BYTES: usize = 4 << 20;
+
+/// What was read for each scan, by its address. `None`: too much.
+#[derive(Default)]
+pub(crate) struct Prefetched(Mutex<BTreeMap<usize, Option<Entries>>>);
+
+struct Entries {
+    spans: Vec<Span>,
+    entries: Vec<KeyValue>,
+    _held: Held,
+}
+
+impl Prefetched {
+    /// The entries within these spans, in the order of the scan, if all were read.
+    pub(crate) fn get(&self, scan: &TableScan, wanted: &[Span]) -> Option<Vec<KeyValue>> {
+        let all = lock(&self.0);
+        let Entries { spans, entries, .. } = all.get(&key(scan))?.as_ref()?;
+        let mut found = Vec::new();
+        for span in wanted {
+            let last = spans
+                .partition_point(|known| known.start() <= span.start())
+                .checked_sub(1)?;
+            spans.get(last).filter(|known| known.contains(span))?;
+            let within = span.select(entries).iter().cloned();
+            match scan.is_reverse {
+                true => found.extend(within.rev()),
+                false => found.extend(within),
+            }
+        }
+        Some(found)
+    }
+}
+
+impl Span {
+    fn start(&self) -> &Bytes {
+        let (Self::Key(start) | Self::Range(start, _)) = self;
+        start
+    }
+
+    fn contains(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Range(start, end), Self::Range(from, to)) => start <= from && to <= end,
+            _ => self == other,
+        }
+    }
+
+    /// Its part of entries that are in the order of their keys.
+    pub(crate) fn select<'e, T>(&self, entries: &'e [(Bytes, T)]) -> &'e [(Bytes, T)] {
+        let (_, rest) = entries.split_at(entries.partition_point(|(key, _)| key < self.start()));
+        let length = match self {
+            Self::Key(wanted) => usize::from(rest.first().is_some_and(|(key, _)| key == wanted)),
+            Self::Range(_, end) => rest.iter().take_while(|(key, _)| key < end).count(),
+        };
+        rest.split_at(length).0
+    }
+}
+
+/// The plans of the correlated subqueries in expressions.
+pub(crate) fn correlated_plans(exprs: &[Expr]) -> Vec<&Plan> {
+    let mut plans = Vec::new();
+    for expr in exprs {
+        expr.walk(&mut |node| match &node.kind {
+            Kind::SubPlan(subplan) if subplan.cache.is_none() => plans.push(&*subplan.plan),
+            _ => {}
+        });
+    }
+    plans
+}
+
+fn is_worthwhile(scan: &TableScan) -> bool {
+    let uses_row = |bound: &Expr| bound.any(&mut |node| matches!(node.kind, Kind::Outer(0, _)));
+    let most = if scan.limit.is_empty() {
+        MAX_ENTRIES
+    } else {
+        MAX_LIMITED_ENTRIES
+    };
+    scan.entries <= most
+        && scan.union.is_empty()
+        && scan.bounds().any(uses_row)
+        && scan.bounds().all(is_plain)
+}
+
+impl Run {
+    /// Reads what a plan will scan first when it runs inside each of these rows.
+    pub(crate) async fn prefetch(&self, plan: &Plan, rows: &[Row], env: &Env) -> SqlResult<()> {
+        if rows.len() < 2 {
+            return Ok(());
+        }
+        let mut scans = Vec::new();
+        self.first_scans(plan, env, &mut scans);
+        for scan in scans.into_iter().filter(|scan| is_worthwhile(scan)) {
+            if matches!(lock(&self.prefetched.0).get(&key(scan)), Some(None)) {
+                continue;
+            }
+            // A run may never get to the bound that fails.
+            let wanted = spans_for_each(scan, rows, env).filter_map(Result::ok).flatten();
+            let entries = self.read_ahead(scan, merged(wanted.collect())).await?;
+            lock(&self.prefetched.0).insert(key(scan), entries);
+        }
+        Ok(())
+    }
+
+    /// The scans of a plan that have the same enclosing rows as the plan itself.
+    fn first_scans<'p>(&self, plan: &'p Plan, env: &Env, scans: &mut Vec<&'p TableScan>) {
+        match plan {
+            Plan::Scan(scan) => scans.push(scan),
+            Plan::HashLookup(lookup) if self.has_hash_table(lookup, env) => {}
+            Plan::Join(join) if join.is_lateral || join.lookup.is_some() => {
+                self.first_scans(&join.left, env, scans)
+            }
+            Plan::Recursive { first, .. } => self.first_scans(first, env, scans),
+            _ => plan.for_each_input(&mut |input| self.first_scans(input, env, scans)),
+        }
+    }
+
+    async fn read_ahead(&self, scan: &TableScan, spans: Vec<Span>) -> SqlResult<Option<Entries>> {
+        let (mut entries, mut held) = (Vec::new(), self.memory.hold());
+        let mut pages = self.read_spans(scan, spans.clone());
+        while let Some(page) = pages.try_next().await? {
+            let bytes: usize = page
+                .iter()
+                .map(|(key, value)| size::slot::<KeyValue>() + key.len() + value.len())
+                .sum();
+            if held.bytes() + bytes > MAX_BYTES || held.add(bytes).is_err() {
+                return Ok(None);
+            }
+            entries.extend(page);
+        }
+        Ok(Some(Entries {
+            spans,
+            entries,
+            _held: held,
+        }))
+    }
+}
+
+/// The spans of a scan inside each of these rows.
+pub(crate) fn spans_for_each<'a>(
+    scan: &'a TableScan,
+    rows: &'a [Row],
+    env: &Env,
+) -> impl Iterator<Item = SqlResult<Vec<Span>>> + use<'a> {
+    let mut inside = env.inside(Arc::default());
+    rows.iter().map(move |row| {
+        if let Some(enclosing) = inside.outer.last_mut() {
+            Arc::make_mut(enclosing).clone_from(row);
+        }
+        spans(scan, &inside)
+    })
+}

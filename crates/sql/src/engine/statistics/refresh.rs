@@ -84,7 +84,10 @@ impl Engine {
             time,
             changed: 0,
         };
-        self.statistics.publish(table, sampled, start, false).await
+        self.statistics
+            .publish(table, sampled, start, false)
+            .await
+            .map(drop)
     }
 }
 

@@ -70,14 +70,14 @@ impl Statistics {
     }
 
     /// Stores a sample, and lets this process use it. `start`: what the process had changed before
-    /// it. One that nobody has asked for does not replace a later one.
+    /// it. Unless it was asked for, it does not replace a later one. Returns whether it is stored.
     pub(super) async fn publish(
         &self,
         table: &Table,
         sampled: Sampled,
         start: Changes,
         is_asked_for: bool,
-    ) -> SqlResult<()> {
+    ) -> SqlResult<bool> {
         let summary = |old: Option<Summary>| {
             let earliest = old.map_or(i64::MIN, |old| old.time.saturating_add(1));
             (is_asked_for || sampled.time >= earliest).then_some(Summary {
@@ -99,7 +99,7 @@ impl Statistics {
             Ok(None) | Err(_) => entry.set_provisional(sampled.statistics, start),
         }
         cache.trim();
-        written.map(drop)
+        written.map(|summary| summary.is_some())
     }
 
     /// Replaces the summary of a table by what `change` makes of it, and perhaps the distributions.

@@ -73,7 +73,7 @@ impl Lack {
 }
 
 impl Statistics {
-    /// Gives the process usable statistics of a committed table: the stored ones, or a quick sample.
+    /// Gives the process usable statistics of a committed table: stored ones, or a quick sample.
     async fn provide(&self, table: &Table, catalog: &Arc<Catalog>, frame: &Frame) -> SqlResult<()> {
         let lack = || {
             let mut cache = self.cache();
@@ -172,7 +172,7 @@ impl TransactionStatistics {
             .table(table.oid)
             .filter(|found| found.storage == table.storage)
         {
-            // The statement can run without, and may not need the part of the store that has failed.
+            // The statement can run without, and may not need the keys whose read has failed.
             let _ = self.shared.provide(committed, &catalog, frame).await;
         }
         let (_, reads_own) = self.privacy(table, &run.transaction);
@@ -233,8 +233,9 @@ impl TransactionStatistics {
             time,
             changed,
         };
-        if !is_own {
-            return shared.publish(table, sampled, start, true).await;
+        // If the transaction has locked the table, the sample is stored after its commit.
+        if !is_own && shared.publish(table, sampled.clone(), start, true).await? {
+            return Ok(());
         }
         let own = OwnSample {
             known: Known::new(sampled.statistics.clone(), seen.added),

@@ -51,7 +51,7 @@ impl Effort {
             .collect();
         let rows = ROWS_PER_BUCKET * targets.iter().copied().max().unwrap_or_default().max(1);
         let (bytes, scanned_rows, scanned_bytes, ranges) = match self {
-            Self::Quick => (8 << 20, 20_000, 4 << 20, 32),
+            Self::Quick => (8 << 20, 100_000, 16 << 20, 32),
             Self::Full(_) => (64 << 20, rows.max(1_000_000), 128 << 20, 256),
         };
         Limits {

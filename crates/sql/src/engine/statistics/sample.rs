@@ -9,6 +9,8 @@
 //!
 //! That is unbiased however the keys are distributed, and reads a number of blocks that grows with
 //! the logarithm of the table's size. Rows stay as they are stored.
+//!
+//! Caveat: the error is large if one of very many prefixes of keys holds most rows.
 
 use std::collections::BinaryHeap;
 
@@ -167,7 +169,7 @@ pub(super) async fn draw(
     for _ in 0..MAX_DEPTH {
         if ranges.len() > limits.ranges {
             weight *= ranges.len() as f64 / limits.ranges as f64;
-            ranges = thinned(&ranges, limits.ranges, &reservoir.random);
+            thin(&mut ranges, limits.ranges, &reservoir.random);
         }
         ranges = reservoir.descend(txn, &ranges, weight).await?;
     }
@@ -178,14 +180,17 @@ pub(super) async fn draw(
     Ok(Sample { rows, total })
 }
 
-/// So many of the ranges, evenly spaced from a random start.
-fn thinned(ranges: &[Range], count: usize, random: &Random) -> Vec<Range> {
-    let (step, start) = (ranges.len() as f64 / count as f64, random.fraction());
-    let positions = (0..count).map(|number| ((number as f64 + start) * step) as usize);
-    positions.filter_map(|at| ranges.get(at).cloned()).collect()
+/// Keeps so many of the ranges, at random. Equal distances would pick only left or right halves.
+fn thin(ranges: &mut Vec<Range>, mut wanted: usize, random: &Random) {
+    let mut left = ranges.len();
+    ranges.retain(|_| {
+        let is_kept = random.fraction() * (left as f64) < wanted as f64;
+        (left, wanted) = (left - 1, wanted - usize::from(is_kept));
+        is_kept
+    });
 }
 
-/// Divides a range in the middle between its start and its last key.
+/// Divides a range between its start and its last key.
 async fn halves(txn: &dyn Transaction, (start, end): &Range) -> SqlResult<Vec<Range>> {
     let scan = Scan {
         start: start.clone(),
@@ -203,15 +208,14 @@ async fn halves(txn: &dyn Transaction, (start, end): &Range) -> SqlResult<Vec<Ra
     Ok(halves)
 }
 
-/// A key from `low` to `high`, which is not less than `low`.
+/// The least key that begins like `high`, up to the first bit in which `low` differs. Their mean
+/// would take many steps to cross the gap between integers of different lengths.
 fn middle(low: &Bytes, high: &Bytes) -> Bytes {
-    let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
-    let number = |key: &Bytes| {
-        let bytes = key.iter().skip(common).copied().chain([0; 8]).take(8);
-        bytes.fold(0, |number, byte| number << 8 | u64::from(byte))
+    let Some((at, (a, b))) = low.iter().zip(high).enumerate().find(|(_, (a, b))| a != b) else {
+        return high.clone();
     };
-    let middle = number(low).midpoint(number(high)).to_be_bytes();
-    Bytes::from([&low.slice(..common)[..], &middle].concat()).clamp(low.clone(), high.clone())
+    let bit = (a ^ b).ilog2();
+    high.iter().take(at).copied().chain([b >> bit << bit]).collect()
 }
 
 /// The first rows of a range, and the rest of it.

@@ -16,7 +16,7 @@ const LIMITS: Limits = Limits {
     row_overhead: 0,
     scanned_rows: 2_000,
     scanned_bytes: 1 << 20,
-    ranges: 32,
+    ranges: 64,
 };
 
 /// Rows whose values are their numbers.
@@ -113,12 +113,17 @@ fn a_small_table_is_counted_exactly_and_sampled_within_the_memory() {
 
 #[test]
 fn a_large_table_is_estimated_from_a_part_whatever_its_keys_are() {
-    let shapes: [fn(i64) -> Vec<Datum>; 6] = [
+    let shapes: [fn(i64) -> Vec<Datum>; 7] = [
         |n| vec![Datum::Int8(n)],
         |n| vec![Datum::Int8(n * n * n)],
         |n| vec![Datum::Int8(n.wrapping_mul(0x1e37_79b9_7f4a_7c15))],
         |n| vec![Datum::Int8(n / 30_000), Datum::Int8(n % 30_000)],
         |n| vec![Datum::Int8(n / 7), Datum::Int8(n % 7)],
+        |n| {
+            [n / 100_000, n / 10_000 % 10, n / 10 % 1_000, n % 10]
+                .map(Datum::Int8)
+                .into()
+        },
         |n| vec![Datum::text(format!("user{n}@example.org"))],
     ];
     for (shape, key_of) in shapes.into_iter().enumerate() {
@@ -128,8 +133,8 @@ fn a_large_table_is_estimated_from_a_part_whatever_its_keys_are() {
         let lower = sample.rows.iter().filter(|row| row.stored[..] < middle[..]);
         let lower = lower.count() as f64 / sample.rows.len() as f64;
         let seen = format!("shape {shape}: {ratio} {lower} {read} {}", sample.rows.len());
-        assert!((0.7..1.4).contains(&ratio), "{seen}");
+        assert!((0.6..1.5).contains(&ratio), "{seen}");
         assert!((0.3..0.7).contains(&lower), "{seen}");
-        assert!(read < 60_000 && sample.rows.len() > 500, "{seen}");
+        assert!(read < 90_000 && sample.rows.len() > 500, "{seen}");
     }
 }

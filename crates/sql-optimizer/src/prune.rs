@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{
-    ColumnId, ColumnSet, Plan, Relation, Set, SetOperation, SubqueryKind, visit_deep,
+    ColumnId, ColumnSet, JoinKind, Plan, Relation, Set, SetOperation, SubqueryKind, visit_deep,
 };
+use meridian_sql_types::Datum;
 use meridian_sql_types::stack::with_stack;
 
-use crate::properties::{has_subquery, is_volatile};
+use crate::properties::{has_effects, has_subquery, is_volatile};
+use crate::rewrite::conditions::count_nodes;
+use crate::rewrite::unique::{drop_dependent_keys, matches_once};
 
 /// Projections are not merged into larger expressions, which bounds their depth.
 const MAX_MERGED_NODES: usize = 64;
@@ -17,11 +20,24 @@ pub(crate) fn columns(relation: &mut Relation) {
     prune(
         &mut relation.plan,
         &mut relation.columns.iter().copied().collect(),
+        false,
+    );
+}
+
+/// Also removes the left joins and the keys of GROUP BY that change no row and give no used column.
+pub(crate) fn columns_and_joins(relation: &mut Relation) {
+    prune(
+        &mut relation.plan,
+        &mut relation.columns.iter().copied().collect(),
+        true,
     );
 }
 
 /// Every use of a column is visited before its definition, so one set serves the whole statement.
-fn prune(plan: &mut Plan, used: &mut ColumnSet) {
+fn prune(plan: &mut Plan, used: &mut ColumnSet, uses_keys: bool) {
+    if uses_keys {
+        drop_determined(plan, used);
+    }
     drop_unused(plan, used);
     plan.listed_mut(&mut |id| {
         used.insert(*id);
@@ -36,7 +52,7 @@ fn prune(plan: &mut Plan, used: &mut ColumnSet) {
                     drop_select_list(&mut subquery.query);
                 }
                 used.extend(&subquery.query.columns);
-                with_stack(|| prune(&mut subquery.query.plan, used));
+                with_stack(|| prune(&mut subquery.query.plan, used, uses_keys));
             }
             _ => {}
         });
@@ -44,15 +60,30 @@ fn prune(plan: &mut Plan, used: &mut ColumnSet) {
     match plan {
         // The right input may use the left one.
         Plan::Join(join) => with_stack(|| {
-            prune(&mut join.right, used);
-            prune(&mut join.left, used);
+            prune(&mut join.right, used, uses_keys);
+            prune(&mut join.left, used, uses_keys);
         }),
-        _ => plan.for_each_input_mut(&mut |input| prune(input, used)),
+        _ => plan.for_each_input_mut(&mut |input| prune(input, used, uses_keys)),
     }
     match plan {
         Plan::Project(input, columns) if columns.is_empty() => *plan = input.take(),
         Plan::Window(input, calls) if calls.is_empty() => *plan = input.take(),
         _ => {}
+    }
+}
+
+fn drop_determined(plan: &mut Plan, used: &ColumnSet) {
+    while let Plan::Join(join) = plan
+        && join.kind == JoinKind::Left
+        && join.right.columns().is_disjoint(used)
+        && matches_once(join)
+        && !has_effects(&join.right)
+        && !join.condition.iter().any(is_volatile)
+    {
+        *plan = join.left.take();
+    }
+    if let Plan::Aggregate(aggregate) = plan {
+        drop_dependent_keys(aggregate, used);
     }
 }
 
@@ -129,16 +160,16 @@ fn merge(outer: &mut [(ColumnId, Expr)], inner: &mut Vec<(ColumnId, Expr)>, used
     }
 }
 
-/// The definition of a column, to stand for a reference to it. A mere renaming may lack its type.
+/// The definition of a column, to stand for a reference to it. A mere renaming may lack its type,
+/// and so may NULL.
 pub(crate) fn substitute(definition: Expr, reference: &Expr) -> Expr {
     match definition.kind {
         Kind::Var(id) => Expr::var(id, reference.ty),
+        Kind::Const(Datum::Null) => Expr::null(reference.ty),
         _ => definition,
     }
 }
 
 fn is_small(expr: &Expr) -> bool {
-    let mut nodes = 0;
-    expr.walk(&mut |_| nodes += 1);
-    nodes <= MAX_MERGED_NODES
+    count_nodes(expr) <= MAX_MERGED_NODES
 }

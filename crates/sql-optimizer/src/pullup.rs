@@ -21,7 +21,10 @@ pub(crate) fn projections(plan: &mut Plan) {
                 if matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
                     lift(&mut join.right, needed.clone(), &mut lifted);
                 }
-                if matches!(join.kind, JoinKind::Inner | JoinKind::Left) {
+                if matches!(
+                    join.kind,
+                    JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti
+                ) {
                     lift(&mut join.left, needed, &mut lifted);
                 }
             }
@@ -32,7 +35,7 @@ pub(crate) fn projections(plan: &mut Plan) {
 }
 
 /// Takes the columns that are not needed from the projections at the top, outermost first.
-fn lift(plan: &mut Plan, mut needed: ColumnSet, lifted: &mut Vec<Projection>) {
+pub(crate) fn lift(plan: &mut Plan, mut needed: ColumnSet, lifted: &mut Vec<Projection>) {
     let mut kept = Vec::new();
     while let Plan::Project(input, columns) = plan {
         let (below, above) = split(std::mem::take(columns), &needed);

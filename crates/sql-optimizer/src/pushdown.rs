@@ -14,15 +14,22 @@ use crate::leakproof::is_leakproof;
 use crate::properties::{has_subquery, is_volatile};
 use crate::prune::substitute;
 use crate::pullup;
+use crate::rewrite::conditions::{count_nodes, is_repeatable};
 
-pub(crate) fn predicates(plan: &mut Plan) {
-    push(plan, Vec::new());
+/// A condition with more nodes passes only the definitions that make it no larger.
+const MAX_GROWING_NODES: usize = 256;
+/// A larger definition is not copied into conditions.
+const MAX_INLINED_NODES: usize = 32;
+
+/// `inlines`: whether conditions also pass computed columns, by taking copies of their definitions.
+pub(crate) fn predicates(plan: &mut Plan, inlines: bool) {
+    push(plan, Vec::new(), inlines);
 }
 
 /// Applies conditions, none of which is volatile, to a plan.
-fn push(plan: &mut Plan, conditions: Vec<Expr>) {
-    plan.subqueries_mut(&mut |subquery| predicates(&mut subquery.query.plan));
-    let remaining = with_stack(|| push_below(plan, conditions));
+fn push(plan: &mut Plan, conditions: Vec<Expr>, inlines: bool) {
+    plan.subqueries_mut(&mut |subquery| predicates(&mut subquery.query.plan, inlines));
+    let remaining = with_stack(|| push_below(plan, conditions, inlines));
     add_filter(plan, remaining);
 }
 
@@ -41,24 +48,26 @@ fn add_filter(plan: &mut Plan, conditions: Vec<Expr>) {
 }
 
 /// Returns the conditions that must stay above the operator.
-fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>) -> Vec<Expr> {
+fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>, inlines: bool) -> Vec<Expr> {
     let passing = match plan {
         Plan::Filter(input, condition) => {
             let mut all = conjuncts(Some(condition.take()));
             all.append(&mut conditions);
             let volatile = extract(&mut all, &is_volatile);
-            push(input, all);
+            push(input, all, inlines);
             *plan = input.take();
             return volatile;
         }
-        Plan::Join(join) => return push_join(join, conditions),
-        Plan::Set(set) => return push_set(set, conditions),
+        Plan::Join(join) => return push_join(join, conditions, inlines),
+        Plan::Set(set) => return push_set(set, conditions, inlines),
         Plan::With(cte, body) => {
-            predicates(&mut cte.query.plan);
-            push(body, conditions);
+            predicates(&mut cte.query.plan, inlines);
+            push(body, conditions, inlines);
             return Vec::new();
         }
-        Plan::Project(_, columns) => through_definitions(&mut conditions, columns, &ColumnSet::new()),
+        Plan::Project(_, columns) => {
+            through_definitions(&mut conditions, columns, &ColumnSet::new(), inlines)
+        }
         // Other grouping sets null their keys, or have a row even for an empty input.
         Plan::Aggregate(aggregate)
             if !aggregate.keys.is_empty()
@@ -72,14 +81,14 @@ fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>) -> Vec<Expr> {
                 .iter()
                 .map(|(id, _)| *id)
                 .chain(aggregate.groupings.iter().map(|(id, _)| *id));
-            let subqueries = extract(&mut conditions, &has_subquery);
-            let passing = through_definitions(&mut conditions, &aggregate.keys, &results.collect());
+            let subqueries = extract(&mut conditions, &has_correlated_subquery);
+            let passing = through_definitions(&mut conditions, &aggregate.keys, &results.collect(), inlines);
             conditions.extend(subqueries);
             passing
         }
         Plan::ProjectSet(_, calls) => {
             let results = calls.iter().flat_map(|call| &call.columns).copied().collect();
-            through_definitions(&mut conditions, &[], &results)
+            through_definitions(&mut conditions, &[], &results, inlines)
         }
         Plan::Distinct(..) | Plan::Window(..) if !conditions.is_empty() => {
             let varying = varying_columns(plan);
@@ -94,8 +103,10 @@ fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>) -> Vec<Expr> {
         Plan::Lock(..) | Plan::Sort(..) => std::mem::take(&mut conditions),
         _ => Vec::new(),
     };
+    // A copy of a view's own expression could fail for a row that the view hides, and show it.
+    let inlines = inlines && !matches!(plan, Plan::Barrier(_));
     let mut passing = Some(passing);
-    plan.for_each_input_mut(&mut |input| push(input, passing.take().unwrap_or_default()));
+    plan.for_each_input_mut(&mut |input| push(input, passing.take().unwrap_or_default(), inlines));
     conditions
 }
 
@@ -115,6 +126,7 @@ fn through_definitions(
     conditions: &mut Vec<Expr>,
     columns: &[(ColumnId, Expr)],
     opaque: &ColumnSet,
+    inlines: bool,
 ) -> Vec<Expr> {
     let definition = |id: &ColumnId| {
         columns
@@ -122,8 +134,11 @@ fn through_definitions(
             .find(|(known, _)| known == id)
             .map(|(_, expr)| expr)
     };
-    let can_pass = |id: &ColumnId| !opaque.contains(id) && definition(id).is_none_or(is_trivial);
+    let is_small = |value: &Expr| is_repeatable(value) && count_nodes(value) <= MAX_INLINED_NODES;
     let mut passing = extract(conditions, &|condition| {
+        let may_grow = || inlines && !has_subquery(condition) && count_nodes(condition) <= MAX_GROWING_NODES;
+        let can_copy = |value: &Expr| is_trivial(value) || (is_small(value) && may_grow());
+        let can_pass = |id: &ColumnId| !opaque.contains(id) && definition(id).is_none_or(can_copy);
         free_columns(condition).iter().all(can_pass)
     });
     for condition in &mut passing {
@@ -159,7 +174,7 @@ fn varying_columns(plan: &Plan) -> ColumnSet {
     columns
 }
 
-fn push_set(set: &mut Set, mut conditions: Vec<Expr>) -> Vec<Expr> {
+fn push_set(set: &mut Set, mut conditions: Vec<Expr>, inlines: bool) -> Vec<Expr> {
     // A copy of a subquery would run once more.
     let remaining = extract(&mut conditions, &has_subquery);
     for input in &mut set.inputs {
@@ -177,19 +192,20 @@ fn push_set(set: &mut Set, mut conditions: Vec<Expr>) -> Vec<Expr> {
                 }
             });
         }
-        push(&mut input.plan, copies);
+        push(&mut input.plan, copies, inlines);
     }
     remaining
 }
 
-fn push_join(join: &mut Join, conditions: Vec<Expr>) -> Vec<Expr> {
-    use JoinKind::{Full, Inner, Left, Right};
+fn push_join(join: &mut Join, conditions: Vec<Expr>, inlines: bool) -> Vec<Expr> {
+    use JoinKind::{Anti, Full, Inner, Left, Right};
     let (left, right) = (join.left.columns(), join.right.columns());
     // An outer join need not add rows with NULLs that a condition above it rejects.
     let is_rejected = |side: &ColumnSet| conditions.iter().any(|condition| rejects_nulls(condition, side));
-    let keeps_left = matches!(join.kind, Left | Full) && !is_rejected(&right);
+    let keeps_left = join.kind == Anti || (matches!(join.kind, Left | Full) && !is_rejected(&right));
     let keeps_right = matches!(join.kind, Right | Full) && !is_rejected(&left);
     join.kind = match (keeps_left, keeps_right) {
+        _ if !join.kind.returns_right() => join.kind,
         (false, false) => Inner,
         (true, false) => Left,
         (false, true) => Right,
@@ -219,8 +235,8 @@ fn push_join(join: &mut Join, conditions: Vec<Expr>) -> Vec<Expr> {
         target.push(condition);
     }
     join.condition = Expr::all(on);
-    push(&mut join.left, to_left);
-    push(&mut join.right, to_right);
+    push(&mut join.left, to_left, inlines);
+    push(&mut join.right, to_right, inlines);
     above
 }
 

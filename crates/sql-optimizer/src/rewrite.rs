@@ -1,21 +1,70 @@
-//! The sequence of the logical passes.
+//! The logical passes, in their order. Those with a star run only while the optimizer is on.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `ctes` | inlines WITH queries, and drops unused ones |
+//! | `aliases` | removes columns that only rename another |
+//! | `prune` | removes columns that nothing uses |
+//! | `fold` | constant folding |
+//! | `normalize` * | moves NOT inward, and takes common conditions out of OR |
+//! | `decorrelate` * | turns subqueries into joins |
+//! | `outer_joins` * | turns outer joins into inner and left ones |
+//! | `pullup` | moves projections above joins |
+//! | `pushdown` | predicate pushdown |
+//! | `implied` * | adds the conditions that follow from equalities and from OR |
+//! | `redundant` * | removes what keys and NOT NULL make unnecessary |
+//! | `extremes` * | reads `min` and `max` from the end of an index |
+//! | `prune` | once more; * also removes left joins and keys of GROUP BY |
+//! | `limits` * | moves ORDER BY with LIMIT below projections, left joins and UNION ALL |
+//!
+//! They ask `conditions`, `indexes`, `nulls` and `unique` about plans. None of them compares costs.
+
+pub(crate) mod conditions;
+mod decorrelate;
+mod extremes;
+mod implied;
+mod indexes;
+mod limits;
+mod normalize;
+mod nulls;
+mod outer_joins;
+mod redundant;
+pub(crate) mod unique;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Env, Expr, Kind};
-use meridian_sql_ir::logical::{Plan, Relation};
+use meridian_sql_ir::logical::{ColumnId, JoinKind, Plan, Relation, visit_deep_mut};
 use meridian_sql_types::SqlResult;
 
+pub(crate) use self::normalize::normalize;
+use crate::properties::has_subquery;
 use crate::{Metadata, aliases, ctes, fold, prune, pullup, pushdown};
+
+/// Above the columns of the binder and of `ctes`.
+const FIRST_NEW_COLUMN: u32 = 3 << 30;
+/// How often implied conditions are sought. A round can reach the joins of one more subquery.
+const MAX_IMPLYING_ROUNDS: usize = 3;
 
 /// Rewrites a statement. `env` has no parameters.
 pub(crate) fn rewrite(
     relation: &mut Relation,
     env: &Env,
-    _metadata: &dyn Metadata,
-    _is_optimizing: bool,
+    metadata: &dyn Metadata,
+    is_optimizing: bool,
 ) -> SqlResult<()> {
     ctes::inline(&mut relation.plan);
     aliases::remove(relation);
-    operators(relation, env)
+    if !is_optimizing {
+        return basic_passes(relation, env);
+    }
+    let rewriter = Rewriter {
+        env,
+        metadata,
+        next_column: Cell::new(FIRST_NEW_COLUMN),
+    };
+    rewriter.all_passes(relation)
 }
 
 /// Rewrites an expression that belongs to no query, and its subqueries.
@@ -24,29 +73,124 @@ pub(crate) fn standalone(expr: &mut Expr, env: &Env) -> SqlResult<()> {
     expr.transform(&mut |node| {
         if let (Kind::Subquery(subquery), Ok(())) = (&mut node.kind, &result) {
             ctes::inline(&mut subquery.query.plan);
-            result = operators(&mut subquery.query, env);
+            result = basic_passes(&mut subquery.query, env);
         }
     });
     result
 }
 
-/// The passes that keep the ids of the result.
-fn operators(relation: &mut Relation, env: &Env) -> SqlResult<()> {
-    let (mut joins, mut projections) = (0, 0);
-    relation.plan.visit(&mut |plan| match plan {
-        Plan::Join(_) => joins += 1,
-        Plan::Project(..) => projections += 1,
-        _ => {}
-    });
+/// The passes without a star that keep the ids of the result.
+fn basic_passes(relation: &mut Relation, env: &Env) -> SqlResult<()> {
+    let found = Census::of(&relation.plan);
     prune::columns(relation);
     fold::constants(&mut relation.plan, env)?;
-    if joins > 0 && projections > 0 {
+    if found.joins > 0 && found.projections > 0 {
         pullup::projections(&mut relation.plan);
     }
-    pushdown::predicates(&mut relation.plan);
-    if projections > 1 {
+    pushdown::predicates(&mut relation.plan, false);
+    if found.projections > 1 {
         // Filters and joins no longer stand between them.
         prune::columns(relation);
     }
     Ok(())
+}
+
+/// What the passes share.
+struct Rewriter<'a> {
+    env: &'a Env,
+    metadata: &'a dyn Metadata,
+    next_column: Cell<u32>,
+}
+
+impl Rewriter<'_> {
+    fn all_passes(&self, relation: &mut Relation) -> SqlResult<()> {
+        prune::columns(relation);
+        let plan = &mut relation.plan;
+        fold::constants(plan, self.env)?;
+        normalize::conditions(plan, self);
+        let mut found = Census::of(plan);
+        if found.has_subqueries || found.joins > 0 {
+            decorrelate::subqueries(plan, self);
+            found = Census::of(plan);
+        }
+        if found.has_outer_joins {
+            outer_joins::simplify(plan);
+        }
+        if found.joins > 0 && found.projections > 0 {
+            pullup::projections(plan);
+        }
+        pushdown::predicates(plan, true);
+        for round in 0..found.joins.min(MAX_IMPLYING_ROUNDS) {
+            if !implied::add(plan, self, round == 0) {
+                break;
+            }
+            pushdown::predicates(plan, true);
+        }
+        redundant::remove(plan);
+        if found.has_aggregates {
+            extremes::use_indexes(plan, self);
+        }
+        if found.projections > 1 || found.has_outer_joins || found.has_aggregates {
+            prune::columns_and_joins(relation);
+        }
+        if found.has_limits {
+            limits::push(&mut relation.plan);
+        }
+        Ok(())
+    }
+
+    fn new_column(&self) -> ColumnId {
+        ColumnId(self.next_column.replace(self.next_column.get() + 1))
+    }
+
+    /// Gives the columns that a plan defines new ids, also in expressions over it.
+    fn renumber<'e>(&self, plan: &mut Plan, exprs: impl IntoIterator<Item = &'e mut Expr>) {
+        let mut new = BTreeMap::new();
+        plan.visit(&mut |plan| {
+            plan.defined(&mut |id| {
+                new.insert(*id, self.new_column());
+            });
+        });
+        let mut rename = |id: &mut ColumnId| *id = *new.get(id).unwrap_or(id);
+        plan.rename_columns(&mut rename);
+        for expr in exprs {
+            visit_deep_mut(expr, &mut |node| {
+                if let Kind::Var(id) = &mut node.kind {
+                    rename(id);
+                }
+            });
+        }
+    }
+}
+
+/// What a plan contains, so that passes without work are skipped.
+#[derive(Default)]
+struct Census {
+    joins: usize,
+    projections: usize,
+    has_outer_joins: bool,
+    has_subqueries: bool,
+    has_aggregates: bool,
+    has_limits: bool,
+}
+
+impl Census {
+    fn of(plan: &Plan) -> Self {
+        let mut found = Self::default();
+        plan.visit(&mut |plan| {
+            plan.exprs(&mut |expr| found.has_subqueries = found.has_subqueries || has_subquery(expr));
+            match plan {
+                Plan::Join(join) => {
+                    found.joins += 1;
+                    found.has_outer_joins |=
+                        matches!(join.kind, JoinKind::Left | JoinKind::Right | JoinKind::Full);
+                }
+                Plan::Project(..) => found.projections += 1,
+                Plan::Aggregate(_) => found.has_aggregates = true,
+                Plan::Limit(..) => found.has_limits = true,
+                _ => {}
+            }
+        });
+        found
+    }
 }

@@ -125,7 +125,7 @@ impl Lowering<'_> {
             return Ok(None);
         };
         let mut target = target.filter(Some(condition));
-        pushdown::predicates(&mut target);
+        pushdown::predicates(&mut target, true);
         let plan = self.plan(target)?.arrange(columns)?;
         let each = cost::estimate(&plan).cost;
         Ok(Some((plan, false, each)))

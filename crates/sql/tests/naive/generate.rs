@@ -12,11 +12,20 @@ use crate::query::{
 /// How many tables there are.
 pub const TABLES: usize = 3;
 
+/// The table whose column `b` becomes unique and NOT NULL.
+const KEYED_TABLE: usize = 2;
+
 /// A few rows with many duplicates and NULLs.
-pub fn table(rng: &mut StdRng) -> Table {
+pub fn table(rng: &mut StdRng, table: usize) -> Table {
     let count = rng.random_range(0..8);
     let row = |rng: &mut StdRng| -> Row { COLUMNS.iter().map(|(_, ty)| value(rng, *ty)).collect() };
-    (0..count).map(|_| row(rng)).collect()
+    let mut rows: Table = (0..count).map(|_| row(rng)).collect();
+    if table == KEYED_TABLE {
+        rows.iter_mut()
+            .zip(-1..)
+            .for_each(|(row, key)| row[1] = Value::Int(key));
+    }
+    rows
 }
 
 /// Statements that add indexes to a table.
@@ -37,7 +46,12 @@ pub fn indexes(rng: &mut StdRng, table: usize) -> Vec<String> {
         let (part, filter) = (parts.choose(rng).unwrap(), filters.choose(rng).unwrap());
         format!("CREATE INDEX ON t{table} ({part}){filter}")
     };
-    (0..3).map(|_| index()).collect()
+    let mut statements: Vec<String> = (0..3).map(|_| index()).collect();
+    if table == KEYED_TABLE {
+        statements.push(format!("ALTER TABLE t{table} ALTER b SET NOT NULL"));
+        statements.push(format!("CREATE UNIQUE INDEX ON t{table} (b)"));
+    }
+    statements
 }
 
 fn value(rng: &mut StdRng, ty: Ty) -> Value {
@@ -119,7 +133,7 @@ impl<'a> Generator<'a> {
         let from: Vec<From> = (0..count).map(|_| self.relation(depth)).collect();
         let aliases: Vec<usize> = from.iter().flat_map(aliases).collect();
         self.scope.extend(&aliases);
-        let filter = self.rng.random_bool(0.7).then(|| self.condition(depth));
+        let filter = self.rng.random_bool(0.7).then(|| self.correlated(outer, depth));
         let (mut group, mut having) = (None, None);
         let items = if self.rng.random_bool(0.3) {
             let column = |rng: &mut StdRng| {
@@ -201,6 +215,10 @@ impl<'a> Generator<'a> {
                 // PostgreSQL accepts only simple conditions for it.
                 JoinKind::Full => self.equality(&left, &right),
                 _ if self.rng.random_bool(0.6) => self.equality(&left, &right),
+                _ if self.rng.random_bool(0.5) => Expr::And(
+                    self.equality(&left, &right).into(),
+                    self.condition(depth - 1).into(),
+                ),
                 _ => self.condition(0),
             };
             self.scope.truncate(outer);
@@ -263,7 +281,7 @@ impl<'a> Generator<'a> {
         let from = self.relation(depth);
         let aliases = aliases(&from);
         self.scope.extend(&aliases);
-        let filter = Some(self.condition(depth));
+        let filter = Some(self.correlated(outer, depth));
         let items = vec![self.grouped(ty, &[], &aliases)];
         self.scope.truncate(outer);
         let select = Select {
@@ -282,10 +300,26 @@ impl<'a> Generator<'a> {
         }
     }
 
+    /// Often an equality with a relation that was in scope when it had the length `outer`.
+    fn correlated(&mut self, outer: usize, depth: usize) -> Expr {
+        let (enclosing, own) = self.scope.split_at(outer);
+        let (Some(&a), Some(&b)) = (enclosing.choose(self.rng), own.choose(self.rng)) else {
+            return self.condition(depth);
+        };
+        let columns = *[(0, 0), (0, 1), (1, 0), (1, 1), (2, 2)].choose(self.rng).unwrap();
+        let (a, b) = (Expr::Column(a, columns.0), Expr::Column(b, columns.1));
+        let equality = Expr::Compare(Comparison::Equal, a.into(), b.into());
+        match self.rng.random_range(0..3) {
+            0 => self.condition(depth),
+            1 => equality,
+            _ => Expr::And(equality.into(), self.condition(depth).into()),
+        }
+    }
+
     fn condition(&mut self, depth: usize) -> Expr {
         let ty = *[Ty::Int, Ty::Text].choose(self.rng).unwrap();
         let less = depth.saturating_sub(1);
-        match self.rng.random_range(0..14) {
+        match self.rng.random_range(0..17) {
             0 if depth > 0 => Expr::And(self.condition(less).into(), self.condition(less).into()),
             1 if depth > 0 => Expr::Or(self.condition(less).into(), self.condition(less).into()),
             2 if depth > 0 => Expr::Not(self.condition(less).into()),
@@ -304,6 +338,20 @@ impl<'a> Generator<'a> {
                 let count = self.rng.random_range(1..4);
                 let list = (0..count).map(|_| Expr::Value(value(self.rng, ty), ty)).collect();
                 Expr::InList(self.expr(ty, less).into(), list)
+            }
+            8 if depth > 0 => Expr::Not(Expr::Exists(self.query(&[ty], less).into()).into()),
+            9 if depth > 0 => {
+                let common = self.condition(0);
+                let mut arm = || Expr::And(common.clone().into(), self.condition(0).into());
+                Expr::Or(arm().into(), arm().into())
+            }
+            10 => {
+                let operand = self.expr(ty, 0);
+                let mut arm = || {
+                    let value = Expr::Value(value(self.rng, ty), ty);
+                    Expr::Compare(Comparison::Equal, operand.clone().into(), value.into())
+                };
+                Expr::Or(arm().into(), arm().into())
             }
             _ => {
                 let all = [

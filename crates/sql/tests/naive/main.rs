@@ -51,7 +51,7 @@ impl Database {
             seed,
             session: engine.session("test", &spilling::settings(seed)).unwrap(),
             engine,
-            tables: (0..TABLES).map(|_| generate::table(rng)).collect(),
+            tables: (0..TABLES).map(|table| generate::table(rng, table)).collect(),
         };
         for (place, table) in database.tables.clone().iter().enumerate() {
             database

@@ -17,3 +17,4 @@ CREATE INDEX basket_placed ON basket (placed);
 CREATE INDEX basket_sent ON basket (sent);
 CREATE INDEX basket_large ON basket (total) WHERE total > 95;
 ANALYZE buyer, basket, line;
+CREATE VIEW share WITH (security_barrier) AS SELECT 100 / total AS part FROM sale JOIN shop ON shop = id;

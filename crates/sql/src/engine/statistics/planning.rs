@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use meridian_sql_executor::Definitions;
 use meridian_sql_ir::catalog::{Index, Table};
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{Plan, TableRules};
 use meridian_sql_ir::statistics::TableStatistics;
 use meridian_sql_optimizer::Metadata;
@@ -159,5 +160,9 @@ impl Metadata for StatementMetadata<'_> {
             .entry(table.oid)
             .or_insert_with(bind)
             .clone()
+    }
+
+    fn operator(&self, symbol: &str, args: &[Oid]) -> Option<&'static Descriptor> {
+        crate::system::builtins().functions.exact(symbol, args)
     }
 }

@@ -1,0 +1,122 @@
+//! Reads `min` and `max` from the end of an index: `max(x)` becomes
+//! `(SELECT x … WHERE x IS NOT NULL ORDER BY x DESC LIMIT 1)`.
+//!
+//! Each call then reads the table by itself, so an index must have the order of every one.
+
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{
+    Aggregate, AggregateCall, Limit, Plan, Relation, SortKey, Subquery, SubqueryKind, free_columns,
+};
+use meridian_sql_types::{Datum, Oid};
+
+use super::Rewriter;
+use super::conditions::{equalities, not, parts};
+use super::indexes::{IndexShape, is_among};
+use super::nulls::{is_never_null, not_null_columns};
+use crate::properties::has_effects;
+
+pub(super) fn use_indexes(plan: &mut Plan, rewriter: &Rewriter<'_>) {
+    plan.transform(&mut |plan| {
+        if let Plan::Aggregate(aggregate) = plan
+            && let Some(calls) = ordered_calls(aggregate, rewriter)
+        {
+            let values = calls
+                .into_iter()
+                .map(|(arg, is_max)| first_value(&aggregate.input, arg, is_max, rewriter));
+            let ids = aggregate.aggregates.iter().map(|(id, _)| *id);
+            *plan = Plan::one_row().project(ids.zip(values).collect());
+        }
+    });
+}
+
+/// The argument of `min` or `max`, and whether it is the latter.
+fn extreme(call: &AggregateCall) -> Option<(&Expr, bool)> {
+    match (call.function.name, call.args.as_slice()) {
+        (name @ ("min" | "max"), [arg]) if call.filter.is_none() && call.order.is_empty() => {
+            Some((arg, name == "max"))
+        }
+        _ => None,
+    }
+}
+
+/// All aggregates, if they are extremes that indexes can find.
+fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Option<Vec<(&'a Expr, bool)>> {
+    let calls: Vec<_> = aggregate
+        .aggregates
+        .iter()
+        .map(|(_, call)| extreme(call))
+        .collect::<Option<_>>()?;
+    let (scan, conditions) = match &aggregate.input {
+        Plan::Filter(input, condition) => (&**input, parts(condition)),
+        input => (input, &[][..]),
+    };
+    let Plan::Scan(table, ids) = scan else { return None };
+    if calls.is_empty()
+        || !aggregate.keys.is_empty()
+        || aggregate.sets.len() != 1
+        || has_effects(&aggregate.input)
+    {
+        return None;
+    }
+    let pairs = conditions.iter().flat_map(equalities);
+    let fixed = pairs.filter(|(_, value)| !free_columns(value).iter().any(|id| ids.contains(id)));
+    let fixed: Vec<&Expr> = fixed.map(|(operand, _)| operand).collect();
+    let indexes = rewriter.indexes(table, ids);
+    let orders = |index: &IndexShape, arg: &Expr| {
+        let mut free = index
+            .keys
+            .iter()
+            .skip_while(|key| is_among(key, &fixed) && !is_among(key, &[arg]));
+        free.next().is_some_and(|key| is_among(key, &[arg]))
+            && index
+                .predicate
+                .iter()
+                .all(|part| conditions.contains(part) || *part == is_not_null(arg))
+    };
+    calls
+        .iter()
+        .all(|(arg, _)| indexes.iter().any(|index| orders(index, arg)))
+        .then_some(calls)
+}
+
+fn is_not_null(value: &Expr) -> Expr {
+    not(Expr::new(Kind::IsNull(Box::new(value.clone())), Oid::BOOL))
+}
+
+fn first_value(input: &Plan, arg: &Expr, is_descending: bool, rewriter: &Rewriter<'_>) -> Expr {
+    let (scan, mut conditions) = match input.clone() {
+        Plan::Filter(scan, condition) => (*scan, condition.conjuncts()),
+        scan => (scan, Vec::new()),
+    };
+    if !is_never_null(arg, &not_null_columns(input)) {
+        conditions.push(is_not_null(arg));
+    }
+    let (mut rows, mut value) = (scan.filter(Expr::all(conditions)), arg.clone());
+    rewriter.renumber(&mut rows, [&mut value]);
+    let key = SortKey {
+        expr: value.clone(),
+        is_descending,
+        nulls_first: is_descending,
+    };
+    let limit = Limit {
+        offset: None,
+        count: Some(Expr::constant(Datum::Int8(1), Oid::INT8)),
+        with_ties: None,
+    };
+    let first = Plan::Limit(Box::new(Plan::Sort(Box::new(rows), vec![key])), Box::new(limit));
+    let (plan, id) = match value.kind {
+        Kind::Var(id) => (first, id),
+        _ => {
+            let id = rewriter.new_column();
+            (first.project(vec![(id, value)]), id)
+        }
+    };
+    let subquery = Subquery {
+        query: Relation {
+            plan,
+            columns: vec![id],
+        },
+        kind: SubqueryKind::Scalar,
+    };
+    Expr::new(Kind::Subquery(Box::new(subquery)), arg.ty)
+}

@@ -13,8 +13,8 @@ use meridian_sql_types::Oid;
 
 use super::distribution::Distribution;
 use super::{DEFAULT_DISTINCT, DEFAULT_ROWS, Estimator};
-use crate::fold;
 use crate::restriction::{is_same_key, unwidened};
+use crate::{fold, rewrite};
 
 pub(super) struct Tables {
     scans: Vec<ScanInfo>,
@@ -193,7 +193,13 @@ impl Estimator<'_> {
             width: index.columns.len(),
             is_unique: index.is_unique,
             predicate: match index.predicate {
-                Some(_) => Some(self.over_scan(scan, rule?.1.as_ref()?)?),
+                Some(_) => {
+                    let mut predicate = self.over_scan(scan, rule?.1.as_ref()?)?;
+                    if self.is_optimizing {
+                        rewrite::normalize(&mut predicate, self.env, self.metadata);
+                    }
+                    Some(predicate)
+                }
                 None => None,
             },
         })

@@ -16,56 +16,37 @@ use super::conditions::{equalities, take_conjuncts};
 use super::outer_joins::turn_left;
 use crate::properties::{has_effects, has_subquery, is_volatile};
 
-/// How a plan runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Runs {
-    Once,
-    /// Once, and perhaps only for its first rows.
-    BelowLimit,
-    Repeatedly,
-}
-
 pub(super) fn subqueries(plan: &mut Plan, rewriter: &Rewriter<'_>) {
-    rewriter.decorrelate(plan, Runs::Once);
+    rewriter.decorrelate(plan, true);
 }
 
 impl Rewriter<'_> {
     /// Goes from the top down, since a subquery that has become a join no longer runs repeatedly.
-    fn decorrelate(&self, plan: &mut Plan, runs: Runs) {
-        if runs != Runs::Repeatedly {
-            self.join_subqueries(plan, runs);
+    fn decorrelate(&self, plan: &mut Plan, runs_once: bool) {
+        if runs_once {
+            self.join_subqueries(plan);
         }
         plan.subqueries_mut(&mut |subquery| {
-            let plan = &mut subquery.query.plan;
-            let is_correlated = !plan.free_columns().is_empty();
-            self.decorrelate(
-                plan,
-                if is_correlated {
-                    Runs::Repeatedly
-                } else {
-                    Runs::Once
-                },
-            );
+            let is_correlated = !subquery.query.plan.free_columns().is_empty();
+            self.decorrelate(&mut subquery.query.plan, !is_correlated);
         });
-        let (first, others) = match plan {
-            _ if runs == Runs::Repeatedly => (runs, runs),
-            Plan::Join(join) if !join.right.free_columns().is_empty() => (runs, Runs::Repeatedly),
-            Plan::Join(join) if !join.kind.returns_right() => (runs, Runs::Once),
-            Plan::Recursive(_) => (runs, Runs::Repeatedly),
-            Plan::Limit(..) => (Runs::BelowLimit, runs),
-            Plan::Aggregate(_) => (Runs::Once, runs),
-            _ => (runs, runs),
+        let repeats_second = match plan {
+            Plan::Join(join) => !join.right.free_columns().is_empty(),
+            _ => matches!(plan, Plan::Recursive(_)),
         };
-        let mut next = first;
-        plan.for_each_input_mut(&mut |input| self.decorrelate(input, std::mem::replace(&mut next, others)));
+        let mut runs_once = runs_once;
+        plan.for_each_input_mut(&mut |input| {
+            self.decorrelate(input, runs_once);
+            runs_once &= !repeats_second;
+        });
     }
 
-    fn join_subqueries(&self, plan: &mut Plan, runs: Runs) {
-        while matches!(plan, Plan::Join(_)) && self.flatten_join(plan) {}
+    fn join_subqueries(&self, plan: &mut Plan) {
+        while flatten_join(plan) {}
         match plan {
             Plan::Filter(input, condition) if has_subquery(condition) => {
                 let mut conditions = condition.take().conjuncts();
-                self.add_semi_joins(input, &mut conditions, runs);
+                self.add_semi_joins(input, &mut conditions);
                 self.add_grouped_joins(input, &mut conditions);
                 *condition = Expr::all(conditions).unwrap_or_else(|| Expr::boolean(true));
             }
@@ -75,58 +56,57 @@ impl Rewriter<'_> {
             _ => {}
         }
     }
+}
 
-    /// Removes LATERAL from a join, and moves the subqueries of ON into filters. Returns whether
-    /// another operator has taken its place.
-    fn flatten_join(&self, plan: &mut Plan) -> bool {
-        let Plan::Join(join) = plan else { return false };
-        turn_left(join);
-        let outer = join.right.free_columns();
-        if !outer.is_empty() && !has_effects(&join.right) && !join.condition.iter().any(is_volatile) {
-            if let Some(flat) = lift_lateral_columns(join, &outer) {
-                *plan = flat;
-                return true;
-            }
-            self.unnest_lateral(join, &outer);
+/// Removes LATERAL from a join, and moves the subqueries of ON into filters. Returns whether
+/// another operator has taken its place.
+fn flatten_join(plan: &mut Plan) -> bool {
+    let Plan::Join(join) = plan else { return false };
+    turn_left(join);
+    let outer = join.right.free_columns();
+    if !outer.is_empty() && !has_effects(&join.right) && !join.condition.iter().any(is_volatile) {
+        if let Some(flat) = lift_lateral_columns(join, &outer) {
+            *plan = flat;
+            return true;
         }
-        if join.kind == JoinKind::Full || !join.condition.iter().any(has_subquery) {
-            return false;
-        }
-        let mut on = take_conjuncts(&mut join.condition);
-        let mut without = |excluded: ColumnSet| {
-            let can_move = |condition: &mut Expr| {
-                semi::is_candidate(condition)
-                    && !is_volatile(condition)
-                    && free_columns(condition).is_disjoint(&excluded)
-            };
-            Expr::all(on.extract_if(.., can_move).collect())
-        };
-        let mut above = None;
-        if join.kind == JoinKind::Inner {
-            above = without(ColumnSet::new());
-        } else {
-            join.right = join.right.take().filter(without(join.left.columns()));
-        }
-        if join.kind == JoinKind::Semi {
-            join.left = join.left.take().filter(without(join.right.columns()));
-        }
-        join.condition = Expr::all(on);
-        let is_replaced = above.is_some();
-        *plan = plan.take().filter(above);
-        is_replaced
+        unnest_lateral(join, &outer);
     }
+    if join.kind == JoinKind::Full || !join.condition.iter().any(has_subquery) {
+        return false;
+    }
+    let mut on = take_conjuncts(&mut join.condition);
+    let mut without = |excluded: ColumnSet| {
+        let can_move = |condition: &mut Expr| {
+            semi::is_candidate(condition)
+                && !is_volatile(condition)
+                && free_columns(condition).is_disjoint(&excluded)
+        };
+        Expr::all(on.extract_if(.., can_move).collect())
+    };
+    let mut above = None;
+    if join.kind == JoinKind::Inner {
+        above = without(ColumnSet::new());
+    } else {
+        join.right = join.right.take().filter(without(join.left.columns()));
+    }
+    if join.kind == JoinKind::Semi {
+        join.left = join.left.take().filter(without(join.right.columns()));
+    }
+    join.condition = Expr::all(on);
+    let is_replaced = above.is_some();
+    *plan = plan.take().filter(above);
+    is_replaced
+}
 
-    fn unnest_lateral(&self, join: &mut Join, outer: &ColumnSet) {
-        let Some(mut right) = Uncorrelated::of(join.right.clone(), outer) else {
-            return;
-        };
-        let keys = right.keys(outer);
-        if keys.is_empty() || (right.is_compound() && self.can_look_up(&right.plan, &keys)) {
-            return;
-        }
-        right.conditions.extend(take_conjuncts(&mut join.condition));
-        (join.right, join.condition) = (right.plan, Expr::all(right.conditions));
+fn unnest_lateral(join: &mut Join, outer: &ColumnSet) {
+    let Some(mut right) = Uncorrelated::of(join.right.clone(), outer) else {
+        return;
+    };
+    if right.keys(outer).is_empty() {
+        return;
     }
+    right.conditions.extend(take_conjuncts(&mut join.condition));
+    (join.right, join.condition) = (right.plan, Expr::all(right.conditions));
 }
 
 /// Computes the select list of a lateral subquery above the join, if it uses the left input.
@@ -178,14 +158,6 @@ impl Uncorrelated {
         let keys = pairs.filter(|(key, value)| is_over(key, &own) && is_over(value, outer));
         keys.map(|(key, _)| key).collect()
     }
-
-    /// Whether it reads several tables. A join cannot look up its rows, as the subquery would.
-    fn is_compound(&self) -> bool {
-        let mut tables = 0;
-        self.plan
-            .visit(&mut |plan| tables += usize::from(plan.inputs().is_empty()));
-        tables > 1
-    }
 }
 
 /// Whether an expression uses some of these columns, and no others.
@@ -216,7 +188,7 @@ fn pull_up(plan: &mut Plan, outer: &ColumnSet, pulled: &mut Vec<Expr>) {
     });
 }
 
-/// Whether a plan has operators that a correlated condition would pass, but a join cannot.
+/// Whether a plan has operators that a correlated condition passes more surely than a join.
 fn hides_tables(plan: &Plan) -> bool {
     let mut found = matches!(
         plan,

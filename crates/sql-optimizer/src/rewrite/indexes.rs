@@ -84,7 +84,7 @@ impl Rewriter<'_> {
 }
 
 /// What a conjunction equates with constants and parameters.
-pub(super) fn fixed_operands(condition: &Expr) -> impl Iterator<Item = &Expr> {
+fn fixed_operands(condition: &Expr) -> impl Iterator<Item = &Expr> {
     equalities(condition)
         .filter(|(_, value)| is_fixed(value))
         .map(|(operand, _)| operand)

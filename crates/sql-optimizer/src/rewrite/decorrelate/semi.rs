@@ -3,11 +3,10 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnSet, JoinKind, Plan, Relation, Subquery, SubqueryKind, free_columns};
 
-use super::{Runs, Uncorrelated};
+use super::Uncorrelated;
 use crate::properties::{comparison, has_effects, has_subquery, is_volatile};
 use crate::rewrite::Rewriter;
 use crate::rewrite::conditions::{can_fail, can_plan_fail, column_of, parts};
-use crate::rewrite::indexes::fixed_operands;
 use crate::rewrite::nulls::{add_rejected, is_never_null, not_null_columns};
 
 /// Further subqueries of one filter stay. Each join makes the plan deeper.
@@ -18,8 +17,6 @@ struct Outer {
     columns: ColumnSet,
     /// Among the rows that pass.
     not_null: ColumnSet,
-    /// Whether there are probably few of them.
-    is_small: bool,
 }
 
 pub(super) fn is_candidate(condition: &Expr) -> bool {
@@ -39,15 +36,13 @@ fn candidate(condition: &Expr) -> Option<(&Subquery, JoinKind)> {
 
 impl Rewriter<'_> {
     /// Replaces conditions of a filter by joins with its input.
-    pub(super) fn add_semi_joins(&self, input: &mut Plan, conditions: &mut Vec<Expr>, runs: Runs) {
+    pub(super) fn add_semi_joins(&self, input: &mut Plan, conditions: &mut Vec<Expr>) {
         if !conditions.iter().any(is_candidate) {
             return;
         }
-        let fixed: Vec<&Expr> = conditions.iter().flat_map(fixed_operands).collect();
         let mut outer = Outer {
             columns: input.columns(),
             not_null: not_null_columns(input),
-            is_small: runs == Runs::BelowLimit || (!fixed.is_empty() && self.can_look_up(input, &fixed)),
         };
         for condition in conditions.iter() {
             add_rejected(condition, &mut outer.not_null);
@@ -57,7 +52,7 @@ impl Rewriter<'_> {
             let Some((subquery, kind)) = candidate(condition).filter(|_| joins < MAX_JOINS) else {
                 return true;
             };
-            let Some(mut right) = self.right_input(subquery, kind, &outer) else {
+            let Some(mut right) = right_input(subquery, kind, &outer) else {
                 return true;
             };
             // The binder may have copied the subquery with its ids.
@@ -68,34 +63,29 @@ impl Rewriter<'_> {
         });
         conditions.iter_mut().for_each(search_for_value);
     }
+}
 
-    fn right_input(&self, subquery: &Subquery, kind: JoinKind, outer: &Outer) -> Option<Uncorrelated> {
-        let test = subquery.kind.test();
-        let plan = match test {
-            Some(_) => values_only(subquery.query.clone()),
-            None => existence_only(subquery.query.plan.clone()),
-        };
-        let free = plan.free_columns();
-        let is_correlated = !free.is_empty();
-        if test.is_some_and(is_volatile) || (is_correlated && has_effects(&plan)) {
-            return None;
-        }
-        if kind == JoinKind::Anti && test.is_some_and(|test| !is_two_valued(test, &plan, outer)) {
-            return None;
-        }
-        let mut right = Uncorrelated::of(plan, &free)?;
-        // PostgreSQL runs a correlated IN for each row, so other rows of its tables cannot fail.
-        if is_correlated && test.is_some_and(|test| can_fail_for_other_rows(&right, test)) {
-            return None;
-        }
-        right.conditions.extend(test.into_iter().flat_map(parts).cloned());
-        let keys = right.keys(&outer.columns);
-        let prefers_lookups = is_correlated && outer.is_small && right.is_compound();
-        if keys.is_empty() || (prefers_lookups && self.can_look_up(&right.plan, &keys)) {
-            return None;
-        }
-        Some(right)
+fn right_input(subquery: &Subquery, kind: JoinKind, outer: &Outer) -> Option<Uncorrelated> {
+    let test = subquery.kind.test();
+    let plan = match test {
+        Some(_) => values_only(subquery.query.clone()),
+        None => existence_only(subquery.query.plan.clone()),
+    };
+    let free = plan.free_columns();
+    let is_correlated = !free.is_empty();
+    if test.is_some_and(is_volatile) || (is_correlated && has_effects(&plan)) {
+        return None;
     }
+    if kind == JoinKind::Anti && test.is_some_and(|test| !is_two_valued(test, &plan, outer)) {
+        return None;
+    }
+    let mut right = Uncorrelated::of(plan, &free)?;
+    // PostgreSQL runs a correlated IN for each row, so other rows of its tables cannot fail.
+    if is_correlated && test.is_some_and(|test| can_fail_for_other_rows(&right, test)) {
+        return None;
+    }
+    right.conditions.extend(test.into_iter().flat_map(parts).cloned());
+    (!right.keys(&outer.columns).is_empty()).then_some(right)
 }
 
 fn can_fail_for_other_rows(right: &Uncorrelated, test: &Expr) -> bool {

@@ -84,9 +84,9 @@ services:
 
   query-north:
     <<: *service
-    environment: {MERIDIAN_NODE: query-north}
+    environment: {MERIDIAN_NODE: query-north, TMPDIR: /var/lib/meridian}
     networks: [north, between]
-    volumes: ["config:/etc/meridian:ro"]
+    volumes: ["config:/etc/meridian:ro", "/var/lib/meridian"]
     ports: ["127.0.0.1:${MERIDIAN_NORTH_SQL_PORT:-5433}:5433"]
 
   router-north:
@@ -117,9 +117,9 @@ services:
 
   query-south:
     <<: *service
-    environment: {MERIDIAN_NODE: query-south}
+    environment: {MERIDIAN_NODE: query-south, TMPDIR: /var/lib/meridian}
     networks: [south, between]
-    volumes: ["config:/etc/meridian:ro"]
+    volumes: ["config:/etc/meridian:ro", "/var/lib/meridian"]
     ports: ["127.0.0.1:${MERIDIAN_SOUTH_SQL_PORT:-5434}:5433"]
 
   router-south:

@@ -6,11 +6,14 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::group::accumulator;
-use super::sort::{HashKey, compare, eval_keys};
-use super::{Rows, Run, pause, produce};
-use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use super::sort::{Order, Sorter, compare};
+use super::spill::Spill;
+use super::stream::{Cursor, Pace};
+use super::tables::{eval_into, is_same_key};
+use super::{Rows, Run, produce};
+use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::Implementation;
-use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, SortKey, WindowCall, WindowFunction};
+use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, WindowCall, WindowFunction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -22,36 +25,42 @@ impl Run {
             for call in calls {
                 check_offsets(call, &env)?;
             }
-            let rows = self.all_rows(input, env.clone(), &mut held).await?;
-            let mut results: Vec<Vec<Datum>> = Vec::new();
+            let mut rows = self.all_rows(input, env.clone(), &mut held).await?;
+            let (mut results, mut pace) = (Vec::<Vec<Datum>>::new(), Pace::default());
             let mut order: Vec<usize> = (0..rows.len()).collect();
             for (number, call) in calls.iter().enumerate() {
                 let mut sorting = self.memory.hold();
-                let sorted = Sorted::new(&rows, call, &env, &mut sorting)?;
+                let sorted = sorted(&rows, call, &env, self.spill(&env), &mut sorting).await?;
                 held.add(rows.len() * size_of::<Datum>())?;
                 let mut values = vec![Datum::Null; rows.len()];
-                for partition in sorted.partitions() {
+                for partition in sorted.chunk_by(|a, b| is_same_key(a.partition(call), b.partition(call))) {
                     let window = Window {
                         call,
                         env: &env,
                         rows: &rows,
                         partition,
                     };
-                    for (member, value) in partition.iter().zip(window.values(&mut held)?) {
+                    for (member, value) in partition.iter().zip(window.values(&mut held).await?) {
                         if let Some(slot) = values.get_mut(member.row) {
                             *slot = value;
                         }
+                        pace.step(1).await;
                     }
                 }
                 if number == 0 {
-                    order = sorted.0.iter().map(|member| member.row).collect();
+                    order = sorted.iter().map(|member| member.row).collect();
                 }
                 results.push(values);
-                pause().await;
+                for member in sorted {
+                    drop(member);
+                    pace.step(1).await;
+                }
             }
             let appended = order.into_iter().filter_map(|position| {
-                let mut row = rows.get(position)?.clone();
-                row.extend(results.iter().filter_map(|values| values.get(position).cloned()));
+                let mut row = std::mem::take(rows.get_mut(position)?);
+                let values = results.iter_mut().filter_map(|values| values.get_mut(position));
+                row.reserve_exact(calls.len());
+                row.extend(values.map(std::mem::take));
                 Some(row)
             });
             out.send_all(appended).await;
@@ -63,46 +72,52 @@ impl Run {
 /// A row in the order of its window.
 struct Member {
     row: usize,
-    partition: HashKey,
+    /// The values of ORDER BY, and then those of PARTITION BY.
     keys: Row,
 }
 
+impl Member {
+    fn partition(&self, call: &WindowCall) -> &[Datum] {
+        self.keys.get(call.order.len()..).unwrap_or_default()
+    }
+}
+
 /// The rows in the order of a window.
-struct Sorted(Vec<Member>);
-
-impl Sorted {
-    fn new(rows: &[Row], call: &WindowCall, env: &Env, held: &mut Held) -> SqlResult<Self> {
-        let by = |expr: &Expr| SortKey {
-            expr: expr.clone(),
-            is_descending: false,
-            nulls_first: false,
-        };
-        let partition_keys: Vec<SortKey> = call.partition.iter().map(by).collect();
-        let mut members = Vec::with_capacity(rows.len());
-        for (position, row) in rows.iter().enumerate() {
-            let (partition, keys) = (
-                eval_all(&call.partition, row, env)?,
-                eval_keys(&call.order, row, env)?,
-            );
-            // The member, room to sort it, and its peers and value while its partition is computed.
-            held.add_row(&partition, size::slot::<Member>() + size_of::<Datum>())?;
-            held.add_row(&keys, 0)?;
-            members.push(Member {
-                row: position,
-                partition: HashKey(partition),
-                keys,
-            });
-        }
-        members.sort_by(|a, b| {
-            compare(&a.partition.0, &b.partition.0, &partition_keys)
-                .then_with(|| compare(&a.keys, &b.keys, &call.order))
-        });
-        Ok(Self(members))
+async fn sorted(
+    rows: &[Row],
+    call: &WindowCall,
+    env: &Env,
+    spill: &Arc<Spill>,
+    held: &mut Held,
+) -> SqlResult<Vec<Member>> {
+    let (ordering, width) = (call.order.len(), call.order.len() + call.partition.len());
+    let order = Order::ascending(ordering..width).then(Order::of(&call.order, 0..ordering));
+    let mut sorter = Box::new(Sorter::new(spill, order, None));
+    for (row, position) in rows.iter().zip(0..) {
+        let mut keys = Vec::with_capacity(width + 1);
+        eval_into(
+            &mut keys,
+            call.order.iter().map(|key| &key.expr).chain(&call.partition),
+            row,
+            env,
+        )?;
+        keys.push(Datum::Int8(position));
+        sorter.add(keys).await?;
     }
-
-    fn partitions(&self) -> impl Iterator<Item = &[Member]> {
-        self.0.chunk_by(|a, b| a.partition == b.partition)
+    let (mut sorted, mut members) = (
+        Cursor::new(sorter.finish(width + 1)),
+        Vec::with_capacity(rows.len()),
+    );
+    while let Some(mut keys) = sorted.next().await? {
+        let position = keys.pop().as_ref().and_then(Datum::as_int);
+        let row = position
+            .and_then(|position| usize::try_from(position).ok())
+            .unwrap_or(0);
+        // The member, and its peers and value while its partition is computed.
+        held.add_row(&keys, size_of::<(Member, Peers, Datum)>())?;
+        members.push(Member { row, keys });
     }
+    Ok(members)
 }
 
 /// The rows that sort like a row: where they begin and end, and the number of their group.
@@ -118,17 +133,15 @@ struct Window<'a> {
 
 impl Window<'_> {
     /// The value for each row of the partition.
-    fn values(&self, held: &mut Held) -> SqlResult<Vec<Datum>> {
+    async fn values(&self, held: &mut Held) -> SqlResult<Vec<Datum>> {
         let count = self.partition.len();
-        let peers = self.peers();
+        let peers = self.peers().await;
         let Implementation::Window(function) = self.call.function.implementation else {
-            return self.aggregated(&peers, held);
+            return self.aggregated(&peers, held).await;
         };
         let number = |value: usize| Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX));
         #[allow(clippy::cast_precision_loss)] // as PostgreSQL
         let share = |part: usize, all: usize| Datum::Float8(part as f64 / all as f64);
-        let each = peers.iter().enumerate();
-        let mut counted = |value: Datum| held.add(size::owned(&value)).map(|()| value);
         Ok(match function {
             WindowFunction::RowNumber => (1..=count).map(number).collect(),
             WindowFunction::Rank => peers.iter().map(|(start, _, _)| number(start + 1)).collect(),
@@ -147,13 +160,28 @@ impl Window<'_> {
             WindowFunction::Ntile => self.ntile()?,
             WindowFunction::Lag | WindowFunction::Lead => {
                 let is_lag = matches!(function, WindowFunction::Lag);
-                each.map(|(at, _)| counted(self.neighbour(at, is_lag)?))
-                    .collect::<SqlResult<_>>()?
+                self.each(|at| self.neighbour(at, is_lag), held).await?
             }
-            WindowFunction::FirstValue | WindowFunction::LastValue | WindowFunction::NthValue => each
-                .map(|(at, _)| counted(self.chosen(function, at, &peers)?))
-                .collect::<SqlResult<_>>()?,
+            WindowFunction::FirstValue | WindowFunction::LastValue | WindowFunction::NthValue => {
+                self.each(|at| self.chosen(function, at, &peers), held).await?
+            }
         })
+    }
+
+    /// Computes a value for each row of the partition.
+    async fn each(
+        &self,
+        compute: impl Fn(usize) -> SqlResult<Datum>,
+        held: &mut Held,
+    ) -> SqlResult<Vec<Datum>> {
+        let (mut values, mut pace) = (Vec::with_capacity(self.partition.len()), Pace::default());
+        for at in 0..self.partition.len() {
+            let value = compute(at)?;
+            held.add(size::owned(&value))?;
+            values.push(value);
+            pace.step(1).await;
+        }
+        Ok(values)
     }
 
     fn row(&self, at: usize) -> &[Datum] {
@@ -165,12 +193,13 @@ impl Window<'_> {
     }
 
     /// The peers of each row.
-    fn peers(&self) -> Vec<Peers> {
-        let mut all = Vec::with_capacity(self.partition.len());
+    async fn peers(&self) -> Vec<Peers> {
+        let (mut all, mut pace) = (Vec::with_capacity(self.partition.len()), Pace::default());
         let groups = self
             .partition
             .chunk_by(|a, b| compare(&a.keys, &b.keys, &self.call.order) == Ordering::Equal);
         for (number, group) in groups.enumerate() {
+            pace.step(group.len()).await;
             let start = all.len();
             all.extend(std::iter::repeat_n(
                 (start, start + group.len(), number),
@@ -266,14 +295,16 @@ impl Window<'_> {
         }
     }
 
-    fn aggregated(&self, peers: &[Peers], held: &mut Held) -> SqlResult<Vec<Datum>> {
+    async fn aggregated(&self, peers: &[Peers], held: &mut Held) -> SqlResult<Vec<Datum>> {
         let function = self.call.function;
         let begin = || accumulator(function, &self.call.args);
         let mut accumulator = begin()?;
         let (mut from, mut to) = (0, 0);
         let mut state = self.env.context.memory.scratch();
         let mut values: Vec<Datum> = Vec::with_capacity(self.partition.len());
+        let (mut args, mut pace) = (Row::new(), Pace::default());
         for at in 0..self.partition.len() {
+            pace.step(1).await;
             let (start, end) = self.frame(at, peers)?;
             // With EXCLUDE each row sees others.
             let is_whole = self.call.frame.exclude.is_none();
@@ -287,13 +318,14 @@ impl Window<'_> {
                 (from, to) = (start, start);
             }
             for position in (to..end).filter(|position| self.sees(*position, at, peers)) {
+                pace.step(1).await;
                 let row = self.row(position);
                 if let Some(filter) = &self.call.filter
                     && !filter.holds(row, self.env)?
                 {
                     continue;
                 }
-                let args = eval_all(&self.call.args, row, self.env)?;
+                eval_into(&mut args, &self.call.args, row, self.env)?;
                 if !(function.is_strict && args.iter().any(Datum::is_null)) {
                     accumulator.add(&args)?;
                     state.at_least(accumulator.bytes())?;

@@ -1,5 +1,5 @@
-//! No SQL ends a process whose memory is limited: a statement gets its answer or 53200, and other
-//! sessions go on.
+//! No SQL ends a process whose memory is limited: a statement gets its answer, 53200 or 53400, and
+//! other sessions go on.
 
 use std::fs;
 use std::net::TcpListener;
@@ -18,14 +18,20 @@ struct Capped {
 }
 
 impl Capped {
+    /// Without temporary files.
     async fn start(mib: u64) -> Self {
+        Self::spilling(mib, 0).await
+    }
+
+    async fn spilling(mib: u64, temp_bytes: u64) -> Self {
         let free = || TcpListener::bind("127.0.0.1:0").unwrap();
         let [address, postgres] = [free(), free()].map(|socket| socket.local_addr().unwrap());
         let dir = tempfile::tempdir().unwrap();
         let config = format!(
             "[cluster]\n\n[[node]]\nname = \"all\"\naddress = \"{address}\"\ndata_dir = \"all\"\n\
              roles = [\"journal\", \"adjudicator\", \"storage\", \"query\", \"router\", \"sql\"]\n\
-             postgres = \"{postgres}\"\nclock = {{ source = \"fixed\", bound_us = 50 }}\n"
+             postgres = \"{postgres}\"\nclock = {{ source = \"fixed\", bound_us = 50 }}\n\
+             settings.sql_temp_bytes = {temp_bytes}\n"
         );
         fs::write(dir.path().join("cluster.toml"), config).unwrap();
         let mut process = Process {
@@ -195,6 +201,23 @@ async fn statements_that_need_too_much_are_refused() {
     for (text, expected) in answered {
         assert_eq!(answer(&client, &expanded(text)).await, expected, "{text}");
     }
+}
+
+#[tokio::test]
+async fn rows_beyond_the_memory_are_spilled_within_the_quota() {
+    let server = Capped::spilling(768, 600 << 20).await;
+    let client = server.connect().await;
+    for text in [
+        "SELECT count(v) FROM (SELECT v FROM WIDE ORDER BY -g OFFSET 0) x",
+        "SELECT count(m) FROM (SELECT max(v) m FROM WIDE GROUP BY g) x",
+        "SELECT count(a.v) FROM generate_series(1, 5000) n FULL JOIN (SELECT * FROM WIDE) a ON a.g = n",
+    ] {
+        // 220 MB are more than a statement may keep.
+        let fewer = expanded(text).replace("4000", "220");
+        assert_eq!(answer(&client, &fewer).await, "220", "{text}");
+    }
+    let all = expanded("SELECT count(*) FROM (SELECT DISTINCT v FROM WIDE) x");
+    assert_eq!(answer(&client, &all).await, "53400");
 }
 
 #[tokio::test]

@@ -48,7 +48,6 @@ pub(super) struct Entry {
 }
 
 /// The columns to sort by.
-#[derive(Clone)]
 pub(crate) struct Order(Vec<SortColumn>);
 
 impl Order {
@@ -69,6 +68,12 @@ impl Order {
             nulls_first: false,
         };
         Self(positions.into_iter().map(column).collect())
+    }
+
+    /// This order, and another among its equal rows.
+    pub(crate) fn then(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
     }
 
     #[inline]

@@ -200,10 +200,17 @@ async fn cross_joins_of_large_tables() {
     let mut some = vec![0; 1 << 20];
     raw.0.read_exact(&mut some).await.unwrap();
     assert!(standstill(&client).await < 50_000);
-    // A sort of all of them needs more memory than a statement may use.
+    // A sort of all of them spills more than it may.
     let work = async {
+        client
+            .batch_execute("SET temp_file_limit = '100MB'")
+            .await
+            .unwrap();
         let sorted = "SELECT * FROM a, b ORDER BY a.t || b.t, a.i + b.i";
-        assert_eq!(code(&client, sorted).await, SqlState::OUT_OF_MEMORY);
+        assert_eq!(
+            code(&client, sorted).await,
+            SqlState::CONFIGURATION_LIMIT_EXCEEDED
+        );
     };
     let waited = beside(&server, work).await;
     assert!(waited < Duration::from_secs(20), "{waited:?}");

@@ -2,7 +2,7 @@
 
 use meridian_sql::session::Session;
 
-use crate::{Cluster, execute};
+use crate::{Cluster, execute, rows};
 
 /// A table `t` with these parameters and 1,000 rows.
 async fn with_table(parameters: &str) -> Cluster {
@@ -104,4 +104,55 @@ async fn a_cached_plan_ends_when_another_node_has_filled_its_table() {
         .await;
     assert_eq!(execute(cluster.session("b"), &prepared).await.unwrap(), ["2000"]);
     cluster.run("refresh\na: TABLE size => 3000").await;
+}
+
+/// How many rows the plan of a query expects.
+async fn estimate(cluster: &mut Cluster, session: &str, query: &str) -> u32 {
+    let plan = rows(cluster.session(session), &format!("EXPLAIN {query}"))
+        .await
+        .unwrap();
+    let (_, rest) = plan.split_once("rows=").unwrap();
+    rest.split(')').next().unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn the_next_plan_knows_what_was_loaded() {
+    let mut cluster = with_table("").await;
+    let zeros = "SELECT * FROM t WHERE n = 0";
+    assert_eq!(estimate(&mut cluster, "b", zeros).await, 1_000);
+    cluster.run("b: DELETE FROM t WHERE id > 600").await;
+    assert_eq!(estimate(&mut cluster, "b", zeros).await, 600);
+    cluster
+        .run("a: ANALYZE t; BEGIN; INSERT INTO t SELECT generate_series(1001, 3000), 1")
+        .await;
+    assert_eq!(
+        estimate(&mut cluster, "a", "SELECT * FROM t WHERE n = 1").await,
+        2_000
+    );
+    assert_eq!(estimate(&mut cluster, "c", "TABLE t").await, 600);
+    cluster.run("a: ROLLBACK").await;
+    assert_eq!(estimate(&mut cluster, "a", "TABLE t").await, 600);
+}
+
+#[tokio::test]
+async fn a_cached_plan_follows_a_sample_of_another_node() {
+    let mut cluster = with_table("").await;
+    // The order of the rows shows whether the index on `n` was used.
+    cluster
+        .run("a: ALTER TABLE t ADD other int; UPDATE t SET n = -id WHERE id <= 2; ANALYZE t")
+        .await;
+    let session = cluster.session("b");
+    let statement = session
+        .parse("SELECT id, other FROM t WHERE n < 0")
+        .unwrap()
+        .remove(0);
+    let prepared = session.prepare(&statement, &[]).await.unwrap();
+    assert_eq!(execute(session, &prepared).await.unwrap(), ["2|", "1|"]);
+    cluster.run("a: UPDATE t SET n = -id; ANALYZE t").await;
+    assert_eq!(
+        execute(cluster.session("b"), &prepared).await.unwrap()[0],
+        "1000|"
+    );
+    cluster.run("refresh").await;
+    assert_eq!(execute(cluster.session("b"), &prepared).await.unwrap()[0], "1|");
 }

@@ -216,8 +216,7 @@ impl ScanOptions {
             count_only: false,
             predicates: self.predicates.iter().map(Predicate::to_proto).collect(),
             for_update: self.for_update,
-            prefix: Bytes::new(),
-            check_only: false,
+            ..v1::ScanRequest::default()
         }
     }
 }

@@ -133,7 +133,20 @@ impl Scan {
         Ok(self.count)
     }
 
+    /// Whether the last page was received.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.finished
+    }
+
     async fn fetch(&mut self) -> Result<()> {
+        let page = self.receive().await?;
+        let rows: Vec<Row> = page.rows.into_iter().map(Row::from).collect();
+        self.rows = rows.into();
+        Ok(())
+    }
+
+    /// Waits for the page that is under way, and asks for the next one.
+    pub(crate) async fn receive(&mut self) -> Result<ScanPage> {
         let answer = timeout_at(self.open.deadline(), self.pages.recv()).await;
         let page = match answer {
             Ok(Some(Ok(Reply::Page(page)))) => page,
@@ -142,13 +155,12 @@ impl Scan {
             Ok(None) => return self.end(Failure::Kv(unexpected())),
             Err(_) => return self.end(Failure::Timeout),
         };
-        self.take(page).await
+        self.take(&page).await.map(|()| page)
     }
 
-    async fn take(&mut self, page: ScanPage) -> Result<()> {
+    async fn take(&mut self, page: &ScanPage) -> Result<()> {
         self.forget_request();
         self.open.note_snapshot(page.snapshot.as_ref());
-        self.rows.extend(page.rows.into_iter().map(Row::from));
         self.count = page.count;
         self.finished = page.last;
         if self.finished {
@@ -182,7 +194,7 @@ impl Scan {
         }
     }
 
-    fn end(&mut self, failure: Failure) -> Result<()> {
+    fn end<T>(&mut self, failure: Failure) -> Result<T> {
         self.finished = true;
         self.rows.clear();
         self.forget_request();

@@ -445,7 +445,7 @@ impl Txn {
         self.start_scan(options.to_request(start, end)).await
     }
 
-    fn start_scan(&self, request: v1::ScanRequest) -> impl Future<Output = Result<Scan>> {
+    pub(crate) fn start_scan(&self, request: v1::ScanRequest) -> impl Future<Output = Result<Scan>> {
         self.open.lock().has_read = true;
         Scan::start(self.open.clone(), request)
     }

@@ -88,6 +88,7 @@ async fn storage(
         cluster: Some(stored_id(node)),
         keys: node.node.storage_keys.range().unwrap_or_default(),
         peers: storage_peers(node),
+        programs: Some(meridian_sql_gateway::start_program),
         ..node.node.settings.storage(&node.file.cluster.settings, dir)
     };
     if node.file.cluster.restored.is_some() {

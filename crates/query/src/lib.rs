@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `session`, `unary` | the public interface: streams and single calls |
 //! | `txn` | one transaction: what must happen in the client's order |
-//! | `buffer`, `read_set`, `overlay`, `scan` | own writes, checked reads, and reads through both |
+//! | `buffer`, `read_set`, `overlay`, `scan`, `cursor` | own writes, checked reads, and reads through both |
 //! | `plan` | which ranges a commit touches, and its home |
 //! | `commit`, `outcome`, `execute` | commit attempts and their outcomes |
 //! | `locks` | passes requests for locks on to the owners, and finds deadlocks across ranges |
@@ -26,6 +26,7 @@ mod client;
 mod commit;
 mod config;
 mod copies;
+mod cursor;
 mod delays;
 mod deleted;
 mod earlier;

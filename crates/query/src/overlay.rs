@@ -37,6 +37,20 @@ impl Overlay {
         self.own.len()
     }
 
+    /// The key of the own write that the scan reaches next.
+    pub(crate) fn next_key(&self) -> Option<&Key> {
+        self.own.front().map(|(key, _)| key)
+    }
+
+    /// Takes the own writes from a key on. Forwards.
+    pub(crate) fn split_off(&mut self, from: &Key) -> Self {
+        let kept = self.own.partition_point(|(key, _)| key < from);
+        Self {
+            own: self.own.split_off(kept),
+            reverse: self.reverse,
+        }
+    }
+
     /// Merges one stored page. Rows are in scan order. `border`: where the next page begins, or
     /// `None` if this is the last one. A forward scan reads the border key with the next page, a
     /// reverse scan with this one. `row` turns an own value into a row, or into `None` if a

@@ -3,28 +3,29 @@
 //! A scan sees the transaction's own writes as they were when it began. Later writes and snapshots
 //! do not affect it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_rpc::error::KvResult;
-use meridian_rpc::internal::{ScanKeys, ScannedPage};
+use futures::future::try_join_all;
+use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::hop::Kind;
-use meridian_rpc::v1::{Predicate, Row, ScanPage, ScanRequest};
+use meridian_rpc::v1::{Predicate, ScanPage, ScanRequest};
 use meridian_rpc::{KvError, convert, predicate};
-use meridian_types::{Key, KeyRange};
+use meridian_types::{Key, KeyRange, limits};
 use tokio::time::Instant;
 
 use crate::budget::Reservation;
 use crate::buffer::{Buffered, ENTRY_OVERHEAD, check_bound};
-use crate::deleted::{DeletedRanges, ScanPart};
-use crate::overlay::Overlay;
+use crate::cursor::{Cursor, Reading};
+use crate::deleted::DeletedRanges;
 use crate::processor::Processor;
 use crate::txn::{SnapshotRef, Txn};
 
 /// Estimated bytes of a row in a message besides its key and value.
 const ROW_OVERHEAD: usize = 16;
-/// Most rows requested from storage beyond the limit, to replace rows that own writes hide.
-const MAX_EXTRA_ROWS: u64 = 1_000;
+/// How many storage nodes read for one scan besides the one whose rows come next.
+const MAX_AHEAD: usize = 7;
 
 /// The parameters of a scan.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +40,12 @@ pub(crate) struct ScanSpec {
     pub(crate) for_update: bool,
     /// The commit checks the range, and storage is not asked.
     pub(crate) check_only: bool,
+    /// The ranges after `range`, in ascending order.
+    pub(crate) further: Vec<KeyRange>,
+    /// What storage may compute from the rows; empty: nothing.
+    pub(crate) program: Bytes,
+    /// How many rows the first page needs; 0: as many as fit.
+    pub(crate) first_page_rows: u64,
 }
 
 impl ScanSpec {
@@ -53,8 +60,13 @@ impl ScanSpec {
                 "a scan with check_only needs for_update and count_only",
             ));
         }
+        check_extras(&request)?;
+        let range = requested_range(request.start, request.end, request.prefix);
         Ok(Self {
-            range: requested_range(request.start, request.end, request.prefix),
+            further: convert::ascending_ranges(&range, request.further)?,
+            range,
+            program: request.program,
+            first_page_rows: request.first_page_rows,
             limit: (request.limit > 0).then_some(request.limit),
             reverse: request.reverse,
             keys_only: request.keys_only,
@@ -64,6 +76,45 @@ impl ScanSpec {
             check_only: request.check_only,
         })
     }
+
+    /// All its ranges, in ascending order.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = &KeyRange> {
+        [&self.range].into_iter().chain(&self.further)
+    }
+
+    /// The smallest range with all its keys.
+    fn span(&self) -> KeyRange {
+        KeyRange {
+            start: self.range.start.clone(),
+            end: self.further.last().unwrap_or(&self.range).end.clone(),
+        }
+    }
+
+    /// Whether several storage nodes read at once, because the client wants all that they find.
+    fn is_parallel(&self) -> bool {
+        self.first_page_rows == 0 && !(self.program.is_empty() && self.further.is_empty())
+    }
+}
+
+/// Checks the fields that only forward scans of all values may have.
+fn check_extras(request: &ScanRequest) -> KvResult<()> {
+    if request.further.is_empty() && request.program.is_empty() && request.first_page_rows == 0 {
+        return Ok(());
+    }
+    check_limit(
+        "bytes of a program",
+        request.program.len(),
+        limits::MAX_PROGRAM_BYTES,
+    )?;
+    let mut bounds = request.further.iter().flat_map(|span| [&span.start, &span.end]);
+    bounds.try_for_each(|bound| check_bound(bound))?;
+    let selects = request.limit > 0 || !request.predicates.is_empty() || !request.prefix.is_empty();
+    if selects || request.reverse || request.keys_only || request.count_only {
+        return Err(KvError::invalid(
+            "a scan with further, program or first_page_rows can have only start, end and for_update",
+        ));
+    }
+    Ok(())
 }
 
 /// The keys that a request names with a start, an end and a prefix.
@@ -84,82 +135,91 @@ pub(crate) struct Scan {
     spec: ScanSpec,
     /// Whether its reads are checked at commit.
     checked: bool,
-    overlay: Overlay,
-    /// What the transaction had deleted: storage is not asked for these keys.
+    /// What the transaction had deleted.
     deleted: DeletedRanges,
-    /// The keys that have not been read yet.
-    rest: KeyRange,
-    /// Rows that were read but not returned yet.
-    ready: Vec<Row>,
-    /// The number of rows read so far.
-    found: u64,
+    /// Reads the keys that are returned next.
+    cursor: Cursor,
+    /// Read the keys of the following storage nodes meanwhile.
+    ahead: VecDeque<Cursor>,
     /// The number of rows returned so far, or counted if `count_only`.
     handed_out: u64,
-    /// All rows have been read.
-    read_all: bool,
-    _held: Reservation,
+    held: Reservation,
+    own_bytes: usize,
 }
 
 impl Scan {
-    /// Creates a scan over the transaction's current writes. `held` must cover
-    /// [`Self::held_bytes`].
+    /// Creates a scan over the transaction's current writes.
     pub(crate) fn new(
         txn: Arc<Txn>,
         snapshot: SnapshotRef,
         spec: ScanSpec,
         checked: bool,
         (own, deleted): (Vec<(Key, Buffered)>, DeletedRanges),
-        held: Reservation,
-    ) -> Self {
-        Self {
-            overlay: Overlay::new(own, spec.reverse),
+    ) -> KvResult<Self> {
+        // It shares the payloads of the own writes with the transaction.
+        let bounds = spec
+            .further
+            .iter()
+            .map(|range| 2 * (ENTRY_OVERHEAD + range.start.0.len()));
+        let own_bytes = own.len() * ENTRY_OVERHEAD + bounds.sum::<usize>() + spec.program.len();
+        let mut held = txn.reserve();
+        held.resize(own_bytes)?;
+        Ok(Self {
+            cursor: Cursor::new(&spec, own),
+            ahead: VecDeque::new(),
             deleted,
-            rest: spec.range.clone(),
-            read_all: spec.range.is_empty(),
             txn,
             snapshot,
             spec,
             checked,
-            ready: Vec::new(),
-            found: 0,
             handed_out: 0,
-            _held: held,
-        }
+            held,
+            own_bytes,
+        })
     }
 
-    /// Estimated memory of a scan over this many own writes. It shares their payloads with the
-    /// transaction.
-    pub(crate) fn held_bytes(own: usize) -> usize {
-        own * ENTRY_OVERHEAD
-    }
-
-    /// Returns the next page. Only the last page may be empty. A scan that only counts has one
-    /// page.
+    /// Returns the next page. Without a program, only the last page may be empty. A scan that only
+    /// counts has one page.
     pub(crate) async fn next_page(&mut self, processor: &Processor, deadline: Instant) -> KvResult<ScanPage> {
         let _busy = self.txn.enter()?;
         // The user may have lost the permission since the scan began.
-        self.txn.rights.still_reads(&self.spec.range)?;
+        (self.spec.ranges()).try_for_each(|range| self.txn.rights.still_reads(range))?;
         let span = self.txn.span(Kind::ScanPage);
-        let range = &self.spec.range;
+        let keys = || self.spec.span();
         let at = self
             .txn
-            .start(&self.snapshot, processor, || range.clone(), deadline, &span)
+            .start(&self.snapshot, processor, keys, deadline, &span)
             .await?;
-        if self.spec.check_only && !self.read_all {
-            self.txn.note_read(self.rest.clone())?;
-            self.read_all = true;
+        if self.spec.check_only && !self.cursor.read_all {
+            self.txn.note_read(self.spec.range.clone())?;
+            self.cursor.read_all = true;
         }
-        while !self.read_all && (self.spec.count_only || self.ready.is_empty()) {
-            let part = self.deleted.next_part(&self.rest, self.spec.reverse);
-            let page = if part.is_deleted {
-                ScannedPage::default()
-            } else {
-                let request = self.request(&part.keys, processor.config.page_bytes);
-                let page = processor.storage.scan(at, request, deadline, &span).await;
-                page.map_err(|error| self.txn.explain_staleness(error))?
+        loop {
+            self.divide(processor)?;
+            let reading = Reading {
+                txn: &self.txn,
+                spec: &self.spec,
+                checked: self.checked,
+                deleted: &self.deleted,
+                processor,
+                at,
+                deadline,
+                span: &span,
             };
-            let page = self.continue_after(part, page);
-            self.absorb(page)?;
+            match self.cursor.read_all || self.cursor.has_ready() {
+                true => break,
+                false if self.ahead.is_empty() => self.cursor.read(&reading).await?,
+                false => {
+                    let all = [&mut self.cursor].into_iter().chain(&mut self.ahead);
+                    let all = all.filter(|cursor| cursor.has_room(processor.config.page_bytes));
+                    let reads: Vec<_> = all.map(|cursor| cursor.read(&reading)).collect();
+                    try_join_all(reads).await?;
+                }
+            }
+            // A program may reject all rows for longer than one deadline.
+            if !self.spec.program.is_empty() {
+                break;
+            }
         }
         // If the transaction has ended meanwhile, its reads must fail.
         self.txn.check_open()?;
@@ -169,163 +229,51 @@ impl Scan {
         })
     }
 
-    /// Storage can count only if no own write changes the result.
-    fn counts_at_storage(&self) -> bool {
-        self.spec.count_only && self.overlay.len() == 0
-    }
-
-    /// Lets the scan continue after a part of it.
-    fn continue_after(&self, part: ScanPart, page: ScannedPage) -> ScannedPage {
-        if page.more || part.keys == self.rest {
-            return page;
-        }
-        let border = match self.spec.reverse {
-            true => Some(part.keys.start),
-            false => part.keys.end,
-        };
-        ScannedPage {
-            more: true,
-            resume: border.unwrap_or_default().0,
-            ..page
-        }
-    }
-
-    fn request(&self, keys: &KeyRange, page_bytes: usize) -> ScanKeys {
-        let (start, end) = convert::range_to_bytes(keys.clone());
-        let own = u64::try_from(self.overlay.len()).unwrap_or(u64::MAX);
-        let remaining = |limit: u64| (limit - self.found).saturating_add(own.min(MAX_EXTRA_ROWS));
-        ScanKeys {
-            start,
-            end,
-            limit: self.spec.limit.map_or(0, remaining),
-            reverse: self.spec.reverse,
-            keys_only: self.spec.keys_only || self.spec.count_only,
-            count_only: self.counts_at_storage(),
-            predicates: self.spec.predicates.clone(),
-            page_bytes: page_bytes as u64,
-        }
-    }
-
-    /// Adds one page from storage: merges the own writes, applies the limit, and records what was
-    /// read.
-    fn absorb(&mut self, page: ScannedPage) -> KvResult<()> {
-        let border = page.more.then_some(Key(page.resume));
-        if let Some(border) = &border {
-            self.check_progress(border)?;
-        }
-        let left = self.spec.limit.map_or(u64::MAX, |limit| limit - self.found);
-        let mut covered = self.covered(border.as_ref());
-        let mut full = false;
-        if self.counts_at_storage() {
-            self.found += page.count.min(left);
-            full = page.count >= left;
-        } else {
-            let spec = &self.spec;
-            let mut rows = self
-                .overlay
-                .merge(page.rows, border.as_ref(), |key, value| own_row(spec, key, value));
-            if rows.len() as u64 >= left {
-                full = true;
-                rows.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-                // Keys beyond the last returned row do not influence the result, so they need no
-                // check at commit.
-                if let Some(last) = rows.last() {
-                    covered = up_to(covered, Key(last.key.clone()), self.spec.reverse);
-                }
-            }
-            self.found += rows.len() as u64;
-            if !self.spec.count_only {
-                debug_assert!(self.ready.is_empty(), "storage is asked only for lack of rows");
-                self.ready = rows;
-            }
-        }
-        if self.checked {
-            self.txn.note_read(covered)?;
-        }
-        self.read_all = full || border.is_none();
-        if let Some(border) = border {
-            if self.spec.reverse {
-                self.rest.end = Some(border);
-            } else {
-                self.rest.start = border;
-            }
-            self.read_all |= self.rest.is_empty();
-        }
-        Ok(())
-    }
-
-    /// Fails if a page made no progress, because the scan would never end.
-    fn check_progress(&self, border: &Key) -> KvResult<()> {
-        let inside = *border >= self.rest.start && self.rest.end.as_ref().is_none_or(|end| border <= end);
-        let stuck = if self.spec.reverse {
-            self.rest.end.as_ref() == Some(border)
-        } else {
-            *border == self.rest.start
-        };
-        if inside && !stuck {
+    /// Replaces a cursor that has ended, and gives the next storage nodes cursors of their own.
+    fn divide(&mut self, processor: &Processor) -> KvResult<()> {
+        if !self.spec.is_parallel() {
             return Ok(());
         }
-        Err(KvError::internal(
-            "a storage node returned a page of a scan without progress",
-        ))
-    }
-
-    /// The keys that a page from storage covers.
-    fn covered(&self, border: Option<&Key>) -> KeyRange {
-        let mut covered = self.rest.clone();
-        match border {
-            Some(border) if self.spec.reverse => covered.start = border.clone(),
-            Some(border) => covered.end = Some(border.clone()),
-            None => {}
+        loop {
+            while self.ahead.len() < MAX_AHEAD
+                && let Some(next) =
+                    (self.ahead.back_mut().unwrap_or(&mut self.cursor)).split_off(processor.storage.shards())
+            {
+                self.ahead.push_back(next);
+            }
+            let has_ended = self.cursor.read_all && !self.cursor.has_ready();
+            match has_ended.then(|| self.ahead.pop_front()).flatten() {
+                Some(next) => self.cursor = next,
+                None => break,
+            }
         }
-        covered
+        self.held
+            .resize(self.own_bytes + self.ahead.len() * 2 * processor.config.page_bytes)
     }
 
     fn hand_out(&mut self, page_bytes: usize) -> ScanPage {
+        let cursor = &mut self.cursor;
         let mut bytes = 0;
-        let fitting = self.ready.iter().take_while(|row| {
+        let fitting = cursor.rows.iter().take_while(|row| {
             let has_room = bytes < page_bytes;
             bytes += row.key.len() + row.value.len() + ROW_OVERHEAD;
             has_room
         });
         // Usually all fit, and the page from storage is handed on as it is.
-        let rest = self.ready.split_off(fitting.count());
-        let rows = std::mem::replace(&mut self.ready, rest);
+        let rest = cursor.rows.split_off(fitting.count());
+        let rows = std::mem::replace(&mut cursor.rows, rest);
         if self.spec.count_only {
-            self.handed_out = self.found;
+            self.handed_out = cursor.found;
         } else {
             self.handed_out += rows.len() as u64;
         }
         ScanPage {
             rows,
             count: self.handed_out,
-            last: self.read_all && self.ready.is_empty(),
+            last: cursor.read_all && cursor.rows.is_empty() && self.ahead.is_empty(),
             snapshot: None,
+            outputs: std::mem::take(&mut cursor.outputs),
+            reads_further: !self.spec.further.is_empty(),
         }
     }
-}
-
-/// The part of a range that a scan has covered when it returns `last`.
-fn up_to(range: KeyRange, last: Key, reverse: bool) -> KeyRange {
-    if reverse {
-        KeyRange { start: last, ..range }
-    } else {
-        KeyRange {
-            end: Some(last.successor()),
-            ..range
-        }
-    }
-}
-
-/// The row of an own write, if it passes the scan's predicates.
-fn own_row(spec: &ScanSpec, key: &Key, value: &Bytes) -> Option<Row> {
-    predicate::all_hold(&spec.predicates, value).then(|| Row {
-        key: key.0.clone(),
-        value: if spec.keys_only || spec.count_only {
-            Bytes::new()
-        } else {
-            value.clone()
-        },
-        timestamp: 0,
-    })
 }

@@ -65,6 +65,11 @@ impl Shards {
         self.borders.is_empty()
     }
 
+    /// The end of the part that has this key. `None`: it is the last part.
+    pub(crate) fn end_of_part(&self, key: &Key) -> Option<&Key> {
+        self.borders.iter().find(|border| *border > key)
+    }
+
     /// Groups the keys by part.
     pub(crate) fn divide(&self, keys: Vec<Bytes>) -> Vec<KeyGroup> {
         let mut groups: BTreeMap<usize, KeyGroup> = BTreeMap::new();

@@ -49,7 +49,11 @@ impl Protocol for Read {
             Some(storage_read::Read::Get(get)) => get.keys.iter().map(|key| key.len() + 4).sum(),
             Some(storage_read::Read::Scan(scan)) => {
                 let predicates: usize = scan.predicates.iter().map(|test| test.operand.len() + 8).sum();
-                scan.start.len() + scan.end.len() + predicates
+                let further = scan
+                    .further
+                    .iter()
+                    .map(|span| span.start.len() + span.end.len() + 8);
+                scan.start.len() + scan.end.len() + predicates + further.sum::<usize>() + scan.program.len()
             }
             Some(storage_read::Read::Closed(closed)) => closed.start.len() + closed.end.len(),
             None => 0,
@@ -134,6 +138,11 @@ impl StorageNodes {
         }
     }
 
+    /// Which keys the same nodes hold.
+    pub(crate) fn shards(&self) -> &Shards {
+        &self.shards
+    }
+
     /// Reads keys at a snapshot. The values are in the order of the keys.
     pub(crate) async fn get(
         &self,
@@ -213,6 +222,10 @@ impl StorageNodes {
             part.end.clone().filter(|_| part.end != wanted.end)
         };
         let key = part.start.clone();
+        if let Some(end) = self.shards.end_of_part(&key) {
+            scan.further
+                .retain(|span| !span.end.is_empty() && span.end <= end.0);
+        }
         (scan.start, scan.end) = convert::range_to_bytes(part);
         let read = storage_read::Read::Scan(scan);
         let span = Measured { span, beside: false };

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use meridian_types::{
     Attempt, CommitToken, Epoch, Key, KeyRange, LogBase, Lsn, Position, StreamId, Timestamp, TxnId, Write,
+    limits,
 };
 
-use crate::error::KvError;
+use crate::error::{KvError, check_limit};
 use crate::{internal, v1};
 
 impl From<Position> for internal::Position {
@@ -147,6 +148,35 @@ pub fn range_from_bytes(start: Bytes, end: Bytes) -> KeyRange {
     KeyRange {
         start: Key(start),
         end: (!end.is_empty()).then_some(Key(end)),
+    }
+}
+
+/// The further ranges of a scan. Refused unless each begins at or after the end of the one before.
+pub fn ascending_ranges(first: &KeyRange, further: Vec<v1::KeySpan>) -> Result<Vec<KeyRange>, KvError> {
+    let bytes = further.iter().map(|span| span.start.len() + span.end.len()).sum();
+    check_limit(
+        "further ranges of one scan",
+        further.len(),
+        limits::MAX_BATCH_KEYS,
+    )?;
+    check_limit(
+        "bytes of the ranges of one scan",
+        bytes,
+        limits::MAX_SCAN_RANGE_BYTES,
+    )?;
+    let further = further
+        .into_iter()
+        .map(|span| range_from_bytes(span.start, span.end));
+    let further: Vec<KeyRange> = further.collect();
+    let follows = |(before, range): (&KeyRange, &KeyRange)| {
+        !before.is_empty() && !range.is_empty() && before.end.as_ref().is_some_and(|end| *end <= range.start)
+    };
+    let is_ascending = [first].into_iter().chain(&further).zip(&further).all(follows);
+    match is_ascending {
+        true => Ok(further),
+        false => Err(KvError::invalid(
+            "the ranges of a scan must be ascending, disjoint and not empty",
+        )),
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `stream`, `batches` | batches of limited size, and their memory |
 //! | `operators` | starts operators; filters and projections |
 //! | `scan`, `rows` | reads tables; rows as keys and values |
+//! | `pushdown` | scans whose rows storage nodes filter, project and aggregate |
 //! | `point` | point queries, without a transaction |
 //! | `join`, `group`, `window`, `sort`, `set`, `cte`, `functions` | the other operators |
 //! | `hash_join`, `tables` | joins by hashing; rows and hash tables in flat arrays |
@@ -52,6 +53,7 @@ mod operators;
 mod parents;
 pub mod point;
 mod prefetch;
+mod pushdown;
 mod referential_actions;
 mod referring;
 mod rows;

@@ -37,6 +37,11 @@ impl Measures {
         operators.get(&key).copied()
     }
 
+    /// Counts rows of a part of an operator.
+    pub(crate) fn add_rows(&self, key: usize, rows: usize) {
+        self.change(key, |measure| measure.rows += rows as u64);
+    }
+
     fn change(&self, key: usize, change: impl FnOnce(&mut Measure)) {
         let mut operators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         change(operators.entry(key).or_default());

@@ -84,6 +84,7 @@ impl Run {
             Plan::HashLookup(lookup) => self.hash_lookup(lookup, env),
             Plan::Join(join) => self.join(join, None, env),
             Plan::Aggregate(grouping) => self.group(grouping, env),
+            Plan::PartialAggregate(partial) => self.partial_aggregate(partial, env),
             Plan::Window(input, calls) => self.window(input, calls, env),
             Plan::Sort(input, keys) => self.sort(input, keys, None, env),
             Plan::Distinct(input, keys) => self.distinct(input, keys, env),

@@ -53,10 +53,13 @@ impl Run {
         map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
         self.transaction.locks.note_read(scan.table.storage);
-        self.decoded(scan, env, for_update, map)
+        match &scan.pushdown {
+            Some(pushdown) => self.pushed_scan((scan, pushdown), env, for_update, map),
+            None => self.decoded(scan, env, for_update, map),
+        }
     }
 
-    fn decoded<'a, R: Made + Send + 'a>(
+    pub(super) fn decoded<'a, R: Made + Send + 'a>(
         &'a self,
         scan: &'a TableScan,
         env: Arc<Env>,
@@ -135,7 +138,7 @@ impl Run {
 }
 
 /// How many entries to ask for at first; 0: all.
-fn first_page(scan: &TableScan, env: &Env) -> SqlResult<u64> {
+pub(super) fn first_page(scan: &TableScan, env: &Env) -> SqlResult<u64> {
     let mut rows = 0_u64;
     for count in &scan.limit {
         rows = rows.saturating_add(count.eval(&[], env)?.as_int().map_or(0, i64::unsigned_abs));

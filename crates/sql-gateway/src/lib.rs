@@ -7,7 +7,7 @@
 //! | `login` | ends the sessions of removed users and of old passwords |
 //! | `tasks` | background work, and since when it fails |
 //! | `users` | the cluster's users and roles, for the engine |
-//! | `store` | the cluster as the engine's store |
+//! | `store`, `pages` | the cluster as the engine's store |
 //! | `shared_reads` | reads the keys of several sessions in one request |
 //! | `temp_files` | the files that statements spill to |
 //! | `service` | the role `sql` of a node |
@@ -15,6 +15,7 @@
 
 mod gate;
 mod login;
+mod pages;
 mod service;
 mod shared_reads;
 mod store;
@@ -41,6 +42,7 @@ use tokio_util::sync::CancellationToken;
 
 use gate::ClusterGate;
 pub use meridian_sql::engine::check_default;
+pub use meridian_sql::pushdown::start as start_program;
 pub use service::{Config, start, start_with, start_within};
 pub use store::ClientStore;
 use tasks::Tasks;

@@ -10,13 +10,16 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use meridian_client::{
     Client, CommitOptions, Error, Hop, Isolation, Key, KeyRange, KvError, Lock, LockEntry, LockOutcome,
-    LockRequest, Locker, LockerId, ScanOptions, Timestamp, Txn, TxnOptions,
+    LockRequest, Locker, LockerId, RangesRequest, ScanOptions, Timestamp, Txn, TxnOptions,
 };
 use meridian_sql::error::{ErrorNames, state};
-use meridian_sql::store::{self, Begin, KeyValue, Outcome, Pages, Scan, Store, Transaction, Validation};
+use meridian_sql::store::{
+    self, Begin, Outcome, Pages, ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
+};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::ClusterVersion;
 
+use crate::pages::{ClientPages, RangesPages};
 use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
 
@@ -224,6 +227,33 @@ impl Transaction for ClientTransaction {
         .boxed()
     }
 
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        async move {
+            let mut request = RangesRequest::default();
+            request.ranges = ranges;
+            let pages = self.handle.scan_ranges(request).await.map_err(error)?;
+            Ok(Box::new(RangesPages(pages)) as Box<dyn Pages>)
+        }
+        .boxed()
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        async move {
+            if scan.for_update {
+                self.needs_commit.store(true, Relaxed);
+            }
+            let mut request = RangesRequest::default();
+            (request.ranges, request.program) = (scan.ranges, scan.program);
+            (request.first_page_rows, request.for_update) = (scan.first_page_rows, scan.for_update);
+            let pages = self.handle.scan_ranges(request).await.map_err(error)?;
+            Ok(Some(Box::new(RangesPages(pages)) as Box<dyn ProgramPages>))
+        }
+        .boxed()
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move { self.change().put(Key(key), value).await.map_err(error) }.boxed()
     }
@@ -357,18 +387,6 @@ impl store::Locker for ClientLocker {
     }
 }
 
-struct ClientPages(meridian_client::Scan);
-
-impl Pages for ClientPages {
-    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
-        async move {
-            let page = self.0.next_page().await.map_err(error)?;
-            Ok(page.into_iter().map(|row| (row.key.0, row.value)).collect())
-        }
-        .boxed()
-    }
-}
-
 fn exceeds_limit(error: &Error) -> bool {
     matches!(error.kv(), Some(KvError::LimitExceeded { .. }))
 }
@@ -393,7 +411,7 @@ fn hop(hop: &Hop) -> store::Hop {
 }
 
 /// The error of a cluster as clients of PostgreSQL know it.
-fn error(error: Error) -> SqlError {
+pub(crate) fn error(error: Error) -> SqlError {
     let shown = error.to_string();
     let Some(kv) = error.kv() else {
         return SqlError::new(state::CONNECTION_FAILURE, shown);

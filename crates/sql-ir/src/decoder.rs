@@ -14,6 +14,8 @@ use crate::plan::TableScan;
 
 /// The type of arrays of bigint. In keys, an array of an enum looks like one.
 const BIGINTS: Oid = Oid(1016);
+/// More than any table has columns.
+const MAX_WIDTH: usize = 2_048;
 
 /// Decodes some columns. Its serialized form is sent to storage nodes, also of other releases.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -121,6 +123,17 @@ impl RowDecoder {
         };
         index == 0
             || wanted.all(|position| is_in(index, position) || is_in(0, position) || is_included(position))
+    }
+
+    /// Whether one from another node needs little memory, and decodes no value of its own or from a
+    /// key that is nested more deeply than this.
+    pub(crate) fn is_bounded(&self, nesting: usize) -> bool {
+        let is_json =
+            |column: &KeyColumn| [Some(Oid(column.ty)), Oid(column.ty).element()].contains(&Some(Oid::JSONB));
+        let mut missing = self.stored.iter().filter_map(|column| column.missing.as_deref());
+        self.width <= MAX_WIDTH
+            && missing.all(|value| row::max_nesting(value) <= nesting)
+            && !self.indexed.iter().chain(&self.primary).any(is_json)
     }
 
     /// Decodes an entry into a row that is empty, or that holds an earlier result. The other

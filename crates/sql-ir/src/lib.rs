@@ -12,6 +12,7 @@ pub mod function;
 pub mod logical;
 pub mod plan;
 pub mod privileges;
+pub mod pushdown;
 pub mod statistics;
 pub mod store;
 

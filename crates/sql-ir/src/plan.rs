@@ -5,6 +5,7 @@
 
 mod bounds;
 mod modify;
+mod pushdown;
 mod subplan;
 mod walk;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 pub use bounds::{KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::{Oid, Type};
 pub use modify::{ConflictUpdate, Modify, OnConflict, Operation};
+pub use pushdown::{PartialAggregate, Pushdown, TopRows};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
 
 use crate::catalog::Table;
@@ -77,6 +79,8 @@ pub enum Plan {
     Join(Box<Join>),
     /// Groups rows.
     Aggregate(Box<Grouping>),
+    /// Reads a table, and lets storage nodes group the rows of each page.
+    PartialAggregate(Box<PartialAggregate>),
     /// Appends the value of each window function to the row.
     Window(Box<Plan>, Vec<WindowCall>),
     /// Sorts. Rows with equal keys keep their order.
@@ -154,6 +158,8 @@ pub struct TableScan {
     pub projection: Option<Box<[bool]>>,
     /// Whether the entries of a secondary index have all decoded columns, so that no row is read.
     pub is_index_only: bool,
+    /// What storage nodes do for it.
+    pub pushdown: Option<Box<Pushdown>>,
     /// How many entries the optimizer expects it to read, before the filter and without a limit.
     pub entries: f64,
     /// What the optimizer expects after the filter.
@@ -175,6 +181,7 @@ impl TableScan {
             limit: Vec::new(),
             projection: None,
             is_index_only: false,
+            pushdown: None,
             entries: 0.0,
             estimate: Estimate::default(),
         }

@@ -75,6 +75,34 @@ pub trait Pages: Send {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>>;
 }
 
+/// A scan whose entries storage nodes may evaluate.
+#[derive(Clone, Debug)]
+pub struct ProgramScan {
+    /// Ascending, disjoint ranges of one index.
+    pub ranges: Vec<(Bytes, Bytes)>,
+    /// What they compute: see [`crate::pushdown`].
+    pub program: Bytes,
+    /// The first page needs only so many rows; 0: all are needed.
+    pub first_page_rows: u64,
+    /// Check at the commit that no other transaction has changed the ranges.
+    pub for_update: bool,
+}
+
+/// A page of such a scan.
+#[derive(Clone, Debug)]
+pub struct ProgramPage {
+    /// What the program has computed from some entries.
+    pub outputs: Vec<Bytes>,
+    /// The entries after those, which it has not evaluated.
+    pub entries: Vec<KeyValue>,
+}
+
+/// Its pages, in the order of their keys.
+pub trait ProgramPages: Send {
+    /// The next page, which may be empty; `None` after the last.
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>>;
+}
+
 /// Reads all keys of a range.
 pub async fn read_range(txn: &dyn Transaction, (start, end): (Bytes, Bytes)) -> SqlResult<Vec<KeyValue>> {
     let scan = Scan {
@@ -169,6 +197,13 @@ pub trait Transaction: Send + Sync {
     /// would, in the order of the keys.
     fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         Box::pin(scan_each(self, ranges))
+    }
+    /// The same with a program. `None`: the store runs none.
+    fn scan_with_program(
+        &self,
+        _scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        Box::pin(async { Ok(None) })
     }
     /// Sets a key.
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>>;

@@ -44,6 +44,7 @@ pub fn estimate_operator(plan: &Plan, inputs: &[Estimate]) -> Estimate {
         (Plan::Scan(scan), _) => return scan.estimate,
         (Plan::Join(join), _) => return join.estimate,
         (Plan::Aggregate(grouping), _) => return grouping.estimate,
+        (Plan::PartialAggregate(partial), _) => return partial.estimate,
         (Plan::HashLookup(lookup), [indexed, ..]) if lookup.indexed.is_some() => return *indexed,
         (Plan::Values(rows), _) => (count(rows.len()), count(rows.len()) * OUTPUT),
         (_, []) => (DEFAULT_ROWS, DEFAULT_ROWS * OUTPUT),

@@ -8,6 +8,7 @@
 //! | `restriction`, `access_path`, `ordering` | the cheapest index for conditions, order and limit |
 //! | `join_order` | the order and the methods of joins |
 //! | `lower` | asks these for their choices, and assigns positions to columns |
+//! | `storage` | chooses what storage nodes do for the scans |
 //!
 //! A plan can be kept for further executions as long as its [`Assumptions`] hold.
 #![forbid(unsafe_code)]
@@ -28,6 +29,7 @@ mod pullup;
 mod pushdown;
 mod restriction;
 mod rewrite;
+mod storage;
 
 use std::sync::Arc;
 
@@ -91,7 +93,8 @@ pub fn optimize_with(
     let constants = constant_env(&env.context, &env.catalog);
     rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
     let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
-    let plan = lower::statement(relation, &estimator)?;
+    let mut plan = lower::statement(relation, &estimator)?;
+    storage::push_down(&mut plan, &env.context);
     Ok((plan::Query { plan, columns }, estimator.into_assumptions()))
 }
 

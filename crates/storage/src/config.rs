@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_types::{ClusterId, KeyRange, NodeName, limits};
+use meridian_types::{ClusterId, KeyRange, NodeName, StartProgram, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::store::{Base, Engine};
@@ -30,6 +30,10 @@ pub struct Config {
     /// The data that the cluster began with. Follows from the cluster's configuration.
     #[serde(skip)]
     pub origin: Origin,
+    /// Starts the programs that SQL engines send with their scans. Without it, the node returns
+    /// rows instead. Not an operator's setting.
+    #[serde(skip)]
+    pub programs: Option<StartProgram>,
     /// The engine that keeps the versions: `fjall` or `sled`. Without this setting, the engine
     /// whose files are in the directory, and fjall if it is empty. Files of the other engine are
     /// refused.
@@ -137,6 +141,7 @@ impl Default for Config {
             keys: KeyRange::all(),
             peers: Vec::new(),
             origin: Origin::Empty,
+            programs: None,
             engine: None,
             cache_bytes: 128 << 20,
             newest_cache_bytes: 128 << 20,

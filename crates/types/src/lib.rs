@@ -12,6 +12,7 @@ mod key;
 pub mod limits;
 mod lock;
 pub mod mutation;
+mod program;
 mod range_map;
 mod tables;
 mod time;
@@ -27,6 +28,7 @@ pub use lock::{
     Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,
     LockWaiting, LockerId,
 };
+pub use program::{Program, StartProgram};
 pub use range_map::{
     Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,
     Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,

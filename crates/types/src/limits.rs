@@ -37,7 +37,11 @@ pub const OUTCOME_RETENTION: Duration = Duration::from_secs(10 * 60);
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// About how many bytes one message of a scan carries (at least one row, whatever its size).
 pub const SCAN_PAGE_BYTES: usize = 256 << 10;
-/// Most keys of one batch read.
+/// Most bytes that the bounds of the further ranges of one scan may have together.
+pub const MAX_SCAN_RANGE_BYTES: usize = 2 << 20;
+/// Longest program of a scan, in bytes.
+pub const MAX_PROGRAM_BYTES: usize = 128 << 10;
+/// Most keys of one batch read, and most further ranges of one scan.
 pub const MAX_BATCH_KEYS: usize = 10_000;
 /// Most open savepoints of a transaction.
 pub const MAX_SAVEPOINTS: usize = 1_000;

@@ -7,6 +7,7 @@ pub const TABLES_PREFIX: &[u8] = b"\xffS";
 pub const TABLES_CATALOG: &[u8] = b"\xffSc";
 
 /// Whether a key belongs to SQL.
+#[inline]
 pub fn is_table_key(key: &[u8]) -> bool {
     key.starts_with(TABLES_PREFIX)
 }

@@ -479,6 +479,7 @@ impl Node {
                 .map_or(default.sweep_interval_ms, |_| 3_600_000),
             checkpoint_chunk: chunk,
             checkpoint_writer: meridian_storage::Writer::Task,
+            programs: Some(meridian_sql_gateway::start_program),
             ..default
         }
     }

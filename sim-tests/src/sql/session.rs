@@ -45,10 +45,11 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(name: &str, engine: &Arc<Engine>, level: Level, rng: StdRng) -> SqlResult<Self> {
-        let settings = match level {
-            Level::Snapshot => Vec::new(),
-            Level::ReadCommitted => vec![("meridian.read_committed".to_owned(), "on".to_owned())],
-        };
+        // The tables are too small for the optimizer to choose it.
+        let mut settings = vec![("meridian.pushdown".to_owned(), "always".to_owned())];
+        if level == Level::ReadCommitted {
+            settings.push(("meridian.read_committed".to_owned(), "on".to_owned()));
+        }
         Ok(Self {
             name: name.to_owned(),
             level,

@@ -255,6 +255,7 @@ impl Session {
             count: pages.count,
             last,
             snapshot: pages.snapshot,
+            ..v1::ScanPage::default()
         };
         if last {
             self.scans.remove(&scan);

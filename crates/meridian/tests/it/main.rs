@@ -16,6 +16,7 @@ mod new_identity;
 mod placement;
 mod postgres;
 mod process;
+mod pushdown;
 mod ranges;
 mod regions;
 mod resends;

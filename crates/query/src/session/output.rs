@@ -108,11 +108,11 @@ pub(super) fn size(queued: &Queued) -> usize {
         Some(Reply::Value(got)) => value(got),
         Some(Reply::Values(got)) => got.values.iter().map(value).sum(),
         Some(Reply::Executed(executed)) => executed.values.iter().map(value).sum(),
-        Some(Reply::Page(page)) => page
-            .rows
-            .iter()
-            .map(|row| row.key.len() + row.value.len() + 24)
-            .sum(),
+        Some(Reply::Page(page)) => {
+            let rows = page.rows.iter().map(|row| row.key.len() + row.value.len() + 24);
+            rows.chain(page.outputs.iter().map(|output| output.len() + 8))
+                .sum()
+        }
         Some(Reply::Locks(locks)) => prost::Message::encoded_len(locks),
         Some(Reply::Locked(locked)) => 3 * locked.taken.len(),
         Some(Reply::Error(_)) => 256,

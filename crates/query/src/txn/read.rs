@@ -74,32 +74,27 @@ impl Txn {
     /// Issues a scan.
     pub(crate) fn issue_scan(self: &Arc<Self>, spec: ScanSpec) -> KvResult<Scan> {
         let checked = self.checks_reads(spec.for_update)?;
+        if !spec.program.is_empty() && !self.options.changes_tables {
+            return Err(KvError::invalid(
+                "a program is for transactions of SQL engines, which begin with changes_tables",
+            ));
+        }
+        let further = spec.further.into_iter().map(|range| self.rights.scan(range));
         let spec = ScanSpec {
             range: self.rights.scan(spec.range)?,
+            further: further.collect::<Result<_, _>>()?,
             ..spec
         };
         let (own, deleted, snapshot) = {
             let mut state = self.lock();
             self.check(&state)?;
             state.last_used = Instant::now();
-            state.repeatable.on_range(&spec.range);
+            spec.ranges().for_each(|range| state.repeatable.on_range(range));
             let snapshot = state.snapshots.for_read(self.start.get());
-            (
-                state.buffer.slice(&spec.range),
-                state.buffer.deleted().clone(),
-                snapshot,
-            )
+            let own = spec.ranges().flat_map(|range| state.buffer.slice(range));
+            (own.collect(), state.buffer.deleted().clone(), snapshot)
         };
-        let mut held = self.reserve();
-        held.resize(Scan::held_bytes(own.len()))?;
-        Ok(Scan::new(
-            self.clone(),
-            snapshot,
-            spec,
-            checked,
-            (own, deleted),
-            held,
-        ))
+        Scan::new(self.clone(), snapshot, spec, checked, (own, deleted))
     }
 
     /// Adds keys to those checked at commit.

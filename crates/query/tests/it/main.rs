@@ -8,6 +8,7 @@ mod cluster;
 mod commits;
 mod limits;
 mod locks;
+mod programs;
 mod ranges;
 mod reads;
 mod refreshes;

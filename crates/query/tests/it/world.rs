@@ -310,6 +310,34 @@ impl Core {
         }
     }
 
+    /// Goes on with the further ranges, and lists the rows if there is any program.
+    fn scan_further(&self, scan: &ScanKeys, at: Timestamp) -> ScannedPage {
+        let mut page = self.scan(scan.clone(), at);
+        for v1::KeySpan { start, end } in scan.further.iter().cloned() {
+            if page.more || page.rows.len() >= self.page_rows {
+                break;
+            }
+            let next = self.scan(
+                ScanKeys {
+                    start,
+                    end,
+                    ..scan.clone()
+                },
+                at,
+            );
+            page.rows.extend(next.rows);
+            (page.more, page.resume) = (next.more, next.resume);
+            page.further_begun += 1;
+        }
+        if !scan.program.is_empty() {
+            let rows = page.rows.drain(..);
+            page.output = rows
+                .flat_map(|row| [&row.key[..], b"=", &row.value, b";"].concat())
+                .collect();
+        }
+        page
+    }
+
     fn scan(&self, scan: ScanKeys, at: Timestamp) -> ScannedPage {
         let range = range_from_bytes(scan.start, scan.end);
         let keys = self.versions.range::<[u8], _>(range.bounds()).map(|(key, _)| key);
@@ -383,7 +411,10 @@ impl FakeStorage {
                 );
                 return;
             }
-            storage_read::Read::Scan(scan) => (scan.start.clone(), scan.end.clone()),
+            storage_read::Read::Scan(scan) => (
+                scan.start.clone(),
+                scan.further.last().map_or(&scan.end, |last| &last.end).clone(),
+            ),
             storage_read::Read::Closed(query) => (query.start.clone(), query.end.clone()),
         };
         let asked = range_from_bytes(asked.0, asked.1);
@@ -441,7 +472,11 @@ impl FakeStorage {
             storage_read::Read::Get(GetKeys { keys }) => storage_read_reply::Result::Got(GotKeys {
                 values: keys.iter().map(|key| core.read(key, at)).collect(),
             }),
-            storage_read::Read::Scan(scan) => storage_read_reply::Result::Page(core.scan(scan, at)),
+            // It stands for an older node.
+            storage_read::Read::Scan(scan) if name == "st-2" => {
+                storage_read_reply::Result::Page(core.scan(scan, at))
+            }
+            storage_read::Read::Scan(scan) => storage_read_reply::Result::Page(core.scan_further(&scan, at)),
             storage_read::Read::Closed(_) => {
                 storage_read_reply::Result::Closed(ClosedAnswer { closed: closed.0 })
             }

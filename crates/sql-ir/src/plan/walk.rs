@@ -16,6 +16,7 @@ impl Plan {
         with_stack(|| match self {
             Self::Values(_)
             | Self::Scan(_)
+            | Self::PartialAggregate(_)
             | Self::System(_)
             | Self::Input
             | Self::Cte(..)

@@ -85,6 +85,38 @@ pub fn decode_columns(bytes: &[u8], is_wanted: impl Fn(u32) -> bool) -> SqlResul
     Ok(values)
 }
 
+/// Appends a row with only the columns that have these ascending ids, without decoding them.
+#[inline]
+pub fn copy_columns(bytes: &[u8], ids: &[u32], out: &mut Vec<u8>) -> SqlResult<()> {
+    let (mut reader, mut previous) = (Reader::new(bytes)?, 0u32);
+    for id in ids {
+        while reader.column().is_some_and(|column| column < *id) {
+            reader.skip()?;
+        }
+        if let Some((column, kind)) = reader.next.filter(|(column, _)| column == id) {
+            let from = reader.bytes;
+            skip_value(kind, &mut reader.bytes)?;
+            append_unsigned(
+                u64::from(column.wrapping_sub(previous)) * KINDS + u64::from(kind),
+                out,
+            );
+            out.extend_from_slice(&from[..from.len() - reader.bytes.len()]);
+            previous = column;
+            reader.advance(column)?;
+        }
+    }
+    Ok(())
+}
+
+/// An upper bound for how deeply a value of a row is nested. Each level within a value begins with
+/// the kind of an array or a record, or with that of an array or an object of jsonb.
+pub fn max_nesting(bytes: &[u8]) -> usize {
+    1 + bytes
+        .iter()
+        .filter(|byte| matches!(byte, 5 | 6 | 23 | 24))
+        .count()
+}
+
 /// Reads a row value by value.
 pub struct Reader<'a> {
     /// What follows after the kind of the next value.

@@ -8,7 +8,7 @@ use super::units::Unit::{self, Blocks, Bytes, Kilobytes, Milliseconds, Seconds};
 
 /// The settings besides `search_path` on which a bound statement can depend, mostly through its
 /// constants. A change of one invalidates cached plans.
-pub(super) const READ_BY_BINDER: [&str; 13] = [
+pub(super) const READ_BY_BINDER: [&str; 14] = [
     "array_nulls",
     "bytea_output",
     "datestyle",
@@ -18,6 +18,7 @@ pub(super) const READ_BY_BINDER: [&str; 13] = [
     "extra_float_digits",
     "intervalstyle",
     "meridian.optimizer",
+    "meridian.pushdown",
     "quote_all_identifiers",
     "session_replication_role",
     "timezone",
@@ -179,6 +180,7 @@ pub static SETTINGS: &[Setting] = &[
     choice("meridian.limits", "default", &["default", "dsql"]),
     switch("meridian.optimizer", "on"),
     switch("meridian.ordered_sequences", "off"),
+    choice("meridian.pushdown", "on", &["on", "off", "always"]),
     switch("meridian.read_committed", "off"),
     integer("meridian.spill_rows", "0", 0, MAX),
     integer("min_parallel_index_scan_size", "64", 0, 715_827_882).unit(Blocks).hint(),

@@ -25,7 +25,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Begin, Hop, Pages, Scan, Store, Transaction, Validation};
+use meridian_sql_ir::store::{
+    Begin, Hop, Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
+};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
@@ -306,6 +308,28 @@ impl Transaction for BulkLoad {
         .boxed()
     }
 
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        async move {
+            match scan.ranges.first() {
+                Some((start, _)) if self.is_ahead(start).await => {
+                    let txn = self.reading().await?;
+                    let pages = txn
+                        .scan_with_program(ProgramScan {
+                            for_update: false,
+                            ..scan
+                        })
+                        .await?;
+                    Ok(pages.map(|pages| Box::new(HeldPages { pages, _txn: txn }) as Box<dyn ProgramPages>))
+                }
+                _ => self.main.scan_with_program(scan).await,
+            }
+        }
+        .boxed()
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             if let Some(storage) = self.ahead_of(&key).await {
@@ -429,12 +453,18 @@ impl Transaction for BulkLoad {
 }
 
 /// Pages whose transaction lives as long as they are read.
-struct HeldPages {
-    pages: Box<dyn Pages>,
+struct HeldPages<P: ?Sized> {
+    pages: Box<P>,
     _txn: Arc<dyn Transaction>,
 }
 
-impl Pages for HeldPages {
+impl ProgramPages for HeldPages<dyn ProgramPages> {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
+        self.pages.next()
+    }
+}
+
+impl Pages for HeldPages<dyn Pages> {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<meridian_sql_ir::store::KeyValue>>> {
         self.pages.next()
     }

@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
-use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction, Validation};
+use meridian_sql_ir::store::{Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
@@ -202,6 +202,13 @@ impl Transaction for Cached {
 
     fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         self.inner.scan_ranges(ranges)
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        self.inner.scan_with_program(scan)
     }
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {

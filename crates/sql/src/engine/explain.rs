@@ -2,6 +2,7 @@
 
 mod options;
 mod output;
+mod pushdown;
 mod titles;
 mod tree;
 

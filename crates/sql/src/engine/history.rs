@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction, Validation};
+use meridian_sql_ir::store::{Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Addition;
 
@@ -415,6 +415,16 @@ impl Transaction for History {
             self.note_span(start, end, self.is_serializable);
         }
         self.inner.scan_ranges(ranges)
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        for (start, end) in &scan.ranges {
+            self.note_span(start, end, scan.for_update || self.is_serializable);
+        }
+        self.inner.scan_with_program(scan)
     }
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {

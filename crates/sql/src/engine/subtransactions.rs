@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_sql_ir::store::{Hop, Pages, Scan, Transaction, Validation};
+use meridian_sql_ir::store::{Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -330,6 +330,13 @@ impl Transaction for Subtransactions {
 
     fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         self.0.inner.scan_ranges(ranges)
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        self.0.inner.scan_with_program(scan)
     }
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {

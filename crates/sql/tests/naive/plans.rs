@@ -54,6 +54,15 @@ async fn plans_are_as_recorded() {
         .collect();
     assert!(!paths.is_empty());
     for path in paths {
+        // Its lines would only distract from the other passes.
+        let pushdown = if path.ends_with("storage.plan") {
+            "on"
+        } else {
+            "off"
+        };
+        rows(&mut session, &format!("SET meridian.pushdown = {pushdown}"))
+            .await
+            .unwrap();
         let mut records = Vec::new();
         for expected in fs::read_to_string(&path).unwrap().trim_end().split("\n\n") {
             let found = record(&mut session, expected.split(SEPARATOR).next().unwrap()).await;

@@ -1,33 +1,31 @@
 //! Evaluates one read in chunks.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_protocol::closing::ClosedMap;
 use meridian_protocol::events;
 use meridian_protocol::visibility::{Consulted, Version};
 use meridian_rpc::KvError;
-use meridian_rpc::convert::range_from_bytes;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
-use meridian_rpc::internal::{GetKeys, GotKeys, ScanKeys, ScannedPage};
-use meridian_rpc::predicate;
-use meridian_rpc::v1::{GetResponse, Predicate, Row};
+use meridian_rpc::internal::{GetKeys, GotKeys};
+use meridian_rpc::v1::GetResponse;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, RangeId, RangeMap, Timestamp, limits};
 
 use super::prefetch::Lookup;
+use super::scan::Scan;
 use crate::config::Config;
 use crate::error::StoreError;
-use crate::store::{Direction, VersionStore};
+use crate::store::VersionStore;
 
 /// The most bytes of values in the answer to one `GetKeys`, so that it fits into a message with
 /// others. Larger answers are refused, never truncated.
 const MAX_GOT_BYTES: usize = 12 << 20;
 /// The approximate size of a row without its key and value, in bytes.
-const ROW_OVERHEAD_BYTES: usize = 24;
+pub(super) const ROW_OVERHEAD_BYTES: usize = 24;
 
 /// A validated read and its progress.
 pub(super) enum Job {
@@ -82,7 +80,7 @@ impl Job {
                 }
                 Ok(ranges)
             }
-            Self::Scan(scan) => ranges_of(map, &scan.remaining),
+            Self::Scan(scan) => ranges_of(map, &scan.span()),
         }
     }
 
@@ -90,7 +88,7 @@ impl Job {
     pub fn is_complete(&self, closed: &ClosedMap, range: RangeId, at: Timestamp) -> bool {
         let is_free = match self {
             Self::Get(get) => get.keys.iter().all(|key| closed.covers_key(range, at, key)),
-            Self::Scan(scan) => closed.covers_keys(range, at, &scan.remaining),
+            Self::Scan(scan) => closed.covers_keys(range, at, &scan.span()),
         };
         is_free || (is_broken(Rule::InFlight) && closed.reach(range) >= at)
     }
@@ -102,7 +100,7 @@ impl Job {
                 let (first, last) = (get.keys.iter().min()?, get.keys.iter().max()?);
                 Some(KeyRange::new(Key(first.clone()), Key(last.clone()).successor()))
             }
-            Self::Scan(scan) => Some(scan.remaining.clone()),
+            Self::Scan(scan) => Some(scan.span()),
         }
     }
 
@@ -117,11 +115,7 @@ impl Job {
                     .filter(|key| !store.is_cached(key, at));
                 missing.cloned().map(Lookup::Key).collect()
             }
-            Self::Scan(scan) => vec![Lookup::Chunk {
-                keys: scan.remaining.clone(),
-                direction: scan.direction,
-                steps: steps.min(usize::try_from(scan.rows_wanted).unwrap_or(usize::MAX)),
-            }],
+            Self::Scan(scan) => scan.lookups(steps),
         }
     }
 
@@ -253,126 +247,5 @@ impl Get {
         }
         let values = std::mem::take(&mut self.values);
         Ok(Step::Done(Answer::Got(GotKeys { values }), self.consulted))
-    }
-}
-
-/// One page of a scan.
-pub(super) struct Scan {
-    remaining: KeyRange,
-    direction: Direction,
-    keys_only: bool,
-    count_only: bool,
-    predicates: Vec<Predicate>,
-    rows_wanted: u64,
-    bytes_wanted: usize,
-    /// How many more keys the page may look at.
-    keys_left: usize,
-    page: ScannedPage,
-    bytes: usize,
-    consulted: Consulted,
-}
-
-impl Scan {
-    fn new(scan: ScanKeys, config: &Config) -> KvResult<Self> {
-        predicate::check(&scan.predicates)?;
-        let asked = usize::try_from(scan.page_bytes).unwrap_or(usize::MAX);
-        Ok(Self {
-            remaining: range_from_bytes(scan.start, scan.end),
-            direction: if scan.reverse {
-                Direction::Reverse
-            } else {
-                Direction::Forward
-            },
-            keys_only: scan.keys_only,
-            count_only: scan.count_only,
-            predicates: scan.predicates,
-            rows_wanted: if scan.limit == 0 { u64::MAX } else { scan.limit },
-            bytes_wanted: if asked == 0 {
-                config.page_bytes
-            } else {
-                asked.min(config.max_page_bytes)
-            },
-            keys_left: config.page_keys,
-            page: ScannedPage::default(),
-            bytes: 0,
-            consulted: Consulted::new(),
-        })
-    }
-
-    fn step(&mut self, store: &dyn VersionStore, at: Timestamp, steps: usize) -> Result<Step, StoreError> {
-        let steps = steps.clamp(1, self.keys_left.max(1));
-        let range = self.remaining.clone();
-        let (mut looked_at, mut is_full) = (0, false);
-        let resume = store.walk(&range, at, self.direction, steps, &mut |key, version| {
-            looked_at += 1;
-            is_full = self.visit(key, version);
-            if is_full {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        })?;
-        // A chunk that found only newer versions counts as work too.
-        let worked = if resume.is_some() && !is_full {
-            steps
-        } else {
-            looked_at
-        };
-        self.keys_left = self.keys_left.saturating_sub(worked);
-        self.log_read(&range, resume.as_ref(), at);
-        let is_last = resume.is_none();
-        if let Some(resume) = resume {
-            match self.direction {
-                Direction::Forward => self.remaining.start = resume,
-                Direction::Reverse => self.remaining.end = Some(resume),
-            }
-        }
-        if !is_last && !is_full && self.keys_left > 0 {
-            return Ok(Step::More);
-        }
-        let mut page = std::mem::take(&mut self.page);
-        page.more = !is_last;
-        if page.more {
-            page.resume = match self.direction {
-                Direction::Forward => self.remaining.start.0.clone(),
-                Direction::Reverse => self.remaining.end.take().unwrap_or_default().0,
-            };
-        }
-        Ok(Step::Done(Answer::Page(page), self.consulted))
-    }
-
-    /// Reports the scanned part of the range, up to `resume` in the direction of the scan, to the
-    /// trace checker.
-    fn log_read(&self, range: &KeyRange, resume: Option<&Key>, at: Timestamp) {
-        let (start, end) = match (self.direction, resume) {
-            (Direction::Forward, Some(resume)) => (&range.start, Some(resume)),
-            (Direction::Reverse, Some(resume)) => (resume, range.end.as_ref()),
-            (_, None) => (&range.start, range.end.as_ref()),
-        };
-        tracing::trace!(
-            target: events::TARGET, event = "scanned", at = at.0, start = start.as_ref(), end = end.map(Key::as_ref),
-            newest = self.consulted.answer_not_before().0
-        );
-    }
-
-    /// Handles the visible version of a key. Returns whether the page is full.
-    fn visit(&mut self, key: Key, version: Version<Bytes>) -> bool {
-        // R4 covers rejected and deleted versions too, because their absence is information.
-        self.consulted.note(version.timestamp);
-        let Some(value) = version.value else { return false };
-        if !predicate::all_hold(&self.predicates, &value) {
-            return false;
-        }
-        self.page.count += 1;
-        if !self.count_only {
-            let value = if self.keys_only { Bytes::new() } else { value };
-            self.bytes += ROW_OVERHEAD_BYTES + key.0.len() + value.len();
-            self.page.rows.push(Row {
-                key: key.0,
-                value,
-                timestamp: version.timestamp.0,
-            });
-        }
-        self.page.count >= self.rows_wanted || self.bytes >= self.bytes_wanted
     }
 }

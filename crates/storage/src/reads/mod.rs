@@ -1,9 +1,11 @@
 //! Answers reads (R4 to R6).
 
 mod connection;
+mod evaluation;
 mod job;
 mod open;
 mod prefetch;
+mod scan;
 mod shortcut;
 mod waiting;
 

@@ -25,7 +25,7 @@ pub(super) fn to(shared: &Arc<Shared>) -> Shortcut<StorageRead, StorageReadReply
 fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadReply> {
     let is_small = match read.read.as_ref()? {
         Read::Get(get) => get.keys.len() as u64 <= MAX_KEYS,
-        Read::Scan(scan) => (1..=MAX_KEYS).contains(&scan.limit),
+        Read::Scan(scan) => (1..=MAX_KEYS).contains(&scan.limit) && scan.program.is_empty(),
         Read::Closed(_) => true,
     };
     if !is_small || shared.shutdown.is_cancelled() {

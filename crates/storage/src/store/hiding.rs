@@ -18,7 +18,8 @@ use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
 use super::{
-    AppliedBatch, Base, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion, base,
+    AppliedBatch, Base, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit,
+    VisitVersion, base,
 };
 use crate::error::StoreError;
 
@@ -129,6 +130,41 @@ impl VersionStore for HidingStore {
             let deleted = deleted.get(key.as_ref());
             visit(key, hide(version, deleted))
         })
+    }
+
+    fn walk_borrowed(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<Option<Key>> {
+        if self.base.is_some() {
+            return self.walk(range, at, Direction::Forward, max_steps, &mut |key, version| {
+                visit(VersionRef::new(&key, &version))
+            });
+        }
+        let Some(live) = self.live() else {
+            return self.store.walk_borrowed(range, at, max_steps, visit);
+        };
+        let deleted = live.of_range(range, at);
+        self.store.walk_borrowed(
+            range,
+            at,
+            max_steps,
+            &mut |VersionRef {
+                      key,
+                      timestamp,
+                      value,
+                  }| {
+                let Version { timestamp, value } = hide(Version { timestamp, value }, deleted.get(key));
+                visit(VersionRef {
+                    key,
+                    timestamp,
+                    value,
+                })
+            },
+        )
     }
 
     fn sweep(

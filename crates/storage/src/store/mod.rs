@@ -81,6 +81,17 @@ pub struct VersionRef<'a> {
     pub value: Option<&'a [u8]>,
 }
 
+impl<'a> VersionRef<'a> {
+    #[inline]
+    fn new(key: &'a Key, version: &'a Version<Bytes>) -> Self {
+        Self {
+            key: &key.0,
+            timestamp: version.timestamp,
+            value: version.value.as_deref(),
+        }
+    }
+}
+
 impl From<VersionRef<'_>> for VersionWrite {
     fn from(version: VersionRef<'_>) -> Self {
         Self {
@@ -180,6 +191,19 @@ pub trait VersionStore: Send + Sync + 'static {
         max_steps: usize,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>, StoreError>;
+
+    /// [`Self::walk`] forwards, for a visitor that keeps nothing.
+    fn walk_borrowed(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<Option<Key>, StoreError> {
+        self.walk(range, at, Direction::Forward, max_steps, &mut |key, version| {
+            visit(VersionRef::new(&key, &version))
+        })
+    }
 
     /// Removes versions that no read at or after `below` can see, examining about `max_steps`.
     /// Stores `horizon` (`>= below`) in the same batch, so that reads below it are refused after a

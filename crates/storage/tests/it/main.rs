@@ -9,6 +9,7 @@ mod journal;
 mod other_journals;
 mod owner;
 mod peer;
+mod programs;
 mod ranges;
 mod reads;
 mod retention;

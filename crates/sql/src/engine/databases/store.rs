@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
-    Begin, CommitOptions, Hop, KeyValue, Locker, Outcome, Pages, Scan, Store, Transaction, Validation,
+    Begin, CommitOptions, Hop, KeyValue, Locker, Outcome, Pages, ProgramPage, ProgramPages, ProgramScan,
+    Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
@@ -139,6 +140,24 @@ impl Transaction for DatabaseTransaction {
             let pages = pages.await.map_err(|error| self.inner_error(error))?;
             let number = self.database.number;
             Ok(Box::new(DatabasePages { pages, number }) as Box<dyn Pages>)
+        }
+        .boxed()
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        let ranges = scan
+            .ranges
+            .iter()
+            .map(|(start, end)| self.outer_range(start, end));
+        let ranges = ranges.collect();
+        let pages = self.inner.scan_with_program(ProgramScan { ranges, ..scan });
+        async move {
+            let pages = pages.await.map_err(|error| self.inner_error(error))?;
+            let number = self.database.number;
+            Ok(pages.map(|pages| Box::new(DatabasePages { pages, number }) as Box<dyn ProgramPages>))
         }
         .boxed()
     }
@@ -287,12 +306,25 @@ impl Locker for DatabaseLocker {
     }
 }
 
-struct DatabasePages {
-    pages: Box<dyn Pages>,
+struct DatabasePages<P: ?Sized> {
+    pages: Box<P>,
     number: u32,
 }
 
-impl Pages for DatabasePages {
+impl ProgramPages for DatabasePages<dyn ProgramPages> {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
+        async move {
+            let mut page = self.pages.next().await?;
+            for (key, _) in page.iter_mut().flat_map(|page| &mut page.entries) {
+                *key = keys::inner(self.number, key);
+            }
+            Ok(page)
+        }
+        .boxed()
+    }
+}
+
+impl Pages for DatabasePages<dyn Pages> {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
         async move {
             let page = self.pages.next().await?;

@@ -143,8 +143,13 @@ fn show(node: &Node, depth: usize, options: Options, lines: &mut Vec<String>) {
         };
     }
     lines.push(line);
+    let indent = " ".repeat(depth * 6 + 2);
+    lines.extend(
+        node.notes
+            .iter()
+            .map(|(label, text)| format!("{indent}{label}: {text}")),
+    );
     if options.is_verbose {
-        let indent = " ".repeat(depth * 6 + 2);
         if !node.output.is_empty() {
             lines.push(format!("{indent}Output: {}", node.output.join(", ")));
         }
@@ -164,6 +169,7 @@ fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
     for (name, value) in node
         .fields
         .iter()
+        .chain(&node.notes)
         .chain(node.details.iter().filter(|_| options.is_verbose))
     {
         object.add(name, Value::Text(value.clone()));

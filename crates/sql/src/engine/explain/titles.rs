@@ -26,6 +26,11 @@ pub(super) fn operator(plan: &Plan) -> Option<Node> {
         Plan::Values(rows) if rows.iter().all(Vec::is_empty) => Node::new("Result"),
         Plan::Values(_) | Plan::Input => Node::new("Values Scan"),
         Plan::Scan(table) => scan(table),
+        Plan::PartialAggregate(partial) => {
+            let node = scan(&partial.scan).with("Partial Mode", "Partial");
+            let title = format!("Partial Aggregate of {}", node.title);
+            node.titled(title)
+        }
         Plan::System(relation) => Node::new("System Scan")
             .titled(format!("System Scan on {}", relation.name))
             .with("Relation Name", relation.name),

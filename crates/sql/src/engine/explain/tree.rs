@@ -6,12 +6,13 @@ use meridian_sql_executor::{Measure, Measures, measure_key};
 use meridian_sql_ir::catalog::{IndexColumn, definition_text};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::plan::{
-    Estimate, Grouping, Join, KeyBound, KeyMatch, Plan, SortKey, SubPlan, SubPlanKind, TableScan,
+    AggregateCall, Estimate, Grouping, Join, KeyBound, KeyMatch, Plan, SortKey, SubPlan, SubPlanKind,
+    TableScan,
 };
 use meridian_sql_optimizer::estimate_operator;
 use meridian_sql_types::stack::with_stack;
 
-use super::titles;
+use super::{pushdown, titles};
 use crate::syntax::quoted;
 use crate::system::bound_text;
 
@@ -30,6 +31,8 @@ pub(super) struct Node {
     /// What the optimizer expects. `None`: it is no operator.
     pub(super) estimate: Option<Estimate>,
     pub(super) inputs: Vec<Node>,
+    /// Further lines with their labels.
+    pub(super) notes: Vec<(&'static str, String)>,
     /// Its columns, for VERBOSE.
     pub(super) output: Vec<String>,
     /// Its conditions and keys with their labels, for VERBOSE.
@@ -105,6 +108,7 @@ impl Describer<'_> {
         };
         node.output = self.output(plan, &row);
         self.add_details(plan, &row, &mut node);
+        node.notes.extend(pushdown::notes(plan, self.measures));
         for subplan in plan.subplans() {
             let rows = with_stack(|| self.inside(&row, &subplan.plan));
             node.inputs.push(Node {
@@ -167,12 +171,17 @@ impl Describer<'_> {
         }
     }
 
-    fn grouped(&self, grouping: &Grouping, row: &[String]) -> Vec<String> {
-        let mut output = self.texts(&grouping.keys, row);
-        output.extend(grouping.aggregates.iter().map(|call| match call.args.is_empty() {
+    fn aggregated(&self, keys: &[Expr], calls: &[AggregateCall], row: &[String]) -> Vec<String> {
+        let mut output = self.texts(keys, row);
+        output.extend(calls.iter().map(|call| match call.args.is_empty() {
             true => format!("{}(*)", call.function.name),
             false => self.call(call.function.name, &call.args, row),
         }));
+        output
+    }
+
+    fn grouped(&self, grouping: &Grouping, row: &[String]) -> Vec<String> {
+        let mut output = self.aggregated(&grouping.keys, &grouping.aggregates, row);
         for keys in &grouping.groupings {
             output.push(self.call(
                 "GROUPING",
@@ -186,6 +195,15 @@ impl Describer<'_> {
     fn add_details(&mut self, plan: &Plan, row: &[String], node: &mut Node) {
         match plan {
             Plan::Scan(scan) => self.scan_details(scan, node),
+            Plan::PartialAggregate(partial) => {
+                let scan = &partial.scan;
+                node.output = self.columns(
+                    &scan.table.name,
+                    scan.table.columns.iter().map(|column| &*column.name),
+                );
+                self.scan_details(scan, node);
+                node.output = self.aggregated(&partial.keys, &partial.aggregates, &node.output);
+            }
             Plan::Filter(_, condition) => node.details.push(("Filter", self.text(condition, row))),
             Plan::OneTimeFilter(_, condition) => {
                 node.details.push(("One-Time Filter", self.text(condition, row)))

@@ -37,7 +37,7 @@ use super::{AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite
 use crate::error::StoreError;
 use shard::{CacheLookup, Hashing, Shard};
 use spans::Spans;
-use walk::Walk;
+use walk::{Visitor, Walk};
 
 type Result<T> = std::result::Result<T, StoreError>;
 
@@ -185,7 +185,24 @@ impl VersionStore for CachedStore {
             rest: range.clone(),
             at,
             steps_left: max_steps.max(1),
-            visit,
+            visitor: Visitor::Owned(visit),
+        };
+        walk.run()
+    }
+
+    fn walk_borrowed(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<Option<Key>> {
+        let walk = Walk {
+            store: self,
+            rest: range.clone(),
+            at,
+            steps_left: max_steps.max(1),
+            visitor: Visitor::Borrowed(visit),
         };
         walk.run()
     }

@@ -2,11 +2,13 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::spans::{SPAN_BYTES, Span, SpanLookup, row_bytes};
 use super::{CachedStore, Result, lock};
-use crate::store::{Direction, Visit};
+use crate::store::{Direction, VersionRef, Visit, VisitVersion};
 
 /// Whether the walk goes on after a span or a gap, and the first key that it has not passed. `None`
 /// is the end of all keys.
@@ -18,7 +20,23 @@ pub(super) struct Walk<'a, 'v> {
     pub rest: KeyRange,
     pub at: Timestamp,
     pub steps_left: usize,
-    pub visit: &'a mut Visit<'v>,
+    pub visitor: Visitor<'a, 'v>,
+}
+
+/// Who gets the versions. Counting the owners of a cached row takes longer than reading it.
+pub(super) enum Visitor<'a, 'v> {
+    Owned(&'a mut Visit<'v>),
+    Borrowed(&'a mut VisitVersion<'v>),
+}
+
+impl Visitor<'_, '_> {
+    #[inline]
+    fn visit(&mut self, key: &Key, version: &Version<Bytes>) -> ControlFlow<()> {
+        match self {
+            Self::Owned(visit) => visit(key.clone(), version.clone()),
+            Self::Borrowed(visit) => visit(VersionRef::new(key, version)),
+        }
+    }
 }
 
 impl Walk<'_, '_> {
@@ -58,11 +76,14 @@ impl Walk<'_, '_> {
                 return Ok(Passed::Break(Some(key.clone())));
             }
             self.steps_left -= 1;
-            let visible = match newest.timestamp <= self.at {
-                true => Some(newest.clone()),
-                false => self.store.engine.newest(key.as_ref(), self.at)?,
+            let flow = match newest.timestamp <= self.at {
+                true => self.visitor.visit(key, newest),
+                false => match self.store.engine.newest(key.as_ref(), self.at)? {
+                    Some(older) => self.visitor.visit(key, &older),
+                    None => continue,
+                },
             };
-            if visible.is_some_and(|version| (self.visit)(key.clone(), version).is_break()) {
+            if flow.is_break() {
                 return Ok(Passed::Break(Some(key.successor())));
             }
         }
@@ -89,8 +110,8 @@ impl Walk<'_, '_> {
                     return ControlFlow::Break(());
                 }
                 bytes += row_bytes(&key, version.value.as_ref());
-                rows.push((key.clone(), version.clone()));
-                is_stopped = (self.visit)(key, version).is_break();
+                is_stopped = self.visitor.visit(&key, &version).is_break();
+                rows.push((key, version));
                 if is_stopped || bytes >= SPAN_BYTES {
                     ControlFlow::Break(())
                 } else {
@@ -114,7 +135,10 @@ impl Walk<'_, '_> {
                     },
                     self.steps_left.max(1),
                 );
-                Passed::Break(engine.walk(&rest, self.at, Direction::Forward, steps, self.visit)?)
+                Passed::Break(match &mut self.visitor {
+                    Visitor::Owned(visit) => engine.walk(&rest, self.at, Direction::Forward, steps, visit)?,
+                    Visitor::Borrowed(visit) => engine.walk_borrowed(&rest, self.at, steps, visit)?,
+                })
             }
             None if is_stopped || is_out_of_steps => Passed::Break(keys.end),
             None => Passed::Continue(keys.end),

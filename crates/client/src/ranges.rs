@@ -1,0 +1,126 @@
+//! Scans of many ranges, with a program for the storage nodes. SQL engines use them.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use meridian_rpc::v1::KeySpan;
+use meridian_types::limits::{MAX_BATCH_KEYS, MAX_SCAN_RANGE_BYTES};
+
+use crate::error::Result;
+use crate::options::ScanOptions;
+use crate::scan::{Row, Scan};
+use crate::txn::Txn;
+
+/// What [`Txn::scan_ranges`] reads.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RangesRequest {
+    /// The first key and the end of each range. They are ascending and disjoint.
+    pub ranges: Vec<(Bytes, Bytes)>,
+    /// Check at commit that no other transaction has written in the ranges since the snapshot.
+    pub for_update: bool,
+    /// What storage nodes may compute from the rows, in the format of the SQL engine. Empty:
+    /// nothing. Needs [`Builder::changes_tables`](crate::Builder::changes_tables).
+    pub program: Bytes,
+    /// The first page needs only so many rows, and the next ones grow. 0: pages are full.
+    pub first_page_rows: u64,
+}
+
+/// A page of [`RangesScan`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RangesPage {
+    /// What the program has computed from some rows.
+    pub outputs: Vec<Bytes>,
+    /// The rows that follow after those, and that the program has not seen.
+    pub rows: Vec<Row>,
+}
+
+/// The pages of many ranges, in the order of their keys. Made by [`Txn::scan_ranges`].
+pub struct RangesScan {
+    txn: Txn,
+    /// Without its ranges.
+    request: RangesRequest,
+    /// The ranges that `scan` is not known to read.
+    left: VecDeque<(Bytes, Bytes)>,
+    scan: Option<Scan>,
+    /// How many of `left` were sent as further ranges. An older server ignores them.
+    unconfirmed: usize,
+    most_further: usize,
+}
+
+impl Txn {
+    /// The rows of many ranges, with few requests. It reads what a [`Self::scan`] of each would.
+    pub async fn scan_ranges(&self, mut request: RangesRequest) -> Result<RangesScan> {
+        let ranges = std::mem::take(&mut request.ranges).into_iter();
+        let mut scan = RangesScan {
+            txn: self.clone(),
+            request,
+            left: ranges
+                .filter(|(start, end)| end.is_empty() || start < end)
+                .collect(),
+            scan: None,
+            unconfirmed: 0,
+            most_further: MAX_BATCH_KEYS,
+        };
+        scan.start_next().await?;
+        Ok(scan)
+    }
+}
+
+impl RangesScan {
+    /// The next page, which may be empty; `None` after the last.
+    pub async fn next_page(&mut self) -> Result<Option<RangesPage>> {
+        if self.scan.as_ref().is_some_and(Scan::is_finished) {
+            self.start_next().await?;
+        }
+        let Some(scan) = &mut self.scan else {
+            return Ok(None);
+        };
+        let page = scan.receive().await?;
+        match std::mem::take(&mut self.unconfirmed) {
+            0 => {}
+            sent if page.reads_further => drop(self.left.drain(..sent)),
+            _ => self.most_further = 0,
+        }
+        Ok(Some(RangesPage {
+            outputs: page.outputs,
+            rows: page.rows.into_iter().map(Row::from).collect(),
+        }))
+    }
+
+    async fn start_next(&mut self) -> Result<()> {
+        self.scan = None;
+        let Some((start, end)) = self.left.pop_front() else {
+            return Ok(());
+        };
+        let mut request = ScanOptions::default().to_request(start, end);
+        let mut bytes = 0;
+        let further = self
+            .left
+            .iter()
+            .take(self.most_further)
+            .take_while(|(start, end)| {
+                bytes += start.len() + end.len();
+                bytes <= MAX_SCAN_RANGE_BYTES
+            });
+        request.further = further
+            .cloned()
+            .map(|(start, end)| KeySpan { start, end })
+            .collect();
+        request.for_update = self.request.for_update;
+        request.program = self.request.program.clone();
+        request.first_page_rows = self.request.first_page_rows;
+        self.unconfirmed = request.further.len();
+        self.scan = Some(self.txn.start_scan(request).await?);
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for RangesScan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RangesScan")
+            .field("scan", &self.scan)
+            .finish_non_exhaustive()
+    }
+}

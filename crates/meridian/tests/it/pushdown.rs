@@ -1,0 +1,233 @@
+//! Queries give the same answers whether storage nodes or the executor do their work.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use meridian::embedded::{Cluster, Options};
+use meridian_client::Builder;
+use meridian_client::fake::FakeCluster;
+use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+use tokio_util::sync::CancellationToken;
+
+const SCHEMA: &str = "
+    CREATE TYPE size AS ENUM ('small', 'medium', 'large');
+    CREATE TABLE parcel (id int PRIMARY KEY, depot int, size size, fee numeric(8, 2), weight float8,
+        code char(4), note text, sent date, took interval, is_paid bool, tags text[], extra jsonb);
+    INSERT INTO parcel SELECT i, nullif(i % 7, 3), (enum_range(NULL::size))[1 + i % 3], i % 50 / 4.0,
+        i % 13 * 0.25, 'c' || i % 5, repeat('n', i % 4 * 200) || i, date '2030-01-01' + i % 90,
+        i % 9 * interval '1 hour', nullif(i % 4, 0) > 1, ARRAY['t' || i % 3], jsonb_build_object('k', i % 6)
+        FROM generate_series(1, 1200) i;
+    CREATE INDEX by_depot ON parcel (depot, fee DESC, size);
+    ALTER TABLE parcel ADD COLUMN zone int DEFAULT 5;
+    UPDATE parcel SET zone = nullif(id % 3, 0) WHERE id % 100 < 3;
+    UPDATE parcel SET note = repeat('long', 5000) WHERE id = 1190";
+
+const QUERIES: &[&str] = &[
+    "SELECT count(*), count(depot), sum(id), avg(id), sum(fee), avg(fee), sum(took), sum(id::bigint) FROM parcel",
+    "SELECT min(size), max(size), min(code), max(sent), max(tags), bool_and(is_paid), bit_xor(id) FROM parcel",
+    "SELECT count(*), sum(id), avg(fee), min(note) FROM parcel WHERE id % 2 = 5",
+    "SELECT size, zone, count(*), sum(fee * 2) FILTER (WHERE is_paid) FROM parcel GROUP BY 1, 2",
+    "SELECT depot, code, grouping(depot, code), count(*) FROM parcel GROUP BY ROLLUP (depot, code) ORDER BY 3, 1, 2",
+    "SELECT extract(month FROM sent), count(*) FROM parcel GROUP BY 1 HAVING max(fee) > 1",
+    "SELECT id, sum(fee) FROM parcel GROUP BY id",
+    "SELECT sum(weight), avg(weight), count(DISTINCT depot) FROM parcel WHERE size > 'small'",
+    "SELECT size, sum(fee), max(id) FROM parcel WHERE depot IN (1, 4, 6) GROUP BY size ORDER BY 1",
+    "SELECT id, fee, size FROM parcel WHERE depot = 2 AND fee < 3 ORDER BY id",
+    "SELECT id, size, zone FROM parcel WHERE zone IS DISTINCT FROM 5 OR note LIKE '%n11_'",
+    "SELECT id, tags FROM parcel WHERE extra ->> 'k' = '2' AND tags @> '{t2}' AND md5(note) < '4'",
+    "SELECT id FROM parcel WHERE CASE depot WHEN 1 THEN fee WHEN 2 THEN 0 END BETWEEN 1 AND 2 AND code = 'c1'",
+    "SELECT id FROM parcel WHERE size::text = 'large' AND sent > now() - interval '500 years' AND id % 40 = 2",
+    "SELECT * FROM parcel WHERE id > 1100",
+    "SELECT id, fee FROM parcel ORDER BY depot DESC, fee NULLS FIRST LIMIT 7 OFFSET 3",
+    "SELECT id, size FROM parcel WHERE is_paid ORDER BY weight - id LIMIT 5",
+    "SELECT id FROM parcel WHERE 100 / (id - 900) <= 0 LIMIT 3",
+    "SELECT id FROM parcel WHERE 100 / (id - 900) <= 0",
+    "SELECT sum(100 / (id - 900)) FROM parcel",
+    "SELECT depot, (SELECT count(*) FROM parcel WHERE zone = p.id) FROM parcel p WHERE id < 6",
+    "SELECT count(*), sum(a.fee) FROM parcel a JOIN parcel b ON b.depot = a.id WHERE b.is_paid",
+];
+
+async fn connect(address: SocketAddr, database: &str) -> Client {
+    let config = format!("host=127.0.0.1 port={} user=me dbname={database}", address.port());
+    let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+        .batch_execute("SET meridian.pushdown = always")
+        .await
+        .unwrap();
+    client
+}
+
+async fn start() -> (tempfile::TempDir, Cluster, SocketAddr) {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options::new(dir.path()).postgres((Ipv4Addr::LOCALHOST, 0).into());
+    let cluster = Cluster::start(options).await.unwrap();
+    let (_, address) = cluster.postgres_addresses().remove(0);
+    (dir, cluster, address)
+}
+
+/// A line for each row, or the code of the error.
+async fn answer(client: &Client, text: &str) -> String {
+    let line = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => {
+            let fields = (0..row.len()).map(|place| row.get(place).unwrap_or("NULL"));
+            Some(fields.collect::<Vec<_>>().join("|"))
+        }
+        _ => None,
+    };
+    match client.simple_query(text).await {
+        Ok(messages) => messages.iter().filter_map(line).collect::<Vec<_>>().join("\n"),
+        Err(error) => format!("error {}", error.code().unwrap().code()),
+    }
+}
+
+/// Runs all queries with and without pushdown, in the open transaction.
+async fn compare(client: &Client) {
+    for query in QUERIES {
+        let mut answers = Vec::new();
+        for setting in ["off", "always"] {
+            let text = format!("SAVEPOINT query; SET LOCAL meridian.pushdown = {setting}; {query}");
+            answers.push(answer(client, &text).await);
+            client.batch_execute("ROLLBACK TO query").await.unwrap();
+        }
+        assert_eq!(answers[0], answers[1], "{query}");
+        let fails = query.contains("100 / ") && !query.contains("LIMIT");
+        assert_eq!(
+            answers[0].strip_prefix("error "),
+            fails.then_some("22012"),
+            "{query}"
+        );
+    }
+}
+
+/// The value of a line of EXPLAIN ANALYZE.
+async fn explained(client: &Client, query: &str, label: &str) -> String {
+    let plan = answer(client, &format!("EXPLAIN ANALYZE {query}")).await;
+    let value = plan
+        .lines()
+        .find_map(|line| line.trim().strip_prefix(label)?.strip_prefix(": "));
+    value.unwrap_or_default().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_are_the_same_beside_own_writes() {
+    let (_dir, cluster, address) = start().await;
+    connect(address, "meridian")
+        .await
+        .batch_execute("CREATE DATABASE other")
+        .await
+        .unwrap();
+    let client = connect(address, "other").await;
+    client.batch_execute(SCHEMA).await.unwrap();
+    for change in [
+        "BEGIN",
+        "UPDATE parcel SET fee = 99, depot = 4 WHERE id IN (1, 600); DELETE FROM parcel WHERE id % 400 = 5;
+         INSERT INTO parcel (id, size) VALUES (-1, 'large'), (2000, NULL); SAVEPOINT s",
+        "UPDATE parcel SET size = 'small' WHERE id % 3 = 1",
+        "ROLLBACK TO s; CREATE TEMP TABLE kept AS TABLE parcel; TRUNCATE parcel; INSERT INTO parcel TABLE kept",
+    ] {
+        client.batch_execute(change).await.unwrap();
+        compare(&client).await;
+    }
+    let deleting = "WITH gone AS (DELETE FROM parcel WHERE id > 0 RETURNING 1)
+        SELECT (SELECT count(*) FROM gone), count(*) FROM parcel";
+    assert_eq!(answer(&client, deleting).await, "1198|1199");
+    drop(client);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_shows_the_work_of_storage() {
+    let (_dir, cluster, address) = start().await;
+    let client = connect(address, "meridian").await;
+    client.batch_execute(SCHEMA).await.unwrap();
+    for (query, pushed) in [
+        (
+            "SELECT size, avg(fee) FROM parcel WHERE is_paid AND id < 1000 GROUP BY 1",
+            "filter, aggregation",
+        ),
+        (
+            "SELECT id FROM parcel WHERE id < 1000 AND fee > 1 AND md5(note) < '4'",
+            "part of the filter, projection",
+        ),
+        (
+            "SELECT id FROM parcel WHERE id < 1000 ORDER BY weight LIMIT 3",
+            "filter, projection, top-N",
+        ),
+        ("SELECT id FROM parcel", "projection"),
+    ] {
+        let shown = explained(&client, query, "Pushdown").await;
+        // The bounds of an index may leave no filter.
+        assert!(
+            shown == pushed || Some(&*shown) == pushed.strip_prefix("filter, "),
+            "{query}: {shown}"
+        );
+        assert_eq!(
+            explained(&client, query, "Entries Not Pushed Down").await,
+            "0",
+            "{query}"
+        );
+    }
+    client
+        .batch_execute("BEGIN; UPDATE parcel SET fee = 0 WHERE id = 1200")
+        .await
+        .unwrap();
+    let sum = "SELECT sum(weight::int) FROM parcel WHERE id > 1190";
+    assert_eq!(explained(&client, sum, "Entries Not Pushed Down").await, "1");
+    client
+        .batch_execute("ROLLBACK; SET meridian.pushdown = off")
+        .await
+        .unwrap();
+    assert_eq!(explained(&client, sum, "Pushdown").await, "");
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_serializable_transaction_has_read_what_storage_has_rejected() {
+    let (_dir, cluster, address) = start().await;
+    let (a, b) = (
+        connect(address, "meridian").await,
+        connect(address, "meridian").await,
+    );
+    let schema = "CREATE TABLE seat (id int PRIMARY KEY, is_taken bool); INSERT INTO seat VALUES (1, false), (2, false)";
+    a.batch_execute(schema).await.unwrap();
+    for (client, seat) in [(&a, 1), (&b, 2)] {
+        let text = format!(
+            "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM seat WHERE is_taken;
+             UPDATE seat SET is_taken = true WHERE id = {seat}"
+        );
+        assert_eq!(answer(client, &text).await, "0");
+    }
+    assert_eq!(answer(&a, "COMMIT").await, "");
+    assert_eq!(answer(&b, "COMMIT").await, "error 40001");
+    cluster.shutdown().await;
+}
+
+/// Like an older query processor, the fake knows neither programs nor further ranges.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_executor_does_the_work_that_a_cluster_ignores() {
+    let socket = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        .await
+        .unwrap();
+    let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
+    let cluster = FakeCluster::new();
+    let store = cluster.client_with(Builder::default().changes_tables());
+    tokio::spawn(meridian_sql_gateway::serve(
+        socket,
+        store,
+        None,
+        None,
+        stop.clone(),
+    ));
+    let client = connect(address, "meridian").await;
+    client.batch_execute(SCHEMA).await.unwrap();
+    let declined = explained(
+        &client,
+        "SELECT max(weight) FROM parcel",
+        "Entries Not Pushed Down",
+    )
+    .await;
+    assert_eq!(declined, "1200");
+    client.batch_execute("BEGIN").await.unwrap();
+    compare(&client).await;
+    stop.cancel();
+}

@@ -1,0 +1,278 @@
+//! Scans whose rows storage nodes filter, project and aggregate.
+//!
+//! A page has what they have computed, and then entries that they have not seen or have declined:
+//! the transaction's own writes, rows that raise an error, all rows of an older node. For those the
+//! executor does the same work.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_ir::RowDecoder;
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::plan::{PartialAggregate, Pushdown, TableScan};
+use meridian_sql_ir::pushdown::{Entries, Groups, aggregate_program, decode_group, scan_program};
+use meridian_sql_ir::store::{ProgramPage, ProgramPages, ProgramScan};
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::{Datum, SqlResult};
+
+use crate::batches::{BATCH_BYTES, Made};
+use crate::measure::key;
+use crate::rows::add_labels;
+use crate::scan::{Span, first_page, spans};
+use crate::{BATCH, Output, Rows, Run, produce};
+
+/// The executor hands on its own partial groups when their result has about this size.
+const GROUP_BYTES: usize = 64 << 10;
+/// They take about so many times that in memory.
+const GROUP_MEMORY: usize = 6;
+
+/// The pages of a scan with a program. Each counts as memory until the next one is read.
+struct Pages<'a> {
+    run: &'a Run,
+    scan: &'a TableScan,
+    pages: Box<dyn ProgramPages>,
+    held: Held,
+}
+
+impl Pages<'_> {
+    async fn next(&mut self) -> SqlResult<Option<ProgramPage>> {
+        let Some(page) = self.pages.next().await? else {
+            return Ok(None);
+        };
+        let entries = page.entries.iter().map(|(key, value)| key.len() + value.len());
+        self.held
+            .set(page.outputs.iter().map(Bytes::len).chain(entries).sum())?;
+        if let Some((measures, pushdown)) = self.run.measures.as_ref().zip(self.scan.pushdown.as_deref()) {
+            measures.add_rows(key(pushdown), page.entries.len());
+        }
+        Ok(Some(page))
+    }
+}
+
+/// Decodes entries, and hands on what an operator makes of those that fit.
+struct Mapper<'a, F> {
+    decoder: RowDecoder,
+    row: Row,
+    env: &'a Env,
+    map: F,
+    batch_rows: usize,
+    held: Held,
+}
+
+impl<R: Made, F: FnMut(&mut Row, &Env) -> SqlResult<R>> Mapper<'_, F> {
+    /// An error follows the rows before it, so a reader that is content with these never sees it.
+    async fn send<'e>(
+        &mut self,
+        entries: impl Iterator<Item = SqlResult<(&'e [u8], &'e [u8])>>,
+        filter: Option<&Expr>,
+        out: &mut Output<R>,
+    ) -> SqlResult<()> {
+        let mut entries = entries.peekable();
+        while entries.peek().is_some() {
+            let mut results = Vec::with_capacity(self.batch_rows);
+            let filled = self.fill(entries.by_ref().take(self.batch_rows), filter, &mut results);
+            out.send(results).await;
+            filled?;
+        }
+        Ok(())
+    }
+
+    fn fill<'e>(
+        &mut self,
+        entries: impl Iterator<Item = SqlResult<(&'e [u8], &'e [u8])>>,
+        filter: Option<&Expr>,
+        results: &mut Vec<R>,
+    ) -> SqlResult<()> {
+        let mut bytes = 0_usize;
+        for entry in entries {
+            let (key, value) = entry?;
+            self.decoder.decode(key, value, &mut self.row)?;
+            if let Some(filter) = filter
+                && !filter.holds(&self.row, self.env)?
+            {
+                continue;
+            }
+            let made = (self.map)(&mut self.row, self.env)?;
+            bytes = bytes.saturating_add(made.bytes_beside(&mut self.row));
+            results.push(made);
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        self.held.set(bytes)
+    }
+}
+
+impl Run {
+    /// [`Self::map_scan`] with the help of storage nodes.
+    pub(crate) fn pushed_scan<'a, R: Made + Send + 'a>(
+        &'a self,
+        (scan, pushdown): (&'a TableScan, &'a Pushdown),
+        env: Arc<Env>,
+        for_update: bool,
+        map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
+    ) -> Rows<'a, R> {
+        produce(move |mut out| async move {
+            let program = scan_program(scan, pushdown, &env);
+            let Some(mut pages) = self.send_program(scan, program, &env, for_update).await? else {
+                let mut batches = self.decoded(scan, env, for_update, map);
+                while let Some(batch) = batches.try_next().await? {
+                    out.send(batch).await;
+                }
+                return Ok(());
+            };
+            let mut mapper = Mapper {
+                decoder: RowDecoder::new(scan, &env.catalog),
+                row: Row::new(),
+                env: &env,
+                map,
+                batch_rows: self.batch_rows(),
+                held: self.memory.hold(),
+            };
+            while let Some(page) = pages.next().await? {
+                for output in &page.outputs {
+                    mapper
+                        .send(Entries(output), pushdown.residual.as_ref(), &mut out)
+                        .await?;
+                }
+                mapper
+                    .send(declined(&page), scan.filter.as_ref(), &mut out)
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
+    pub(crate) fn partial_aggregate<'a>(&'a self, partial: &'a PartialAggregate, env: Arc<Env>) -> Rows<'a> {
+        let scan = &partial.scan;
+        self.transaction.locks.note_read(scan.table.storage);
+        produce(move |mut out| async move {
+            let mut own = OwnGroups {
+                partial,
+                env: &env,
+                groups: Groups::default(),
+                held: self.memory.hold(),
+            };
+            let program = aggregate_program(partial, &env);
+            let Some(mut pages) = self.send_program(scan, program, &env, false).await? else {
+                let mut batches = self.scan(scan, env.clone(), false);
+                while let Some(batch) = batches.try_next().await? {
+                    batch.iter().try_for_each(|row| own.add(row))?;
+                    own.send_above(GROUP_BYTES, &mut out).await?;
+                }
+                return own.send_above(0, &mut out).await;
+            };
+            let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
+            while let Some(page) = pages.next().await? {
+                for output in &page.outputs {
+                    // Groups stay in the order of their first rows.
+                    own.send_above(0, &mut out).await?;
+                    self.send_groups(output, partial, &env, &mut out).await?;
+                }
+                for entries in page.entries.chunks(BATCH) {
+                    for (key, value) in entries {
+                        decoder.decode(key, value, &mut row)?;
+                        if scan
+                            .filter
+                            .as_ref()
+                            .map_or(Ok(true), |filter| filter.holds(&row, &env))?
+                        {
+                            own.add(&row)?;
+                        }
+                    }
+                    own.send_above(GROUP_BYTES, &mut out).await?;
+                }
+            }
+            own.send_above(0, &mut out).await
+        })
+    }
+
+    async fn send_groups(
+        &self,
+        output: &[u8],
+        partial: &PartialAggregate,
+        env: &Env,
+        out: &mut Output,
+    ) -> SqlResult<()> {
+        let mut batch = self.batch();
+        for entry in Entries(output) {
+            let mut group = decode_group(entry?.1, partial.keys.len() + partial.aggregates.len())?;
+            group.iter_mut().for_each(|value| add_labels(value, &env.catalog));
+            batch.add(group, out).await?;
+        }
+        batch.send(out).await
+    }
+
+    /// Begins the scan. `None`: it must run without a program.
+    async fn send_program<'a>(
+        &'a self,
+        scan: &'a TableScan,
+        program: Option<Bytes>,
+        env: &Env,
+        for_update: bool,
+    ) -> SqlResult<Option<Pages<'a>>> {
+        // Only the executor knows what the statement's own writes have replaced.
+        let Some(program) = program.filter(|_| !self.snapshot.is_active()) else {
+            return Ok(None);
+        };
+        let Some(ranges) = ascending_ranges(spans(scan, env)?) else {
+            return Ok(None);
+        };
+        let request = ProgramScan {
+            ranges,
+            program,
+            first_page_rows: first_page(scan, env)?,
+            for_update,
+        };
+        Ok(self.txn.scan_with_program(request).await?.map(|pages| Pages {
+            run: self,
+            scan,
+            pages,
+            held: self.memory.hold(),
+        }))
+    }
+}
+
+fn declined(page: &ProgramPage) -> impl Iterator<Item = SqlResult<(&[u8], &[u8])>> {
+    page.entries.iter().map(|(key, value)| Ok((&key[..], &value[..])))
+}
+
+/// `None`: there are single keys, or the scan has another order.
+fn ascending_ranges(spans: Vec<Span>) -> Option<Vec<(Bytes, Bytes)>> {
+    let range = |span| match span {
+        Span::Range(start, end) => Some((start, end)),
+        Span::Key(_) => None,
+    };
+    let ranges: Vec<_> = spans.into_iter().map(range).collect::<Option<_>>()?;
+    ranges
+        .is_sorted_by(|(_, end), (start, _)| end <= start)
+        .then_some(ranges)
+}
+
+/// The groups of the rows that storage nodes have not aggregated.
+struct OwnGroups<'a> {
+    partial: &'a PartialAggregate,
+    env: &'a Env,
+    groups: Groups,
+    held: Held,
+}
+
+impl OwnGroups<'_> {
+    fn add(&mut self, row: &[Datum]) -> SqlResult<()> {
+        self.groups
+            .add(&self.partial.keys, &self.partial.aggregates, row, self.env)
+    }
+
+    /// Hands them on if they have more than so many bytes. Lets other tasks run in any case.
+    async fn send_above(&mut self, bytes: usize, out: &mut Output) -> SqlResult<()> {
+        self.held.set(self.groups.bytes().saturating_mul(GROUP_MEMORY))?;
+        if self.groups.bytes() <= bytes {
+            out.send(Vec::new()).await;
+            return Ok(());
+        }
+        let groups: SqlResult<Vec<Row>> = std::mem::take(&mut self.groups).finish(self.env).collect();
+        out.send_all(groups?).await;
+        Ok(())
+    }
+}

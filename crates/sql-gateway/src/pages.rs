@@ -1,0 +1,50 @@
+//! The pages of the client library's scans, as the engine reads them.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use meridian_client::{RangesScan, Row, Scan};
+use meridian_sql::SqlResult;
+use meridian_sql::store::{KeyValue, Pages, ProgramPage, ProgramPages};
+
+use crate::store::error;
+
+pub(crate) struct ClientPages(pub(crate) Scan);
+
+impl Pages for ClientPages {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
+        async move { self.0.next_page().await.map(entries).map_err(error) }.boxed()
+    }
+}
+
+pub(crate) struct RangesPages(pub(crate) RangesScan);
+
+impl Pages for RangesPages {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
+        async move {
+            while let Some(page) = self.0.next_page().await.map_err(error)? {
+                if !page.rows.is_empty() {
+                    return Ok(entries(page.rows));
+                }
+            }
+            Ok(Vec::new())
+        }
+        .boxed()
+    }
+}
+
+impl ProgramPages for RangesPages {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
+        async move {
+            let page = self.0.next_page().await.map_err(error)?;
+            Ok(page.map(|page| ProgramPage {
+                outputs: page.outputs,
+                entries: entries(page.rows),
+            }))
+        }
+        .boxed()
+    }
+}
+
+fn entries(rows: Vec<Row>) -> Vec<KeyValue> {
+    rows.into_iter().map(|row| (row.key.0, row.value)).collect()
+}

@@ -1,0 +1,69 @@
+use meridian_sql_types::encoding::row;
+
+use super::*;
+
+/// `SELECT b, count(*), sum(a) WHERE a > 1 GROUP BY b`, in the first format of programs.
+const GROUPS: &str = r#"{
+    "decoder": {"width": 2, "has_included": false, "indexed": [], "primary": [],
+        "stored": [{"position": 0, "id": 1, "missing": null}, {"position": 1, "id": 2, "missing": null}]},
+    "filter": [{"Call": [">", [23, 23]]}, 16, -1, [[{"Column": 0}, 23, -1, []], [{"Const": [4, 2]}, 23, -1, []]]],
+    "output": {"Groups": {
+        "keys": [[{"Column": 1}, 25, -1, []]],
+        "aggregates": [
+            {"function": ["count", []], "args": [], "filter": null},
+            {"function": ["sum", [23]], "args": [[{"Column": 0}, 23, -1, []]], "filter": null}]}}
+}"#;
+
+fn stored(a: Datum, b: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    row::encode(&[(1, &a), (2, &Datum::text(b))], &mut bytes);
+    bytes
+}
+
+#[test]
+fn a_program_of_an_earlier_release_means_the_same() {
+    let mut program = start(GROUPS.as_bytes()).unwrap();
+    for (a, b) in [(1, "x"), (2, "y"), (3, "x"), (4, "y")] {
+        program.add(&[], &stored(Datum::Int4(a), b)).unwrap();
+    }
+    let output = program.finish().unwrap();
+    let groups: Vec<_> = Entries(&output)
+        .map(|entry| decode_group(entry.unwrap().1, 3).unwrap())
+        .collect();
+    assert_eq!(
+        format!("{groups:?}"),
+        r#"[[Text("y"), Int8(2), Int8(6)], [Text("x"), Int8(1), Int8(3)]]"#
+    );
+}
+
+#[test]
+fn what_a_node_does_not_know_or_allow_is_declined() {
+    let nested = format!("{}{}", r#"["Not", 16, -1, ["#.repeat(5_000), "]]".repeat(5_000));
+    for (from, to) in [
+        (r#""width": 2"#, r#""width": 2, "new": 1"#),
+        (r#""width": 2"#, r#""width": 4000000000"#),
+        (r#"">", [23, 23]"#, r#"">", [23, 99999]"#),
+        (r#"">", [23, 23]"#, r#""repeat", [25, 23]"#),
+        (r#"{"Call": [">", [23, 23]]}"#, r#""Not""#),
+        (r#""sum", [23]"#, r#""sum", [701]"#),
+        (r#""sum", [23]"#, r#""+", [23]"#),
+        (r#""count", []"#, r#""min", [23]"#),
+        ("[4, 2]", "[31]"),
+        (r#"[{"Column": 1}, 25, -1, []]"#, &nested),
+    ] {
+        assert!(GROUPS.contains(from));
+        assert!(start(GROUPS.replace(from, to).as_bytes()).is_none(), "{to}");
+    }
+    assert!((0..GROUPS.len()).all(|length| start(&GROUPS.as_bytes()[..length]).is_none()));
+}
+
+#[test]
+fn a_row_that_is_damaged_long_or_deep_is_declined_without_effect() {
+    let mut program = start(GROUPS.as_bytes()).unwrap();
+    let long = stored(Datum::Int4(2), &"x".repeat(20_000));
+    let deep = stored(Datum::Int4(2), &"\u{5}".repeat(200));
+    for row in [&long[..], &deep, &long[..10]] {
+        assert_eq!(program.add(&[], row), None);
+    }
+    assert_eq!(program.finish(), Some(Vec::new()));
+}

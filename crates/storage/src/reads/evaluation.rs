@@ -1,0 +1,55 @@
+//! Runs the program of a scan for one page, and keeps its failures from the node.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use meridian_types::{Program, StartProgram, is_table_key};
+
+/// A program that has taken the first entries of a page.
+pub(super) struct Evaluation {
+    program: Box<dyn Program>,
+    /// The output precedes the rows of a page, so after one declined entry all are declined.
+    has_declined: bool,
+    has_panicked: bool,
+}
+
+impl Evaluation {
+    /// `None`: the page has rows only.
+    pub fn start(start: Option<StartProgram>, program: &[u8]) -> Option<Self> {
+        let start = start.filter(|_| !program.is_empty())?;
+        Some(Self {
+            program: catch_unwind(|| start(program)).ok()??,
+            has_declined: false,
+            has_panicked: false,
+        })
+    }
+
+    /// Whether it may take more entries.
+    pub fn is_open(&self) -> bool {
+        !self.has_declined
+    }
+
+    /// As [`Program::add`]. Only SQL engines can write the keys that it is given.
+    #[inline]
+    pub fn add(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+        let mut work = None;
+        if !self.has_declined && is_table_key(key) {
+            let added = catch_unwind(AssertUnwindSafe(|| self.program.add(key, value)));
+            self.has_panicked = added.is_err();
+            work = added.ok().flatten();
+        }
+        self.has_declined = work.is_none();
+        work
+    }
+
+    /// The rows and the bytes of the output so far.
+    #[inline]
+    pub fn size(&self) -> (u64, usize) {
+        (self.program.rows(), self.program.bytes())
+    }
+
+    /// `None`: the page must be read again without the program.
+    pub fn finish(self) -> Option<Vec<u8>> {
+        let program = Some(self.program).filter(|_| !self.has_panicked)?;
+        catch_unwind(AssertUnwindSafe(|| program.finish())).ok()?
+    }
+}

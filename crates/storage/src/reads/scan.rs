@@ -1,0 +1,277 @@
+//! Reads one page of a scan in chunks.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_protocol::events;
+use meridian_protocol::visibility::{Consulted, Version};
+use meridian_rpc::convert::{ascending_ranges, range_from_bytes};
+use meridian_rpc::error::KvResult;
+use meridian_rpc::internal::storage_read_reply::Result as Answer;
+use meridian_rpc::internal::{ScanKeys, ScannedPage};
+use meridian_rpc::v1::{Predicate, Row};
+use meridian_rpc::{KvError, predicate};
+use meridian_types::{Key, KeyRange, Timestamp};
+
+use super::evaluation::Evaluation;
+use super::job::{ROW_OVERHEAD_BYTES, Step};
+use super::prefetch::Lookup;
+use crate::config::Config;
+use crate::error::StoreError;
+use crate::store::{Direction, VersionRef, VersionStore};
+
+/// To find the start of a further range counts as so many versions.
+const RANGE_STEPS: usize = 8;
+/// A chunk ends when its program has done so much work for each version that it may look at.
+const WORK_PER_STEP: usize = 16;
+
+/// One page of a scan.
+pub(super) struct Scan {
+    first: KeyRange,
+    /// Ascending, and after `first`.
+    further: Vec<KeyRange>,
+    direction: Direction,
+    keys_only: bool,
+    count_only: bool,
+    predicates: Vec<Predicate>,
+    rows_wanted: u64,
+    bytes_wanted: usize,
+    page_keys: usize,
+    evaluation: Option<Evaluation>,
+    progress: Progress,
+    consulted: Consulted,
+}
+
+/// How far a page has come.
+struct Progress {
+    /// What is left of the range that was begun last. `None`: nothing.
+    remaining: Option<KeyRange>,
+    /// How many of the further ranges were begun.
+    begun: usize,
+    /// How many more keys the page may look at.
+    keys_left: usize,
+    page: ScannedPage,
+    bytes: usize,
+}
+
+impl Progress {
+    fn new(first: &KeyRange, keys_left: usize) -> Self {
+        Self {
+            remaining: Some(first.clone()),
+            begun: 0,
+            keys_left,
+            page: ScannedPage::default(),
+            bytes: 0,
+        }
+    }
+}
+
+impl Scan {
+    pub fn new(scan: ScanKeys, config: &Config) -> KvResult<Self> {
+        predicate::check(&scan.predicates)?;
+        let is_plain = !(scan.reverse || scan.keys_only || scan.count_only) && scan.predicates.is_empty();
+        if !(is_plain || scan.further.is_empty() && scan.program.is_empty()) {
+            return Err(KvError::invalid(
+                "further ranges and programs are for forward scans of all values",
+            ));
+        }
+        let first = range_from_bytes(scan.start, scan.end);
+        let asked = usize::try_from(scan.page_bytes).unwrap_or(usize::MAX);
+        Ok(Self {
+            further: ascending_ranges(&first, scan.further)?,
+            direction: if scan.reverse {
+                Direction::Reverse
+            } else {
+                Direction::Forward
+            },
+            keys_only: scan.keys_only,
+            count_only: scan.count_only,
+            predicates: scan.predicates,
+            rows_wanted: if scan.limit == 0 { u64::MAX } else { scan.limit },
+            bytes_wanted: if asked == 0 {
+                config.page_bytes
+            } else {
+                asked.min(config.max_page_bytes)
+            },
+            page_keys: config.page_keys,
+            evaluation: Evaluation::start(config.programs, &scan.program),
+            progress: Progress::new(&first, config.page_keys),
+            first,
+            consulted: Consulted::new(),
+        })
+    }
+
+    /// The smallest range with all keys that the page may read.
+    pub fn span(&self) -> KeyRange {
+        KeyRange {
+            start: self.first.start.clone(),
+            end: self.further.last().unwrap_or(&self.first).end.clone(),
+        }
+    }
+
+    /// What the next [`Self::step`] may have to read from the disk.
+    pub fn lookups(&self, steps: usize) -> Vec<Lookup> {
+        let further = self.further.iter().skip(self.progress.begun);
+        let ranges: Vec<_> = (self.progress.remaining.iter().chain(further))
+            .take(steps.div_ceil(RANGE_STEPS))
+            .collect();
+        let steps = steps.min(usize::try_from(self.rows_wanted).unwrap_or(usize::MAX));
+        let chunk = |(position, keys): (usize, &KeyRange)| Lookup::Chunk {
+            keys: keys.clone(),
+            direction: self.direction,
+            steps: if position == 0 { steps } else { RANGE_STEPS },
+        };
+        ranges.into_iter().enumerate().map(chunk).collect()
+    }
+
+    /// Reads about `steps` versions at the timestamp.
+    pub fn step(
+        &mut self,
+        store: &dyn VersionStore,
+        at: Timestamp,
+        steps: usize,
+    ) -> Result<Step, StoreError> {
+        let mut steps = steps.clamp(1, self.progress.keys_left.max(1));
+        while let Some(range) = self.next_range() {
+            let (worked, resume) = self.walk(store, &range, at, steps)?;
+            self.log_read(&range, resume.as_ref(), at);
+            // A chunk that found only newer versions counts as work too.
+            let worked = if resume.is_some() {
+                steps
+            } else {
+                worked + RANGE_STEPS
+            };
+            self.progress.keys_left = self.progress.keys_left.saturating_sub(worked);
+            self.progress.remaining = resume.map(|resume| match self.direction {
+                Direction::Forward => KeyRange {
+                    start: resume,
+                    ..range
+                },
+                Direction::Reverse => KeyRange::new(range.start, resume),
+            });
+            let is_last = self.progress.remaining.is_none() && self.progress.begun == self.further.len();
+            if is_last || self.is_full() || self.progress.keys_left == 0 {
+                break;
+            }
+            steps = steps.saturating_sub(worked);
+            if steps == 0 {
+                return Ok(Step::More);
+            }
+        }
+        Ok(self.finish())
+    }
+
+    fn next_range(&mut self) -> Option<KeyRange> {
+        self.progress.remaining.take().or_else(|| {
+            let next = self.further.get(self.progress.begun)?;
+            self.progress.begun += 1;
+            Some(next.clone())
+        })
+    }
+
+    /// Returns how many steps it has used, and where the range continues.
+    fn walk(
+        &mut self,
+        store: &dyn VersionStore,
+        range: &KeyRange,
+        at: Timestamp,
+        steps: usize,
+    ) -> Result<(usize, Option<Key>), StoreError> {
+        let stop_if = |is_done| match is_done {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        };
+        let (mut looked_at, mut work) = (0, 0);
+        let resume = match self.evaluation.as_ref().is_some_and(Evaluation::is_open) {
+            true => store.walk_borrowed(range, at, steps, &mut |version| {
+                looked_at += 1;
+                work += self.evaluate(version);
+                stop_if(self.is_full() || work >= steps * WORK_PER_STEP)
+            }),
+            false => store.walk(range, at, self.direction, steps, &mut |key, version| {
+                looked_at += 1;
+                self.visit(key, version);
+                stop_if(self.is_full())
+            }),
+        };
+        Ok((usize::max(looked_at, work / WORK_PER_STEP), resume?))
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        let (rows, bytes) = self.evaluation.as_ref().map_or((0, 0), Evaluation::size);
+        self.progress.page.count + rows >= self.rows_wanted
+            || self.progress.bytes + bytes >= self.bytes_wanted
+    }
+
+    fn finish(&mut self) -> Step {
+        let mut page = std::mem::take(&mut self.progress.page);
+        if let Some(evaluation) = self.evaluation.take() {
+            let Some(output) = evaluation.finish() else {
+                self.progress = Progress::new(&self.first, self.page_keys);
+                return Step::More;
+            };
+            page.output = output.into();
+        }
+        page.further_begun = self.progress.begun as u64;
+        if let Some(remaining) = self.progress.remaining.take() {
+            page.more = true;
+            page.resume = match self.direction {
+                Direction::Forward => remaining.start.0,
+                Direction::Reverse => remaining.end.unwrap_or_default().0,
+            };
+        }
+        Step::Done(Answer::Page(page), self.consulted)
+    }
+
+    /// Reports the scanned part of the range, up to `resume` in the direction of the scan, to the
+    /// trace checker.
+    fn log_read(&self, range: &KeyRange, resume: Option<&Key>, at: Timestamp) {
+        let (start, end) = match (self.direction, resume) {
+            (Direction::Forward, Some(resume)) => (&range.start, Some(resume)),
+            (Direction::Reverse, Some(resume)) => (resume, range.end.as_ref()),
+            (_, None) => (&range.start, range.end.as_ref()),
+        };
+        tracing::trace!(
+            target: events::TARGET, event = "scanned", at = at.0, start = start.as_ref(), end = end.map(Key::as_ref),
+            newest = self.consulted.answer_not_before().0
+        );
+    }
+
+    /// Offers the visible version of a key to the program. Returns the work that it has done.
+    #[inline]
+    fn evaluate(&mut self, version: VersionRef<'_>) -> usize {
+        self.consulted.note(version.timestamp);
+        let (Some(value), Some(evaluation)) = (version.value, &mut self.evaluation) else {
+            return 0;
+        };
+        evaluation.add(version.key, value).unwrap_or_else(|| {
+            let declined = Version {
+                timestamp: version.timestamp,
+                value: Some(Bytes::copy_from_slice(value)),
+            };
+            self.visit(version.key.into(), declined);
+            0
+        })
+    }
+
+    /// Handles the visible version of a key.
+    fn visit(&mut self, key: Key, version: Version<Bytes>) {
+        // R4 covers rejected and deleted versions too, because their absence is information.
+        self.consulted.note(version.timestamp);
+        let Some(value) = version.value else { return };
+        if !predicate::all_hold(&self.predicates, &value) {
+            return;
+        }
+        self.progress.page.count += 1;
+        if !self.count_only {
+            let value = if self.keys_only { Bytes::new() } else { value };
+            self.progress.bytes += ROW_OVERHEAD_BYTES + key.0.len() + value.len();
+            self.progress.page.rows.push(Row {
+                key: key.0,
+                value,
+                timestamp: version.timestamp.0,
+            });
+        }
+    }
+}

@@ -14,7 +14,8 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::stack::with_stack;
 
-use crate::{BATCH_BYTES, Rows, Run, Writer, produce};
+use crate::prefetch::correlated_plans;
+use crate::{BATCH, BATCH_BYTES, Rows, Run, Writer, produce};
 
 /// How many rows are checked and inserted at once.
 const CHUNK: usize = 1_000;
@@ -147,7 +148,16 @@ impl Modifier<'_> {
     async fn update(&mut self, rows: Vec<Row>, set: &[(usize, Expr)]) -> SqlResult<usize> {
         let width = self.modify.table.columns.len();
         let mut changes = Vec::new();
-        for row in self.targets(rows)? {
+        let correlated = correlated_plans(set.iter().map(|(_, value)| value));
+        let mut targets = self.targets(rows)?.into_iter();
+        loop {
+            if changes.len().is_multiple_of(BATCH) {
+                let next = targets.as_slice().chunks(BATCH).next().unwrap_or_default();
+                for plan in &correlated {
+                    self.writer.run.prefetch(plan, next, &self.writer.env).await?;
+                }
+            }
+            let Some(row) = targets.next() else { break };
             let new = self.writer.assigned(&row, set).await?;
             self.check_options(&new).await?;
             // The new row, and later its entries.

@@ -83,7 +83,7 @@ impl Span {
 }
 
 /// The plans of the correlated subqueries in expressions.
-pub(crate) fn correlated_plans(exprs: &[Expr]) -> Vec<&Plan> {
+pub(crate) fn correlated_plans<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Plan> {
     let mut plans = Vec::new();
     for expr in exprs {
         expr.walk(&mut |node| match &node.kind {

@@ -122,10 +122,15 @@ impl Run {
         })
     }
 
-    /// The same for spans of its index, which are in ascending order.
+    /// The same for ascending spans of its index, in the order of the keys.
     pub(crate) fn read_spans<'a>(&'a self, scan: &'a TableScan, spans: Vec<Span>) -> Rows<'a, KeyValue> {
         self.transaction.locks.note_read(scan.table.storage);
-        produce(move |out| async move { Reader::new(self, scan, false, 0, out).read(spans).await })
+        produce(move |out| async move {
+            Reader::new(self, scan, false, 0, out)
+                .ascending()
+                .read(spans)
+                .await
+        })
     }
 
     async fn with_constant_bounds(&self, scan: &TableScan, env: &Arc<Env>) -> SqlResult<TableScan> {

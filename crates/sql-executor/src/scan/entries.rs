@@ -25,6 +25,7 @@ pub(super) struct Reader<'a> {
     scan: &'a TableScan,
     for_update: bool,
     fetches_rows: bool,
+    is_reverse: bool,
     /// How many entries the next request asks for; 0: all.
     limit: u64,
     fetch: Fetch,
@@ -45,10 +46,19 @@ impl<'a> Reader<'a> {
             scan,
             for_update,
             fetches_rows: scan.index > 0 && !scan.is_index_only,
+            is_reverse: scan.is_reverse,
             limit,
             fetch: Fetch::new(),
             held: run.memory.hold(),
             out,
+        }
+    }
+
+    /// Reads in the order of the keys, whatever the direction of the scan.
+    pub(super) fn ascending(self) -> Self {
+        Self {
+            is_reverse: false,
+            ..self
         }
     }
 
@@ -62,7 +72,7 @@ impl<'a> Reader<'a> {
         }
         self.keys(&keys).await?;
         let is_plain = self.limit == 0 && !self.for_update && !self.run.snapshot.is_active();
-        if ranges.len() > 1 && is_plain && !self.scan.is_reverse && !self.scan.moves_nulls {
+        if ranges.len() > 1 && is_plain && !self.is_reverse && ranges.is_sorted() {
             return self.ranges(&ranges).await;
         }
         for (start, end) in ranges {
@@ -116,7 +126,7 @@ impl<'a> Reader<'a> {
     {
         let (run, for_update) = (self.run, self.for_update);
         produce(move |out| async move {
-            let mut reader = Reader::new(run, part, for_update, 0, out);
+            let mut reader = Reader::new(run, part, for_update, 0, out).ascending();
             reader.fetches_rows = false;
             reader.read(spans).await
         })
@@ -163,7 +173,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a range of an index. With LIMIT the first pages are short.
     async fn range(&mut self, mut start: Bytes, mut end: Bytes) -> SqlResult<()> {
-        let is_reverse = self.scan.is_reverse;
+        let is_reverse = self.is_reverse;
         loop {
             let request = Scan {
                 start: start.clone(),

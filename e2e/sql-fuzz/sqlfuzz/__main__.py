@@ -5,13 +5,14 @@ import sys
 from contextlib import closing
 
 from .fuzzer import Fuzzer
+from .modes import MODES
 from .server import Server, ServerError
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m sqlfuzz",
-        description="Compares Meridian with PostgreSQL on random statements, about 240 for each "
+        description="Compares Meridian with PostgreSQL on random statements, about 200 for each "
         "seed. It works in a new schema on each server, and drops that at the end.",
     )
     parser.add_argument("postgres", help="the URL of a PostgreSQL 15 database in UTF8 and locale C")
@@ -28,7 +29,7 @@ def main() -> int:
         closing(Server(arguments.postgres)) as postgres,
         closing(Server(arguments.meridian)) as meridian,
     ):
-        fuzzer = Fuzzer(postgres, meridian)
+        fuzzer = Fuzzer(postgres, meridian, MODES)
         for seed in range(arguments.first, arguments.last + 1):
             try:
                 if finding := fuzzer.run(seed):

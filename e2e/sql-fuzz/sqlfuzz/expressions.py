@@ -12,6 +12,7 @@ from .tree import Node, Sql, commas, optional, sequence, some_of, typed
 T = TypeVar("T")
 PLACEHOLDER = re.compile(r"\{(.+?)\}")
 NUMBERS = ["int", "bigint", "numeric", "float8"]
+TIMES = ["date", "timestamp", "timestamptz"]
 
 
 class Dice(Random):
@@ -102,14 +103,35 @@ class Expressions:
             return typed("bool", "(", self.condition(scope), connective, self.condition(scope), ")")
         if self._subquery and dice.chance(0.25) and (subquery := self._subquery("bool", scope)):
             return typed("bool", subquery)
+        if len(scope) > 1 and dice.chance(0.08):
+            return typed("bool", "(", self.row_comparison(dice.sample(scope, 2)), ")")
         if scope and dice.chance(0.6):
-            return typed("bool", "(", self._indexable(dice.choice(scope)), ")")
+            return typed("bool", "(", self.indexable(dice.choice(scope)), ")")
         return self.of("bool", scope)
 
-    def _indexable(self, value: Value) -> Node:
+    def _comparable(self, type_: str) -> str:
+        """A constant to compare with a value of this type, at times of another type."""
         dice = self.dice
-        type_ = dice.choice(NUMBERS) if value.type in NUMBERS and dice.chance(0.3) else value.type
-        a, b, c = (self.literal(type_, 0.05) for _ in range(3))
+        if type_ in TIMES and dice.chance(0.3):
+            return self.constant(dice.choice(TIMES))
+        if type_ in NUMBERS and dice.chance(0.3):
+            return dice.pick(self.literal, self.constant)(dice.choice(NUMBERS))
+        return self.literal(type_, 0.05)
+
+    def one_of_few(self, value: Value) -> Node:
+        """A test after which an index can also serve its next column."""
+        a, b = (self._comparable(value.type) for _ in range(2))
+        return sequence(value.sql, self.dice.pick(*[f" = {a}"] * 3, f" IN ({a}, {b})", " IS NULL"))
+
+    def row_comparison(self, values: Scope) -> Node:
+        a, b = (", ".join(self._comparable(value.type) for value in values) for _ in range(2))
+        test = self.dice.pick(*(f"{operator} ({a})" for operator in ["=", "<", "<=", ">", ">="]))
+        test = f"IN (({a}), ({b}))" if self.dice.chance(0.15) else test
+        return sequence("(", commas(value.sql for value in values), f") {test}")
+
+    def indexable(self, value: Value) -> Node:
+        dice, type_ = self.dice, value.type
+        a, b, c = (self._comparable(type_) for _ in range(3))
         operator, negation = dice.choice(vocabulary.WORDS["cmp"]), dice.pick("", "NOT ")
         if dice.chance(0.15):
             return sequence(f"{self.constant(type_)} {operator} ", value.sql)
@@ -121,20 +143,24 @@ class Expressions:
             f"{negation}BETWEEN {a} AND {b}",
         ]
         if type_ == "text":
-            tests.append(f"LIKE {dice.choice(vocabulary.WORDS['like'])}")
+            tests += [f"LIKE {dice.choice(vocabulary.WORDS['like'])}"] * 2
+        if type_ != "int[]":
+            elements = ", ".join(self.constant(type_) for _ in range(3))
+            tests.append(f"{operator} {dice.pick('ANY', 'ANY', 'ALL')} (ARRAY[{elements}])")
         return sequence(value.sql, " ", dice.choice(tests))
 
-    def equality(self, left: Scope, right: Scope) -> Sql:
+    def equality(self, left: Scope, right: Scope, operator: str = "=") -> Sql:
         pairs = [
             (a, b)
             for a in left
             for b in right
-            if a.type == b.type or (a.type in NUMBERS and b.type in NUMBERS)
+            if a.type == b.type
+            or any(a.type in kind and b.type in kind for kind in (NUMBERS, TIMES))
         ]
         if not pairs:
             return "true"
         a, b = self.dice.choice(pairs)
-        return sequence(a.sql, " = ", b.sql)
+        return sequence(a.sql, f" {operator} ", b.sql)
 
     def total_order(self, scope: Scope) -> Node:
         """Sort keys under which only identical rows are peers."""
@@ -162,9 +188,13 @@ class Expressions:
                 template = "percentile_disc({fraction}) WITHIN GROUP (ORDER BY {T})"
                 call = self.fill([template], scope, 1, type_)
             case _:
-                type_ = self._aggregate_type(scope)
-                call = self.fill(vocabulary.AGGREGATES[type_], scope)
+                plain = self.plain_aggregate(scope)
+                type_, call = plain.type, sequence(plain.sql)
         return Value(sequence(call, only), type_)
+
+    def plain_aggregate(self, scope: Scope) -> Value:
+        type_ = self._aggregate_type(scope)
+        return Value(self.fill(vocabulary.AGGREGATES[type_], scope), type_)
 
     def _aggregate_type(self, scope: Scope) -> str:
         type_ = self.type(scope)

@@ -1,11 +1,13 @@
 """Runs scripts on both servers."""
 
 from collections import Counter
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 
 from psycopg.pq import TransactionStatus
 
-from .script import Script
+from .modes import Mode
+from .script import script_of
 from .server import Answer, Server, difference
 from .shrink import shrink
 from .tree import Statement
@@ -19,10 +21,12 @@ class Finding:
     what: str
     expected: Answer
     found: Answer
+    mode: Mode
 
     def __str__(self) -> str:
         answers = [f"-- PostgreSQL: {self.expected}", f"-- Meridian:   {self.found}"]
-        return "\n".join([*map(str, self.script), *answers])
+        mode = [f"SET {name} = {value}; -- only Meridian" for name, value in self.mode.items()]
+        return "\n".join([*mode, *map(str, self.script), *answers])
 
 
 @dataclass(slots=True)
@@ -49,7 +53,8 @@ class Totals:
 
 
 class Fuzzer:
-    def __init__(self, postgres: Server, meridian: Server) -> None:
+    def __init__(self, postgres: Server, meridian: Server, modes: Sequence[Mode] = ({},)) -> None:
+        self._modes = modes
         self.totals = Totals()
         self._postgres = postgres
         self._meridian = meridian
@@ -58,14 +63,16 @@ class Fuzzer:
 
     def run(self, seed: int) -> Finding | None:
         """Runs the script of a seed up to its first difference."""
+        mode = self._modes[seed % len(self._modes)]
+        self._meridian.set_mode(mode)
         self._reset()
         script = []
-        for statement in Script(seed, self._postgres):
+        for statement in script_of(seed, self._postgres):
             script.append(statement)
             expected, found = self._postgres.run(statement), self._meridian.run(statement)
             self.totals.add(expected)
             if what := difference(statement, expected, found):
-                return Finding(script, what, expected, found)
+                return Finding(script, what, expected, found, mode)
         return None
 
     def shrink(self, finding: Finding) -> Finding:
@@ -74,9 +81,11 @@ class Fuzzer:
             expected, found = self._replay(script)
             if difference(script[-1], expected, found) != finding.what:
                 return False
-            finding = Finding(script, finding.what, expected, found)
+            finding = replace(finding, script=script, expected=expected, found=found)
             return True
 
+        self._meridian.set_mode(finding.mode)
+        self._applied = None
         shrink(finding.script, still_fails)
         return finding
 

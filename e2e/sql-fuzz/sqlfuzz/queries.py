@@ -149,7 +149,7 @@ class Queries:
             where = self.where(scope + outer, 0.4)
         grouping: Sql = ""
         if dice.chance(0.3):
-            grouping, scope = self._grouping(source)
+            grouping, scope = self._grouping(source, bool(where))
             # Within a subquery, count(*) would count the rows of that.
             expressions = self._plain
         if dice.chance(0.15):
@@ -173,7 +173,7 @@ class Queries:
             )
         return Query(sequence("SELECT ", dice.maybe(0.12, "DISTINCT "), rest), types)
 
-    def _grouping(self, source: Source) -> tuple[Sql, Scope]:
+    def _grouping(self, source: Source, has_where: bool) -> tuple[Sql, Scope]:
         dice = self.dice
         scope = [self._plain.aggregate(source.scope) for _ in dice.times(3)]
         clause: Sql = ""
@@ -188,6 +188,10 @@ class Queries:
                     f"CUBE ({listed})",
                     f"GROUPING SETS ({listed}, (), ({listed}))",
                 )
+                # It also omits sorting by a key that WHERE or ON fixes, although that is NULL in
+                # some rows. It does not see through coalesce.
+                if has_where or " JOIN " in str(source.sql):
+                    keys = [Value(f"coalesce({key.sql})", key.type) for key in keys]
             elif dice.chance(0.3):
                 type_ = self._plain.type(source.scope)
                 keys.append(Value(f"{self._plain.of(type_, source.scope)}::{type_}", type_))

@@ -1,6 +1,7 @@
 """The tables and views of a script. They are read from PostgreSQL, so no model has to predict
 which statements fail or are rolled back."""
 
+import re
 from dataclasses import dataclass
 from itertools import groupby
 
@@ -42,6 +43,44 @@ class Relation:
 
     def with_roles(self, initials: str) -> "Relation":
         return Relation(self.name, tuple(c for c in self.columns if c.name[0] in initials))
+
+
+@dataclass(frozen=True, slots=True)
+class Index:
+    table: str
+    keys: tuple[tuple[Value, str], ...]
+    """Columns or expressions, and their directions."""
+    predicate: str
+    """Empty unless it is partial."""
+
+    def of(self, alias: str) -> "Index":
+        """The same with qualified names of columns."""
+
+        def qualify(sql: Sql) -> str:
+            return re.sub(r"\b(id|[cu]\d+)\b", rf"{alias}.\1", str(sql))
+
+        keys = tuple((Value(qualify(key.sql), key.type), order) for key, order in self.keys)
+        return Index(self.table, keys, qualify(self.predicate))
+
+
+def read_indexes(postgres: Server) -> list[Index]:
+    answer = postgres.require("""
+        SELECT indexrelid::regclass::text, indrelid::regclass, pg_get_expr(indpred, indrelid),
+            pg_get_indexdef(indexrelid, attnum, false), typname,
+            (ARRAY['', ' DESC NULLS LAST', ' NULLS FIRST', ' DESC'])[indoption[attnum - 1] + 1]
+        FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+            JOIN pg_attribute ON attrelid = indexrelid JOIN pg_type t ON t.oid = atttypid
+        WHERE relnamespace = current_schema::regnamespace AND attnum <= indnkeyatts
+        ORDER BY 1, attnum""")
+    rows = [[value or "" for value in row] for row in answer.rows]
+    return [
+        Index(
+            table,
+            tuple((Value(key, TYPES.get(type_, type_)), order) for *_, key, type_, order in group),
+            predicate,
+        )
+        for (_, table, predicate), group in groupby(rows, key=lambda row: row[:3])
+    ]
 
 
 def read_relations(postgres: Server) -> list[Relation]:

@@ -7,18 +7,24 @@ from psycopg.pq import TransactionStatus
 from . import vocabulary
 from .definitions import Definitions
 from .expressions import Dice, Expressions
+from .large import SIZES, LargeTables
+from .plans import Plans
 from .queries import Queries
-from .schema import Relation, read_relations
+from .schema import Index, Relation, read_indexes, read_relations
 from .server import Server
 from .tree import Sql, Statement, sequence
 from .writes import Writes
 
-STEPS = 220
-TABLES = 3
+
+def script_of(seed: int, postgres: Server) -> "Script":
+    return Script(seed, postgres) if seed % 2 else PlannerScript(seed, postgres)
 
 
 class Script:
     """Each statement must have run on PostgreSQL before the next one is asked for."""
+
+    STEPS = 220
+    TABLES = 3
 
     def __init__(self, seed: int, postgres: Server) -> None:
         self._dice = Dice(seed)
@@ -33,10 +39,10 @@ class Script:
 
     def __iter__(self) -> Iterator[Statement]:
         yield Statement("CREATE TYPE mood AS ENUM ('sad', 'ok', 'glad')")
-        for _ in range(STEPS):
+        for _ in range(self.STEPS):
             if self._postgres.status == TransactionStatus.INERROR:
                 yield from self._change(self._transaction_control())
-            elif len(self._tables) < TABLES:
+            elif len(self._tables) < self.TABLES:
                 yield from self._new_table()
             else:
                 yield from self._step(self._dice.choice(self._tables))
@@ -69,6 +75,7 @@ class Script:
             "write": 18,
             "load": 3,
             "index": 1,
+            "analyze": 2,
             "derived": 2,
             "change": 4,
         }
@@ -88,6 +95,8 @@ class Script:
                 yield Writes(dice, table, relations).load(dice.pick(1, 4))
             case "index":
                 yield Statement(self._definitions.index(table))
+            case "analyze":
+                yield Statement(f"ANALYZE {table.name}")
             case "derived":
                 yield from self._change(self._definitions.derived(relations))
             case "change":
@@ -125,3 +134,61 @@ class Script:
         sql = self._dice.choice(choices)
         self._savepoints += {"SAVEPOINT s": 1, "RELEASE s": -1}.get(sql, 0)
         return sql
+
+
+class PlannerScript(Script):
+    """Fewer kinds of statements, on tables of up to a few hundred rows with many indexes."""
+
+    STEPS = 150
+    TABLES = len(SIZES)
+
+    def __init__(self, seed: int, postgres: Server) -> None:
+        super().__init__(seed, postgres)
+        self._large = LargeTables(self._dice)
+        self._indexes: list[Index] = []
+
+    def _change(self, sql: Sql) -> Iterator[Statement]:
+        yield from super()._change(sql)
+        if self._postgres.status != TransactionStatus.INERROR:
+            self._indexes = read_indexes(self._postgres)
+
+    def _new_table(self) -> Iterator[Statement]:
+        yield from self._change(self._large.table())
+        table = self._tables[-1]
+        # Indexes and statistics are made before the rows or after them.
+        steps: list[Sql] = [self._large.index(table) for _ in self._dice.times(4)]
+        steps += [self._large.rows(table), f"ANALYZE {table.name}"]
+        self._dice.shuffle(steps)
+        for sql in steps:
+            yield from self._change(sql)
+
+    def _step(self, table: Relation) -> Iterator[Statement]:
+        dice = self._dice
+        plans = Plans(dice, self._tables, self._indexes)
+        weights = {
+            "query": 75,
+            "lookup": 5,
+            "planned write": 7,
+            "write": 3,
+            "refill": 3,
+            "index": 2,
+            "analyze": 3,
+        }
+        weights["control"] = 2 if self._postgres.status == TransactionStatus.IDLE else 8
+        match dice.choices(list(weights), list(weights.values()))[0]:
+            case "query":
+                yield plans.query()
+            case "lookup":
+                yield self._lookup(table)
+            case "planned write":
+                yield plans.write()
+            case "write":
+                yield Writes(dice, table, self._relations, budget=0).statement()
+            case "refill":
+                yield Statement(self._large.rows(table))
+            case "index":
+                yield from self._change(self._large.index(table))
+            case "analyze":
+                yield Statement(f"ANALYZE {table.name}")
+            case _:
+                yield from self._change(self._transaction_control())

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from psycopg import pq
 
+from .modes import Mode
 from .tree import Statement
 
 Row = tuple[str | None, ...]
@@ -58,6 +59,7 @@ class Server:
 
     def __init__(self, url: str) -> None:
         self._schema = f"fuzz_{uuid.uuid4().hex}"
+        self._mode: Mode = {}
         self._connection = pq.PGconn.connect(url.encode())
         self._require_connection("connecting")
         self.require(
@@ -99,6 +101,17 @@ class Server:
     def reset(self) -> None:
         self._drop_schema()
         self.require(f"CREATE SCHEMA {self._schema}")
+
+    def set_mode(self, mode: Mode) -> None:
+        """Replaces the settings of the previous mode."""
+        self.require("ROLLBACK")
+        for name in self._mode:
+            self.require(f"RESET {name}")
+        self._mode = mode
+        for name, value in mode.items():
+            # SET would accept any name with a dot.
+            self.require(f"SHOW {name}")
+            self.require(f"SET {name} = {value}")
 
     def close(self) -> None:
         if self._connection.status == pq.ConnStatus.OK:

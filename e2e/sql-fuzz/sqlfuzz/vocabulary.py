@@ -44,7 +44,7 @@ WORDS = {
     "truth": _split("TRUE; FALSE; UNKNOWN"),
     "distinct": ["", "", "DISTINCT "],
     "side": _split("LEADING; TRAILING; BOTH"),
-    "like": _split(r"'a%'; '%b'; '_'; '%'; 'a_%'; 'a\%'; 'ab'; ''"),
+    "like": _split(r"'a%'; 'ab%'; 'a1%'; '€%'; '%b'; '_'; '%'; 'a_%'; 'a\%'; 'ab'; ''"),
     "regex": _split("'^a'; 'b$'; '[a-b]+'; '.'; '^(a)b?'; ','"),
     "field": _split("year; quarter; month; week; day; dow; doy; isoyear"),
     "unit": _split("'year'; 'month'; 'week'; 'day'; 'hour'"),

@@ -12,11 +12,13 @@ MAX_ROWS = 12
 class Writes:
     """Makes one statement that writes a table."""
 
-    def __init__(self, dice: Dice, table: Relation, relations: list[Relation]) -> None:
+    def __init__(
+        self, dice: Dice, table: Relation, relations: list[Relation], budget: int = 2
+    ) -> None:
         self._dice = dice
         self._table = table
         self._tables = [relation for relation in relations if relation.name.startswith("t")]
-        self._queries = Queries(dice, relations, budget=2)
+        self._queries = Queries(dice, relations, budget)
         self._expressions = self._queries.expressions
         self._plain = Expressions(dice)
 

@@ -5,7 +5,8 @@ import unittest
 from dataclasses import replace
 
 from sqlfuzz.fuzzer import Fuzzer
-from sqlfuzz.server import Answer, Server, difference
+from sqlfuzz.modes import MODES
+from sqlfuzz.server import Answer, Server, ServerError, difference
 from sqlfuzz.tree import Statement
 
 
@@ -52,6 +53,16 @@ class Scripts(unittest.TestCase):
             self.assertIsNone(fuzzer.run(seed))
         self.assertLess(fuzzer.totals.errors.total(), fuzzer.totals.statements * 0.15)
         self.assertGreater(fuzzer.totals.with_rows, fuzzer.totals.statements * 0.3)
+
+    def test_a_seed_has_only_the_settings_of_its_mode(self) -> None:
+        other = self.connect()
+        fuzzer = Fuzzer(self.connect(), other, [{"enable_sort": "off"}, {"work_mem": "77"}])
+        self.assertIsNone(fuzzer.run(0))
+        self.assertIsNone(fuzzer.run(1))
+        shown = other.require("SELECT current_setting('enable_sort'), current_setting('work_mem')")
+        self.assertEqual(shown.rows, (("on", "77kB"),))
+        self.assertRaises(ServerError, other.set_mode, {"meridian.misspelt": "off"})
+        self.assertEqual(len(MODES) % 2, 1)
 
     def test_a_fault_is_found_again_and_shrunk(self) -> None:
         fuzzer = Fuzzer(self.connect(), self.connect(ForgetsOuterJoins))

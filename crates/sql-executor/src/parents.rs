@@ -13,20 +13,41 @@ use super::Run;
 use super::foreign_keys::{PendingCheck, resolve};
 use super::key_types::KeyTypes;
 use super::rows::{append, as_stored, row_key_of};
+use super::run::lock;
 use super::sort::HashKey;
+use super::write::Writer;
 
 /// How many referenced rows are read at once.
 pub(super) const CHUNK: usize = 1_000;
 
+/// So many checks of a statement may run early. More are left to `check_in_bulk`.
+const MAX_EARLY: usize = 256;
+
+impl Writer<'_> {
+    /// Queues the checks of rows that an INSERT will write, unless it fails. Takes out those that
+    /// need not wait for its end: it removes no row, so a referenced one that exists now will stay.
+    pub(crate) fn early_checks(&mut self, rows: &[Row]) -> Vec<PendingCheck> {
+        let known = self.checks.len();
+        rows.iter().for_each(|row| self.check_parents(None, row));
+        self.queued += self.checks.len() - known;
+        if self.queued > MAX_EARLY || self.run.snapshot.is_active() || lock(&self.run.postponed).is_some() {
+            return Vec::new();
+        }
+        let table = &self.table;
+        let is_early = |check: &mut PendingCheck| matches!(check, PendingCheck::Parent { key, .. } if table.initially_deferred(*key).is_none());
+        self.checks.extract_if(known.., is_early).collect()
+    }
+}
+
 impl Run {
     /// Drops the checks whose referenced rows exist. All foreign keys read at the same time, and
     /// each in batches.
-    pub(super) async fn without_present_parents(
+    pub(crate) async fn without_present_parents(
         &self,
         mut checks: Vec<PendingCheck>,
         env: &Env,
     ) -> SqlResult<Vec<PendingCheck>> {
-        if checks.len() <= 1 {
+        if checks.is_empty() {
             return Ok(checks);
         }
         let mut wanted: BTreeMap<(Oid, Oid), Vec<&Row>> = BTreeMap::new();

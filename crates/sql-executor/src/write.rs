@@ -32,7 +32,9 @@ pub struct Writer<'r> {
     pub(crate) rules: Arc<TableRules>,
     /// Checks of foreign keys at the end of the statement.
     pub(crate) checks: Vec<PendingCheck>,
-    /// Their referential actions, which run before them.
+    /// How many checks its inserted rows have needed.
+    pub(crate) queued: usize,
+    /// Referential actions, which run before the checks.
     pub(crate) actions: Vec<PendingAction>,
     /// The keys of the rows that ON CONFLICT DO UPDATE has inserted or updated.
     upserted: HashSet<Bytes>,
@@ -61,6 +63,7 @@ impl Unfinished {
             rules,
             checks,
             actions,
+            queued: 0,
             upserted: HashSet::new(),
         }
     }
@@ -84,6 +87,7 @@ impl<'r> Writer<'r> {
             rules,
             checks: Vec::new(),
             actions: Vec::new(),
+            queued: 0,
             upserted: HashSet::new(),
         })
     }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use futures::future::try_join;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict};
 use meridian_sql_types::error::state;
@@ -40,7 +41,18 @@ impl Writer<'_> {
             prepared.push(entries);
         }
         let mut holders = Holders::new();
-        self.read_holders(keys, &mut holders).await?;
+        let early = match conflict {
+            None => self.early_checks(rows.get(..prepared.len()).unwrap_or_default()),
+            Some(_) => Vec::new(),
+        };
+        if early.is_empty() {
+            self.read_holders(keys, &mut holders).await?;
+        } else {
+            // One round trip for both.
+            let unmet = Box::pin(self.run.without_present_parents(early, &self.env));
+            let ((), unmet) = try_join(self.read_holders(keys, &mut holders), unmet).await?;
+            self.checks.extend(unmet);
+        }
         let update = conflict.and_then(|conflict| conflict.update.as_ref());
         let mut written = Vec::new();
         for (row, entries) in rows.into_iter().zip(prepared) {
@@ -66,7 +78,9 @@ impl Writer<'_> {
                         self.put(entry, None).await?;
                     }
                     self.run.transaction.count_rows(&self.table, 1, 1);
-                    self.check_parents(None, &row);
+                    if conflict.is_some() {
+                        self.check_parents(None, &row);
+                    }
                     written.push(row);
                 }
                 (Some(key), Some(update)) => {

@@ -164,6 +164,19 @@ async fn referenced_rows_are_read_together() {
 }
 
 #[tokio::test]
+async fn a_commit_reads_nothing() {
+    let mut database = Database::new();
+    database.run(PARENT).await;
+    database
+        .run("CREATE TABLE child (a int, b int, FOREIGN KEY (a, b) REFERENCES parent)")
+        .await;
+    database
+        .run("BEGIN; INSERT INTO child VALUES (1, 1), (2, 2)")
+        .await;
+    assert_eq!(database.run("COMMIT").await, (0, 0));
+}
+
+#[tokio::test]
 async fn a_load_does_not_ask_the_store_whether_its_keys_are_new() {
     let mut database = Database::new();
     database

@@ -271,12 +271,23 @@ impl Transaction for Cached {
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            let unsent = {
+            let (unsent, has_written): (Vec<Bytes>, _) = {
                 let state = self.state();
-                state.checks.difference(&state.sent_checks).cloned().collect()
+                (
+                    state.checks.difference(&state.sent_checks).cloned().collect(),
+                    state.write_totals.0 > 0,
+                )
             };
-            // The store may refuse them, so the commit must wait for the answer.
-            self.send_checks(unsent).await?;
+            let validation = self
+                .inner
+                .validation()
+                .filter(|_| has_written && !unsent.is_empty());
+            match validation.and_then(|validation| Some((validation, validation.snapshot()?))) {
+                // This reads nothing, and a refusal fails the commit.
+                Some((validation, since)) => validation.check_since(since, unsent, Vec::new()).await?,
+                // The store may refuse them, so the commit must wait for the answer.
+                None => self.send_checks(unsent).await?,
+            }
             self.inner.commit().await
         }
         .boxed()

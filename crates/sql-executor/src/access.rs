@@ -1,6 +1,7 @@
 //! What a user may see while a statement runs: values in errors, and records of the system.
 
 mod system;
+mod wanted;
 
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::{Env, Row};

@@ -65,8 +65,8 @@ impl Run {
         match plan {
             Plan::Values(rows) => self.values(rows, env),
             Plan::Scan(scan) => self.scan(scan, env, false),
-            Plan::System(relation) => produce(move |mut out| async move {
-                out.send_all(self.system_rows(relation, &env).await?).await;
+            Plan::System(scan) => produce(move |mut out| async move {
+                out.send_all(self.system_rows(scan, &env).await?).await;
                 Ok(())
             }),
             Plan::Input => self.input(),

@@ -83,6 +83,10 @@ pub struct Catalog {
     schemas: BTreeMap<String, Oid>,
     /// The element types of the array types that users have created.
     elements: BTreeMap<Oid, Oid>,
+    /// Each index, constraint and extension with the object that has it.
+    parts: BTreeSet<(Oid, Oid)>,
+    /// Each table with those whose foreign keys refer to it.
+    referrers: BTreeSet<(Oid, Oid)>,
 }
 
 impl Catalog {
@@ -204,12 +208,16 @@ impl Catalog {
                 self.relations.insert((*schema, name.clone()), oid);
             }
         }
+        self.parts.extend(parts(&object));
+        self.referrers.extend(references(&object));
         self.objects.insert(oid, object);
     }
 
     /// Removes an object.
     pub fn remove(&mut self, oid: Oid) -> Option<Arc<Object>> {
         let removed = self.objects.remove(&oid)?;
+        parts(&removed).for_each(|part| _ = self.parts.remove(&part));
+        references(&removed).for_each(|reference| _ = self.referrers.remove(&reference));
         self.schemas.retain(|_, known| *known != oid);
         self.types.retain(|_, known| *known != oid);
         self.elements.retain(|_, known| *known != oid);
@@ -230,6 +238,11 @@ impl Catalog {
     /// All objects, in the order of their numbers.
     pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.objects.values()
+    }
+
+    /// The highest number of an object.
+    pub fn last_oid(&self) -> Oid {
+        self.objects.last_key_value().map_or(Oid(0), |(oid, _)| *oid)
     }
 
     /// A number above all that its objects have taken from the counter.
@@ -303,6 +316,20 @@ impl Catalog {
         self.relations.get(&(schema, name.to_owned())).copied()
     }
 
+    /// The relations of all schemas whose names begin like this, with their names.
+    pub fn relations_from<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, Oid)> {
+        self.schemas.values().flat_map(move |schema| {
+            let from = self.relations.range((*schema, prefix.to_owned())..);
+            from.take_while(move |((of, name), _)| of == schema && name.starts_with(prefix))
+                .map(|((_, name), oid)| (name.as_str(), *oid))
+        })
+    }
+
+    /// The object that has the index, constraint or extension with this number.
+    pub fn holders(&self, part: Oid) -> impl Iterator<Item = &Object> {
+        paired(&self.parts, part).filter_map(|oid| self.objects.get(&oid).map(|object| &**object))
+    }
+
     /// The type with this name in the schema.
     pub fn type_in(&self, schema: Oid, name: &str) -> Option<Oid> {
         self.types.get(&(schema, name.to_owned())).copied()
@@ -310,7 +337,7 @@ impl Catalog {
 
     /// The table of an index, and the index.
     pub fn index(&self, oid: Oid) -> Option<(&Table, &Index)> {
-        self.tables().find_map(|table| {
+        self.holders(oid).filter_map(Object::as_table).find_map(|table| {
             let index = table.indexes.iter().find(|index| index.oid == oid)?;
             Some((table, index))
         })
@@ -318,9 +345,39 @@ impl Catalog {
 
     /// The foreign keys of all tables that refer to this one.
     pub fn references_to(&self, table: Oid) -> impl Iterator<Item = (&Table, &ForeignKey)> {
-        self.tables().flat_map(move |from| {
+        let referrers = paired(&self.referrers, table).filter_map(|oid| self.table(oid));
+        referrers.flat_map(move |from| {
             let keys = from.foreign_keys.iter().filter(move |key| key.to == table);
             keys.map(move |key| (from, key))
         })
     }
+}
+
+/// The second numbers of the pairs that begin with this one.
+fn paired(pairs: &BTreeSet<(Oid, Oid)>, first: Oid) -> impl Iterator<Item = Oid> {
+    pairs
+        .range((first, Oid(0))..=(first, Oid(u32::MAX)))
+        .map(|(_, second)| *second)
+}
+
+fn parts(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
+    let of_table = object.as_table().into_iter().flat_map(|table| {
+        let indexes = table.indexes.iter().map(|index| index.oid);
+        indexes.chain(table.constraints().map(|(_, oid)| oid))
+    });
+    let extensions = object
+        .as_schema()
+        .into_iter()
+        .flat_map(|schema| &schema.extensions);
+    of_table
+        .chain(extensions.map(|extension| extension.oid))
+        .map(|part| (part, object.oid()))
+}
+
+fn references(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
+    let keys = object
+        .as_table()
+        .into_iter()
+        .flat_map(|table| &table.foreign_keys);
+    keys.map(|key| (key.to, object.oid()))
 }

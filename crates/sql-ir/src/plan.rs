@@ -7,6 +7,7 @@ mod bounds;
 mod modify;
 mod pushdown;
 mod subplan;
+mod system;
 mod walk;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use meridian_sql_types::{Oid, Type};
 pub use modify::{ConflictUpdate, Modify, OnConflict, Operation};
 pub use pushdown::{PartialAggregate, Pushdown, TopRows};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
+pub use system::{KeyTest, SystemLookup, SystemScan};
 
 use crate::catalog::Table;
 use crate::expr::Expr;
@@ -24,7 +26,6 @@ pub use crate::logical::{
     AggregateCall, Bound, CheckOption, CteId, Exclude, Frame, FrameUnit, FunctionCall, JoinKind, Limit,
     LockWait, QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
 };
-use crate::system;
 
 /// Whether equal values of a type differ in trailing spaces: `character` without a length.
 pub fn has_uneven_padding(ty: Type) -> bool {
@@ -58,7 +59,7 @@ pub enum Plan {
     /// Reads a table. The row has all of its columns, including the hidden ones.
     Scan(TableScan),
     /// Reads a system relation.
-    System(&'static system::Relation),
+    System(SystemScan),
     /// The rows that the caller has handed to the executor.
     Input,
     /// Reads a WITH query or a working table, which has so many columns.

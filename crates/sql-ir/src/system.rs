@@ -2,6 +2,7 @@
 //!
 //! They come from all layers, so the `sql` crate assembles them and hands them to the binder.
 
+mod keys;
 mod missing;
 
 use std::collections::BTreeMap;
@@ -9,7 +10,9 @@ use std::sync::Arc;
 
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
+pub use self::keys::{Key, Scope, Wanted};
 pub use self::missing::missing_relation;
+use crate::catalog::Catalog;
 use crate::expr::{Env, Row};
 use crate::function::Registry;
 
@@ -30,8 +33,12 @@ pub struct Relation {
     pub is_restricted: bool,
     /// What the executor reads from the store for it.
     pub needs: Needs,
-    /// Computes its rows.
-    pub rows: fn(&Env) -> SqlResult<Vec<Row>>,
+    /// Whether it never has rows.
+    pub is_empty: bool,
+    /// The columns by which its rows can be found, the best first.
+    pub keys: &'static [Key],
+    /// Computes its rows: at least those that belong to the objects of the scope.
+    pub rows: fn(&Env, &Scope) -> SqlResult<Vec<Row>>,
 }
 
 /// Records that a system relation shows, and that a cached catalog does not hold.
@@ -50,6 +57,20 @@ pub enum Needs {
 }
 
 impl Relation {
+    /// The position of the column of a key.
+    pub fn position(&self, key: &Key) -> Option<usize> {
+        self.columns.iter().position(|(name, _)| *name == key.column)
+    }
+
+    /// About how many rows it has. Those with keys have a few for each object.
+    pub fn estimated_rows(&self, catalog: &Catalog) -> f64 {
+        match (self.is_empty, self.keys) {
+            (true, _) => 0.0,
+            (false, []) => 100.0,
+            (false, _) => 100.0 + 4.0 * catalog.objects().size_hint().0 as f64,
+        }
+    }
+
     /// Whether PostgreSQL has it as a view. Its tables have identifiers that never change.
     pub fn is_view(&self) -> bool {
         self.oid >= 10_000
@@ -76,7 +97,7 @@ pub type ReadIdentifier = fn(&Lookup<'_>, &str, Oid) -> SqlResult<Datum>;
 #[derive(Clone, Copy)]
 pub struct Lookup<'a> {
     /// The objects.
-    pub catalog: &'a crate::catalog::Catalog,
+    pub catalog: &'a Catalog,
     /// The session.
     pub context: &'a Arc<Context>,
     /// The schemas for unqualified names.

@@ -7,6 +7,7 @@
 //! | `cost` | the cost model |
 //! | `restriction`, `access_path`, `ordering` | the cheapest index for conditions, order and limit |
 //! | `join_order` | the order and the methods of joins |
+//! | `system_keys` | lookups in system relations |
 //! | `lower` | asks these for their choices, and assigns positions to columns |
 //! | `storage` | chooses what storage nodes do for the scans |
 //!
@@ -30,6 +31,7 @@ mod pushdown;
 mod restriction;
 mod rewrite;
 mod storage;
+mod system_keys;
 
 use std::sync::Arc;
 
@@ -92,6 +94,9 @@ pub fn optimize_with(
     let is_optimizing = env.context.settings.is_on("meridian.optimizer");
     let constants = constant_env(&env.context, &env.catalog);
     rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
+    if is_optimizing {
+        system_keys::pass_on(&mut relation.plan);
+    }
     let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
     let mut plan = lower::statement(relation, &estimator)?;
     storage::push_down(&mut plan, &env.context);

@@ -8,6 +8,7 @@ mod lookup;
 mod modify;
 mod padding;
 mod sort;
+mod system;
 
 use std::collections::BTreeMap;
 
@@ -118,7 +119,7 @@ impl<'a> Lowering<'a> {
         Ok(match plan {
             Logical::Values(rows, columns) => Lowered::new(Plan::Values(rows), columns),
             Logical::Scan(..) => self.filter(plan, Vec::new(), above, wanted)?,
-            Logical::System(relation, columns) => Lowered::new(Plan::System(relation), columns),
+            Logical::System(relation, columns) => self.system(relation, columns, &mut Vec::new())?.0,
             Logical::Input(columns) => Lowered::new(Plan::Input, columns),
             Logical::Cte(id, columns) => {
                 let level = self.ctes.get(&id).copied().flatten();

@@ -25,6 +25,7 @@ mod indexes;
 mod information_schema;
 mod inquiries;
 mod jobs;
+mod keys;
 pub(crate) mod names;
 mod operators;
 mod procedures;

@@ -6,11 +6,13 @@ use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::role_settings::RoleSettings;
 use meridian_sql_ir::catalog::{Database, Job};
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::plan::SystemScan;
 use meridian_sql_ir::privileges::inquiry::{Inquiry, SIGNATURES};
 use meridian_sql_ir::privileges::{Class, Protected};
-use meridian_sql_ir::system::{Needs, Relation};
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_ir::system::{Needs, Relation, Scope};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+use super::wanted::wanted;
 use crate::Run;
 use crate::waiting::{WaitingFunction, declare};
 
@@ -36,7 +38,23 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
 
 impl Run {
     /// The rows of a system relation.
-    pub(crate) async fn system_rows(&self, relation: &Relation, env: &Env) -> SqlResult<Vec<Row>> {
+    pub(crate) async fn system_rows(&self, scan: &SystemScan, env: &Arc<Env>) -> SqlResult<Vec<Row>> {
+        let relation = scan.relation;
+        let Some(lookup) = &scan.lookup else {
+            return self.rows_within(relation, &Scope::ALL, env).await;
+        };
+        let key = relation.keys.get(lookup.key);
+        let key = key.and_then(|key| Some((key, relation.position(key)?)));
+        let (key, position) =
+            key.ok_or_else(|| SqlError::internal("a lookup by a key that does not exist"))?;
+        let wanted = wanted(lookup.test, &self.eval(&lookup.value, &[], env).await?);
+        let scope = (key.scope)(&env.catalog, &wanted);
+        let mut rows = self.rows_within(relation, &scope, env).await?;
+        rows.retain(|row| row.get(position).is_some_and(|value| wanted.has(value)));
+        Ok(rows)
+    }
+
+    async fn rows_within(&self, relation: &Relation, scope: &Scope, env: &Env) -> SqlResult<Vec<Row>> {
         let mut env = env.clone();
         match relation.needs {
             Needs::Nothing | Needs::LastValues => {}
@@ -55,7 +73,7 @@ impl Run {
                 (catalog.databases, catalog.role_settings) = (databases, settings);
             }
         }
-        let mut rows = (relation.rows)(&env)?;
+        let mut rows = (relation.rows)(&env, scope)?;
         if relation.needs == Needs::LastValues {
             for row in &mut rows {
                 if let Some(Datum::Oid(sequence)) = row.pop() {

@@ -24,6 +24,7 @@ mod server;
 mod session_state;
 mod sessions;
 mod shortcuts;
+mod system_keys;
 mod time_zones;
 mod two_nodes;
 mod waits;

@@ -55,6 +55,7 @@ impl Plan {
         match self {
             Self::Values(rows) => rows.iter().flatten().for_each(add),
             Self::Scan(scan) => scan.bounds().for_each(add),
+            Self::System(scan) => scan.lookup.iter().for_each(|lookup| add(&lookup.value)),
             Self::Function(scan) | Self::ProjectSet(_, scan) => {
                 scan.calls.iter().for_each(|call| add(&call.call))
             }

@@ -15,6 +15,8 @@ use crate::properties::conjuncts_of;
 
 /// The rows of a set-returning function, a system relation or a working table.
 const FEW_ROWS: f64 = 100.0;
+/// The rows that a system relation has for the value of a key.
+const LOOKED_UP_ROWS: f64 = 10.0;
 /// How often the step of a recursive query runs.
 const ITERATIONS: f64 = 10.0;
 
@@ -47,7 +49,8 @@ impl Estimator<'_> {
         };
         match plan {
             Plan::Values(rows, _) => leaf(count(rows.len())),
-            Plan::System(..) => leaf(FEW_ROWS),
+            Plan::System(relation, _) => leaf(relation.estimated_rows(&self.env.catalog)),
+            Plan::Filter(..) if crate::system_keys::is_lookup(plan) => leaf(LOOKED_UP_ROWS),
             Plan::Scan(..) | Plan::Input(_) => leaf(DEFAULT_ROWS),
             Plan::Cte(id, _) => leaf(self.ctes.borrow().get(id).copied().unwrap_or(ITERATIONS)),
             Plan::Functions(calls, _) => leaf(self.produced(calls)),

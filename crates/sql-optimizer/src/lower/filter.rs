@@ -33,6 +33,11 @@ impl Lowering<'_> {
                     && matches!(&scan.plan, Plan::Scan(scan) if !scan.bounds().any(|bound| is_correlated(bound) || bound.can_wait()));
                 scan
             }
+            Logical::System(relation, columns) => {
+                let (scan, is_correlated) = self.system(relation, columns, &mut conditions)?;
+                may_hash &= !is_correlated;
+                scan
+            }
             input => {
                 let passing = |condition| self.estimator.passing(&input, condition);
                 let wanted = wanted.below(

@@ -3,7 +3,7 @@
 use meridian_sql_ir::catalog::{Column, Identity, Object, PG_CATALOG, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::arguments::{is_true_at, oid_at, text_at, text_or_null};
@@ -11,13 +11,14 @@ use crate::system::classes::{self, Entry, Source, option_list};
 use crate::system::collations::collation_of;
 use crate::system::declare::{NO_OID, NULL, relation};
 use crate::system::indexes::key_expressions;
+use crate::system::keys;
 use crate::system::types::Layout;
 use crate::system::{dependencies, expressions};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_attribute = 1249;
-        |env| for Attribute { relation, number, column, layout } in all(env);
+        PG_CATALOG.pg_attribute = 1249, keys = &[keys::oid("attrelid")];
+        |env, scope| for Attribute { relation, number, column, layout } in all(env, scope);
         attrelid: oid = relation,
         attname: name = &column.name,
         atttypid: oid = column.ty.oid,
@@ -47,8 +48,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         attmissingval: text = NULL,
     },
     relation! {
-        PG_CATALOG.pg_attrdef = 2604;
-        |env| for (object, column, text) in defaults(env);
+        PG_CATALOG.pg_attrdef = 2604, keys = &[keys::oid("adrelid"), keys::oid_or_default("oid")];
+        |env, scope| for (object, column, text) in defaults(env, scope);
         oid: oid = dependencies::part_oid(object.oid(), column.id),
         adrelid: oid = object.oid(),
         adnum: int2 = column.id,
@@ -76,9 +77,9 @@ struct Attribute {
     layout: Layout,
 }
 
-fn all(env: &Env) -> Vec<Attribute> {
+fn all(env: &Env, scope: &Scope) -> Vec<Attribute> {
     let mut all = Vec::new();
-    for class in classes::all(env) {
+    for class in classes::all(env, scope) {
         let system = SYSTEM_COLUMNS.iter().filter(|_| class.table().is_some());
         let system = system.map(|(number, name, ty)| {
             (
@@ -151,8 +152,8 @@ pub(super) fn expression_of(column: &Column) -> Option<&str> {
         .or(column.default.as_deref().filter(|_| column.identity.is_none()))
 }
 
-fn defaults(env: &Env) -> impl Iterator<Item = (&Object, &Column, &str)> {
-    env.catalog.objects().flat_map(|object| {
+fn defaults<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a Object, &'a Column, &'a str)> {
+    scope.objects(&env.catalog).flat_map(|object| {
         object
             .columns()
             .filter_map(|column| Some((&**object, column, expression_of(column)?)))

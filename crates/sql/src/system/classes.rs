@@ -5,12 +5,13 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::DATABASE_OWNER;
 use meridian_sql_ir::privileges::inquiry::{bootstrap_user, role_oid};
-use meridian_sql_ir::system::{Relation, SYS};
+use meridian_sql_ir::system::{Relation, SYS, Scope};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::access_methods::{HEAP, method_oid};
 use crate::system::arguments::{int_at, is_true_at, oid_at, text_or_null};
 use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::keys;
 use crate::system::roles::shown_owner;
 use crate::system::{acl, builtins, dependencies, names, shown_indexes, views};
 
@@ -24,8 +25,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         nspacl: aclitem_array = acl::of_object(env, schema).filter(|_| !is_system(schema)),
     },
     relation! {
-        PG_CATALOG.pg_class = 1259;
-        |env| for class in all(env);
+        PG_CATALOG.pg_class = 1259, keys = &[keys::oid("oid"), keys::name("relname")];
+        |env, scope| for class in all(env, scope);
         oid: oid = class.oid,
         relname: name = class.name,
         relnamespace: oid = class.schema,
@@ -62,8 +63,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         relpartbound: text = NULL,
     },
     relation! {
-        PG_CATALOG.pg_tables = 12033;
-        |env| for class in all(env).filter(|class| class.kind() == "r");
+        PG_CATALOG.pg_tables = 12033, keys = &[keys::name("tablename")];
+        |env, scope| for class in all(env, scope).filter(|class| class.kind() == "r");
         schemaname: name = env.catalog.schema_name(class.schema),
         tablename: name = class.name,
         tableowner: name = class.owner(env),
@@ -74,16 +75,16 @@ pub(super) static RELATIONS: &[Relation] = &[
         rowsecurity: bool = false,
     },
     relation! {
-        PG_CATALOG.pg_views = 12028;
-        |env| for class in all(env).filter(|class| class.kind() == "v");
+        PG_CATALOG.pg_views = 12028, keys = &[keys::name("viewname")];
+        |env, scope| for class in all(env, scope).filter(|class| class.kind() == "v");
         schemaname: name = env.catalog.schema_name(class.schema),
         viewname: name = class.name,
         viewowner: name = class.owner(env),
         definition: text = class.view().map(|view| query_text(env, view, false)),
     },
     relation! {
-        PG_CATALOG.pg_rewrite = 2618;
-        |env| for view in env.catalog.objects().filter_map(|object| object.as_view());
+        PG_CATALOG.pg_rewrite = 2618, keys = &[keys::oid("ev_class"), keys::oid("oid")];
+        |env, scope| for view in scope.objects(&env.catalog).filter_map(|object| object.as_view());
         oid: oid = view.oid,
         rulename: name = "_RETURN",
         ev_class: oid = view.oid,
@@ -188,8 +189,8 @@ pub(super) enum Source<'a> {
     System(&'static Relation),
 }
 
-pub(super) fn all(env: &Env) -> impl Iterator<Item = Entry<'_>> {
-    let stored = env.catalog.objects().flat_map(|object| {
+pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
+    let stored = scope.objects(&env.catalog).flat_map(|object| {
         let indexes = object.as_table().into_iter().flat_map(|table| {
             shown_indexes(table).map(move |index| Entry {
                 oid: index.oid,
@@ -200,7 +201,9 @@ pub(super) fn all(env: &Env) -> impl Iterator<Item = Entry<'_>> {
         });
         Entry::of(object).into_iter().chain(indexes)
     });
-    let system = builtins().relations().filter(|relation| relation.schema != SYS);
+    let system = builtins()
+        .relations()
+        .filter(|relation| relation.schema != SYS && scope.has(Oid(relation.oid)));
     stored.chain(system.map(|found| Entry {
         oid: Oid(found.oid),
         schema: found.schema,
@@ -212,7 +215,10 @@ pub(super) fn all(env: &Env) -> impl Iterator<Item = Entry<'_>> {
 pub(super) fn find(env: &Env, oid: Oid) -> Option<Entry<'_>> {
     match env.catalog.object(oid) {
         Some(object) => Entry::of(object),
-        None => all(env).find(|class| class.oid == oid),
+        None => {
+            let scope = env.catalog.holders(oid).map(Object::oid).chain([oid]).collect();
+            all(env, &scope).find(|class| class.oid == oid)
+        }
     }
 }
 

@@ -10,10 +10,12 @@ use crate::system::arguments::{int_at, oid_at, text_at, text_or_null};
 use crate::system::builtins;
 use crate::system::declare::relation;
 use crate::system::dependencies::{PG_CLASS, Target};
+use crate::system::keys;
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
-    PG_CATALOG.pg_description = 2609;
-    |env| for ((class, oid, column), text) in env.catalog.objects().flat_map(|object| within(env, object));
+    PG_CATALOG.pg_description = 2609, keys = &[keys::oid("objoid")];
+    |env, scope| for ((class, oid, column), text) in
+        scope.objects(&env.catalog).flat_map(|object| within(env, object));
     objoid: oid = oid,
     classoid: oid = class,
     objsubid: int4 = column,
@@ -86,7 +88,7 @@ fn find(env: &Env, class: Option<Oid>, oid: Oid, column: u32) -> Datum {
     };
     let found = match env.catalog.object(oid) {
         Some(object) => search(object),
-        None => env.catalog.objects().find_map(|object| search(object)),
+        None => keys::owners(&env.catalog, oid).find_map(|owner| search(env.catalog.object(owner)?)),
     };
     text_or_null(found.map(|(_, text)| text))
 }

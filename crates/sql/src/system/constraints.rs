@@ -8,11 +8,18 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::arguments::{is_true_at, oid_at, text_or_null};
 use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::keys;
 use crate::system::{expressions, names};
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
-    PG_CATALOG.pg_constraint = 2606;
-    |env| for constraint in env.catalog.tables().flat_map(of_table);
+    PG_CATALOG.pg_constraint = 2606,
+        keys = &[
+            keys::oid("oid"),
+            keys::oid("conrelid"),
+            keys::referenced_oid("confrelid"),
+            keys::constraint_name("conname"),
+        ];
+    |env, scope| for constraint in scope.tables(&env.catalog).flat_map(of_table);
     oid: oid = constraint.oid,
     conname: name = constraint.name,
     connamespace: oid = constraint.table.schema,
@@ -248,7 +255,8 @@ fn references(env: &Env, table: &Table, key: &ForeignKey) -> String {
 fn definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let found = env
         .catalog
-        .tables()
+        .holders(oid_at(args, 0))
+        .filter_map(|object| object.as_table())
         .flat_map(of_table)
         .find(|found| found.oid == oid_at(args, 0));
     Ok(text_or_null(found.map(|found| {

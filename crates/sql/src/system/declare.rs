@@ -16,6 +16,9 @@ use meridian_sql_types::{Datum, Oid};
 /// }
 /// ```
 ///
+/// A relation with rows for each object has `, keys = &[…]` after the identifier, and takes the
+/// objects from a scope: `|env, scope|`.
+///
 /// `, is_restricted = true` or `, needs = Needs::Jobs` may follow the identifier. A relation that
 /// cannot have rows says `empty;` instead of the loop, and has no values.
 macro_rules! relation {
@@ -24,14 +27,23 @@ macro_rules! relation {
         empty;
         $($column:ident : $ty:ident),+ $(,)?
     ) => {
-        relation!(@build $schema $name $oid, [$($field $option,)*], |_| Ok(Vec::new()), $($column $ty)+)
+        relation!(
+            @build $schema $name $oid, [is_empty true, $($field $option,)*], |_, _| Ok(Vec::new()),
+            $($column $ty)+
+        )
     };
     (
         $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
-        |$env:pat_param| for $item:pat in $items:expr;
+        |$env:pat_param| for $($rest:tt)+
+    ) => {
+        relation!($schema.$name = $oid $(, $field = $option)*; |$env, _| for $($rest)+)
+    };
+    (
+        $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
+        |$env:pat_param, $scope:pat_param| for $item:pat in $items:expr;
         $($column:ident : $ty:ident = $value:expr),+ $(,)?
     ) => {
-        relation!(@build $schema $name $oid, [$($field $option,)*], |$env| {
+        relation!(@build $schema $name $oid, [$($field $option,)*], |$env, $scope| {
             use $crate::system::declare::{Value, column};
             let mut rows = Vec::new();
             for $item in $items {
@@ -55,6 +67,8 @@ macro_rules! relation {
                 columns: &[$((stringify!($column), $crate::system::declare::column::$ty::TYPE)),+],
                 is_restricted: false,
                 needs: meridian_sql_ir::system::Needs::Nothing,
+                is_empty: false,
+                keys: &[],
                 rows: $rows,
             }
         }

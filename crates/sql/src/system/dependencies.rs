@@ -8,19 +8,22 @@ mod target;
 use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, View};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
 pub(crate) use self::graph::Graph;
+pub(super) use self::graph::may_depend;
 pub(crate) use self::target::Target;
-pub(super) use self::target::{PG_CLASS, part_oid};
+pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
 use crate::system::arguments::{int_at, oid_at, text_or_null};
 use crate::system::declare::relation;
+use crate::system::keys;
 use crate::system::{builtins, expressions, shown_indexes, views};
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
-    PG_CATALOG.pg_depend = 2608;
-    |env| for (dependent, referenced, kind) in listed(env);
+    PG_CATALOG.pg_depend = 2608,
+        keys = &[keys::oid_or_default("objid"), keys::needed_oid("refobjid")];
+    |env, scope| for (dependent, referenced, kind) in listed(env, scope);
     classid: oid = dependent.0,
     objid: oid = dependent.1,
     objsubid: int4 = dependent.2,
@@ -56,9 +59,9 @@ pub(crate) struct Dependency {
 
 type Address = (Oid, Oid, u32);
 
-fn listed(env: &Env) -> impl Iterator<Item = (Address, Address, &'static str)> {
-    env.catalog
-        .objects()
+fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &'static str)> {
+    scope
+        .objects(&env.catalog)
         .flat_map(|object| of_object(env, object))
         .map(|found| {
             let kind = match found.kind {

@@ -6,19 +6,20 @@ use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Column, Index, IndexColumn, PG_CATALOG, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::arguments::{int_at, is_true_at, oid_at, text_at, text_or_null};
 use crate::system::collations::collation_of;
 use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::keys;
 use crate::system::names::quoted;
 use crate::system::{expressions, names, shown_indexes};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_index = 2610;
-        |env| for (table, index) in all(env);
+        PG_CATALOG.pg_index = 2610, keys = &[keys::oid("indexrelid"), keys::oid("indrelid")];
+        |env, scope| for (table, index) in all(env, scope);
         indexrelid: oid = index.oid,
         indrelid: oid = table.oid,
         indnatts: int2 = index.columns.len() + index.included.len(),
@@ -43,8 +44,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         indpred: text = index.predicate.as_ref(),
     },
     relation! {
-        PG_CATALOG.pg_indexes = 12043;
-        |env| for (table, index) in all(env);
+        PG_CATALOG.pg_indexes = 12043, keys = &[keys::name("indexname"), keys::name("tablename")];
+        |env, scope| for (table, index) in all(env, scope);
         schemaname: name = env.catalog.schema_name(table.schema),
         tablename: name = &table.name,
         indexname: name = &index.name,
@@ -69,9 +70,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     ),
 ];
 
-pub(super) fn all(env: &Env) -> impl Iterator<Item = (&Table, &Index)> {
-    env.catalog
-        .tables()
+pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a Table, &'a Index)> {
+    scope
+        .tables(&env.catalog)
         .flat_map(|table| shown_indexes(table).map(move |index| (table, index)))
 }
 

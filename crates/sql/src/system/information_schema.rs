@@ -9,6 +9,7 @@ pub(super) mod routines;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_ir::privileges::{held, owns};
+use meridian_sql_ir::system::Scope;
 use meridian_sql_types::Oid;
 
 use crate::system::builtins;
@@ -36,7 +37,7 @@ fn is_shown(env: &Env, oid: Oid, needed: Needed) -> bool {
 }
 
 /// The tables and views that the user sees.
-fn shown_relations(env: &Env, needed: Needed) -> impl Iterator<Item = Entry<'_>> {
-    classes::all(env)
+fn shown_relations<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> impl Iterator<Item = Entry<'a>> {
+    classes::all(env, scope)
         .filter(move |class| matches!(class.kind(), "r" | "v") && is_shown(env, class.oid, needed))
 }

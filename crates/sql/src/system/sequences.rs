@@ -4,19 +4,20 @@ use meridian_sql_ir::catalog::{Column, PG_CATALOG, Sequence};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::{Privilege, Protected};
-use meridian_sql_ir::system::{Needs, Relation};
+use meridian_sql_ir::system::{Needs, Relation, Scope};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::system::arguments::{oid_at, text_at, text_or_null};
 use crate::system::declare::relation;
+use crate::system::keys;
 use crate::system::names;
 use crate::system::roles::shown_owner;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_sequence = 2224;
-        |env| for sequence in all(env);
+        PG_CATALOG.pg_sequence = 2224, keys = &[keys::oid("seqrelid")];
+        |env, scope| for sequence in all(env, scope);
         seqrelid: oid = sequence.oid,
         seqtypid: oid = sequence.ty.oid,
         seqstart: int8 = sequence.start,
@@ -27,8 +28,10 @@ pub(super) static RELATIONS: &[Relation] = &[
         seqcycle: bool = sequence.cycles,
     },
     relation! {
-        PG_CATALOG.pg_sequences = 12048, needs = Needs::LastValues;
-        |env| for sequence in all(env).filter(|it| !env.catalog.is_of_other_session(it.schema, &env.context));
+        PG_CATALOG.pg_sequences = 12048, needs = Needs::LastValues,
+            keys = &[keys::name("sequencename")];
+        |env, scope| for sequence in
+            all(env, scope).filter(|it| !env.catalog.is_of_other_session(it.schema, &env.context));
         schemaname: name = env.catalog.schema_name(sequence.schema),
         sequencename: name = &sequence.name,
         sequenceowner: name = shown_owner(env, &sequence.owner),
@@ -61,8 +64,10 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     ]),
 ];
 
-pub(super) fn all(env: &Env) -> impl Iterator<Item = &Sequence> {
-    env.catalog.objects().filter_map(|object| object.as_sequence())
+pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = &'a Sequence> {
+    scope
+        .objects(&env.catalog)
+        .filter_map(|object| object.as_sequence())
 }
 
 /// The relations that a stored default names by their identifiers, found without binding it.
@@ -88,7 +93,10 @@ fn serial_sequence(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         return Ok(Datum::Null);
     };
     let column = (object.oid(), names::column(object, text_at(args, 1))?.id);
-    let found = all(env).find(|sequence| sequence.owned_by == Some(column));
+    let found = env
+        .catalog
+        .sequences_of(column.0)
+        .find(|sequence| sequence.owned_by == Some(column));
     Ok(text_or_null(
         found.map(|found| names::qualified(env, found.schema, &found.name)),
     ))

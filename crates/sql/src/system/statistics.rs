@@ -8,12 +8,13 @@ use meridian_sql_types::types::cast::cast;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use crate::system::declare::{NULL, relation};
+use crate::system::keys;
 use crate::system::{classes, indexes};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_stat_all_tables = 12142;
-        |env| for table in classes::all(env).filter(|class| class.kind() == "r");
+        PG_CATALOG.pg_stat_all_tables = 12142, keys = &[keys::oid("relid"), keys::name("relname")];
+        |env, scope| for table in classes::all(env, scope).filter(|class| class.kind() == "r");
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,
@@ -39,8 +40,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         autoanalyze_count: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_stat_user_tables = 12161;
-        |env| for table in classes::all(env).filter(|class| class.table().is_some());
+        PG_CATALOG.pg_stat_user_tables = 12161, keys = &[keys::oid("relid"), keys::name("relname")];
+        |env, scope| for table in classes::all(env, scope).filter(|class| class.table().is_some());
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,
@@ -66,8 +67,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         autoanalyze_count: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_statio_all_tables = 12170;
-        |env| for table in classes::all(env).filter(|class| class.kind() == "r");
+        PG_CATALOG.pg_statio_all_tables = 12170,
+            keys = &[keys::oid("relid"), keys::name("relname")];
+        |env, scope| for table in classes::all(env, scope).filter(|class| class.kind() == "r");
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,
@@ -81,8 +83,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         tidx_blks_hit: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_statio_user_tables = 12179;
-        |env| for table in classes::all(env).filter(|class| class.table().is_some());
+        PG_CATALOG.pg_statio_user_tables = 12179,
+            keys = &[keys::oid("relid"), keys::name("relname")];
+        |env, scope| for table in classes::all(env, scope).filter(|class| class.table().is_some());
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,
@@ -96,8 +99,14 @@ pub(super) static RELATIONS: &[Relation] = &[
         tidx_blks_hit: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_stat_all_indexes = 12183;
-        |env| for (table, index) in indexes::all(env);
+        PG_CATALOG.pg_stat_all_indexes = 12183,
+            keys = &[
+                keys::oid("indexrelid"),
+                keys::oid("relid"),
+                keys::name("indexrelname"),
+                keys::name("relname"),
+            ];
+        |env, scope| for (table, index) in indexes::all(env, scope);
         relid: oid = table.oid,
         indexrelid: oid = index.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
@@ -108,8 +117,14 @@ pub(super) static RELATIONS: &[Relation] = &[
         idx_tup_fetch: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_stat_user_indexes = 12192;
-        |env| for (table, index) in indexes::all(env);
+        PG_CATALOG.pg_stat_user_indexes = 12192,
+            keys = &[
+                keys::oid("indexrelid"),
+                keys::oid("relid"),
+                keys::name("indexrelname"),
+                keys::name("relname"),
+            ];
+        |env, scope| for (table, index) in indexes::all(env, scope);
         relid: oid = table.oid,
         indexrelid: oid = index.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
@@ -120,8 +135,14 @@ pub(super) static RELATIONS: &[Relation] = &[
         idx_tup_fetch: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_statio_all_indexes = 12196;
-        |env| for (table, index) in indexes::all(env);
+        PG_CATALOG.pg_statio_all_indexes = 12196,
+            keys = &[
+                keys::oid("indexrelid"),
+                keys::oid("relid"),
+                keys::name("indexrelname"),
+                keys::name("relname"),
+            ];
+        |env, scope| for (table, index) in indexes::all(env, scope);
         relid: oid = table.oid,
         indexrelid: oid = index.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
@@ -131,8 +152,14 @@ pub(super) static RELATIONS: &[Relation] = &[
         idx_blks_hit: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_statio_user_indexes = 12205;
-        |env| for (table, index) in indexes::all(env);
+        PG_CATALOG.pg_statio_user_indexes = 12205,
+            keys = &[
+                keys::oid("indexrelid"),
+                keys::oid("relid"),
+                keys::name("indexrelname"),
+                keys::name("relname"),
+            ];
+        |env, scope| for (table, index) in indexes::all(env, scope);
         relid: oid = table.oid,
         indexrelid: oid = index.oid,
         schemaname: name = env.catalog.schema_name(table.schema),

@@ -1,6 +1,6 @@
 //! What EXPLAIN calls each operator.
 
-use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, SetOperation, TableScan};
+use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, SetOperation, SystemScan, TableScan};
 
 use super::tree::Node;
 
@@ -31,9 +31,7 @@ pub(super) fn operator(plan: &Plan) -> Option<Node> {
             let title = format!("Partial Aggregate of {}", node.title);
             node.titled(title)
         }
-        Plan::System(relation) => Node::new("System Scan")
-            .titled(format!("System Scan on {}", relation.name))
-            .with("Relation Name", relation.name),
+        Plan::System(scan) => system_scan(scan),
         Plan::Cte(..) => Node::new("CTE Scan"),
         Plan::Function(_) => Node::new("Function Scan"),
         Plan::ProjectSet(..) => Node::new("ProjectSet"),
@@ -97,6 +95,21 @@ fn join(join: &Join) -> Node {
         JoinKind::Inner => node,
         _ => node.titled(format!("{method} {kind} Join")),
     }
+}
+
+fn system_scan(scan: &SystemScan) -> Node {
+    let name = scan.relation.name;
+    let key = scan
+        .lookup
+        .as_ref()
+        .and_then(|lookup| scan.relation.keys.get(lookup.key));
+    let node = match key {
+        Some(key) => Node::new("System Lookup")
+            .titled(format!("System Lookup using {} on {name}", key.column))
+            .with("Key", key.column),
+        None => Node::new("System Scan").titled(format!("System Scan on {name}")),
+    };
+    node.with("Relation Name", name)
 }
 
 fn scan(scan: &TableScan) -> Node {

@@ -140,7 +140,8 @@ impl Describer<'_> {
                 &scan.table.name,
                 scan.table.columns.iter().map(|column| &*column.name),
             ),
-            Plan::System(relation) => {
+            Plan::System(scan) => {
+                let relation = scan.relation;
                 self.columns(relation.name, relation.columns.iter().map(|(name, _)| *name))
             }
             Plan::Cte(_, width) => self.numbered("cte", *width),
@@ -203,6 +204,10 @@ impl Describer<'_> {
                 );
                 self.scan_details(scan, node);
                 node.output = self.aggregated(&partial.keys, &partial.aggregates, &node.output);
+            }
+            Plan::System(scan) => {
+                let values = scan.lookup.iter().map(|lookup| &lookup.value);
+                node.detail("Key Value", &self.texts(values, &[]), "");
             }
             Plan::Filter(_, condition) => node.details.push(("Filter", self.text(condition, row))),
             Plan::OneTimeFilter(_, condition) => {

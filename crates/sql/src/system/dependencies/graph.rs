@@ -81,7 +81,7 @@ impl<'a> Graph<'a> {
 }
 
 /// False only if no part of `object` depends on a part of `on`.
-fn may_depend(object: &Object, on: &Object) -> bool {
+pub(in crate::system) fn may_depend(object: &Object, on: &Object) -> bool {
     let oid = on.oid();
     // An expression reaches another relation only through a literal with its identifier or name.
     let mentions = |text: &String| {

@@ -14,6 +14,10 @@ const PG_CONSTRAINT: Oid = Oid(2606);
 const PG_NAMESPACE: Oid = Oid(2615);
 const PG_REWRITE: Oid = Oid(2618);
 const PG_EXTENSION: Oid = Oid(3079);
+/// The distance between the identifiers of the parts of two objects.
+const PARTS: u32 = 2_048;
+/// How many such distances the highest `attnum` spans.
+const MAX_CARRY: u32 = i16::MAX as u32 / PARTS;
 
 /// Something that can be dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +38,22 @@ pub(crate) enum Target {
 
 /// An identifier for a numbered part of an object, which stores none of its own.
 pub(in crate::system) fn part_oid(object: Oid, number: u32) -> Oid {
-    Oid(object.0.wrapping_mul(2_048).wrapping_add(number))
+    Oid(object.0.wrapping_mul(PARTS).wrapping_add(number))
+}
+
+/// The objects whose columns may have this [`part_oid`].
+pub(in crate::system) fn part_owners(catalog: &Catalog, part: Oid) -> impl Iterator<Item = Oid> {
+    // The product wraps around, and a table may have had more columns than `PARTS`.
+    let last = catalog.last_oid().0.saturating_add(MAX_CARRY);
+    let quotients = (part.0 / PARTS..=last).step_by((u32::MAX / PARTS + 1) as usize);
+    let candidates = quotients.flat_map(|quotient| quotient.saturating_sub(MAX_CARRY)..=quotient);
+    candidates.map(Oid).filter(move |oid| {
+        let mut columns = catalog
+            .object(*oid)
+            .into_iter()
+            .flat_map(|object| object.columns());
+        columns.any(|column| part_oid(*oid, column.id) == part)
+    })
 }
 
 impl Target {

@@ -3,7 +3,7 @@
 use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Identity, Sequence};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::types::datetime::fields;
 use meridian_sql_types::{Datum, Oid, Type};
 
@@ -14,12 +14,13 @@ use crate::system::classes::Entry;
 use crate::system::constraints::columns_read;
 use crate::system::declare::{NO_OID, NULL, relation};
 use crate::system::expressions;
+use crate::system::keys;
 use crate::system::{sequences, types};
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
     relation! {
-        INFORMATION_SCHEMA.columns = 13295;
-        |env| for (class, column, is_updatable) in all(env, FOR_COLUMNS);
+        INFORMATION_SCHEMA.columns = 13295, keys = &[keys::name("table_name")];
+        |env, scope| for (class, column, is_updatable) in all(env, scope, FOR_COLUMNS);
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(class.schema),
         table_name: name = class.name,
@@ -67,8 +68,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         is_updatable: yes_or_no = is_updatable,
     },
     relation! {
-        INFORMATION_SCHEMA.element_types = 13493;
-        |env| for (class, column, element) in arrays(env);
+        INFORMATION_SCHEMA.element_types = 13493, keys = &[keys::name("object_name")];
+        |env, scope| for (class, column, element) in arrays(env, scope);
         object_catalog: name = &env.context.database,
         object_schema: name = env.catalog.schema_name(class.schema),
         object_name: name = class.name,
@@ -100,8 +101,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         dtd_identifier: name = format!("a{}", position(&class, &column)),
     },
     relation! {
-        INFORMATION_SCHEMA.column_udt_usage = 13290;
-        |env| for (class, column, _) in all(env, NONE);
+        INFORMATION_SCHEMA.column_udt_usage = 13290, keys = &[keys::name("table_name")];
+        |env, scope| for (class, column, _) in all(env, scope, NONE);
         udt_catalog: name = &env.context.database,
         udt_schema: name = type_schema(env, column.ty.oid),
         udt_name: name = type_name(env, column.ty.oid),
@@ -111,8 +112,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         column_name: name = &column.name,
     },
     relation! {
-        INFORMATION_SCHEMA.column_column_usage = 13275;
-        |env| for (class, base, generated) in generated(env);
+        INFORMATION_SCHEMA.column_column_usage = 13275, keys = &[keys::name("table_name")];
+        |env, scope| for (class, base, generated) in generated(env, scope);
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(class.schema),
         table_name: name = class.name,
@@ -167,9 +168,9 @@ pub(in crate::system) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// Each column with its relation, and whether it can be assigned.
-fn all(env: &Env, needed: Needed) -> Vec<(Entry<'_>, Column, bool)> {
+fn all<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> Vec<(Entry<'a>, Column, bool)> {
     let mut all = Vec::new();
-    for class in shown_relations(env, needed) {
+    for class in shown_relations(env, scope, needed) {
         let updatable = class
             .updatable_columns(env)
             .into_iter()
@@ -184,8 +185,8 @@ fn all(env: &Env, needed: Needed) -> Vec<(Entry<'_>, Column, bool)> {
     all
 }
 
-fn arrays(env: &Env) -> impl Iterator<Item = (Entry<'_>, Column, Oid)> {
-    all(env, FOR_COLUMNS)
+fn arrays<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Entry<'a>, Column, Oid)> {
+    all(env, scope, FOR_COLUMNS)
         .into_iter()
         .filter_map(|(class, column, _)| {
             let element = types::Entry::of(&env.catalog, column.ty.oid)?.element?;
@@ -193,9 +194,10 @@ fn arrays(env: &Env) -> impl Iterator<Item = (Entry<'_>, Column, Oid)> {
         })
 }
 
-fn generated(env: &Env) -> Vec<(Entry<'_>, &Column, &Column)> {
+fn generated<'a>(env: &'a Env, scope: &Scope) -> Vec<(Entry<'a>, &'a Column, &'a Column)> {
     let mut all = Vec::new();
-    for (class, table) in shown_relations(env, NONE).filter_map(|class| Some((class, class.table()?))) {
+    for (class, table) in shown_relations(env, scope, NONE).filter_map(|class| Some((class, class.table()?)))
+    {
         for column in table.visible() {
             let read = column
                 .generated
@@ -225,9 +227,10 @@ fn expression(env: &Env, class: &Entry<'_>, column: &Column, is_generated: bool)
 }
 
 fn identity<'a>(env: &'a Env, column: &Column) -> Option<&'a Sequence> {
-    column
-        .identity
-        .and_then(|_| sequences::all(env).find(|found| sequences::is_identity_of(found, column)))
+    let named = sequences::named_relations(column.default.as_ref().filter(|_| column.identity.is_some())?);
+    named
+        .filter_map(|oid| env.catalog.object(oid)?.as_sequence())
+        .min_by_key(|found| found.oid)
 }
 
 pub(super) fn data_type(env: &Env, ty: Oid) -> &'static str {

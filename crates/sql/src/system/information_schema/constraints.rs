@@ -2,16 +2,18 @@
 
 use meridian_sql_ir::catalog::{Column, ForeignKey, INFORMATION_SCHEMA, Index, Table};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 
 use super::{BEYOND_SELECT, FOR_COLUMNS, NONE, Needed, is_shown};
 use crate::system::constraints::{Constraint, action, of_table};
 use crate::system::declare::relation;
+use crate::system::keys;
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
     relation! {
-        INFORMATION_SCHEMA.table_constraints = 13411;
-        |env| for (table, name, constraint) in with_not_null(env, BEYOND_SELECT);
+        INFORMATION_SCHEMA.table_constraints = 13411,
+            keys = &[keys::name("table_name"), keys::constraint_name("constraint_name")];
+        |env, scope| for (table, name, constraint) in with_not_null(env, scope, BEYOND_SELECT);
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(table.schema),
         constraint_name: name = name,
@@ -25,16 +27,18 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         nulls_distinct: yes_or_no = constraint.nulls_distinct(env),
     },
     relation! {
-        INFORMATION_SCHEMA.check_constraints = 13260;
-        |env| for (table, name, constraint) in with_not_null(env, NONE).filter(|(.., it)| it.is_check());
+        INFORMATION_SCHEMA.check_constraints = 13260, keys = &[keys::constraint_name("constraint_name")];
+        |env, scope| for (table, name, constraint) in
+            with_not_null(env, scope, NONE).filter(|(.., it)| it.is_check());
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(table.schema),
         constraint_name: name = name,
         check_clause: varchar = constraint.clause(env),
     },
     relation! {
-        INFORMATION_SCHEMA.key_column_usage = 13329;
-        |env| for (constraint, index, column) in key_columns(env);
+        INFORMATION_SCHEMA.key_column_usage = 13329,
+            keys = &[keys::name("table_name"), keys::constraint_name("constraint_name")];
+        |env, scope| for (constraint, index, column) in key_columns(env, scope);
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(constraint.table.schema),
         constraint_name: name = constraint.name,
@@ -46,8 +50,9 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         position_in_unique_constraint: int4 = referenced_position(env, &constraint, index),
     },
     relation! {
-        INFORMATION_SCHEMA.constraint_column_usage = 13300;
-        |env| for (constraint, table, column) in used_columns(env);
+        INFORMATION_SCHEMA.constraint_column_usage = 13300,
+            keys = &[keys::referenced_name("table_name"), keys::constraint_name("constraint_name")];
+        |env, scope| for (constraint, table, column) in used_columns(env, scope);
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(table.schema),
         table_name: name = &table.name,
@@ -57,8 +62,10 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         constraint_name: name = constraint.name,
     },
     relation! {
-        INFORMATION_SCHEMA.constraint_table_usage = 13305;
-        |env| for (constraint, table) in used_tables(env).filter(|(it, _)| it.check().is_none());
+        INFORMATION_SCHEMA.constraint_table_usage = 13305,
+            keys = &[keys::referenced_name("table_name"), keys::constraint_name("constraint_name")];
+        |env, scope| for (constraint, table) in
+            used_tables(env, scope).filter(|(it, _)| it.check().is_none());
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(table.schema),
         table_name: name = &table.name,
@@ -67,8 +74,9 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         constraint_name: name = constraint.name,
     },
     relation! {
-        INFORMATION_SCHEMA.referential_constraints = 13339;
-        |env| for (constraint, key, unique) in foreign_keys(env);
+        INFORMATION_SCHEMA.referential_constraints = 13339,
+            keys = &[keys::constraint_name("constraint_name")];
+        |env, scope| for (constraint, key, unique) in foreign_keys(env, scope);
         constraint_catalog: name = &env.context.database,
         constraint_schema: name = env.catalog.schema_name(constraint.table.schema),
         constraint_name: name = constraint.name,
@@ -121,15 +129,19 @@ impl<'a> Listed<'a> {
     }
 }
 
-fn tables(env: &Env, needed: Needed) -> impl Iterator<Item = &Table> {
-    env.catalog
-        .tables()
+fn tables<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> impl Iterator<Item = &'a Table> {
+    scope
+        .tables(&env.catalog)
         .filter(move |table| is_shown(env, table.oid, needed))
 }
 
-fn with_not_null(env: &Env, needed: Needed) -> impl Iterator<Item = (&Table, String, Listed<'_>)> {
+fn with_not_null<'a>(
+    env: &'a Env,
+    scope: &Scope,
+    needed: Needed,
+) -> impl Iterator<Item = (&'a Table, String, Listed<'a>)> {
     let mut all = Vec::new();
-    for table in tables(env, needed) {
+    for table in tables(env, scope, needed) {
         all.extend(of_table(table).map(|found| (table, found.name.to_owned(), Listed::Declared(found))));
         for column in table.visible().filter(|column| column.not_null) {
             all.push((
@@ -142,8 +154,8 @@ fn with_not_null(env: &Env, needed: Needed) -> impl Iterator<Item = (&Table, Str
     all.into_iter()
 }
 
-fn key_columns(env: &Env) -> impl Iterator<Item = (Constraint<'_>, usize, &Column)> {
-    let keys = tables(env, FOR_COLUMNS)
+fn key_columns<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Constraint<'a>, usize, &'a Column)> {
+    let keys = tables(env, scope, FOR_COLUMNS)
         .flat_map(of_table)
         .filter(|found| found.check().is_none());
     keys.flat_map(|key| {
@@ -167,8 +179,8 @@ fn referenced_position(env: &Env, constraint: &Constraint<'_>, index: usize) -> 
 }
 
 /// Each constraint with the table that it reads: for a foreign key, the referenced one.
-fn used_tables(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &Table)> {
-    env.catalog.tables().flat_map(of_table).filter_map(|found| {
+fn used_tables<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Constraint<'a>, &'a Table)> {
+    scope.tables(&env.catalog).flat_map(of_table).filter_map(|found| {
         let table = env
             .catalog
             .table(found.foreign_key().map_or(found.table.oid, |key| key.to))?;
@@ -176,8 +188,11 @@ fn used_tables(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &Table)> {
     })
 }
 
-fn used_columns(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &Table, &Column)> {
-    used_tables(env).flat_map(|(found, table)| {
+fn used_columns<'a>(
+    env: &'a Env,
+    scope: &Scope,
+) -> impl Iterator<Item = (Constraint<'a>, &'a Table, &'a Column)> {
+    used_tables(env, scope).flat_map(|(found, table)| {
         let ids = found
             .foreign_key()
             .map_or_else(|| found.columns(env), |key| key.to_columns.clone());
@@ -186,15 +201,20 @@ fn used_columns(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &Table, &Col
     })
 }
 
-fn foreign_keys(env: &Env) -> impl Iterator<Item = (Constraint<'_>, &ForeignKey, Option<(&Table, &Index)>)> {
-    tables(env, BEYOND_SELECT).flat_map(of_table).filter_map(|found| {
-        let key = found.foreign_key()?;
-        Some((
-            found,
-            key,
-            env.catalog
-                .table(key.to)
-                .zip(found.index(env).filter(|index| index.is_constraint)),
-        ))
-    })
+fn foreign_keys<'a>(
+    env: &'a Env,
+    scope: &Scope,
+) -> impl Iterator<Item = (Constraint<'a>, &'a ForeignKey, Option<(&'a Table, &'a Index)>)> {
+    tables(env, scope, BEYOND_SELECT)
+        .flat_map(of_table)
+        .filter_map(|found| {
+            let key = found.foreign_key()?;
+            Some((
+                found,
+                key,
+                env.catalog
+                    .table(key.to)
+                    .zip(found.index(env).filter(|index| index.is_constraint)),
+            ))
+        })
 }

@@ -3,17 +3,18 @@
 use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Object};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::{Class, DATABASE_OWNER, PUBLIC, Privilege};
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 
 use crate::system::acl;
 use crate::system::declare::relation;
+use crate::system::keys;
 use crate::system::roles::shown_owner;
 use crate::system::{databases, roles};
 
 pub(in crate::system) static RELATIONS: &[Relation] = &[
     relation! {
-        INFORMATION_SCHEMA.table_privileges = 13416;
-        |env| for grant in grants(env, Class::Table, true);
+        INFORMATION_SCHEMA.table_privileges = 13416, keys = &[keys::name("table_name")];
+        |env, scope| for grant in grants(env, scope, Class::Table, true);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
         table_catalog: name = &env.context.database,
@@ -24,8 +25,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         with_hierarchy: yes_or_no = grant.privilege == Privilege::Select,
     },
     relation! {
-        INFORMATION_SCHEMA.role_table_grants = 13421;
-        |env| for grant in grants(env, Class::Table, false);
+        INFORMATION_SCHEMA.role_table_grants = 13421, keys = &[keys::name("table_name")];
+        |env, scope| for grant in grants(env, scope, Class::Table, false);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
         table_catalog: name = &env.context.database,
@@ -36,8 +37,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         with_hierarchy: yes_or_no = grant.privilege == Privilege::Select,
     },
     relation! {
-        INFORMATION_SCHEMA.column_privileges = 13285;
-        |env| for (grant, column) in of_columns(env, true);
+        INFORMATION_SCHEMA.column_privileges = 13285, keys = &[keys::name("table_name")];
+        |env, scope| for (grant, column) in of_columns(env, scope, true);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
         table_catalog: name = &env.context.database,
@@ -48,8 +49,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         is_grantable: yes_or_no = grant.is_grantable,
     },
     relation! {
-        INFORMATION_SCHEMA.role_column_grants = 13344;
-        |env| for (grant, column) in of_columns(env, false);
+        INFORMATION_SCHEMA.role_column_grants = 13344, keys = &[keys::name("table_name")];
+        |env, scope| for (grant, column) in of_columns(env, scope, false);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
         table_catalog: name = &env.context.database,
@@ -60,8 +61,9 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         is_grantable: yes_or_no = grant.is_grantable,
     },
     relation! {
-        INFORMATION_SCHEMA.usage_privileges = 13454;
-        |env| for grant in grants(env, Class::Sequence, true).filter(|it| it.privilege == Privilege::Usage);
+        INFORMATION_SCHEMA.usage_privileges = 13454, keys = &[keys::name("object_name")];
+        |env, scope| for grant in
+            grants(env, scope, Class::Sequence, true).filter(|it| it.privilege == Privilege::Usage);
         grantor: name = &grant.by,
         grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
         object_catalog: name = &env.context.database,
@@ -111,9 +113,17 @@ fn applicable(env: &Env) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// `with_public`: also what others have granted to everyone.
-fn grants(env: &Env, class: Class, with_public: bool) -> impl Iterator<Item = Grant<'_>> {
+fn grants<'a>(
+    env: &'a Env,
+    scope: &Scope,
+    class: Class,
+    with_public: bool,
+) -> impl Iterator<Item = Grant<'a>> {
     let mut all = Vec::new();
-    for object in env.catalog.objects().filter(|object| Class::of(object) == class) {
+    for object in scope
+        .objects(&env.catalog)
+        .filter(|object| Class::of(object) == class)
+    {
         for entry in acl::entries(env, object) {
             if is_enabled(env, &entry.to) || is_enabled(env, &entry.by) || with_public && entry.to == PUBLIC {
                 let is_owner = env.context.roles.has(&entry.to, shown_owner(env, object.owner()));
@@ -130,7 +140,12 @@ fn grants(env: &Env, class: Class, with_public: bool) -> impl Iterator<Item = Gr
     all.into_iter()
 }
 
-fn of_columns(env: &Env, with_public: bool) -> impl Iterator<Item = (Grant<'_>, &Column)> {
-    let all = grants(env, Class::Table, with_public).filter(|grant| super::FOR_COLUMNS(grant.privilege));
+fn of_columns<'a>(
+    env: &'a Env,
+    scope: &Scope,
+    with_public: bool,
+) -> impl Iterator<Item = (Grant<'a>, &'a Column)> {
+    let all =
+        grants(env, scope, Class::Table, with_public).filter(|grant| super::FOR_COLUMNS(grant.privilege));
     all.flat_map(|grant| grant.object.columns().map(move |column| (grant.clone(), column)))
 }

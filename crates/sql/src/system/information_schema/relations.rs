@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Object, Sequence, View};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::Oid;
 use meridian_sql_types::collation::Collation;
 
@@ -12,6 +12,7 @@ use super::columns::{data_type, numeric_precision};
 use super::{ANY, NONE, is_shown, shown_relations};
 use crate::system::classes::{self, Entry};
 use crate::system::declare::{NULL, relation};
+use crate::system::keys;
 use crate::system::views;
 use crate::system::{attributes, sequences};
 
@@ -33,8 +34,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         sql_path: varchar = NULL,
     },
     relation! {
-        INFORMATION_SCHEMA.tables = 13425;
-        |env| for class in shown_relations(env, ANY);
+        INFORMATION_SCHEMA.tables = 13425, keys = &[keys::name("table_name")];
+        |env, scope| for class in shown_relations(env, scope, ANY);
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(class.schema),
         table_name: name = class.name,
@@ -49,8 +50,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         commit_action: varchar = NULL,
     },
     relation! {
-        INFORMATION_SCHEMA.views = 13483;
-        |env| for class in shown_relations(env, ANY).filter(|class| class.kind() == "v");
+        INFORMATION_SCHEMA.views = 13483, keys = &[keys::name("table_name")];
+        |env, scope| for class in shown_relations(env, scope, ANY).filter(|class| class.kind() == "v");
         table_catalog: name = &env.context.database,
         table_schema: name = env.catalog.schema_name(class.schema),
         table_name: name = class.name,
@@ -63,8 +64,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         is_trigger_insertable_into: yes_or_no = false,
     },
     relation! {
-        INFORMATION_SCHEMA.view_table_usage = 13478;
-        |env| for (view, class, _) in view_usage(env);
+        INFORMATION_SCHEMA.view_table_usage = 13478, keys = &[keys::name("view_name")];
+        |env, scope| for (view, class, _) in view_usage(env, scope);
         view_catalog: name = &env.context.database,
         view_schema: name = env.catalog.schema_name(view.schema),
         view_name: name = &view.name,
@@ -73,8 +74,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         table_name: name = class.name,
     },
     relation! {
-        INFORMATION_SCHEMA.view_column_usage = 13468;
-        |env| for (view, class, column) in view_columns(env);
+        INFORMATION_SCHEMA.view_column_usage = 13468, keys = &[keys::name("view_name")];
+        |env, scope| for (view, class, column) in view_columns(env, scope);
         view_catalog: name = &env.context.database,
         view_schema: name = env.catalog.schema_name(view.schema),
         view_name: name = &view.name,
@@ -84,8 +85,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         column_name: name = column.name,
     },
     relation! {
-        INFORMATION_SCHEMA.sequences = 13386;
-        |env| for sequence in sequences::all(env).filter(|sequence| is_listed(env, sequence));
+        INFORMATION_SCHEMA.sequences = 13386, keys = &[keys::name("sequence_name")];
+        |env, scope| for sequence in sequences::all(env, scope).filter(|sequence| is_listed(env, sequence));
         sequence_catalog: name = &env.context.database,
         sequence_schema: name = env.catalog.schema_name(sequence.schema),
         sequence_name: name = &sequence.name,
@@ -142,9 +143,9 @@ fn is_listed(env: &Env, sequence: &Sequence) -> bool {
 }
 
 /// Each view with a relation of the user's that it reads, and the ids of the columns.
-fn view_usage(env: &Env) -> Vec<(&View, Entry<'_>, Vec<u32>)> {
+fn view_usage<'a>(env: &'a Env, scope: &Scope) -> Vec<(&'a View, Entry<'a>, Vec<u32>)> {
     let mut all = Vec::new();
-    for view in env.catalog.objects().filter_map(|object| object.as_view()) {
+    for view in scope.objects(&env.catalog).filter_map(|object| object.as_view()) {
         let mut used = BTreeMap::<Oid, Vec<u32>>::new();
         for (oid, id) in views::dependencies(&env.catalog, &env.context, view) {
             used.entry(oid).or_default().push(id);
@@ -160,8 +161,8 @@ fn view_usage(env: &Env) -> Vec<(&View, Entry<'_>, Vec<u32>)> {
     all
 }
 
-fn view_columns(env: &Env) -> impl Iterator<Item = (&View, Entry<'_>, Column)> {
-    view_usage(env).into_iter().flat_map(|(view, class, ids)| {
+fn view_columns<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a View, Entry<'a>, Column)> {
+    view_usage(env, scope).into_iter().flat_map(|(view, class, ids)| {
         let columns = attributes::columns_of(env, &class).into_iter();
         columns.filter_map(move |column| ids.contains(&column.id).then_some((view, class, column)))
     })

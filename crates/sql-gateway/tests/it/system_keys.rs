@@ -1,0 +1,113 @@
+//! Lookups in system relations find what a filter over all their rows would.
+
+use std::collections::BTreeMap;
+
+use meridian_sql::system::RELATIONS;
+use tokio_postgres::Client;
+
+use super::server::{Server, rows};
+
+const SCHEMA: &str = "
+    CREATE EXTENSION pgcrypto; CREATE SCHEMA other; CREATE TYPE mood AS ENUM ('ok');
+    CREATE TABLE t (id serial PRIMARY KEY, m mood DEFAULT 'ok', tags int[] NOT NULL, CHECK (id > 0));
+    CREATE TABLE other.t (id int GENERATED ALWAYS AS IDENTITY UNIQUE, t int REFERENCES t,
+        twice int GENERATED ALWAYS AS (t * 2) STORED);
+    CREATE TABLE t_2 (id int CONSTRAINT t_id_check CHECK (id < 9) REFERENCES other.t (id));
+    CREATE INDEX ON t_2 ((id + 1)); CREATE VIEW v AS SELECT id FROM t; CREATE SEQUENCE s;
+    COMMENT ON TABLE t IS 'a'; COMMENT ON COLUMN t.m IS 'b'; COMMENT ON INDEX t_pkey IS 'c';
+    COMMENT ON CONSTRAINT t_id_check ON t IS 'd';
+    ALTER TABLE t_2 RENAME TO t_3; ALTER TABLE t ADD UNIQUE (m); ALTER TABLE t DROP CONSTRAINT t_m_key;
+    INSERT INTO t (tags) VALUES ('{}')";
+
+async fn connect() -> (Server, Client) {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, SCHEMA).await;
+    (server, client)
+}
+
+#[tokio::test]
+async fn each_key_finds_all_rows_with_its_value() {
+    let (_server, client) = connect().await;
+    for relation in RELATIONS.iter() {
+        let schema = if relation.oid > 13_000 {
+            "information_schema"
+        } else {
+            "pg_catalog"
+        };
+        for key in relation.keys {
+            let all = format!("SELECT {}, * FROM {schema}.{}", key.column, relation.name);
+            let (mut values, mut expected) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+            for row in rows(&client, &all).await {
+                let value = row.split('|').next().unwrap().to_owned();
+                values.extend((!expected.contains_key(&value)).then(|| value.clone()));
+                expected.entry(value).or_default().push(row);
+            }
+            assert!(!values.is_empty(), "{all}");
+            // The many system relations come last.
+            for value in values.iter().take(20) {
+                let lookup = format!("{all} WHERE {} = '{value}'", key.column);
+                assert_eq!(rows(&client, &lookup).await, expected[value], "{lookup}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn questions_about_one_table_compute_no_rows_of_others() {
+    let (_server, client) = connect().await;
+    let queries = [
+        "SELECT relname FROM pg_class c LEFT JOIN pg_namespace n ON n.oid = relnamespace WHERE relname ~ '^(t)$'",
+        r"SELECT relname FROM pg_class WHERE relname LIKE 't\__'",
+        "SELECT attname, (SELECT count(*) FROM pg_attrdef WHERE adrelid = attrelid AND adnum = attnum)
+            FROM pg_attribute WHERE attrelid = 't'::regclass",
+        "SELECT attname, description FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
+            LEFT JOIN pg_description ON objoid = attrelid AND objsubid = attnum WHERE relname IN ('t', 'v')",
+        "SELECT i.relname, conname FROM pg_class c, pg_class i, pg_index
+            LEFT JOIN pg_constraint ON conrelid = indrelid AND conindid = indexrelid
+            WHERE c.relname = 't' AND c.oid = indrelid AND indexrelid = i.oid",
+        "SELECT conname FROM pg_constraint WHERE confrelid IN (SELECT 't'::regclass UNION ALL VALUES ('v'::regclass))",
+        "SELECT relname, (SELECT count(*) FROM pg_attribute WHERE attrelid = c.oid) FROM pg_class c WHERE relname = 't'",
+        "SELECT columns FROM pg_class c JOIN (SELECT indrelid, array_agg(attname ORDER BY attname) AS columns
+            FROM pg_index JOIN pg_attribute ON attrelid = indexrelid GROUP BY 1) i ON indrelid = c.oid
+            WHERE relname = 't'",
+        "SELECT s.relname FROM pg_class s JOIN pg_depend ON objid = s.oid WHERE refobjid = 't'::regclass",
+        "SELECT u.table_name, k.column_name FROM information_schema.table_constraints c
+            JOIN information_schema.key_column_usage k USING (constraint_name)
+            JOIN information_schema.constraint_column_usage u USING (constraint_name) WHERE c.table_name = 't_3'",
+    ];
+    let is_keyed = |name: &str| RELATIONS.iter().any(|it| it.name == name && !it.keys.is_empty());
+    for query in queries {
+        let plan = rows(&client, &format!("EXPLAIN (ANALYZE, COSTS OFF) {query}")).await;
+        for line in &plan {
+            let scanned = line
+                .split_once("System Scan on ")
+                .and_then(|(_, rest)| rest.split(' ').next());
+            let is_whole = scanned.is_some_and(is_keyed);
+            assert!(
+                !is_whole || line.contains("never executed"),
+                "{query}\n{}",
+                plan.join("\n")
+            );
+        }
+        let sorted = format!("{query} ORDER BY 1");
+        let mut found = rows(&client, &sorted).await;
+        let mut expected = rows(&client, &format!("SET LOCAL meridian.optimizer = off; {sorted}")).await;
+        found.sort();
+        expected.sort();
+        assert!(!found.is_empty(), "{query}");
+        assert_eq!(found, expected, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn an_outer_join_keeps_the_rows_without_a_match() {
+    let (_server, client) = connect().await;
+    let all = rows(&client, "SELECT count(*) FROM pg_index").await;
+    for join in ["LEFT", "FULL"] {
+        let query = format!(
+            "SELECT count(*) FROM pg_index {join} JOIN (SELECT oid FROM pg_class WHERE relname = 't_3') c ON oid = indrelid"
+        );
+        assert_eq!(rows(&client, &query).await, all);
+    }
+}

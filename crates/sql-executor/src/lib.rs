@@ -1,8 +1,8 @@
 //! Runs physical plans.
 //!
 //! Each operator is a stream of batches of rows, which pulls from the streams of its inputs. So a
-//! query with LIMIT reads no more than it needs, and only operators that need all rows keep them, in
-//! memory or in a temporary file. No batch is empty.
+//! query with LIMIT reads no more than it needs, and only operators that need all rows keep them,
+//! in memory or in a temporary file. No batch is empty.
 //!
 //! | module | purpose |
 //! |---|---|

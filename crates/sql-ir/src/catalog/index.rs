@@ -4,8 +4,8 @@ use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
-use super::StorageParameters;
 use super::stored::is_false;
+use super::{StorageParameters, is_legacy_definition};
 
 /// An index.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -136,6 +136,12 @@ impl Index {
     /// Whether every row of the table can be found through it.
     pub fn has_all_rows(&self) -> bool {
         self.predicate.is_none() && !self.is_building
+    }
+
+    /// Whether queries may read it. Expressions of version 1 may have given other values than they
+    /// do today, and their entries would hide rows.
+    pub fn is_readable(&self) -> bool {
+        !self.is_building && !self.expressions().any(|text| is_legacy_definition(text))
     }
 
     /// Whether committed rows have distinct values: `indisunique`.

@@ -154,7 +154,7 @@ impl Estimator<'_> {
                 .flatten()
                 .unwrap_or_default();
             let all = table.indexes.iter().enumerate();
-            all.filter(|(_, index)| !index.is_building)
+            all.filter(|(_, index)| index.is_readable())
                 .filter_map(|(position, index)| {
                     self.index(scan, position, index, rules.indexes.get(position))
                 })
@@ -227,7 +227,7 @@ impl Estimator<'_> {
             scan.table
                 .indexes
                 .iter()
-                .any(|index| !index.is_building && leads(index))
+                .any(|index| index.is_readable() && leads(index))
         })
     }
 

@@ -25,7 +25,7 @@ impl Rewriter<'_> {
             .any(|index| index.expressions().next().is_some());
         let rules = has_expressions.then(|| self.metadata.rules(table)).flatten();
         let shape = |position: usize| {
-            let index = table.indexes.get(position).filter(|index| !index.is_building)?;
+            let index = table.indexes.get(position).filter(|index| index.is_readable())?;
             if index.expressions().next().is_some() {
                 return self.bound_shape(rules.as_ref()?.indexes.get(position)?.clone(), ids);
             }

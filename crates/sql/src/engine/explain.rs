@@ -151,9 +151,19 @@ async fn plan(frame: &Frame, text: &str, statement: &ast::Statement, options: Op
 
 /// The search path and the tuning settings, as far as they differ from their defaults.
 fn changed_settings(settings: &Settings) -> Vec<(&'static str, String)> {
+    const EFFECTIVE: [&str; 8] = [
+        "enable_hashjoin",
+        "enable_nestloop",
+        "enable_seqscan",
+        "hash_mem_multiplier",
+        "meridian.optimizer",
+        "meridian.pushdown",
+        "search_path",
+        "work_mem",
+    ];
     let listed = SETTINGS
         .iter()
-        .filter(|setting| setting.effect == Effect::Hint || setting.name == "search_path");
+        .filter(|setting| setting.effect == Effect::Hint || EFFECTIVE.contains(&setting.name));
     let changed = listed.filter(|setting| settings.text(setting.name) != setting.default);
     changed
         .map(|setting| (setting.name, setting.show(settings.text(setting.name))))

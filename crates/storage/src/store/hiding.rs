@@ -85,6 +85,17 @@ impl HidingStore {
         has_live.then(|| self.live.read().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
+    /// The same; `None` also if none touches the range, which spares a walk a search for each key.
+    fn live_in(&self, range: &KeyRange) -> Option<Arc<LiveDeletions>> {
+        let touches = |live: &Arc<LiveDeletions>| {
+            live.of_range(range, Timestamp::MAX)
+                .in_range(range)
+                .next()
+                .is_some()
+        };
+        self.live().filter(touches)
+    }
+
     fn change_live(&self, change: impl FnOnce(&mut LiveDeletions)) {
         let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
         // Copies them only if a read is using them.
@@ -122,7 +133,7 @@ impl VersionStore for HidingStore {
         max_steps: usize,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
-        let Some(live) = self.live() else {
+        let Some(live) = self.live_in(range) else {
             return self.walk_stored(range, at, direction, max_steps, visit);
         };
         let deleted = live.of_range(range, at);
@@ -144,7 +155,7 @@ impl VersionStore for HidingStore {
                 visit(VersionRef::new(&key, &version))
             });
         }
-        let Some(live) = self.live() else {
+        let Some(live) = self.live_in(range) else {
             return self.store.walk_borrowed(range, at, max_steps, visit);
         };
         let deleted = live.of_range(range, at);

@@ -1,6 +1,6 @@
 //! Walks through the keys of a tree.
 
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use meridian_protocol::visibility::Version;
@@ -8,6 +8,11 @@ use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::{Result, Tree, TreeStore};
 use crate::store::{Direction, SEEK_AFTER, Visit, encoding, rest_after};
+
+/// How many keys of a reverse walk share a seek: at first, at most, and up to how many bytes.
+const FIRST_WINDOW: usize = 16;
+const MAX_WINDOW: usize = 64;
+const WINDOW_BYTES: usize = 64 << 10;
 
 impl<T: Tree> TreeStore<T> {
     pub(super) fn newest_of(&self, prefix: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
@@ -77,36 +82,57 @@ impl<T: Tree> TreeStore<T> {
             self.tree.range(start, Bound::Excluded(end), Direction::Reverse)
         };
         let mut iter = before(end);
-        let mut steps = 0;
-        let mut current = KeyVersions::default();
-        while let Some((encoded, _)) = self.ok(iter.next().transpose())? {
-            steps += 1;
-            let (prefix, _) = self.split(encoded.as_ref())?;
-            if prefix == current.prefix {
-                current.skipped += 1;
-                if current.skipped > SEEK_AFTER {
-                    current.skipped = 0;
+        let (mut steps, mut size) = (0, FIRST_WINDOW);
+        let (mut current, mut window) = (KeyVersions::default(), range.clone());
+        loop {
+            let (mut keys, mut bytes, mut has_ended) = (0, 0, false);
+            while keys == 0 || keys < size && bytes < WINDOW_BYTES && steps < max_steps {
+                let Some((encoded, value)) = self.ok(iter.next().transpose())? else {
+                    has_ended = true;
+                    break;
+                };
+                (steps, bytes) = (steps + 1, bytes + value.as_ref().len());
+                let (prefix, _) = self.split(encoded.as_ref())?;
+                if prefix != current.prefix {
+                    current.restart(prefix);
+                    keys += 1;
+                } else if current.skipped < SEEK_AFTER {
+                    current.skipped += 1;
+                } else {
                     iter = before(prefix.to_vec());
                 }
-                continue;
             }
-            if steps > max_steps && !current.prefix.is_empty() {
-                let last = self.key(&current.prefix)?;
+            if keys == 0 {
+                return Ok(None);
+            }
+            window.start = self.key(&current.prefix)?;
+            if let Some(last) = self.visit_backwards(&window, at, visit)? {
                 return Ok(rest_after(range, &last, Direction::Reverse));
             }
-            current.restart(prefix);
-            // In reverse the oldest version comes first. Retention could remove a tombstone with
-            // everything that it hides while we read them one by one, so look up the visible
-            // version in one step.
-            let Some(version) = self.newest_of(prefix, at)? else {
-                continue;
-            };
-            let key = self.key(prefix)?;
-            if visit(key.clone(), version).is_break() {
-                return Ok(rest_after(range, &key, Direction::Reverse));
+            if has_ended || steps >= max_steps {
+                return Ok(rest_after(range, &window.start, Direction::Reverse).filter(|_| !has_ended));
             }
+            (window.end, size) = (Some(window.start.clone()), MAX_WINDOW.min(4 * size));
         }
-        Ok(None)
+    }
+
+    /// Visits the keys of a short range from last to first. Returns the one at which `visit` broke.
+    ///
+    /// In reverse the oldest version comes first, and retention could remove a tombstone with all
+    /// that it hides while they are read one by one. So the versions are read forwards.
+    fn visit_backwards(
+        &self,
+        window: &KeyRange,
+        at: Timestamp,
+        visit: &mut Visit<'_>,
+    ) -> Result<Option<Key>> {
+        let mut versions = Vec::new();
+        self.walk_forward(window, at, usize::MAX, &mut |key, version| {
+            versions.push((key, version));
+            ControlFlow::Continue(())
+        })?;
+        let mut backwards = versions.into_iter().rev();
+        Ok(backwards.find_map(|(key, version)| visit(key.clone(), version).is_break().then_some(key)))
     }
 }
 

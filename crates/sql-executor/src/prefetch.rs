@@ -4,7 +4,7 @@
 //! to storage. So the entries that a batch of rows will ask for are read first, in one request.
 //! They stay valid: a statement that reads after it has written reads from a snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -15,15 +15,15 @@ use meridian_sql_ir::store::KeyValue;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
 
-use crate::Run;
 use crate::eval::is_plain;
 use crate::measure::key;
 use crate::run::lock;
-use crate::scan::{Span, merged, spans};
+use crate::scan::{Span, first_page, merged, spans};
+use crate::{Rows, Run};
 
 /// A scan that is expected to read more entries in each run gains little. With a limit it may lose.
 const MAX_ENTRIES: f64 = 200.0;
-const MAX_LIMITED_ENTRIES: f64 = 50.0;
+const MAX_LIMITED_ENTRIES: f64 = 100.0;
 /// If the entries for a batch need more memory, the scan is not prefetched any more.
 const MAX_BYTES: usize = 4 << 20;
 
@@ -34,27 +34,31 @@ pub(crate) struct Prefetched(Mutex<BTreeMap<usize, Option<Entries>>>);
 struct Entries {
     spans: Vec<Span>,
     entries: Vec<KeyValue>,
+    /// The rows of those entries of a secondary index that are likely to be needed, by their keys.
+    rows: Vec<KeyValue>,
     _held: Held,
 }
 
 impl Prefetched {
-    /// The entries within these spans, in the order of the scan, if all were read.
-    pub(crate) fn get(&self, scan: &TableScan, wanted: &[Span]) -> Option<Vec<KeyValue>> {
+    /// The entries within these spans, in the order of the scan, if all were read: the first ones
+    /// with their rows, and the others as the index has them.
+    pub(crate) fn get(&self, scan: &TableScan, wanted: &[Span]) -> Option<[Vec<KeyValue>; 2]> {
         let all = lock(&self.0);
-        let Entries { spans, entries, .. } = all.get(&key(scan))?.as_ref()?;
+        let Entries {
+            spans, entries, rows, ..
+        } = all.get(&key(scan))?.as_ref()?;
         let mut found = Vec::new();
         for span in wanted {
             let last = spans
                 .partition_point(|known| known.start() <= span.start())
                 .checked_sub(1)?;
             spans.get(last).filter(|known| known.contains(span))?;
-            let within = span.select(entries).iter().cloned();
-            match scan.is_reverse {
-                true => found.extend(within.rev()),
-                false => found.extend(within),
-            }
+            found.extend(span.scanned(entries, scan).cloned());
         }
-        Some(found)
+        let row = |(key, _): &KeyValue| rows.get(rows.binary_search_by(|(known, _)| known.cmp(key)).ok()?);
+        let complete: Vec<KeyValue> = found.iter().map_while(row).cloned().collect();
+        found.drain(..complete.len());
+        Some([complete, found])
     }
 }
 
@@ -69,6 +73,22 @@ impl Span {
             (Self::Range(start, end), Self::Range(from, to)) => start <= from && to <= end,
             _ => self == other,
         }
+    }
+
+    /// The same as [`Self::select`], in the direction of a scan.
+    fn scanned<'e>(
+        &self,
+        entries: &'e [KeyValue],
+        scan: &TableScan,
+    ) -> impl Iterator<Item = &'e KeyValue> + use<'e> {
+        let (mut within, is_reverse) = (self.select(entries).iter(), scan.is_reverse);
+        std::iter::from_fn(move || {
+            if is_reverse {
+                within.next_back()
+            } else {
+                within.next()
+            }
+        })
     }
 
     /// Its part of entries that are in the order of their keys.
@@ -103,6 +123,7 @@ fn is_worthwhile(scan: &TableScan) -> bool {
     };
     scan.entries <= most
         && scan.union.is_empty()
+        && scan.offset.is_none()
         && scan.bounds().any(uses_row)
         && scan.bounds().all(is_plain)
 }
@@ -121,7 +142,7 @@ impl Run {
             }
             // A run may never get to the bound that fails.
             let wanted = spans_for_each(scan, rows, env).filter_map(Result::ok).flatten();
-            let entries = self.read_ahead(scan, merged(wanted.collect())).await?;
+            let entries = self.read_ahead(scan, wanted.collect(), env).await?;
             lock(&self.prefetched.0).insert(key(scan), entries);
         }
         Ok(())
@@ -140,25 +161,51 @@ impl Run {
         }
     }
 
-    async fn read_ahead(&self, scan: &TableScan, spans: Vec<Span>) -> SqlResult<Option<Entries>> {
-        let (mut entries, mut held) = (Vec::new(), self.memory.hold());
-        let mut pages = self.read_spans(scan, spans.clone());
-        while let Some(page) = pages.try_next().await? {
-            let bytes: usize = page
+    async fn read_ahead(&self, scan: &TableScan, wanted: Vec<Span>, env: &Env) -> SqlResult<Option<Entries>> {
+        let (spans, mut held) = (merged(wanted.clone()), self.memory.hold());
+        let Some(entries) = collect(self.read_entries(scan, spans.clone()), &mut held).await? else {
+            return Ok(None);
+        };
+        let mut first = Vec::new();
+        if scan.fetches_rows() {
+            // A limit may use the enclosing row, which is not there.
+            let limit = first_page(scan, &env.inside(Arc::default()))
+                .ok()
+                .filter(|limit| *limit > 0);
+            let limit = limit
+                .and_then(|limit| usize::try_from(limit).ok())
+                .unwrap_or(usize::MAX);
+            let distinct: BTreeSet<Span> = wanted.into_iter().collect();
+            let needed: BTreeSet<_> = distinct
                 .iter()
-                .map(|(key, value)| size::slot::<KeyValue>() + key.len() + value.len())
-                .sum();
-            if held.bytes() + bytes > MAX_BYTES || held.add(bytes).is_err() {
-                return Ok(None);
-            }
-            entries.extend(page);
+                .flat_map(|span| span.scanned(&entries, scan).take(limit))
+                .collect();
+            first.extend(needed.into_iter().cloned());
         }
-        Ok(Some(Entries {
+        let rows = collect(self.read_rows(scan, first), &mut held).await?;
+        Ok(rows.map(|rows| Entries {
             spans,
             entries,
+            rows,
             _held: held,
         }))
     }
+}
+
+/// All entries of a stream. `None`: they need too much memory.
+async fn collect(mut pages: Rows<'_, KeyValue>, held: &mut Held) -> SqlResult<Option<Vec<KeyValue>>> {
+    let mut entries = Vec::new();
+    while let Some(page) = pages.try_next().await? {
+        let bytes: usize = page
+            .iter()
+            .map(|(key, value)| size::slot::<KeyValue>() + key.len() + value.len())
+            .sum();
+        if held.bytes() + bytes > MAX_BYTES || held.add(bytes).is_err() {
+            return Ok(None);
+        }
+        entries.extend(page);
+    }
+    Ok(Some(entries))
 }
 
 /// The spans of a scan inside each of these rows.

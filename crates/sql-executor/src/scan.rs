@@ -18,7 +18,7 @@ use meridian_sql_ir::plan::{Plan, TableScan};
 use meridian_sql_ir::store::KeyValue;
 use meridian_sql_types::{Datum, SqlResult};
 
-/// The first page of a scan with LIMIT is at least this long.
+/// The first page of a scan with LIMIT and a filter is at least this long.
 const FIRST_PAGE: u64 = 16;
 
 impl Run {
@@ -111,12 +111,18 @@ impl Run {
             };
             let bounded = evaluated.as_deref().unwrap_or(scan);
             let mut reader = Reader::new(self, scan, for_update, first_page(scan, &env)?, out);
+            if let Some(offset) = &scan.offset {
+                reader.skipped = self.offset(Some(offset), &env).await?;
+            }
             let spans = match bounded.union.as_slice() {
                 [] => spans(bounded, &env)?,
                 parts => Box::pin(reader.united(parts, &env)).await?,
             };
             match self.prefetched.get(scan, &spans) {
-                Some(entries) => reader.send(entries).await,
+                Some([complete, others]) => {
+                    reader.send(complete).await?;
+                    reader.emit(others).await
+                }
                 None => reader.read(spans).await,
             }
         })
@@ -131,6 +137,22 @@ impl Run {
                 .read(spans)
                 .await
         })
+    }
+
+    /// The same without the rows of a secondary index.
+    pub(crate) fn read_entries<'a>(&'a self, scan: &'a TableScan, spans: Vec<Span>) -> Rows<'a, KeyValue> {
+        produce(move |out| async move {
+            Reader::new(self, scan, false, 0, out)
+                .ascending()
+                .without_rows()
+                .read(spans)
+                .await
+        })
+    }
+
+    /// The rows of entries.
+    pub(crate) fn read_rows<'a>(&'a self, scan: &'a TableScan, entries: Vec<KeyValue>) -> Rows<'a, KeyValue> {
+        produce(move |out| async move { Reader::new(self, scan, false, 0, out).emit(entries).await })
     }
 
     async fn with_constant_bounds(&self, scan: &TableScan, env: &Arc<Env>) -> SqlResult<TableScan> {
@@ -148,9 +170,10 @@ pub(super) fn first_page(scan: &TableScan, env: &Env) -> SqlResult<u64> {
     for count in &scan.limit {
         rows = rows.saturating_add(count.eval(&[], env)?.as_int().map_or(0, i64::unsigned_abs));
     }
-    Ok(if scan.limit.is_empty() {
-        0
-    } else {
-        rows.max(FIRST_PAGE)
+    Ok(match (scan.limit.is_empty(), &scan.filter) {
+        (true, _) => 0,
+        // One more shows a reader where the ties of its last row end.
+        (false, None) => rows.saturating_add(1),
+        (false, Some(_)) => rows.max(FIRST_PAGE),
     })
 }

@@ -179,13 +179,7 @@ impl Run {
         input: impl FnOnce(Option<u64>) -> Rows<'a> + Send + 'a,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
-            let offset = self.row_count(
-                limit.offset.as_ref(),
-                "OFFSET",
-                state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE,
-                &env,
-            );
-            let mut skip = offset.await?.unwrap_or(0);
+            let mut skip = self.offset(limit.offset.as_ref(), &env).await?;
             let count = self.row_count(
                 limit.count.as_ref(),
                 "LIMIT",
@@ -233,6 +227,12 @@ impl Run {
             }
             Ok(())
         })
+    }
+
+    /// How many rows OFFSET skips.
+    pub(crate) async fn offset(&self, expr: Option<&Expr>, env: &Arc<Env>) -> SqlResult<u64> {
+        let count = self.row_count(expr, "OFFSET", state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE, env);
+        Ok(count.await?.unwrap_or(0))
     }
 
     /// The value of LIMIT or OFFSET; NULL means none. `code`: the SQLSTATE for a negative one.

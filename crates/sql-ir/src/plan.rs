@@ -155,6 +155,8 @@ pub struct TableScan {
     pub filter: Option<Expr>,
     /// LIMIT and OFFSET, if probably no more rows than their sum are needed.
     pub limit: Vec<Expr>,
+    /// OFFSET, if it is applied to the entries, so that their rows are not read.
+    pub offset: Option<Expr>,
     /// For each column whether it is decoded; the others are NULL. `None`: all are.
     pub projection: Option<Box<[bool]>>,
     /// Whether the entries of a secondary index have all decoded columns, so that no row is read.
@@ -180,6 +182,7 @@ impl TableScan {
             moves_nulls: false,
             filter: None,
             limit: Vec::new(),
+            offset: None,
             projection: None,
             is_index_only: false,
             pushdown: None,
@@ -191,6 +194,11 @@ impl TableScan {
     /// Whether it reads only a part of the index.
     pub fn is_bounded(&self) -> bool {
         !self.prefix.is_empty() || self.range.is_some() || !self.union.is_empty()
+    }
+
+    /// Whether it reads the entries of a secondary index, and then their rows.
+    pub fn fetches_rows(&self) -> bool {
+        self.index > 0 && !self.is_index_only
     }
 
     /// Whether each of its bounds is a whole key of a unique index.

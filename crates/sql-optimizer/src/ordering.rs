@@ -1,9 +1,10 @@
 //! Lets an index provide the order of ORDER BY, and tells scans about LIMIT.
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::plan::{Plan, SortKey};
+use meridian_sql_ir::plan::{Plan, SortKey, TableScan};
 
 use crate::estimate::IndexInfo;
+use crate::properties::is_volatile;
 use crate::restriction::{Restriction, Test, is_same_key};
 
 /// What the operators above a plan would like to get from it.
@@ -116,6 +117,19 @@ pub(crate) fn limit_scan(mut plan: &mut Plan, counts: Vec<Expr>) {
             },
             Plan::Scan(scan) => return scan.limit = counts,
             _ => return,
+        };
+    }
+}
+
+/// The scan that can skip the rows of an OFFSET without reading them.
+pub(crate) fn skipping_scan(mut plan: &mut Plan) -> Option<&mut TableScan> {
+    loop {
+        plan = match plan {
+            Plan::Project(input, exprs) if !exprs.iter().any(is_volatile) => input,
+            Plan::Scan(scan) if scan.fetches_rows() && scan.filter.is_none() && scan.offset.is_none() => {
+                return Some(scan);
+            }
+            _ => return None,
         };
     }
 }

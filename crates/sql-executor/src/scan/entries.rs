@@ -17,6 +17,8 @@ use crate::{Output, Rows, Run, produce};
 const MAX_RANGES: usize = 1_024;
 /// How many entries of a secondary index one request reads by their keys.
 const MAX_ENTRY_KEYS: usize = 1_000;
+/// If the first entries of a scan with LIMIT were not enough, it asks for at least so many more.
+const SECOND_PAGE: u64 = 32;
 
 /// A running scan. What it sends has the key of the index entry, and as its value the row, or that
 /// of the entry if the scan needs no rows.
@@ -28,6 +30,8 @@ pub(super) struct Reader<'a> {
     is_reverse: bool,
     /// How many entries the next request asks for; 0: all.
     limit: u64,
+    /// How many of the next entries are left out, without their rows being read.
+    pub(super) skipped: u64,
     fetch: Fetch,
     held: Held,
     out: Output<KeyValue>,
@@ -45,9 +49,10 @@ impl<'a> Reader<'a> {
             run,
             scan,
             for_update,
-            fetches_rows: scan.index > 0 && !scan.is_index_only,
+            fetches_rows: scan.fetches_rows(),
             is_reverse: scan.is_reverse,
             limit,
+            skipped: 0,
             fetch: Fetch::new(),
             held: run.memory.hold(),
             out,
@@ -58,6 +63,14 @@ impl<'a> Reader<'a> {
     pub(super) fn ascending(self) -> Self {
         Self {
             is_reverse: false,
+            ..self
+        }
+    }
+
+    /// Sends entries as the index has them.
+    pub(super) fn without_rows(self) -> Self {
+        Self {
+            fetches_rows: false,
             ..self
         }
     }
@@ -126,9 +139,11 @@ impl<'a> Reader<'a> {
     {
         let (run, for_update) = (self.run, self.for_update);
         produce(move |out| async move {
-            let mut reader = Reader::new(run, part, for_update, 0, out).ascending();
-            reader.fetches_rows = false;
-            reader.read(spans).await
+            Reader::new(run, part, for_update, 0, out)
+                .ascending()
+                .without_rows()
+                .read(spans)
+                .await
         })
     }
 
@@ -208,12 +223,16 @@ impl<'a> Reader<'a> {
                     return Ok(());
                 }
             }
-            self.limit = self.limit.saturating_mul(4);
+            self.limit = self.limit.saturating_mul(4).max(SECOND_PAGE);
         }
     }
 
     /// Hands on these entries, with their rows if the scan needs them.
-    async fn emit(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
+    pub(super) async fn emit(&mut self, mut entries: Vec<KeyValue>) -> SqlResult<()> {
+        let skipped = entries
+            .len()
+            .min(usize::try_from(self.skipped).unwrap_or(usize::MAX));
+        self.skipped -= u64::try_from(entries.drain(..skipped).len()).unwrap_or_default();
         if !self.fetches_rows || entries.is_empty() {
             return self.send(entries).await;
         }

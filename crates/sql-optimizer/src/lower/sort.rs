@@ -7,7 +7,7 @@ use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{Lowered, Lowering};
-use crate::ordering::{Wanted, limit_scan};
+use crate::ordering::{Wanted, limit_scan, skipping_scan};
 use crate::properties::is_volatile;
 use crate::prune::substitute;
 
@@ -95,6 +95,10 @@ impl Lowering<'_> {
         self.exprs(offset.iter_mut().chain(count).chain(ties), &input.columns)?;
         if is_plain {
             limit_scan(&mut input.plan, counts(&limit));
+            if let Some(scan) = skipping_scan(&mut input.plan).filter(|_| is_exact && wanted.rows > Some(0.0))
+            {
+                scan.offset = limit.offset.take();
+            }
         }
         let input = input.precompute(limit.with_ties.iter_mut().flatten().map(|key| &mut key.expr));
         Ok(input.wrap(|input| Plan::Limit(input, limit)))

@@ -255,6 +255,7 @@ impl Describer<'_> {
         node.detail("Index Cond", &arms, " OR ");
         node.detail("Index Cond", &self.bounds(scan, &node.output), " AND ");
         node.detail("Filter", &self.texts(&scan.filter, &node.output), "");
+        node.detail("Offset", &self.texts(&scan.offset, &[]), "");
         node.detail("Limit Hint", &self.texts(&scan.limit, &[]), " + ");
     }
 

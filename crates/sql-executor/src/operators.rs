@@ -88,6 +88,7 @@ impl Run {
             Plan::Window(input, calls) => self.window(input, calls, env),
             Plan::Sort(input, keys) => self.sort(input, keys, None, env),
             Plan::Distinct(input, keys) => self.distinct(input, keys, env),
+            Plan::FirstGroups(input, limit) => self.first_groups(input, limit, env),
             Plan::Limit(input, limit) => self.limit(input, limit, env),
             Plan::Set {
                 operation,

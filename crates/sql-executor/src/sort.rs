@@ -229,6 +229,40 @@ impl Run {
         })
     }
 
+    /// The rows of the first groups of a sorted input.
+    pub(crate) fn first_groups<'a>(&'a self, input: &'a Plan, limit: &'a Limit, env: Arc<Env>) -> Rows<'a> {
+        produce(move |mut out| async move {
+            let count = self.row_count(
+                limit.count.as_ref(),
+                "LIMIT",
+                state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
+                &env,
+            );
+            let (mut left, mut last) = (count.await?.unwrap_or(u64::MAX), None::<Row>);
+            let keys = limit.with_ties.as_deref().unwrap_or_default();
+            let mut input = self.rows(input, env.clone());
+            while let Some(mut batch) = input.try_next().await? {
+                for (position, row) in batch.iter().enumerate() {
+                    let key = eval_keys(keys, row, &env)?;
+                    if last
+                        .as_ref()
+                        .is_some_and(|last| compare(&key, last, keys).is_eq())
+                    {
+                        continue;
+                    }
+                    if left == 0 {
+                        batch.truncate(position);
+                        out.send(batch).await;
+                        return Ok(());
+                    }
+                    (left, last) = (left - 1, Some(key));
+                }
+                out.send(batch).await;
+            }
+            Ok(())
+        })
+    }
+
     /// How many rows OFFSET skips.
     pub(crate) async fn offset(&self, expr: Option<&Expr>, env: &Arc<Env>) -> SqlResult<u64> {
         let count = self.row_count(expr, "OFFSET", state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE, env);

@@ -90,6 +90,8 @@ pub enum Plan {
     Distinct(Box<Plan>, Vec<Expr>),
     /// LIMIT, OFFSET and FETCH.
     Limit(Box<Plan>, Box<Limit>),
+    /// The first runs of rows that are equal in the keys of `with_ties`, as many as `count` says.
+    FirstGroups(Box<Plan>, Box<Limit>),
     /// UNION, INTERSECT or EXCEPT.
     Set {
         /// The operation.

@@ -10,9 +10,9 @@ pub(crate) const ROUND_TRIP: f64 = 100.0;
 /// Scanning and decoding an entry of an index.
 pub(crate) const ENTRY: f64 = 0.2;
 /// Reading a key among many in one request.
-pub(crate) const GET: f64 = 1.5;
+pub(crate) const GET: f64 = 2.0;
 /// Finding the start of a range among many in one request.
-pub(crate) const SEEK: f64 = 3.0;
+pub(crate) const SEEK: f64 = 4.5;
 /// Adding a row to a hash table.
 pub(crate) const BUILD: f64 = 0.1;
 /// Searching a hash table, or testing a pair of rows.

@@ -190,7 +190,7 @@ impl<'a> Lowering<'a> {
             }
             Logical::Lock(input, _) => self.locked(input.take())?,
             Logical::ProjectSet(input, _) => self.plan(input.take())?,
-            Logical::Aggregate(aggregate) => self.plan(aggregate.input.take())?,
+            Logical::Aggregate(aggregate) => self.grouped_input(aggregate, wanted)?,
             _ => return Ok(none),
         };
         let mut result = Ok(());

@@ -16,7 +16,7 @@ pub(crate) struct Wanted {
     pub(crate) accepts_prefix: bool,
     /// About how many rows they read. `None`: all.
     pub(crate) rows: Option<f64>,
-    /// LIMIT and OFFSET, if no more rows than their sum are ever read.
+    /// LIMIT and OFFSET, if no rows but that many first ones in the order are ever needed.
     pub(crate) limit: Vec<Expr>,
 }
 

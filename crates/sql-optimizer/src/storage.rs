@@ -57,7 +57,10 @@ impl Pass {
                 exprs.iter_mut().for_each(|expr| self.subplans(expr));
                 self.plan(input);
             }
+            // With SKIP LOCKED, more rows are read than the limit says.
+            Plan::Lock(input, _) if matches!(**input, Plan::Limit(..)) => self.inputs(input),
             Plan::ProjectSet(input, _)
+            | Plan::FirstGroups(input, _)
             | Plan::Window(input, _)
             | Plan::Sort(input, _)
             | Plan::Distinct(input, _)

@@ -29,6 +29,7 @@ impl Plan {
             | Self::Sort(input, _)
             | Self::Distinct(input, _)
             | Self::Limit(input, _)
+            | Self::FirstGroups(input, _)
             | Self::Lock(input, _)
             | Self::Snapshot(input) => visit(input),
             Self::HashLookup(lookup) => lookup.indexed.iter().chain([&lookup.input]).for_each(visit),

@@ -45,6 +45,8 @@ pub(super) struct Input<'p> {
     pub(super) needs: Inputs,
     pub(super) is_lateral: bool,
     pub(super) has_effects: bool,
+    /// Whether its rows come in an order that users rely on, or perhaps without end.
+    pub(super) is_sequence: bool,
     /// The inputs with which it shares a condition.
     pub(super) neighbours: Inputs,
     /// The positions of the graph's conditions that use it, or no input at all.
@@ -272,6 +274,19 @@ impl Edge<'_> {
     }
 }
 
+fn is_sequence(mut plan: &Plan) -> bool {
+    loop {
+        plan = match plan {
+            Plan::Project(input, _)
+            | Plan::Filter(input, _)
+            | Plan::Limit(input, _)
+            | Plan::With(_, input) => input,
+            Plan::Values(..) | Plan::Functions(..) | Plan::ProjectSet(..) | Plan::Sort(..) => return true,
+            _ => return matches!(plan, Plan::Cte(..) | Plan::Recursive(_)),
+        };
+    }
+}
+
 fn link(inputs: &mut [Input<'_>], conditions: &[Condition]) {
     let needs: Vec<Inputs> = inputs.iter().map(|input| input.needs).collect();
     for (position, input) in inputs.iter_mut().enumerate() {
@@ -330,6 +345,7 @@ impl Builder<'_> {
             needs: needs & !(1 << position),
             is_lateral: lateral != 0,
             has_effects: has_effects(plan),
+            is_sequence: is_sequence(plan),
             neighbours: 0,
             conditions: Vec::new(),
             estimate: Estimate { rows, ..estimate },

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use meridian_sql_ir::logical::{JoinKind, free_columns};
+use meridian_sql_ir::logical::{JoinKind, Plan, free_columns};
 use meridian_sql_ir::plan::Estimate;
 
 use super::graph::{Edge, Graph, Input, Inputs, members};
@@ -12,6 +12,7 @@ use crate::access_path::{self, Path, Request};
 use crate::cost;
 use crate::estimate::Estimator;
 use crate::ordering::Wanted;
+use crate::properties::contains;
 
 /// Up to so many inputs, all trees without cross products are compared.
 const MAX_EXHAUSTIVE: usize = 8;
@@ -101,8 +102,18 @@ impl<'a> Search<'a> {
         let sort = f64::from(!wanted.order.is_empty()) * cost::sort(rows, wanted.rows);
         let fraction = wanted.rows.map_or(1.0, |wanted| (wanted / rows).min(1.0));
         let (mut lowest, mut best) = (unordered.estimate.cost + sort, (unordered, Wanted::default()));
-        if wanted.order.is_empty() && fraction >= 1.0 {
+        if wanted.order.is_empty() && wanted.rows.is_none() {
             return best;
+        }
+        // Only the limit may end a recursive query, so no hash table is built from it.
+        let first = self.graph.input(0);
+        if wanted.order.is_empty()
+            && first.is_sequence
+            && contains(first.plan, &|plan| {
+                matches!(plan, Plan::Cte(..) | Plan::Recursive(_))
+            })
+        {
+            return self.pipeline(0, wanted, fraction).unwrap_or(best);
         }
         let pipelines = starts
             .iter()
@@ -258,6 +269,10 @@ impl<'a> Search<'a> {
             .kind
             .streams_left()
             .then(|| self.lookup(right.inputs, left.inputs, edge, l.rows));
+        // Subqueries have become such joins, and would have kept the order of the left rows.
+        let is_sequence = |input| self.graph.input(input).is_sequence;
+        let may_commute =
+            may_commute && (edge.kind == JoinKind::Inner || !members(left.inputs).any(is_sequence));
         let is_unique = may_commute
             && edge.kind == JoinKind::Semi
             && edge

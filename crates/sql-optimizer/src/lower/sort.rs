@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::logical::{ColumnId, Plan as Logical, free_columns};
+use meridian_sql_ir::logical::{Aggregate, ColumnId, Plan as Logical, free_columns};
 use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -30,12 +30,19 @@ impl Lowering<'_> {
         mut keys: Vec<SortKey>,
         wanted: &Wanted,
     ) -> SqlResult<Lowered> {
+        // A limit for another order says nothing about this one.
+        let unlimited = Wanted::default();
+        let wanted = if wanted.order.is_empty() {
+            wanted
+        } else {
+            &unlimited
+        };
         let is_plain = |key: &&SortKey| !key.expr.can_wait() && !is_volatile(&key.expr);
         let below = Wanted {
             order: keys.iter().take_while(is_plain).cloned().collect(),
             accepts_prefix: !wanted.limit.is_empty(),
             rows: wanted.rows,
-            limit: Vec::new(),
+            limit: wanted.limit.clone(),
         };
         let is_useful = below.order.len() == keys.len() || below.accepts_prefix && !below.order.is_empty();
         let mut input = self.wanted(input, &if is_useful { below } else { Wanted::default() })?;
@@ -48,18 +55,67 @@ impl Lowering<'_> {
         self.exprs(keys.iter_mut().map(|key| &mut key.expr), &input.columns)?;
         if ordered > 0 && !wanted.limit.is_empty() {
             // No row after the last one that is wanted, and its ties, can be among the first.
-            let mut counts = wanted.limit.clone();
-            self.exprs(&mut counts, &[])?;
-            limit_scan(&mut input.plan, counts.clone());
-            let limit = Limit {
-                offset: None,
-                count: Some(Expr::call(&TAKEN, counts, Oid::INT8)),
-                with_ties: Some(keys.iter().take(ordered).cloned().collect()),
-            };
-            input = input.wrap(|input| Plan::Limit(input, Box::new(limit)));
+            let limit = self.leading(
+                &mut input,
+                &wanted.limit,
+                keys.iter().take(ordered).cloned().collect(),
+            )?;
+            input = input.wrap(|input| Plan::Limit(input, limit));
         }
         let input = input.precompute(keys.iter_mut().map(|key| &mut key.expr));
         Ok(input.wrap(|input| Plan::Sort(input, keys)))
+    }
+
+    /// A limit of the sum of `counts`, for an input that is sorted by lowered keys.
+    fn leading(&mut self, input: &mut Lowered, counts: &[Expr], keys: Vec<SortKey>) -> SqlResult<Box<Limit>> {
+        let mut counts = counts.to_vec();
+        self.exprs(&mut counts, &[])?;
+        limit_scan(&mut input.plan, counts.clone());
+        Ok(Box::new(Limit {
+            offset: None,
+            count: Some(Expr::call(&TAKEN, counts, Oid::INT8)),
+            with_ties: Some(keys),
+        }))
+    }
+
+    /// The input of GROUP BY. If only the first groups in the order of some keys are wanted, and an
+    /// index has that order, it ends after them.
+    pub(super) fn grouped_input(&mut self, aggregate: &mut Aggregate, wanted: &Wanted) -> SqlResult<Lowered> {
+        let input = aggregate.input.take();
+        let is_simple = matches!(aggregate.sets.as_slice(), [set] if set.len() == aggregate.keys.len());
+        let over_input = |key: &SortKey| {
+            let (_, expr) = aggregate
+                .keys
+                .iter()
+                .find(|(id, _)| matches!(key.expr.kind, Kind::Var(known) if known == *id))?;
+            let is_plain = !expr.can_wait() && !is_volatile(expr) && expr.ty.oid != Oid::BPCHAR;
+            is_plain.then(|| SortKey {
+                expr: expr.clone(),
+                ..key.clone()
+            })
+        };
+        let mut order: Vec<SortKey> = wanted.order.iter().map_while(over_input).collect();
+        let Some(groups) = wanted
+            .rows
+            .filter(|_| is_simple && !order.is_empty() && !wanted.limit.is_empty())
+        else {
+            return self.plan(input);
+        };
+        let rows = self.estimator.estimate(&input).rows;
+        let below = Wanted {
+            rows: Some(groups * rows / self.estimator.groups(order.iter().map(|key| &key.expr), rows)),
+            order: order.clone(),
+            accepts_prefix: true,
+            limit: Vec::new(),
+        };
+        let mut input = self.wanted(input, &below)?;
+        order.truncate(std::mem::take(&mut input.ordered));
+        if order.is_empty() {
+            return Ok(input);
+        }
+        self.exprs(order.iter_mut().map(|key| &mut key.expr), &input.columns)?;
+        let limit = self.leading(&mut input, &wanted.limit, order)?;
+        Ok(input.wrap(|input| Plan::FirstGroups(input, limit)))
     }
 
     /// `is_exact`: whether no more rows are read than it returns and skips.

@@ -12,7 +12,7 @@ use meridian_sql_ir::logical::{ColumnSet, Join, JoinKind, Plan, free_columns};
 use meridian_sql_types::stack::with_stack;
 
 use super::Rewriter;
-use super::conditions::{equalities, take_conjuncts};
+use super::conditions::{can_plan_fail, equalities, take_conjuncts};
 use super::outer_joins::turn_left;
 use crate::properties::{has_effects, has_subquery, is_volatile};
 
@@ -102,7 +102,8 @@ fn unnest_lateral(join: &mut Join, outer: &ColumnSet) {
     let Some(mut right) = Uncorrelated::of(join.right.clone(), outer) else {
         return;
     };
-    if right.keys(outer).is_empty() {
+    // Below an outer join, the select list would be computed for rows that match nothing.
+    if right.keys(outer).is_empty() || join.kind != JoinKind::Inner && can_plan_fail(&right.plan) {
         return;
     }
     right.conditions.extend(take_conjuncts(&mut join.condition));

@@ -1,7 +1,7 @@
-//! Reads `min` and `max` from the end of an index: `max(x)` becomes
-//! `(SELECT x … WHERE x IS NOT NULL ORDER BY x DESC LIMIT 1)`.
+//! Reads `min` and `max` from the end of an index: `max(x)` needs only the row of
+//! `… WHERE x IS NOT NULL ORDER BY x DESC LIMIT 1`.
 //!
-//! Each call then reads the table by itself, so an index must have the order of every one.
+//! Several calls become one subquery each, so an index must have the order of every one.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{
@@ -13,13 +13,17 @@ use super::Rewriter;
 use super::conditions::{equalities, not, parts};
 use super::indexes::{IndexShape, is_among};
 use super::nulls::{is_never_null, not_null_columns};
-use crate::properties::has_effects;
+use crate::properties::{has_effects, has_subquery};
 
 pub(super) fn use_indexes(plan: &mut Plan, rewriter: &Rewriter<'_>) {
     plan.transform(&mut |plan| {
         if let Plan::Aggregate(aggregate) = plan
             && let Some(calls) = ordered_calls(aggregate, rewriter)
         {
+            if let [(arg, is_max)] = calls.as_slice() {
+                aggregate.input = first_row(&aggregate.input, arg, *is_max);
+                return;
+            }
             let values = calls
                 .into_iter()
                 .map(|(arg, is_max)| first_value(&aggregate.input, arg, is_max, rewriter));
@@ -55,6 +59,8 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
         || !aggregate.keys.is_empty()
         || aggregate.sets.len() != 1
         || has_effects(&aggregate.input)
+        // Copies of nested subqueries would multiply.
+        || calls.len() > 1 && conditions.iter().any(has_subquery)
     {
         return None;
     }
@@ -83,7 +89,8 @@ fn is_not_null(value: &Expr) -> Expr {
     not(Expr::new(Kind::IsNull(Box::new(value.clone())), Oid::BOOL))
 }
 
-fn first_value(input: &Plan, arg: &Expr, is_descending: bool, rewriter: &Rewriter<'_>) -> Expr {
+/// The row of the input that has the extreme.
+fn first_row(input: &Plan, arg: &Expr, is_descending: bool) -> Plan {
     let (scan, mut conditions) = match input.clone() {
         Plan::Filter(scan, condition) => (*scan, condition.conjuncts()),
         scan => (scan, Vec::new()),
@@ -91,10 +98,9 @@ fn first_value(input: &Plan, arg: &Expr, is_descending: bool, rewriter: &Rewrite
     if !is_never_null(arg, &not_null_columns(input)) {
         conditions.push(is_not_null(arg));
     }
-    let (mut rows, mut value) = (scan.filter(Expr::all(conditions)), arg.clone());
-    rewriter.renumber(&mut rows, [&mut value]);
+    let rows = scan.filter(Expr::all(conditions));
     let key = SortKey {
-        expr: value.clone(),
+        expr: arg.clone(),
         is_descending,
         nulls_first: is_descending,
     };
@@ -103,7 +109,12 @@ fn first_value(input: &Plan, arg: &Expr, is_descending: bool, rewriter: &Rewrite
         count: Some(Expr::constant(Datum::Int8(1), Oid::INT8)),
         with_ties: None,
     };
-    let first = Plan::Limit(Box::new(Plan::Sort(Box::new(rows), vec![key])), Box::new(limit));
+    Plan::Limit(Box::new(Plan::Sort(Box::new(rows), vec![key])), Box::new(limit))
+}
+
+fn first_value(input: &Plan, arg: &Expr, is_descending: bool, rewriter: &Rewriter<'_>) -> Expr {
+    let (mut first, mut value) = (first_row(input, arg, is_descending), arg.clone());
+    rewriter.renumber(&mut first, [&mut value]);
     let (plan, id) = match value.kind {
         Kind::Var(id) => (first, id),
         _ => {

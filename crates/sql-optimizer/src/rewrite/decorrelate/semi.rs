@@ -47,12 +47,15 @@ impl Rewriter<'_> {
         for condition in conditions.iter() {
             add_rejected(condition, &mut outer.not_null);
         }
-        let mut joins = 0;
+        let (mut joins, mut is_guarded) = (0, false);
         conditions.retain(|condition| {
-            let Some((subquery, kind)) = candidate(condition).filter(|_| joins < MAX_JOINS) else {
-                return true;
-            };
-            let Some(mut right) = right_input(subquery, kind, &outer) else {
+            // A join would run before an earlier subquery that stays, and that may be its guard.
+            let is_safe = |subquery: &Subquery| !(is_guarded && subquery.kind.test().is_some_and(can_fail));
+            let found = candidate(condition).filter(|(subquery, _)| joins < MAX_JOINS && is_safe(subquery));
+            let joined =
+                found.and_then(|(subquery, kind)| Some((right_input(subquery, kind, &outer)?, kind)));
+            let Some((mut right, kind)) = joined else {
+                is_guarded |= has_subquery(condition);
                 return true;
             };
             // The binder may have copied the subquery with its ids.

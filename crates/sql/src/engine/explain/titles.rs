@@ -45,6 +45,7 @@ pub(super) fn operator(plan: &Plan) -> Option<Node> {
         Plan::Window(..) => Node::new("WindowAgg"),
         Plan::Sort(..) => Node::new("Sort"),
         Plan::Distinct(..) => Node::new("Unique"),
+        Plan::FirstGroups(..) => Node::new("First Groups"),
         Plan::Limit(..) => Node::new("Limit"),
         Plan::Set { operation, all, .. } => Node::new(match (operation, all) {
             (SetOperation::Union, true) => "Append",

@@ -128,6 +128,56 @@ async fn spilling_and_small_batches_change_no_result() {
 }
 
 #[tokio::test]
+async fn spilled_joins_keep_the_left_order_and_return_right_rows_once() {
+    let (engine, _) = start(options(1 << 30));
+    let mut session = engine.session("test", &[]).unwrap();
+    let setup = "CREATE TABLE many (id int PRIMARY KEY, k int); CREATE TABLE few (id int PRIMARY KEY, k int)";
+    run(&mut session, setup).await;
+    let setup = "INSERT INTO many SELECT g, g * 7 % 20 FROM generate_series(1, 600) g;
+        INSERT INTO few SELECT g, CASE WHEN g % 2 = 0 THEN 5 ELSE g END FROM generate_series(1, 40) g";
+    run(&mut session, setup).await;
+    run(
+        &mut session,
+        "SET meridian.spill_rows = 3; SET enable_nestloop = off",
+    )
+    .await;
+    let exists = "EXISTS (SELECT FROM many WHERE many.k = few.k AND many.id > few.id * 20)";
+    let matched = |id: &i64| {
+        let k = if id % 2 == 0 { 5 } else { *id };
+        (id * 20 + 1..=600).any(|g| g * 7 % 20 == k)
+    };
+    let repeats = |g: i64| if g * 7 % 20 == 5 { 21 } else { 1 };
+    let cases: [(_, _, Vec<i64>); 3] = [
+        (
+            "Right Semi",
+            format!("SELECT id FROM few WHERE {exists} ORDER BY id + 0"),
+            (1..=40).filter(matched).collect(),
+        ),
+        (
+            "Right Anti",
+            format!("SELECT id FROM few WHERE NOT {exists} ORDER BY id + 0"),
+            (1..=40).filter(|id| !matched(id)).collect(),
+        ),
+        (
+            "Hash Left",
+            "SELECT many.id FROM many LEFT JOIN few USING (k) ORDER BY many.id".to_owned(),
+            (1..=600)
+                .flat_map(|g| std::iter::repeat_n(g, repeats(g)))
+                .collect(),
+        ),
+    ];
+    for (method, text, expected) in cases {
+        let plan = format!("{:?}", run(&mut session, &format!("EXPLAIN {text}")).await);
+        assert!(
+            plan.contains(method) && plan.contains("Sort") == text.ends_with("+ 0"),
+            "{plan}"
+        );
+        let expected: Vec<Row> = expected.into_iter().map(|id| vec![Value::Int(id)]).collect();
+        assert_eq!(run(&mut session, &text).await, expected, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn the_top_rows_are_the_first_of_the_whole_sort() {
     let (engine, _) = start(options(1 << 30));
     let sorted = "SELECT g * 37 % 101, g FROM generate_series(1, 5000) g ORDER BY 1 DESC";

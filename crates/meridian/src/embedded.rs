@@ -154,7 +154,7 @@ impl Cluster {
             _lock: lock,
         };
         let ready = started.start_all(sockets).await;
-        if let Err(error) = ready.and_then(|()| started.serve_postgres(postgres)) {
+        if let Err(error) = ready.and_then(|()| started.serve_postgres(postgres, &options.data_dir)) {
             started.shutdown().await;
             return Err(error);
         }

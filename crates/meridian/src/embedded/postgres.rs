@@ -1,6 +1,7 @@
 //! Serves PostgreSQL clients from an embedded cluster: one address for each active region.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -35,11 +36,16 @@ pub(super) async fn bind_all(
 }
 
 impl Cluster {
-    /// Starts to serve PostgreSQL clients.
-    pub(super) fn serve_postgres(&mut self, sockets: Vec<RegionSocket>) -> Result<(), Error> {
+    /// Starts to serve PostgreSQL clients. Their statements spill to the disk of `data_dir`.
+    pub(super) fn serve_postgres(
+        &mut self,
+        sockets: Vec<RegionSocket>,
+        data_dir: &Path,
+    ) -> Result<(), Error> {
         let budget = meridian_sql_gateway::budget(crate::memory::available());
-        let options =
-            meridian_sql_gateway::Options::within(budget).settings(self.inner.file.cluster.sql.clone());
+        let options = meridian_sql_gateway::Options::within(budget)
+            .settings(self.inner.file.cluster.sql.clone())
+            .temp_files(data_dir, None);
         for RegionSocket {
             region,
             socket,

@@ -126,7 +126,7 @@ const TOO_LARGE: &[&str] = &[
     "SELECT length(string_agg(v, '')) FROM WIDE",
     "SELECT cardinality(array_agg(v ORDER BY g)) FROM WIDE",
     "SELECT count(m) FROM (SELECT max(v) m FROM WIDE GROUP BY g) x",
-    "SELECT count(a.v) FROM generate_series(1, 2) n FULL JOIN (SELECT * FROM WIDE) a ON a.g = n",
+    "SELECT count(a.v) FROM (SELECT * FROM WIDE) b FULL JOIN (SELECT * FROM WIDE) a ON a.v = b.v",
     "SELECT count(l) FROM (SELECT lag(repeat('x', 1000000 + g)) OVER () l FROM generate_series(1, 4000) g) x",
     "SELECT count(a) FROM (SELECT array_agg(g) OVER (ORDER BY g) a FROM generate_series(1, 20000) g) x",
     "WITH c AS (SELECT * FROM WIDE) SELECT count(*) FROM c, c d",
@@ -144,10 +144,9 @@ const TOO_LARGE: &[&str] = &[
     "SELECT cardinality(string_to_array(repeat('x', 8000000), NULL))",
     "SELECT jsonb_array_length(('[' || repeat('1,', 5000000) || '1]')::jsonb)",
     "SELECT length(array_fill('x'::text, ARRAY[1000])::char(10000000)[]::text)",
-    "INSERT INTO sink SELECT * FROM WIDE",
+    "INSERT INTO sink SELECT * FROM WIDE WHERE NOT EXISTS (SELECT FROM sink WHERE g < 0)",
     "INSERT INTO sink SELECT g, (SELECT repeat('x', 5000000)) FROM generate_series(1, 1000) g",
     "UPDATE sink SET v = repeat('x', 5000000 + g)",
-    "CREATE TABLE copied AS SELECT * FROM WIDE",
     "DECLARE held CURSOR WITH HOLD FOR SELECT * FROM WIDE",
     "DECLARE lazy CURSOR FOR SELECT * FROM WIDE; FETCH ALL lazy",
 ];
@@ -210,7 +209,7 @@ async fn rows_beyond_the_memory_are_spilled_within_the_quota() {
     for text in [
         "SELECT count(v) FROM (SELECT v FROM WIDE ORDER BY -g OFFSET 0) x",
         "SELECT count(m) FROM (SELECT max(v) m FROM WIDE GROUP BY g) x",
-        "SELECT count(a.v) FROM generate_series(1, 5000) n FULL JOIN (SELECT * FROM WIDE) a ON a.g = n",
+        "SELECT count(a.v) FROM (SELECT * FROM WIDE) b FULL JOIN (SELECT * FROM WIDE) a ON a.g = b.g AND a.v >= b.v",
     ] {
         // 220 MB are more than a statement may keep.
         let fewer = expanded(text).replace("4000", "220");

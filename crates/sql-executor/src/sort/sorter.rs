@@ -19,7 +19,9 @@ use crate::{Rows, pause, produce};
 /// So many rows are sorted without a pause.
 const RUN_ROWS: usize = 2_048;
 /// So many tapes of one generation are merged into one of the next.
-const FAN_IN: usize = 16;
+const MAX_FAN_IN: usize = 16;
+/// Tapes with large rows are merged in smaller numbers, so that their readers fit into this.
+const MERGE_BYTES: usize = 16 << 20;
 /// Fewer rows are not cut to the top ones.
 const MIN_CUT_ROWS: usize = 64;
 
@@ -123,13 +125,28 @@ impl Sorter {
         let runs = self.take_runs();
         self.write(runs, 0).await?;
         self.held.clear();
-        while let Some(from) = self.tapes.len().checked_sub(FAN_IN)
+        while let Some(from) = self.tapes.len().checked_sub(self.fan_in())
             && let Some([(first, _), .., (last, _)]) = self.tapes.get(from..)
             && first == last
         {
             let generation = first + 1;
             let runs = self.take_tapes(from);
             self.write(runs, generation).await?;
+        }
+        Ok(())
+    }
+
+    fn fan_in(&self) -> usize {
+        let reader_bytes = self.tapes.iter().map(|(_, tape)| tape.reader_bytes()).max();
+        (MERGE_BYTES / reader_bytes.unwrap_or(1)).clamp(2, MAX_FAN_IN)
+    }
+
+    /// Merges the last tapes, which are the shortest, until all can be read at once.
+    async fn reduce_tapes(&mut self) -> SqlResult<()> {
+        let fan_in = self.fan_in();
+        while self.tapes.len() > fan_in {
+            let runs = self.take_tapes((self.tapes.len() - fan_in).max(fan_in - 1));
+            Box::pin(self.write(runs, 0)).await?;
         }
         Ok(())
     }
@@ -151,6 +168,7 @@ impl Sorter {
     /// The rows in order, with only their first `width` columns.
     pub(crate) fn finish(mut self, width: usize) -> Rows<'static> {
         produce(move |mut out| async move {
+            self.reduce_tapes().await?;
             let has_tapes = !self.tapes.is_empty();
             let mut runs = self.take_tapes(0);
             runs.extend(self.take_runs());

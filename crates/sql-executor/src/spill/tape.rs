@@ -20,6 +20,8 @@ pub(crate) struct Tape {
     /// Offsets and lengths. Rows can span blocks.
     blocks: Vec<(u64, usize)>,
     len: usize,
+    /// The most that the values of one row had allocated.
+    widest_bytes: usize,
 }
 
 impl Drop for Tape {
@@ -32,6 +34,11 @@ impl Tape {
     /// How many rows it has.
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    /// About the most memory that a reader needs: for a block, a row, and its stored form.
+    pub(crate) fn reader_bytes(&self) -> usize {
+        4 * BLOCK_BYTES + 3 * self.widest_bytes
     }
 
     pub(crate) fn rows(self: Arc<Self>) -> Rows<'static> {
@@ -47,6 +54,7 @@ impl Tape {
                 }
                 if rest.len() < buffer.len() {
                     buffer = rest.to_vec();
+                    held.set(buffer.len())?;
                 }
                 batch.send(&mut out).await?;
             }
@@ -75,6 +83,7 @@ impl TapeWriter {
                 spill: spill.clone(),
                 blocks: Vec::new(),
                 len: 0,
+                widest_bytes: 0,
             },
             buffer: Vec::new(),
             held: spill.hold(),
@@ -83,13 +92,12 @@ impl TapeWriter {
 
     /// Appends a row. Returns whether there is something for [`Spill::flush`].
     pub(crate) fn push<'a>(&mut self, row: impl Iterator<Item = &'a Datum> + Clone) -> SqlResult<bool> {
-        let bytes = row.clone().map(size::heap);
-        let bytes = bytes
-            .fold(self.buffer.len(), usize::saturating_add)
-            .saturating_mul(2);
+        let row_bytes = row.clone().map(size::heap).fold(0, usize::saturating_add);
+        let bytes = row_bytes.saturating_add(self.buffer.len()).saturating_mul(2);
         self.held.set(bytes.max(self.held.bytes()))?;
         codec::encode(row, &mut self.buffer)?;
         self.tape.len += 1;
+        self.tape.widest_bytes = self.tape.widest_bytes.max(row_bytes);
         if self.buffer.len() < BLOCK_BYTES {
             return Ok(false);
         }

@@ -1,6 +1,7 @@
 //! The keys that a transaction has read and wants checked at commit, as merged ranges.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_types::{Key, KeyRange, limits};
@@ -13,6 +14,9 @@ pub(crate) struct ReadSet {
     /// From the first key to the first key after the range; `None`: without end.
     ranges: BTreeMap<Key, Option<Key>>,
     bytes: usize,
+    /// Whether it takes in keys that were not read rather than reach its limits. That can cause
+    /// conflicts, but hides none.
+    may_widen: bool,
 }
 
 fn size(start: &Key, end: Option<&Key>) -> usize {
@@ -20,10 +24,50 @@ fn size(start: &Key, end: Option<&Key>) -> usize {
 }
 
 impl ReadSet {
+    /// An empty set. A serializable SQL transaction needs `may_widen`: the planner, not the user,
+    /// decides whether a join reads one range or many keys.
+    pub(crate) fn new(may_widen: bool) -> Self {
+        Self {
+            may_widen,
+            ..Self::default()
+        }
+    }
+
+    /// Closes half of the gaps between the ranges: those whose bounds have the longest common
+    /// prefixes, so that a range leaves its table last.
+    fn widen(&mut self) {
+        let ranges: Vec<_> = std::mem::take(&mut self.ranges).into_iter().collect();
+        let common = |gap: usize| {
+            let end = ranges[gap - 1].1.iter().flat_map(|end| end.0.iter());
+            end.zip(&ranges[gap].0.0).take_while(|(a, b)| a == b).count()
+        };
+        // Each gap has the position of the range after it.
+        let mut gaps: Vec<usize> = (1..ranges.len()).collect();
+        gaps.sort_by_cached_key(|gap| Reverse(common(*gap)));
+        let closed: BTreeSet<usize> = gaps.into_iter().take(ranges.len() / 2).collect();
+        for (position, (start, end)) in ranges.into_iter().enumerate() {
+            match self.ranges.last_entry().filter(|_| closed.contains(&position)) {
+                Some(mut before) => *before.get_mut() = end,
+                None => self.ranges.extend([(start, end)]),
+            }
+        }
+        self.bytes = self
+            .ranges
+            .iter()
+            .map(|(start, end)| size(start, end.as_ref()))
+            .sum();
+    }
+
     /// Adds a range. If the set would exceed a limit, it stays unchanged, and the read must fail.
     pub(crate) fn add(&mut self, range: KeyRange) -> KvResult<()> {
         if range.is_empty() {
             return Ok(());
+        }
+        // The commit adds ranges of its own, so it never comes close to the limits.
+        let is_crowded =
+            self.len() >= limits::MAX_TXN_READS / 2 || self.bytes >= limits::MAX_TXN_READ_BYTES / 2;
+        if self.may_widen && is_crowded {
+            self.widen();
         }
         let KeyRange { mut start, mut end } = range;
         let before = self.ranges.range(..=start.clone()).next_back();
@@ -122,6 +166,22 @@ mod tests {
                 prop_assert!(end < &pair[1].start);
             }
         }
+    }
+
+    #[test]
+    fn a_set_that_may_widen_keeps_all_keys_and_stays_within_their_tables() {
+        let mut set = ReadSet::new(true);
+        let key = |n: usize| Key::from(format!("{}/{:06}", ["a", "c"][n % 2], n * 7_919 % 100_003).as_str());
+        for n in 0..2 * limits::MAX_TXN_READS {
+            set.add(KeyRange::point(key(n))).unwrap();
+        }
+        let ranges = set.into_ranges();
+        let has = |key: Key| {
+            let after = ranges.partition_point(|range| range.start <= key);
+            ranges[after - 1].contains(key.as_ref())
+        };
+        assert!((0..2 * limits::MAX_TXN_READS).map(key).all(has));
+        assert!(!has("b".into()));
     }
 
     #[test]

@@ -131,6 +131,7 @@ impl Txn {
         let now = Instant::now();
         let recorder = options.trace.then(Arc::default);
         let snapshots = Snapshots::new(options.min_start);
+        let reads = ReadSet::new(options.serializable && options.changes_tables);
         Self {
             recorder,
             id,
@@ -144,7 +145,7 @@ impl Txn {
             state: Mutex::new(TxnState {
                 phase: Phase::Open,
                 buffer: WriteBuffer::default(),
-                reads: ReadSet::default(),
+                reads,
                 snapshots,
                 earlier: None,
                 repeatable: Repeatable::default(),

@@ -202,6 +202,25 @@ async fn a_serializable_transaction_has_read_what_storage_has_rejected() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_serializable_transaction_can_look_up_any_number_of_keys() {
+    let (_dir, cluster, address) = start().await;
+    let (a, b) = (
+        connect(address, "meridian").await,
+        connect(address, "meridian").await,
+    );
+    a.batch_execute("CREATE TABLE seat (id int PRIMARY KEY)")
+        .await
+        .unwrap();
+    let text = "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO seat VALUES (-1);
+        SELECT count(*) FROM seat WHERE id = ANY (ARRAY(SELECT generate_series(0, 24000, 2)))";
+    assert_eq!(answer(&a, text).await, "0");
+    assert_eq!(answer(&b, "INSERT INTO seat VALUES (100)").await, "");
+    assert_eq!(answer(&a, "COMMIT").await, "error 40001");
+    assert_eq!(answer(&a, &format!("{text}; COMMIT")).await, "1");
+    cluster.shutdown().await;
+}
+
 /// Like an older query processor, the fake knows neither programs nor further ranges.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_executor_does_the_work_that_a_cluster_ignores() {

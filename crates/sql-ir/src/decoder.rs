@@ -172,9 +172,7 @@ impl RowDecoder {
         };
         for column in &self.stored {
             // Those between were dropped, or are not needed.
-            while reader.column().is_some_and(|id| id < column.id) {
-                reader.skip()?;
-            }
+            reader.skip_to(column.id)?;
             let value = slot(row, column.position)?;
             match &column.missing {
                 _ if reader.column() == Some(column.id) => reader.take_into(value)?,

@@ -21,6 +21,9 @@ pub struct FunctionId(pub u32);
 impl FunctionId {
     /// The id of the functions that only the engine calls, and that no registry holds.
     pub const UNREGISTERED: Self = Self(0);
+    /// The first id of the variants of functions for collations. They share their signatures with
+    /// the registry's, so they need ids to be unequal.
+    pub const FIRST_VARIANT: Self = Self(1 << 31);
 }
 
 /// Computes a value, and may read the catalog.

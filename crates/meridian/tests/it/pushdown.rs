@@ -37,6 +37,7 @@ const QUERIES: &[&str] = &[
     "SELECT id FROM parcel WHERE CASE depot WHEN 1 THEN fee WHEN 2 THEN 0 END BETWEEN 1 AND 2 AND code = 'c1'",
     "SELECT id FROM parcel WHERE size::text = 'large' AND sent > now() - interval '500 years' AND id % 40 = 2",
     "SELECT * FROM parcel WHERE id > 1100",
+    r#"SELECT count(*) FROM parcel WHERE lower(CASE WHEN is_paid THEN 'É' END COLLATE "C") = 'é'"#,
     "SELECT id, fee FROM parcel ORDER BY depot DESC, fee NULLS FIRST LIMIT 7 OFFSET 3",
     "SELECT id, size FROM parcel WHERE is_paid ORDER BY weight - id LIMIT 5",
     "SELECT id FROM parcel WHERE 100 / (id - 900) <= 0 LIMIT 3",

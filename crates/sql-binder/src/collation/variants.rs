@@ -10,9 +10,6 @@ use meridian_sql_types::{Oid, SqlResult};
 
 use crate::Binder;
 
-/// Variants share their signatures, so they need ids to be unequal. The registry's are far below.
-const FIRST_ID: u32 = 1 << 31;
-
 static DESCRIPTORS: LazyLock<Vec<(CaseRules, Descriptor)>> = LazyLock::new(|| {
     let all = VARIANTS.iter().flat_map(|variants| {
         let functions = variants.functions.iter().map(Descriptor::of_function);
@@ -27,7 +24,7 @@ static DESCRIPTORS: LazyLock<Vec<(CaseRules, Descriptor)>> = LazyLock::new(|| {
             .chain(operators)
             .map(|variant| (variants.rules, variant))
     });
-    all.zip((FIRST_ID..).map(FunctionId))
+    all.zip((FunctionId::FIRST_VARIANT.0..).map(FunctionId))
         .map(|((rules, variant), id)| (rules, Descriptor { id, ..variant }))
         .collect()
 });

@@ -213,7 +213,10 @@ impl Evaluator<'_> {
         match &condition.kind {
             Kind::And(operands) => with_stack(|| self.connective(operands, false)),
             Kind::Or(operands) => with_stack(|| self.connective(operands, true)),
-            _ => Ok(self.value(condition)?.as_bool()),
+            _ => match self.compare_computed(condition) {
+                Some(found) => Ok(Some(found)),
+                None => Ok(self.value(condition)?.as_bool()),
+            },
         }
     }
 

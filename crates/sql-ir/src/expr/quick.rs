@@ -61,6 +61,18 @@ fn binary(expr: &Expr) -> Option<(u8, &Expr, &Expr)> {
 }
 
 impl Evaluator<'_> {
+    /// The result of a comparison of [arithmetic](Self::number) with a value that is at hand.
+    #[inline]
+    pub(super) fn compare_computed(&self, condition: &Expr) -> Option<bool> {
+        match &condition.kind {
+            Kind::Call { function, args } if function.comparison.is_some() => {
+                let value = self.borrowed(args.get(1)?)?;
+                compare(function, &self.number(args.first()?)?, value)
+            }
+            _ => None,
+        }
+    }
+
     /// The value of arithmetic and casts on integers and small numerics.
     #[inline]
     pub(super) fn number(&self, expr: &Expr) -> Option<Datum> {

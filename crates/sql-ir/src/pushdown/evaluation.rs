@@ -19,6 +19,10 @@ use crate::plan::{AggregateCall, SortKey};
 const MAX_DECODED_BYTES: usize = 16 << 10;
 /// The expressions of a program take about as long again for each so many bytes of a row.
 const BYTES_PER_ROUND: usize = 256;
+/// Most patterns fail early, so this many comparisons of bytes count as one step.
+const COMPARISONS_PER_STEP: usize = 16;
+/// A row is declined if it needs more steps: at worst, these take a millisecond or two.
+const MAX_ROW_WORK: usize = 16 << 10;
 /// What all programs of a process may use for large intermediate values.
 const MEMORY_BYTES: usize = 16 << 20;
 const MAX_AGGREGATES: usize = 256;
@@ -49,6 +53,7 @@ pub fn start(program: &[u8]) -> Option<Box<dyn meridian_types::Program>> {
         filter: reader.optional(filter)?,
         sink: Sink::new(output, &mut reader)?,
         work: reader.work,
+        pattern_bytes: reader.pattern_bytes,
         decoder,
         row: Row::new(),
         env: &ENV,
@@ -61,6 +66,7 @@ struct Evaluation {
     sink: Sink,
     /// Of the expressions, for a short row. 0: there are none, so nothing is decoded.
     work: usize,
+    pattern_bytes: usize,
     row: Row,
     env: &'static Env,
 }
@@ -171,9 +177,11 @@ impl Projection {
 
 impl meridian_types::Program for Evaluation {
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+        let work = (self.work + 2) * (1 + value.len() / BYTES_PER_ROUND)
+            + self.pattern_bytes * (key.len() + value.len()) / COMPARISONS_PER_STEP;
         if self.work > 0 {
             let is_deep = value.len() > MAX_NESTING && row::max_nesting(value) > MAX_NESTING;
-            if value.len() > MAX_DECODED_BYTES || is_deep {
+            if value.len() > MAX_DECODED_BYTES || is_deep || work > MAX_ROW_WORK {
                 return None;
             }
             self.decoder.decode(key, value, &mut self.row).ok()?;
@@ -182,7 +190,7 @@ impl meridian_types::Program for Evaluation {
         if self.filter.as_ref().map_or(Some(true), holds)? {
             self.sink.add(key, value, &self.row, self.env)?;
         }
-        Some((self.work + 2) * (1 + value.len() / BYTES_PER_ROUND))
+        Some(work)
     }
 
     fn rows(&self) -> u64 {

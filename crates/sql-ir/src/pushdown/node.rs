@@ -91,8 +91,10 @@ pub fn is_combinable(function: &Descriptor) -> bool {
     is_aggregate && COMBINABLE.contains(&function.name) && !is_inexact && is_built_in(function)
 }
 
+/// Whether a storage node finds the same function under its signature.
 fn is_built_in(function: &Descriptor) -> bool {
     function.id != FunctionId::UNREGISTERED
+        && function.id < FunctionId::FIRST_VARIANT
         && built_in(function.name, function.args).is_some_and(|found| found.schema == function.schema)
 }
 
@@ -170,12 +172,19 @@ fn is_cheap(function: &Descriptor, args: &[Node]) -> bool {
     let is_linear = function.comparison.is_some() || LINEAR.contains(&function.name);
     let has_pattern =
         matches!(args, [_, Node(Operation::Const(bytes), ..)] if bytes.len() <= MAX_PATTERN_BYTES);
-    // With a second argument, `btrim` searches it for each character.
-    let is_quadratic = QUADRATIC.contains(&function.name) || function.name == "btrim" && args.len() > 1;
     function.volatility == Volatility::Immutable
         && matches!(function.implementation, Implementation::Pure(_))
         && function.args.len() == args.len()
-        && if is_quadratic { has_pattern } else { is_linear }
+        && if is_quadratic(function.name, args) {
+            has_pattern
+        } else {
+            is_linear
+        }
+}
+
+fn is_quadratic(name: &str, args: &[Node]) -> bool {
+    // With a second argument, `btrim` searches it for each character.
+    QUADRATIC.contains(&name) || name == "btrim" && args.len() > 1
 }
 
 /// Other casts depend on settings or on the catalog, or pad their result.
@@ -304,6 +313,8 @@ pub(super) struct Reader {
     nodes: usize,
     /// About how many steps it takes to evaluate all expressions so far for a short row.
     pub(super) work: usize,
+    /// The bytes of the patterns that may be compared at each byte of a row.
+    pub(super) pattern_bytes: usize,
 }
 
 impl Reader {
@@ -315,6 +326,12 @@ impl Reader {
         }
         let ty = node.ty();
         let Node(operation, _, _, operands) = node;
+        if let Operation::Call(function) | Operation::Any(function) | Operation::All(function) = &operation
+            && let [_, Node(Operation::Const(pattern), ..)] = operands.as_slice()
+            && is_quadratic(&function.0, &operands)
+        {
+            self.pattern_bytes += pattern.len();
+        }
         self.work += match &operation {
             Operation::Const(bytes) => bytes.len() / 2,
             Operation::Column(_) => 1,

@@ -67,3 +67,21 @@ fn a_row_that_is_damaged_long_or_deep_is_declined_without_effect() {
     }
     assert_eq!(program.finish(), Some(Vec::new()));
 }
+
+#[test]
+fn a_long_pattern_is_compared_with_short_texts_only() {
+    let mut pattern = Vec::new();
+    row::encode(
+        &[(0, &Datum::text(format!("%{}", "_a".repeat(100))))],
+        &mut pattern,
+    );
+    let like = (GROUPS.replace(r#"">", [23, 23]"#, r#""~~", [25, 25]"#))
+        .replace(
+            r#"[[{"Column": 0}, 23, -1, []], [{"Const""#,
+            r#"[[{"Column": 1}, 25, -1, []], [{"Const""#,
+        )
+        .replace("[4, 2]", &format!("{pattern:?}"));
+    let mut program = start(like.as_bytes()).unwrap();
+    assert!(program.add(&[], &stored(Datum::Null, &"a".repeat(100))).is_some());
+    assert_eq!(program.add(&[], &stored(Datum::Null, &"a".repeat(10_000))), None);
+}

@@ -323,24 +323,28 @@ impl Reader<'_> {
         let value = match small {
             0..=SMALL => small,
             _ => {
-                let (length, fill) = if small < 0 {
-                    (-small, 0xff)
+                let (length, sign) = if small < 0 {
+                    (-small, -1)
                 } else {
                     (small - SMALL, 0)
                 };
-                let mut value = [fill; 16];
-                let start = usize::try_from(16 - length).map_err(|_| corrupt("an integer in a key"))?;
-                for byte in value.iter_mut().skip(start) {
-                    *byte = self.byte()?;
-                }
-                i128::from_be_bytes(value)
+                let parts = self
+                    .bytes
+                    .split_at_checked(length as usize)
+                    .filter(|_| length <= 16);
+                let (digits, rest) = parts.ok_or_else(|| corrupt("an integer in a key"))?;
+                self.bytes = rest;
+                (digits.iter()).fold(sign, |value, byte| value << 8 | i128::from(byte ^ self.mask))
             }
         };
         T::try_from(value).map_err(|_| corrupt("an integer in a key"))
     }
 
     fn escaped(&mut self) -> SqlResult<Vec<u8>> {
-        let mut bytes = Vec::new();
+        let plain = self.bytes.iter().take_while(|byte| *byte ^ self.mask > 1).count();
+        let (plain, rest) = self.bytes.split_at(plain);
+        let mut bytes: Vec<u8> = plain.iter().map(|byte| byte ^ self.mask).collect();
+        self.bytes = rest;
         loop {
             match self.byte()? {
                 END => return Ok(bytes),

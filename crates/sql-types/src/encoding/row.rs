@@ -41,11 +41,11 @@ use std::sync::Arc;
 use bigdecimal::BigDecimal;
 use num_bigint::BigInt;
 
-use self::integer::{append_signed, append_unsigned, take_signed, take_unsigned};
+use self::integer::{append_signed, append_unsigned, take_signed, take_unsigned, unsigned};
 use super::corrupt;
 use crate::types::inet::{from_octets, octets};
 use crate::value::{Array, EnumValue, Interval, Numeric};
-use crate::{Datum, Oid, SqlResult};
+use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// Numbers of kinds are below this one.
 const KINDS: u64 = 32;
@@ -90,12 +90,10 @@ pub fn decode_columns(bytes: &[u8], is_wanted: impl Fn(u32) -> bool) -> SqlResul
 pub fn copy_columns(bytes: &[u8], ids: &[u32], out: &mut Vec<u8>) -> SqlResult<()> {
     let (mut reader, mut previous) = (Reader::new(bytes)?, 0u32);
     for id in ids {
-        while reader.column().is_some_and(|column| column < *id) {
-            reader.skip()?;
-        }
+        reader.skip_to(*id)?;
         if let Some((column, kind)) = reader.next.filter(|(column, _)| column == id) {
             let from = reader.bytes;
-            skip_value(kind, &mut reader.bytes)?;
+            reader.bytes = after_value(kind, from).ok_or_else(damaged)?;
             append_unsigned(
                 u64::from(column.wrapping_sub(previous)) * KINDS + u64::from(kind),
                 out,
@@ -135,6 +133,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The column of the next value.
+    #[inline]
     pub fn column(&self) -> Option<u32> {
         self.next.map(|(column, _)| column)
     }
@@ -157,6 +156,20 @@ impl<'a> Reader<'a> {
             // Moving a whole `Datum` takes longer than reading an integer.
             (4, Datum::Int4(number)) => *number = take_number(&mut self.bytes)?,
             (5, Datum::Int8(number)) => *number = take_signed(&mut self.bytes)?,
+            (8, Datum::Numeric(Numeric::Finite(number))) => {
+                *number = take_decimal(take_part(&mut self.bytes)?)?
+            }
+            (12, Datum::Date(days)) => *days = take_number(&mut self.bytes)?,
+            (15, Datum::Timestamp(micros)) | (16, Datum::TimestampTz(micros)) => {
+                *micros = i64::from_le_bytes(take_fixed(&mut self.bytes)?);
+            }
+            // Neighbouring rows often have the same text, which then needs no allocation.
+            (10, Datum::Text(text)) => {
+                let part = take_part(&mut self.bytes)?;
+                if part != text.as_bytes() {
+                    *text = as_text(part)?.into();
+                }
+            }
             (_, value) => *value = take_value(kind, &mut self.bytes)?,
         }
         self.advance(column)
@@ -168,21 +181,47 @@ impl<'a> Reader<'a> {
         let Some((column, kind)) = self.next else {
             return Ok(());
         };
-        skip_value(kind, &mut self.bytes)?;
+        self.bytes = after_value(kind, self.bytes).ok_or_else(damaged)?;
         self.advance(column)
+    }
+
+    /// Passes over the values of the columns before this one.
+    #[inline]
+    pub fn skip_to(&mut self, id: u32) -> SqlResult<()> {
+        // In local variables and without errors, the loop stays in registers.
+        let (mut bytes, mut next) = (self.bytes, self.next);
+        while let Some((column, kind)) = next.filter(|(column, _)| *column < id) {
+            let after = after_value(kind, bytes).and_then(|rest| header(rest, column));
+            (next, bytes) = after.ok_or_else(damaged)?;
+        }
+        (self.bytes, self.next) = (bytes, next);
+        Ok(())
     }
 
     #[inline]
     fn advance(&mut self, before: u32) -> SqlResult<()> {
-        if self.bytes.is_empty() {
-            self.next = None;
-            return Ok(());
-        }
-        let header = take_unsigned(&mut self.bytes)?;
-        let distance = u32::try_from(header / KINDS).map_err(|_| corrupt("the column of a value"))?;
-        self.next = Some((before.wrapping_add(distance), (header % KINDS) as u8));
+        (self.next, self.bytes) = header(self.bytes, before).ok_or_else(damaged)?;
         Ok(())
     }
+}
+
+/// The column and the kind of the next value, if there is one.
+type Header = Option<(u32, u8)>;
+
+/// Reads what follows after the value of the column `before`. `None`: the row is damaged.
+#[inline]
+fn header(mut bytes: &[u8], before: u32) -> Option<(Header, &[u8])> {
+    if bytes.is_empty() {
+        return Some((None, bytes));
+    }
+    let header = unsigned(&mut bytes)?;
+    let column = before.wrapping_add(u32::try_from(header / KINDS).ok()?);
+    Some((Some((column, (header % KINDS) as u8)), bytes))
+}
+
+#[cold]
+fn damaged() -> SqlError {
+    corrupt("a value in a row")
 }
 
 fn kind(value: &Datum) -> u8 {
@@ -305,6 +344,7 @@ fn append_decimal(number: &BigDecimal, out: &mut Vec<u8>) {
     }
 }
 
+#[inline]
 fn take_decimal(mut part: &[u8]) -> SqlResult<BigDecimal> {
     let scale = take_signed(&mut part)?;
     let digits = match part {
@@ -318,6 +358,7 @@ fn take_decimal(mut part: &[u8]) -> SqlResult<BigDecimal> {
     Ok(BigDecimal::new(digits, scale))
 }
 
+#[inline]
 fn take_fixed<const N: usize>(bytes: &mut &[u8]) -> SqlResult<[u8; N]> {
     let (taken, rest) = bytes
         .split_first_chunk::<N>()
@@ -327,6 +368,7 @@ fn take_fixed<const N: usize>(bytes: &mut &[u8]) -> SqlResult<[u8; N]> {
 }
 
 /// Takes a length and as many bytes.
+#[inline]
 fn take_part<'a>(bytes: &mut &'a [u8]) -> SqlResult<&'a [u8]> {
     let length = take_unsigned(bytes)?;
     let (part, rest) = usize::try_from(length)
@@ -338,9 +380,14 @@ fn take_part<'a>(bytes: &mut &'a [u8]) -> SqlResult<&'a [u8]> {
 }
 
 fn take_text<'a>(bytes: &mut &'a [u8]) -> SqlResult<&'a str> {
-    std::str::from_utf8(take_part(bytes)?).map_err(|_| corrupt("a text in a row"))
+    as_text(take_part(bytes)?)
 }
 
+fn as_text(bytes: &[u8]) -> SqlResult<&str> {
+    std::str::from_utf8(bytes).map_err(|_| corrupt("a text in a row"))
+}
+
+#[inline]
 fn take_number<T: TryFrom<i64>>(bytes: &mut &[u8]) -> SqlResult<T> {
     T::try_from(take_signed(bytes)?).map_err(|_| corrupt("an integer in a row"))
 }
@@ -425,24 +472,30 @@ fn take_elements(mut part: &[u8]) -> SqlResult<Vec<Datum>> {
     Ok(values)
 }
 
-/// Passes over a value without reading it.
-fn skip_value(kind: u8, bytes: &mut &[u8]) -> SqlResult<()> {
-    let integers = match kind {
+/// What follows after a value. `None`: the row is damaged.
+#[inline]
+fn after_value(kind: u8, mut bytes: &[u8]) -> Option<&[u8]> {
+    let length = match kind {
         0..=2 => 0,
-        3..=5 | 12 | 13 | 21 => 1,
-        14 | 22 => 2,
-        17 => 3,
-        6 => return take_fixed::<4>(bytes).map(drop),
-        7 | 15 | 16 => return take_fixed::<8>(bytes).map(drop),
-        9 => return take_fixed::<1>(bytes).map(drop),
-        18 => return take_fixed::<16>(bytes).map(drop),
-        8 | 10 | 11 | 19 | 20 | 23..=26 => return take_part(bytes).map(drop),
-        _ => return Err(corrupt("the kind of a value")),
+        3..=5 | 12 | 13 | 21 => return unsigned(&mut bytes).map(|_| bytes),
+        14 | 22 => {
+            return (0..2)
+                .try_for_each(|_| unsigned(&mut bytes).map(drop))
+                .map(|()| bytes);
+        }
+        17 => {
+            return (0..3)
+                .try_for_each(|_| unsigned(&mut bytes).map(drop))
+                .map(|()| bytes);
+        }
+        6 => 4,
+        7 | 15 | 16 => 8,
+        9 => 1,
+        18 => 16,
+        8 | 10 | 11 | 19 | 20 | 23..=26 => usize::try_from(unsigned(&mut bytes)?).ok()?,
+        _ => return None,
     };
-    for _ in 0..integers {
-        take_unsigned(bytes)?;
-    }
-    Ok(())
+    bytes.get(length..)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::SqlResult;
 use crate::encoding::corrupt;
 
+#[inline]
 pub(super) fn append_unsigned(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -29,7 +30,7 @@ pub(super) fn take_unsigned(bytes: &mut &[u8]) -> SqlResult<u64> {
 
 /// Without the large error, so that the result stays in registers.
 #[inline]
-fn unsigned(bytes: &mut &[u8]) -> Option<u64> {
+pub(super) fn unsigned(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = bytes.split_first()?;

@@ -75,7 +75,7 @@ async fn sql_knows_the_statements_and_portals_of_the_protocol() {
     .unwrap();
     frontend::sync(&mut raw.out);
     raw.answers().await;
-    let explained = raw.query("EXPLAIN EXECUTE numbers").await;
+    let explained = raw.query("EXPLAIN (COSTS OFF) EXECUTE numbers").await;
     assert_eq!(explained, ["Function Scan", "EXPLAIN"]);
     let executed = raw.query("EXECUTE numbers").await;
     assert_eq!(executed.len(), 7);

@@ -19,11 +19,15 @@ async fn explain_analyze_shows_rows_and_times() {
             "HashAggregate (actual rows=3 loops=1)",
             "  ->  Lookup or Hash Join (actual rows=4 loops=1)",
             "        ->  Index Scan using t_pkey on t (actual rows=4 loops=1)",
-            "        ->  Index Scan using t_pkey on t (actual rows=1 loops=4)",
+            "        ->  Index Scan using t_pkey on t (actual rows=4 loops=1)",
             "        ->  Seq Scan on t (never executed)",
         ]
     );
-    let timed = rows(&client, "EXPLAIN ANALYZE UPDATE t SET n = 0 WHERE id = 1").await;
+    let timed = rows(
+        &client,
+        "EXPLAIN (ANALYZE, COSTS OFF) UPDATE t SET n = 0 WHERE id = 1",
+    )
+    .await;
     assert!(timed[0].starts_with("Update on t (actual time="), "{timed:?}");
     assert!(timed.iter().any(|line| line.starts_with("Execution Time: ")));
     // It ran, and its transaction is committed.
@@ -37,7 +41,7 @@ async fn explain_analyze_shows_rows_and_times() {
     assert_eq!(json[0]["Plan"]["Node Type"], "Limit");
     assert_eq!(json[0]["Plan"]["Plans"][0]["Relation Name"], "t");
     assert_eq!(json[0]["Plan"]["Actual Rows"], 1);
-    let prepared = "PREPARE p(int) AS SELECT * FROM t WHERE id = $1; EXPLAIN EXECUTE p(1)";
+    let prepared = "PREPARE p(int) AS SELECT * FROM t WHERE id = $1; EXPLAIN (COSTS OFF) EXECUTE p(1)";
     assert_eq!(rows(&client, prepared).await, ["Index Scan using t_pkey on t"]);
     let verbose = "EXPLAIN (VERBOSE) SELECT b.n, b.id + 1 FROM t a LEFT JOIN t b ON b.id = a.n";
     let verbose = rows(&client, verbose).await;
@@ -53,4 +57,37 @@ async fn explain_analyze_shows_rows_and_times() {
     // In a block, it belongs to the block.
     let begin = "BEGIN; EXPLAIN ANALYZE DELETE FROM t; ROLLBACK; SELECT count(*) FROM t";
     assert_eq!(rows(&client, begin).await.pop().unwrap(), "30");
+}
+
+#[tokio::test]
+async fn explain_shows_estimates_and_a_plan_follows_its_parameters() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE TABLE skewed (id int PRIMARY KEY, state int, n int);
+        CREATE INDEX ON skewed (state);
+        INSERT INTO skewed SELECT i, (i % 300 = 0)::int, i FROM generate_series(1, 3000) i";
+    client.batch_execute(create).await.unwrap();
+    client.batch_execute("ANALYZE skewed").await.unwrap();
+    let plan = rows(&client, "EXPLAIN SELECT n FROM skewed WHERE state = 1").await;
+    assert!(
+        plan[0].starts_with("Index Scan using skewed_state_idx on skewed  (cost="),
+        "{plan:?}"
+    );
+    assert!(plan[0].ends_with(" rows=10)"), "{plan:?}");
+    let json = rows(
+        &client,
+        "EXPLAIN (FORMAT JSON) SELECT n FROM skewed WHERE state = 0",
+    )
+    .await;
+    let json: serde_json::Value = serde_json::from_str(&json.concat()).unwrap();
+    assert_eq!(json[0]["Plan"]["Node Type"], "Seq Scan");
+    assert_eq!(json[0]["Plan"]["Plan Rows"], 2990);
+
+    // The order of the rows tells the plans apart: the index has them by state first.
+    let first = "SELECT n FROM skewed WHERE state BETWEEN 0 AND $1 AND state >= $2";
+    let statement = client.prepare(first).await.unwrap();
+    let rare = client.query(&statement, &[&1, &1]).await.unwrap();
+    assert_eq!(rare.len(), 10);
+    let all = client.query(&statement, &[&1, &0]).await.unwrap();
+    assert_eq!(all[299].get::<_, i32>(0), 300);
 }

@@ -149,13 +149,16 @@ class Expressions:
             tests.append(f"{operator} {dice.pick('ANY', 'ANY', 'ALL')} (ARRAY[{elements}])")
         return sequence(value.sql, " ", dice.choice(tests))
 
-    def equality(self, left: Scope, right: Scope, operator: str = "=") -> Sql:
+    def equality(
+        self, left: Scope, right: Scope, operator: str = "=", *, is_hashable: bool = False
+    ) -> Sql:
+        """PostgreSQL needs a hashable one for a full join with further conditions."""
+        kinds = [NUMBERS] if is_hashable else [NUMBERS, TIMES]
         pairs = [
             (a, b)
             for a in left
             for b in right
-            if a.type == b.type
-            or any(a.type in kind and b.type in kind for kind in (NUMBERS, TIMES))
+            if a.type == b.type or any(a.type in kind and b.type in kind for kind in kinds)
         ]
         if not pairs:
             return "true"

@@ -175,34 +175,47 @@ class Plans:
 
     def _join(self, left: Scope) -> tuple[Node, Source]:
         dice = self._dice
-        if self._spend(0.08):
+        if self._spend(0.15):
             inner = self._table()
             columns = [inner.key, *dice.subset(inner.scope, 2)]
-            end = f" ORDER BY 2{dice.direction()}, 1 LIMIT 2"
+            end = self._first_rows(inner, 2)
             right = self._derived(inner, columns, [self._correlation(inner, left)], end)
             kind = dice.pick("INNER", "LEFT")
             return sequence(f" {kind} JOIN LATERAL ", right.sql, " ON true"), right
         right = self._source()
+        kind = dice.pick("INNER", "INNER", "INNER", "LEFT", "LEFT", "LEFT", "RIGHT", "FULL")
         if self._spend(0.3):
             few = f" AND {right.key.sql} < {dice.pick(5, 20)}"
-            on = sequence(self._correlation(right, left), few)
+            on = sequence(self._correlation(right, left, is_hashable=kind == "FULL"), few)
         else:
             on = sequence(self._expressions.equality(left, [right.key]))
         if dice.chance(0.2):
             on = sequence(on, optional(" AND ", self._filter(right)))
         elif dice.chance(0.15):
             on = sequence(on, optional(" AND ", self._expressions.condition(left + right.scope)))
-        kind = dice.pick("INNER", "INNER", "INNER", "LEFT", "LEFT", "LEFT", "RIGHT", "FULL")
         return sequence(f" {kind} JOIN ", right.sql, " ON ", on), right
 
-    def _correlation(self, inner: Source, outer: Scope) -> Sql:
+    def _first_rows(self, source: Source, limit: int) -> Node:
+        """An order without ties, often that of an index in either direction, and a limit."""
+        dice = self._dice
+        keys = list(source.index.keys[dice.randrange(2) :]) if source.index else []
+        keys = [*keys[: dice.pick(0, 3, 3)], (source.key, "")]
+        if dice.chance(0.5):
+            keys = [(value, REVERSED[direction]) for value, direction in keys]
+        order = commas(sequence(value.sql, direction) for value, direction in keys)
+        return sequence(" ORDER BY ", order, f" LIMIT {limit}")
+
+    def _correlation(self, inner: Source, outer: Scope, *, is_hashable: bool = False) -> Sql:
         """Equalities with outer values, often for the first columns of an index."""
         if inner.index and self._dice.chance(0.6):
             keys = inner.index.keys[: self._dice.pick(1, 1, 2)]
-            tests = [self._expressions.equality([value], outer) for value, _ in keys]
+            tests = [
+                self._expressions.equality([value], outer, is_hashable=is_hashable)
+                for value, _ in keys
+            ]
             if "true" not in tests:
                 return _conjunction(tests)
-        return self._expressions.equality(inner.scope, outer)
+        return self._expressions.equality(inner.scope, outer, is_hashable=is_hashable)
 
     def _filter(self, source: Source) -> Node:
         dice, expressions = self._dice, self._expressions
@@ -233,6 +246,11 @@ class Plans:
         return sequence(" FROM ", inner.sql, _where(tests))
 
     def _scalar(self, outer: Scope) -> Value:
+        if self._dice.chance(0.3):
+            inner = self._table()
+            value, rest = self._dice.choice(inner.scope), self._subquery(inner, outer, True)
+            sql = sequence("(SELECT ", value.sql, rest, self._first_rows(inner, 1), ")")
+            return Value(sql, value.type)
         inner = self._source()
         call = self._expressions.plain_aggregate(inner.scope)
         return Value(

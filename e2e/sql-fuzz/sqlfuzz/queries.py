@@ -229,7 +229,7 @@ class Queries:
             scope.append(Value(f"{alias}.id", "int"))
         elif kind == "FULL" or dice.chance(0.7):
             # PostgreSQL has no plan for a full join without an equality.
-            equality = self._plain.equality(left.scope, right.scope)
+            equality = self._plain.equality(left.scope, right.scope, is_hashable=kind == "FULL")
             on = sequence(" ON ", equality)
             if equality != "true" and dice.chance(0.3):
                 on = sequence(on, optional(" AND ", self.expressions.condition(scope + outer)))

@@ -6,7 +6,7 @@ use meridian_sql_ir::catalog::keys::{self, prefix_end};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::{KeyBound, KeyMatch, KeyRange, TableScan};
 use meridian_sql_types::encoding::key;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::rows::as_stored;
 
@@ -87,16 +87,19 @@ impl Encoder<'_> {
         self.part(position).is_some_and(|part| part.is_descending)
     }
 
+    /// The type of a key, if that is `character`.
+    fn padded_type(&self, position: usize) -> Option<Type> {
+        let column = self.scan.table.column(self.part(position)?.column)?;
+        (column.ty.oid == Oid::BPCHAR).then_some(column.ty)
+    }
+
     /// A value as the key at `position` has it. `None`: no stored value equals it.
     fn stored(&self, position: usize, value: Datum) -> SqlResult<Option<Datum>> {
-        let column = self
-            .part(position)
-            .and_then(|part| self.scan.table.column(part.column));
-        match column {
+        match self.padded_type(position) {
             _ if value.is_null() => Ok(None),
-            // Integers of all sizes have one encoding, so only padding needs the type.
-            Some(column) if column.ty.oid == Oid::BPCHAR => as_stored(value, column.ty),
-            _ => Ok(Some(value)),
+            Some(ty) => as_stored(value, ty),
+            // Integers of all sizes have one encoding.
+            None => Ok(Some(value)),
         }
     }
 
@@ -185,13 +188,18 @@ impl Encoder<'_> {
             let text @ Datum::Text(_) = text.eval(&[], self.env)? else {
                 return Ok(None);
             };
-            let mut common = self.appended(prefix, self.scan.prefix.len(), &text);
-            // Without its terminator, the encoding of a text begins those of all longer ones.
-            common.pop();
-            let (before, after) = under(common);
+            let (before, after) = self.starting_with(prefix, self.scan.prefix.len(), &text);
             (start, end) = (start.max(before), end.min(after));
         }
         Ok((start < end).then_some(Span::Range(start, end)))
+    }
+
+    /// The entries whose key at `position` begins with a text.
+    fn starting_with(&self, prefix: &[u8], position: usize, text: &Datum) -> (Bytes, Bytes) {
+        let mut common = self.appended(prefix, position, text);
+        // Without its terminator, the encoding of a text begins those of all longer ones.
+        common.pop();
+        under(common)
     }
 
     /// The entries that equal a bound, and whether they are included. `None`: it is NULL.
@@ -199,13 +207,21 @@ impl Encoder<'_> {
         let (mut edge, first) = (prefix.to_vec(), self.scan.prefix.len());
         for (value, position) in bound.values.iter().zip(first..) {
             let value = value.eval(&[], self.env)?;
-            if value.is_null() && position == first {
-                return Ok(None);
-            }
-            match self.stored(position, value)? {
-                Some(value) => key::append(&value, self.is_descending(position), &mut edge),
-                // The filter decides among the entries that are equal so far.
-                None => return Ok(Some((under(edge), true))),
+            match value.as_text().filter(|_| self.padded_type(position).is_some()) {
+                // Padding sorts after control characters, so the filter decides from there on.
+                Some(text) => {
+                    let head = text
+                        .split(|character| character <= ' ')
+                        .next()
+                        .unwrap_or_default();
+                    return Ok(Some((
+                        self.starting_with(&edge, position, &Datum::text(head)),
+                        true,
+                    )));
+                }
+                None if !value.is_null() => key::append(&value, self.is_descending(position), &mut edge),
+                // After the first key, the filter decides among the entries that are equal so far.
+                None => return Ok((position > first).then(|| (under(edge), true))),
             }
         }
         Ok(Some((under(edge), bound.is_included)))

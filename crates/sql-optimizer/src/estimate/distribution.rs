@@ -154,6 +154,7 @@ mod tests {
             distinct: 401.0,
             common: vec![(Datum::Int4(7), 0.5)],
             histogram: [0, 100, 200, 300, 400].map(Datum::Int4).into(),
+            ..ColumnStatistics::default()
         }
     }
 

@@ -66,7 +66,9 @@ impl Lowering<'_> {
         let saved = if has_keys { 0.0 } else { read.rows * cost::PROBE };
         let break_even = (read.cost + read.rows * cost::BUILD) / (each - saved).max(f64::EPSILON);
         let max_rows = match expected {
-            Some(rows) => break_even.max(2.0 * rows),
+            Some(rows) if is_batched => break_even.max(2.0 * rows),
+            // The search for the order has only guessed what such a plan costs.
+            Some(_) => break_even,
             None => break_even.min(MAX_HELD_ROWS),
         };
         Ok((max_rows >= 2.0).then_some(Lookup {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use meridian_sql_ir::catalog::{Column, Table};
+use meridian_sql_ir::catalog::{Catalog, Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::statistics::Changes;
@@ -151,6 +151,8 @@ pub struct Run {
     pub attempt: usize,
     /// How it locks.
     pub locking: Locking,
+    /// The catalog that other transactions see, if this one has changed it.
+    pub committed: Option<Arc<Catalog>>,
     /// Whether the transaction is READ ONLY.
     pub is_read_only: bool,
     /// Counts what the operators do, for EXPLAIN ANALYZE.
@@ -194,6 +196,7 @@ impl Run {
             is_repeated: self.is_repeated,
             attempt: self.attempt,
             locking: self.locking,
+            committed: self.committed.clone(),
             is_read_only: self.is_read_only,
             ..Self::within(
                 self.txn.clone(),
@@ -221,6 +224,7 @@ impl Run {
             is_repeated: false,
             attempt: 0,
             locking: Locking::default(),
+            committed: None,
             is_read_only: false,
             measures: None,
             affected: AtomicU64::new(0),

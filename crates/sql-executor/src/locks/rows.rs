@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{FIRST_AHEAD, keys};
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
@@ -28,7 +28,12 @@ struct Clause<'a> {
 }
 
 impl<'a> Clause<'a> {
-    fn new(lock: &'a RowLock, env: &Env) -> Self {
+    fn new(lock: &'a RowLock, run: &Run, env: &Env) -> Self {
+        // Rows that the transaction has bulk-loaded are newer than any snapshot that it can take.
+        let is_unpublished = run.committed.as_ref().is_some_and(|catalog| {
+            let known = catalog.table(lock.table.oid);
+            lock.table.storage >= FIRST_AHEAD && known.is_none_or(|known| known.storage != lock.table.storage)
+        });
         let guard = match lock.mode {
             LockMode::ForUpdate => Some(LockMode::Exclusive),
             LockMode::ForKeyShare => Some(LockMode::RowShare),
@@ -37,7 +42,7 @@ impl<'a> Clause<'a> {
         Self {
             lock,
             guard: guard.filter(|_| env.catalog.references_to(lock.table.oid).next().is_some()),
-            is_private: Some(lock.table.schema) == env.context.temporary_schema,
+            is_private: is_unpublished || Some(lock.table.schema) == env.context.temporary_schema,
         }
     }
 
@@ -61,7 +66,7 @@ impl Run {
     pub(crate) fn lock_rows<'a>(&'a self, input: &'a Plan, locks: &'a [RowLock], env: Arc<Env>) -> Rows<'a> {
         if locks.iter().all(|lock| lock.wait != LockWait::Skip) {
             return produce(move |mut out| async move {
-                let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, &env)).collect();
+                let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
                 let mut input = self.rows(input, env.clone());
                 while let Some(batch) = input.try_next().await? {
                     for clause in &clauses {
@@ -138,7 +143,7 @@ impl Run {
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
-            let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, &env)).collect();
+            let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
             let (skipping, others): (Vec<_>, Vec<_>) = clauses
                 .iter()
                 .partition(|clause| clause.lock.wait == LockWait::Skip);

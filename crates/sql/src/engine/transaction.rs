@@ -244,6 +244,7 @@ impl Engine {
             has_new_parents: open.changes_schema()
                 && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),
         };
+        run.committed = open.changes_schema().then(|| open.before.clone());
         run.is_read_only = open.begin.read_only;
         run
     }

@@ -138,3 +138,17 @@ async fn a_holder_strengthens_its_lock_ahead_of_waiters() {
         b resumes => 11";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_transaction_locks_the_rows_that_it_has_bulk_loaded() {
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        let script = "
+            a: BEGIN; ALTER TABLE t ALTER n TYPE numeric
+            a: SELECT id FROM t WHERE id = 1 FOR UPDATE => 1
+            a: SELECT id FROM t ORDER BY id LIMIT 1 FOR SHARE SKIP LOCKED => 1
+            a: UPDATE t SET n = 0.5 WHERE id = 1
+            a: COMMIT
+            b: SELECT n FROM t WHERE id = 1 FOR UPDATE => 0.5";
+        sessions.run(script).await;
+    }
+}

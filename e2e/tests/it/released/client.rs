@@ -17,8 +17,8 @@ use meridian_client::{
     AccessChange, Addition, AtomicOperation, Builder, Client, CommitOptions, CommitToken, Committed, Error,
     Execute, Executed, Grant, Hop, HopKind, Isolation, Key, KeyRange, KvError, Lock, LockEntry, LockMode,
     LockOutcome, LockRequest, LockWait, LockWaiting, Locker, LockerId, NumberEncoding, Outcome, Predicate,
-    RangeChange, Result, RetryBudget, Row, Scan, ScanOptions, Snapshot, Timestamp, Trace, Transaction, Txn,
-    TxnId, TxnOptions, Versioned, password_verifier,
+    RangeChange, RangesPage, RangesRequest, RangesScan, Result, RetryBudget, Row, Scan, ScanOptions,
+    Snapshot, Timestamp, Trace, Transaction, Txn, TxnId, TxnOptions, Versioned, password_verifier,
 };
 
 fn builders(client: &Client, budget: RetryBudget) -> Result<Builder> {
@@ -340,6 +340,15 @@ async fn scans(txn: &Txn) -> Result<()> {
     let _: Vec<Row> = Scan::collect(scan).await?;
     fn is_stream(_: impl futures::Stream<Item = Result<Row>> + Send) {}
     is_stream(Scan::into_stream(txn.scan(KeyRange::all(), options).await?));
+    let mut request = RangesRequest::default();
+    request.ranges = vec![(Bytes::from("a"), Bytes::from("b"))];
+    request.for_update = true;
+    request.program = Bytes::new();
+    request.first_page_rows = 1_u64;
+    let mut ranges: RangesScan = Txn::scan_ranges(txn, request).await?;
+    if let Some(RangesPage { outputs, rows, .. }) = RangesScan::next_page(&mut ranges).await? {
+        let _: (Vec<Bytes>, Vec<Row>) = (outputs, rows);
+    }
     Ok(())
 }
 

@@ -342,9 +342,14 @@ async fn scans(txn: &Txn) -> Result<()> {
     is_stream(Scan::into_stream(txn.scan(KeyRange::all(), options).await?));
     let mut request = RangesRequest::default();
     request.ranges = vec![(Bytes::from("a"), Bytes::from("b"))];
-    request.for_update = true;
-    request.program = Bytes::new();
-    request.first_page_rows = 1_u64;
+    let RangesRequest {
+        ranges,
+        for_update,
+        program,
+        first_page_rows,
+        ..
+    } = request.clone();
+    let _: (Vec<(Bytes, Bytes)>, bool, Bytes, u64) = (ranges, for_update, program, first_page_rows);
     let mut ranges: RangesScan = Txn::scan_ranges(txn, request).await?;
     if let Some(RangesPage { outputs, rows, .. }) = RangesScan::next_page(&mut ranges).await? {
         let _: (Vec<Bytes>, Vec<Row>) = (outputs, rows);

@@ -17,10 +17,10 @@ async fn explain_analyze_shows_rows_and_times() {
         rows(&client, plain).await,
         [
             "HashAggregate (actual rows=3 loops=1)",
-            "  ->  Lookup or Hash Join (actual rows=4 loops=1)",
+            "  ->  Hash or Lookup Join (actual rows=4 loops=1)",
             "        ->  Index Scan using t_pkey on t (actual rows=4 loops=1)",
             "        ->  Index Scan using t_pkey on t (actual rows=4 loops=1)",
-            "        ->  Seq Scan on t (never executed)",
+            "        ->  Index Scan using t_pkey on t (never executed)",
         ]
     );
     let timed = rows(
@@ -46,10 +46,7 @@ async fn explain_analyze_shows_rows_and_times() {
     let verbose = "EXPLAIN (VERBOSE) SELECT b.n, b.id + 1 FROM t a LEFT JOIN t b ON b.id = a.n";
     let verbose = rows(&client, verbose).await;
     assert_eq!(verbose[1], "  Output: t_1.n, (t_1.id + 1)");
-    assert!(
-        verbose.contains(&"        Output: t.id, t.n".to_owned()),
-        "{verbose:?}"
-    );
+    assert!(verbose.contains(&"        Output: t.n".to_owned()), "{verbose:?}");
     let wrong = "EXPLAIN (ANALYZE, NOPE) SELECT 1";
     assert_eq!(code(&client, wrong).await, SqlState::SYNTAX_ERROR);
     let wrong = "EXPLAIN (FORMAT XML) SELECT 1";

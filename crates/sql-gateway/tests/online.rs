@@ -88,6 +88,8 @@ async fn clients_write_while_an_index_is_built() {
         assert!(writer.await.unwrap() > 0);
     }
     assert_eq!(rows(&client, INDEXES).await, ["t_ab|t", "t_b|t"]);
+    // A tenth of the rows would be cheaper to find without the index.
+    client.batch_execute("SET enable_seqscan = off").await.unwrap();
     let plan = rows(&client, "EXPLAIN SELECT * FROM t WHERE b = 3")
         .await
         .join(" ");

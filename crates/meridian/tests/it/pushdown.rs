@@ -174,10 +174,14 @@ async fn explain_shows_the_work_of_storage() {
         .unwrap();
     let sum = "SELECT sum(weight::int) FROM parcel WHERE id > 1190";
     assert_eq!(explained(&client, sum, "Entries Not Pushed Down").await, "1");
-    client
-        .batch_execute("ROLLBACK; SET meridian.pushdown = off")
-        .await
-        .unwrap();
+    // Storage computes with no long number, whether it is stored or read from a text.
+    let long = "ROLLBACK; CREATE TABLE long (n numeric, t text); INSERT INTO long VALUES (1e40, '1e40')";
+    client.batch_execute(long).await.unwrap();
+    let stored = "SELECT count(*) FROM long WHERE n * n > 0";
+    assert_eq!(explained(&client, stored, "Entries Not Pushed Down").await, "1");
+    let parsed = "SELECT count(*) FROM long WHERE t::numeric > 0";
+    assert!(!explained(&client, parsed, "Pushdown").await.contains("filter"));
+    client.batch_execute("SET meridian.pushdown = off").await.unwrap();
     assert_eq!(explained(&client, sum, "Pushdown").await, "");
     cluster.shutdown().await;
 }

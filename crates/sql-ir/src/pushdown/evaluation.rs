@@ -7,7 +7,7 @@ use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{Context, SqlResult};
 
 use super::groups::Groups;
-use super::node::{MAX_NESTING, Reader, is_combinable};
+use super::node::{MAX_NESTING, Reader, is_combinable, is_long_number};
 use super::output::{append_entry, append_group};
 use super::top::TopEntries;
 use super::{Aggregate, MAX_TOP_ROWS, Output, Program, Projection};
@@ -185,6 +185,9 @@ impl meridian_types::Program for Evaluation {
                 return None;
             }
             self.decoder.decode(key, value, &mut self.row).ok()?;
+            if self.row.iter().any(is_long_number) {
+                return None;
+            }
         }
         let holds = |filter: &Expr| filter.holds(&self.row, self.env).ok();
         if self.filter.as_ref().map_or(Some(true), holds)? {

@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use std::sync::LazyLock;
 
 use meridian_sql_types::encoding::row;
+use meridian_sql_types::types::numeric::Small;
 use meridian_sql_types::{Datum, Oid, Type};
 use serde::{Deserialize, Serialize};
 
@@ -187,6 +188,11 @@ fn is_quadratic(name: &str, args: &[Node]) -> bool {
     QUADRATIC.contains(&name) || name == "btrim" && args.len() > 1
 }
 
+/// Arithmetic on such a value is not linear in the bytes that store it.
+pub(super) fn is_long_number(value: &Datum) -> bool {
+    matches!(value, Datum::Numeric(number) if Small::of(number).is_none())
+}
+
 /// Other casts depend on settings or on the catalog, or pad their result.
 fn is_cheap_cast(from: Oid, to: Type) -> bool {
     let is_number = |oid| {
@@ -197,7 +203,9 @@ fn is_cheap_cast(from: Oid, to: Type) -> bool {
     };
     let is_string = |oid| matches!(oid, Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR | Oid::NAME);
     let is_local_time = |oid| matches!(oid, Oid::DATE | Oid::TIMESTAMP);
-    is_number(to.oid) && (is_number(from) || is_string(from) || from == Oid::BOOL)
+    // A few bytes like 1e65000 would become a huge numeric.
+    let may_grow = to.oid == Oid::NUMERIC && (is_string(from) || matches!(from, Oid::FLOAT4 | Oid::FLOAT8));
+    !may_grow && is_number(to.oid) && (is_number(from) || is_string(from) || from == Oid::BOOL)
         || is_string(from) && is_string(to.oid) && to.modifier < 0
         || is_local_time(from) && is_local_time(to.oid)
 }
@@ -354,7 +362,13 @@ fn kind(operation: Operation, mut args: Vec<Expr>) -> Option<Kind> {
     let count = args.len();
     let mut last = || args.pop().map(Box::new);
     Some(match (operation, count) {
-        (Operation::Const(bytes), 0) => Kind::Const(row::Reader::new(&bytes).ok()?.take().ok()?),
+        (Operation::Const(bytes), 0) => Kind::Const(
+            row::Reader::new(&bytes)
+                .ok()?
+                .take()
+                .ok()
+                .filter(|value| !is_long_number(value))?,
+        ),
         (Operation::Column(position), 0) => Kind::Column(position),
         (Operation::Call(function), _) => Kind::Call {
             function: function.find()?,

@@ -163,7 +163,7 @@ impl Run {
 
     async fn read_ahead(&self, scan: &TableScan, wanted: Vec<Span>, env: &Env) -> SqlResult<Option<Entries>> {
         let (spans, mut held) = (merged(wanted.clone()), self.memory.hold());
-        let Some(entries) = collect(self.read_entries(scan, spans.clone()), &mut held).await? else {
+        let Some(entries) = collect(self.read_entries(scan, spans.clone(), false), &mut held).await? else {
             return Ok(None);
         };
         let mut first = Vec::new();

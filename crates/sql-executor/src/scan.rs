@@ -140,9 +140,14 @@ impl Run {
     }
 
     /// The same without the rows of a secondary index.
-    pub(crate) fn read_entries<'a>(&'a self, scan: &'a TableScan, spans: Vec<Span>) -> Rows<'a, KeyValue> {
+    pub(crate) fn read_entries<'a>(
+        &'a self,
+        scan: &'a TableScan,
+        spans: Vec<Span>,
+        for_update: bool,
+    ) -> Rows<'a, KeyValue> {
         produce(move |out| async move {
-            Reader::new(self, scan, false, 0, out)
+            Reader::new(self, scan, for_update, 0, out)
                 .ascending()
                 .without_rows()
                 .read(spans)

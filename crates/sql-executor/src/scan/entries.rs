@@ -11,7 +11,7 @@ use meridian_sql_types::memory::{Held, size};
 use super::spans::{Span, merged, spans};
 use crate::batches::Fetch;
 use crate::rows::{missing_row, row_keys_of};
-use crate::{Output, Rows, Run, produce};
+use crate::{Output, Run};
 
 /// How many ranges one request reads.
 const MAX_RANGES: usize = 1_024;
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
                 .into_iter()
                 .partition(|span| first.index == 0 && matches!(span, Span::Key(_)));
             found.extend(keys);
-            let mut pages = self.entries_of(first, ranges);
+            let mut pages = self.run.read_entries(first, ranges, self.for_update);
             while let Some(page) = pages.try_next().await? {
                 let (keys, values): (Vec<_>, Vec<_>) = page.into_iter().unzip();
                 let keys = match first.index {
@@ -131,20 +131,6 @@ impl<'a> Reader<'a> {
             found.reverse();
         }
         Ok(found)
-    }
-
-    fn entries_of<'p>(&self, part: &'p TableScan, spans: Vec<Span>) -> Rows<'p, KeyValue>
-    where
-        'a: 'p,
-    {
-        let (run, for_update) = (self.run, self.for_update);
-        produce(move |out| async move {
-            Reader::new(run, part, for_update, 0, out)
-                .ascending()
-                .without_rows()
-                .read(spans)
-                .await
-        })
     }
 
     async fn get(&mut self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {

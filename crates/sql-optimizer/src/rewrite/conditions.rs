@@ -8,6 +8,7 @@ use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
 
 use crate::properties::{comparison, widened};
+use crate::restriction::unwidened;
 
 /// The operands of a normalized conjunction.
 pub(super) fn parts(condition: &Expr) -> &[Expr] {
@@ -45,17 +46,9 @@ pub(super) fn any_of(mut arms: Vec<Expr>) -> Expr {
     }
 }
 
-/// An expression without the casts that change neither equality nor order.
-pub(super) fn narrowest(mut expr: &Expr) -> &Expr {
-    while let Some(input) = widened(expr) {
-        expr = input;
-    }
-    expr
-}
-
 /// The column whose stored values are equal and ordered like the expression.
 pub(super) fn column_of(expr: &Expr) -> Option<ColumnId> {
-    let expr = narrowest(expr);
+    let expr = unwidened(expr);
     match expr.kind {
         Kind::Var(id) if !has_uneven_padding(expr.ty) => Some(id),
         _ => None,

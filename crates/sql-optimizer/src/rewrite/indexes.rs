@@ -1,13 +1,14 @@
 //! What the indexes of a table offer, for rewrites that pay only with or without one.
 
 use meridian_sql_ir::catalog::Table;
-use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, Plan};
 use meridian_sql_ir::plan::has_uneven_padding;
 
-use super::conditions::{equalities, is_fixed, narrowest};
+use super::conditions::{equalities, is_fixed};
 use super::{Rewriter, normalize};
 use crate::fold;
+use crate::restriction::unwidened;
 
 /// An index, written over the columns of a scan.
 pub(super) struct IndexShape {
@@ -45,11 +46,7 @@ impl Rewriter<'_> {
     fn bound_shape(&self, rule: (Vec<Expr>, Option<Expr>), ids: &[ColumnId]) -> Option<IndexShape> {
         let (mut keys, mut predicate) = rule;
         for expr in keys.iter_mut().chain(&mut predicate) {
-            expr.replace(&mut |node| match node.kind {
-                Kind::Column(position) => Some(Expr::var(*ids.get(position)?, node.ty)),
-                _ => None,
-            });
-            fold::expression(expr, self.env).ok()?;
+            *expr = fold::over_columns(expr.take(), ids, self.env)?;
         }
         if let Some(predicate) = &mut predicate {
             normalize(predicate, self.env, self.metadata);
@@ -92,5 +89,5 @@ fn fixed_operands(condition: &Expr) -> impl Iterator<Item = &Expr> {
 
 /// Whether a key of an index has the values of one of these expressions.
 pub(super) fn is_among(key: &Expr, exprs: &[&Expr]) -> bool {
-    !has_uneven_padding(key.ty) && exprs.iter().any(|expr| narrowest(expr) == narrowest(key))
+    !has_uneven_padding(key.ty) && exprs.iter().any(|expr| unwidened(expr) == unwidened(key))
 }

@@ -15,8 +15,9 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid};
 
 use super::Rewriter;
-use super::conditions::{any_of, is_repeatable, narrowest, not, parts};
+use super::conditions::{any_of, is_repeatable, not, parts};
 use crate::properties::is_volatile;
+use crate::restriction::unwidened;
 use crate::{Metadata, fold};
 
 /// How many different operands of one OR get a list. Each arm is compared with all of them.
@@ -152,7 +153,7 @@ struct List {
 
 impl List {
     fn of(arm: &Expr) -> Option<Self> {
-        let is_value = |expr: &Expr| matches!(narrowest(expr).kind, Kind::Const(_) | Kind::Param(_));
+        let is_value = |expr: &Expr| matches!(unwidened(expr).kind, Kind::Const(_) | Kind::Param(_));
         let Kind::Call { function, args } = &arm.kind else {
             return None;
         };

@@ -11,8 +11,9 @@ use meridian_sql_types::{Datum, Oid, Type};
 
 use crate::fold;
 use crate::properties::{comparison, widened};
+use crate::restriction::unwidened;
 use crate::rewrite::Rewriter;
-use crate::rewrite::conditions::{can_fail, is_repeatable, narrowest};
+use crate::rewrite::conditions::{can_fail, is_repeatable};
 
 /// How many restrictions a class keeps. Each is copied for each of its columns.
 const MAX_RESTRICTIONS: usize = 8;
@@ -62,7 +63,7 @@ impl Classes {
         let class = |(id, key): &(ColumnId, Expr)| {
             Some(Class {
                 members: vec![Expr::var(*id, key.ty)],
-                restrictions: self.restrictions(id_of(narrowest(key))?).to_vec(),
+                restrictions: self.restrictions(id_of(unwidened(key))?).to_vec(),
             })
         };
         Self(keys.iter().filter_map(class).collect())
@@ -252,7 +253,7 @@ fn cast(input: Expr, to: Oid) -> Expr {
 /// Whether two values are the same but for the width of integers.
 fn is_same_value(a: &Expr, b: &Expr) -> bool {
     let is_same_integer = |a: &Datum, b: &Datum| a.as_int().is_some() && a.as_int() == b.as_int();
-    let (a, b) = (narrowest(a), narrowest(b));
+    let (a, b) = (unwidened(a), unwidened(b));
     a == b
         || match (&a.kind, &b.kind) {
             (Kind::Const(Datum::Array(a)), Kind::Const(Datum::Array(b))) => {
@@ -265,7 +266,7 @@ fn is_same_value(a: &Expr, b: &Expr) -> bool {
 }
 
 fn member<'a>(operand: &'a Expr, outer: &ColumnSet) -> Option<&'a Member> {
-    Some(narrowest(operand)).filter(|column| id_of(column).is_some_and(|id| !outer.contains(&id)))
+    Some(unwidened(operand)).filter(|column| id_of(column).is_some_and(|id| !outer.contains(&id)))
 }
 
 fn id_of(expr: &Expr) -> Option<ColumnId> {

@@ -194,6 +194,13 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::StatementSnapshot => "SQL: READ COMMITTED keeps its first snapshot",
         Rule::GuardKey => "SQL: parents are deleted without writing their guard keys",
         Rule::SharedMarker => "SQL: exclusive holders of a row miss shared holders that commit first",
+        Rule::PinnedHorizon => "storage drops versions that a pinned snapshot reads",
+        Rule::ChangedDeletions => "storage reports no deletion as a change since a snapshot",
+        Rule::OldChecks => "SQL: a large or old transaction commits without validation by storage",
+        Rule::LayerRead => "SQL: readers miss the rows of a layer that is not folded yet",
+        Rule::LayerFence => "SQL: writers commit while their table has a layer",
+        Rule::LayerSpan => "SQL: a write between the validation and the publication of a layer is lost",
+        Rule::LayerLease => "SQL: a transaction publishes keys that were collected as garbage",
     }
 }
 

@@ -352,6 +352,19 @@ impl Validation for ClientTransaction {
         async move { checked.await.map_err(error) }.boxed()
     }
 
+    fn first_change(
+        &self,
+        _since: u64,
+        _keys: Vec<Bytes>,
+        _ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<Option<(Bytes, u64)>>> {
+        async { Err(SqlError::unsupported("a transaction of this age")) }.boxed()
+    }
+
+    fn is_suspended(&self) -> bool {
+        false
+    }
+
     fn cluster_version(&self) -> ClusterVersion {
         ClusterVersion::from_wire(self.handle.cluster_version())
     }

@@ -221,6 +221,11 @@ pub trait Transaction: Send + Sync {
     fn count(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
         Box::pin(async { Ok(None) })
     }
+    /// A read-only view of the transaction as it is now, which shows none of its later writes.
+    /// `None`: not possible.
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        None
+    }
     /// Takes a number for the rows of a table that no other transaction sees. Writes under it are
     /// not limited: they are committed ahead, and count if the transaction commits. `None`: not
     /// possible.
@@ -265,6 +270,18 @@ pub trait Validation: Send + Sync {
         keys: Vec<Bytes>,
         ranges: Vec<(Bytes, Bytes)>,
     ) -> BoxFuture<'_, SqlResult<()>>;
+    /// A key among these that was written or deleted after `since`, up to the snapshot, with the
+    /// timestamp of that write. Storage answers, so `since` may be as old as a pinned snapshot.
+    /// `keys` and `ranges` are ascending. Needs [`ClusterVersion::LARGE_TRANSACTIONS`].
+    fn first_change(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<Option<(Bytes, u64)>>>;
+    /// Whether it has outlived its transaction in the query processor. It still reads its snapshot
+    /// and can be refreshed, but it can neither write nor commit.
+    fn is_suspended(&self) -> bool;
     /// A version that the cluster has reached. It may be too low before the first read.
     fn cluster_version(&self) -> ClusterVersion;
     /// Sets the options of the commit.
@@ -278,6 +295,8 @@ pub struct CommitOptions {
     pub locker: Option<Arc<dyn Locker>>,
     /// If others have locked one of its keys, it fails at once, with a conflict at the timestamp 0.
     pub fails_if_locked: bool,
+    /// No lock holds it up. For writes that change no row, such as those of a fold.
+    pub ignores_locks: bool,
     /// Writes that may be repeated on a newer value instead of conflicting (R26).
     pub additions: Vec<Addition>,
     /// The keys that must be unchanged in that case.

@@ -19,8 +19,11 @@ impl ClusterVersion {
     pub const LOCKS: Self = Self(3);
     /// SQL nodes read and write index entries that hold included columns.
     pub const INCLUDED_COLUMNS: Self = Self(4);
+    /// SQL nodes read layers and out-of-line values. Storage keeps pinned snapshots, and tells what
+    /// has changed since one.
+    pub const LARGE_TRANSACTIONS: Self = Self(5);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::INCLUDED_COLUMNS;
+    pub const SUPPORTED: Self = Self::LARGE_TRANSACTIONS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

@@ -202,11 +202,25 @@ pub enum Rule {
     GuardKey,
     /// SQL: the holder of a shared row lock leaves a marker that exclusive holders check.
     SharedMarker,
+    /// Storage keeps its horizon at or below every pinned snapshot.
+    PinnedHorizon,
+    /// A deletion counts when storage is asked what has changed since a snapshot.
+    ChangedDeletions,
+    /// SQL: storage validates the keys of a transaction that is too large or too old for the owners.
+    OldChecks,
+    /// SQL: readers merge a published layer over its tables.
+    LayerRead,
+    /// SQL: no transaction that writes or checks a table commits while the table has a layer.
+    LayerFence,
+    /// SQL: the commit that publishes a layer checks its tables from their validation on.
+    LayerSpan,
+    /// SQL: keys whose lease has ended are never published.
+    LayerLease,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 89] = [
+    pub const ALL: [Self; 96] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -296,6 +310,13 @@ impl Rule {
         Self::StatementSnapshot,
         Self::GuardKey,
         Self::SharedMarker,
+        Self::PinnedHorizon,
+        Self::ChangedDeletions,
+        Self::OldChecks,
+        Self::LayerRead,
+        Self::LayerFence,
+        Self::LayerSpan,
+        Self::LayerLease,
     ];
 
     /// Its name on the command line.
@@ -390,6 +411,13 @@ impl Rule {
             Self::StatementSnapshot => "statement-snapshot",
             Self::GuardKey => "guard-key",
             Self::SharedMarker => "shared-marker",
+            Self::PinnedHorizon => "pinned-horizon",
+            Self::ChangedDeletions => "changed-deletions",
+            Self::OldChecks => "old-checks",
+            Self::LayerRead => "layer-read",
+            Self::LayerFence => "layer-fence",
+            Self::LayerSpan => "layer-span",
+            Self::LayerLease => "layer-lease",
         }
     }
 }

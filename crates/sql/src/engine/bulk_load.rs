@@ -394,6 +394,10 @@ impl Transaction for BulkLoad {
         Box::pin(async { Ok(false) })
     }
 
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        None
+    }
+
     fn token(&self) -> Option<String> {
         self.main.token()
     }

@@ -8,7 +8,7 @@
 //! - Keys that only the commit checks are sent together, just before the commit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -255,6 +255,10 @@ impl Transaction for Cached {
 
     fn may_overflow(&self, _count: usize, _bytes: usize) -> bool {
         false
+    }
+
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        None
     }
 
     fn token(&self) -> Option<String> {

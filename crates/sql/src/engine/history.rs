@@ -478,6 +478,10 @@ impl Transaction for History {
         false
     }
 
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        None
+    }
+
     fn token(&self) -> Option<String> {
         self.inner.token()
     }

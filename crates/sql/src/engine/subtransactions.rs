@@ -374,6 +374,10 @@ impl Transaction for Subtransactions {
         false
     }
 
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        None
+    }
+
     fn token(&self) -> Option<String> {
         self.0.inner.token()
     }

@@ -204,6 +204,10 @@ impl Transaction for DatabaseTransaction {
         self.inner.may_overflow(count, bytes)
     }
 
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        None
+    }
+
     fn token(&self) -> Option<String> {
         self.inner.token()
     }
@@ -250,6 +254,26 @@ impl Validation for DatabaseTransaction {
             .map(|(start, end)| self.outer_range(start, end))
             .collect();
         async move { self.inner_validation()?.check_since(since, keys, ranges).await }.boxed()
+    }
+
+    fn first_change(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<Option<(Bytes, u64)>>> {
+        let keys = keys.iter().map(|key| self.outer(key)).collect();
+        let ranges = ranges.iter().map(|(start, end)| self.outer_range(start, end));
+        let ranges = ranges.collect();
+        async move {
+            let change = self.inner_validation()?.first_change(since, keys, ranges).await?;
+            Ok(change.map(|(key, at)| (keys::inner(self.database.number, &key), at)))
+        }
+        .boxed()
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.inner.validation().is_some_and(Validation::is_suspended)
     }
 
     fn cluster_version(&self) -> ClusterVersion {

@@ -130,6 +130,10 @@ impl Transaction for Counted {
         false
     }
 
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        self.inner.frozen()
+    }
+
     fn token(&self) -> Option<String> {
         self.inner.token()
     }

@@ -314,6 +314,17 @@ pub enum Event {
         at: Timestamp,
         newest: Timestamp,
     },
+    /// `at` is zero if the pin ends.
+    Pinned {
+        id: u64,
+        sequence: u64,
+        at: Timestamp,
+        horizon: Timestamp,
+        lease_ms: u64,
+    },
+    Expired {
+        horizon: Timestamp,
+    },
 }
 
 impl Event {
@@ -360,6 +371,8 @@ impl Event {
             Self::LookedUp { .. } => "looked_up",
             Self::Scanned { .. } => "scanned",
             Self::Shown { .. } => "shown",
+            Self::Pinned { .. } => "pinned",
+            Self::Expired { .. } => "expired",
         }
     }
 

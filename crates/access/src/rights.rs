@@ -62,6 +62,11 @@ impl Rights {
         name(self) == name(other)
     }
 
+    /// The name of the user, if the caller has logged in.
+    pub fn user(&self) -> Option<&str> {
+        Some(&self.0.as_ref()?.user.as_ref()?.name)
+    }
+
     /// Refuses a read of a key that the user may not read.
     pub fn read(&self, key: &[u8]) -> KvResult<()> {
         self.check_key(key, "read", Account::may_read_key)

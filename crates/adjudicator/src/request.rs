@@ -74,6 +74,8 @@ pub(crate) struct CommitWork {
     pub(crate) locker: Option<LockerId>,
     /// R24: only firm locks hold it up.
     pub(crate) has_waited: bool,
+    /// R24: no lock holds it up.
+    pub(crate) ignores_locks: bool,
     /// R25: what is checked from earlier snapshots in this range.
     pub(crate) earlier: Vec<EarlierCheck>,
     pub(crate) role: RangeRole,
@@ -94,6 +96,9 @@ impl CommitWork {
 
     /// What locks can hold up.
     pub(crate) fn keys(&self) -> CommitKeys<'_> {
+        if self.ignores_locks {
+            return CommitKeys::default();
+        }
         let adding = self.home().and_then(|home| home.adding.as_ref());
         CommitKeys {
             locker: self.locker,

@@ -1,6 +1,7 @@
 //! Reads and writes within an open transaction.
 
 mod atomic;
+mod changes;
 mod locking;
 mod snapshots;
 

@@ -89,6 +89,7 @@ async fn storage(
         keys: node.node.storage_keys.range().unwrap_or_default(),
         peers: storage_peers(node),
         programs: Some(meridian_sql_gateway::start_program),
+        disk_space: Some(crate::status::disk),
         ..node.node.settings.storage(&node.file.cluster.settings, dir)
     };
     if node.file.cluster.restored.is_some() {
@@ -103,9 +104,14 @@ async fn query(
     common: &SharedParts,
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
-    let config = node.node.settings.query.clone();
-    let storage = in_region(node, Role::Storage).into_iter();
-    let storage = storage.map(|name| storage_node(node, name)).collect();
+    let near = in_region(node, Role::Storage);
+    let all = nearest(node, Role::Storage).into_iter();
+    let config = meridian_query::Config {
+        retention: node.file.cluster.settings.retention(),
+        far_storage: all.filter(|name| !near.contains(name)).collect(),
+        ..node.node.settings.query.clone()
+    };
+    let storage = near.into_iter().map(|name| storage_node(node, name)).collect();
     let (env, owners, committed) = (
         common.env.clone(),
         common.owners.clone(),

@@ -146,7 +146,7 @@ impl NodeReport {
 }
 
 /// The size of the file system, and how much of it this process may still use.
-fn disk(dir: &Path) -> Option<(u64, u64)> {
+pub(crate) fn disk(dir: &Path) -> Option<(u64, u64)> {
     let stat = rustix::fs::statvfs(dir).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Some((bytes(stat.f_blocks), bytes(stat.f_bavail)))

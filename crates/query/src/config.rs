@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_types::limits;
+use meridian_types::{NodeName, limits};
 use serde::Deserialize;
 
 /// The configuration of a query processor. The defaults fit a small machine.
@@ -57,6 +57,13 @@ pub struct Config {
     pub page_bytes: usize,
     /// How long open transactions may continue after shutdown begins, in milliseconds.
     pub drain_ms: u64,
+    /// The retention of the storage nodes. Follows from the cluster's configuration.
+    #[serde(skip)]
+    pub retention: Duration,
+    /// The storage nodes of the other regions, which get pins too. Follows from the cluster's
+    /// configuration.
+    #[serde(skip)]
+    pub far_storage: Vec<NodeName>,
 }
 
 impl Default for Config {
@@ -84,6 +91,8 @@ impl Default for Config {
             retry_max_ms: 500,
             page_bytes: limits::SCAN_PAGE_BYTES,
             drain_ms: 3_000,
+            retention: limits::DEFAULT_RETENTION,
+            far_storage: Vec::new(),
         }
     }
 }
@@ -93,6 +102,12 @@ impl Config {
     /// that only an older transaction would need.
     pub(crate) fn max_age(&self) -> Duration {
         Duration::from_millis(self.max_age_ms).min(limits::MAX_TXN_AGE)
+    }
+
+    /// The age at which clients should pin a snapshot, in milliseconds. The rest of the retention is
+    /// their time to succeed.
+    pub(crate) fn pin_after_ms(&self) -> u64 {
+        millis(self.retention.min(limits::DEFAULT_RETENTION) / 6).max(1)
     }
 
     /// The idle timeout of a transaction whose client asks for `asked_ms` (0: the default).
@@ -106,6 +121,6 @@ impl Config {
     }
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -50,6 +50,8 @@ pub(crate) struct Reading<'a> {
 /// A position in ranges of keys, with what was read before it and not returned yet.
 pub(crate) struct Cursor {
     overlay: Overlay,
+    /// Where it began.
+    pub(crate) first: Key,
     /// The keys of the current range that have not been read yet.
     rest: KeyRange,
     /// The ranges after it. Only forward scans without a limit have any.
@@ -84,6 +86,7 @@ impl Cursor {
     fn over(rest: KeyRange, later: VecDeque<KeyRange>, overlay: Overlay) -> Self {
         Self {
             overlay,
+            first: rest.start.clone(),
             rest,
             later,
             page_rows: 0,
@@ -115,6 +118,12 @@ impl Cursor {
             }
         }
         Some(Self::over(next, later, self.overlay.split_off(border)))
+    }
+
+    /// Forwards, once its outputs are returned: the first key that is not. `None`: it has ended.
+    pub(crate) fn next_key(&self) -> Option<&Bytes> {
+        let unread = (!self.read_all).then_some(&self.rest.start.0);
+        self.rows.first().map(|row| &row.key).or(unread)
     }
 
     /// Whether it has something to return.

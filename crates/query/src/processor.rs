@@ -11,7 +11,7 @@ use meridian_rpc::handle::TxnHandle;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::{BeginRequest, BeginResponse};
 use meridian_rpc::{CommittedWatch, Env, KvError, convert};
-use meridian_types::{CommitToken, Timestamp, TxnId};
+use meridian_types::{ClusterVersion, CommitToken, Timestamp, TxnId};
 use rand::RngCore;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -91,7 +91,8 @@ impl Processor {
         let network = env.network.clone();
         Self {
             owners,
-            storage: StorageNodes::new(&network, storage, limits, &retry, &closed, read_attempt, spread),
+            storage: StorageNodes::new(&network, storage, limits, &retry, &closed, read_attempt, spread)
+                .with_far(&network, &config.far_storage, limits, &closed),
             adjudicators: Arc::new(Adjudicators::new(
                 network,
                 limits,
@@ -207,6 +208,16 @@ impl Processor {
         begun
     }
 
+    /// Refuses an operation that needs a higher cluster version.
+    pub(crate) fn check_version(&self, operation: &str, version: ClusterVersion) -> KvResult<()> {
+        if self.owners.map().cluster_version < version {
+            return Err(KvError::invalid(format!(
+                "{operation} needs cluster version {version}: upgrade all nodes, then raise the version"
+            )));
+        }
+        Ok(())
+    }
+
     /// Whether a transaction with this id is refused because the id is too old.
     pub(crate) fn is_stale_id(&self, id: &[u8]) -> bool {
         let now = self.env.clock.now().latest;
@@ -219,10 +230,14 @@ impl Processor {
             node: self.env.node.clone(),
             txn: txn.id,
         };
+        let version = self.owners.map().cluster_version;
+        let has_pins = version >= ClusterVersion::LARGE_TRANSACTIONS;
         BeginResponse {
             transaction: handle.encode(),
             token: Some(txn.token().into()),
-            cluster_version: self.owners.map().cluster_version.0,
+            cluster_version: version.0,
+            max_age_ms: crate::config::millis(self.config.max_age()),
+            pin_after_ms: if has_pins { self.config.pin_after_ms() } else { 0 },
         }
     }
 

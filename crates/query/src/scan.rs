@@ -267,7 +267,12 @@ impl Scan {
         } else {
             self.handed_out += rows.len() as u64;
         }
+        let resume = cursor.next_key().or(self.ahead.front().map(|next| &next.first.0));
         ScanPage {
+            resume: resume
+                .filter(|_| !self.spec.program.is_empty())
+                .cloned()
+                .unwrap_or_default(),
             rows,
             count: self.handed_out,
             last: cursor.read_all && cursor.rows.is_empty() && self.ahead.is_empty(),

@@ -15,6 +15,7 @@ mod locks;
 mod ops;
 mod output;
 mod piggyback;
+mod pins;
 mod started;
 mod table;
 

@@ -4,6 +4,9 @@
 //! lost can simply be sent to another node. Each node is asked only for keys that it holds
 //! ([`crate::shards`]).
 
+mod changes;
+mod pins;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -56,6 +59,8 @@ impl Protocol for Read {
                 scan.start.len() + scan.end.len() + predicates + further.sum::<usize>() + scan.program.len()
             }
             Some(storage_read::Read::Closed(closed)) => closed.start.len() + closed.end.len(),
+            Some(storage_read::Read::FirstChange(request)) => prost::Message::encoded_len(request),
+            Some(storage_read::Read::Pin(pin)) => prost::Message::encoded_len(pin),
             None => 0,
         };
         content + 48
@@ -101,6 +106,8 @@ struct Measured<'a> {
 /// The storage nodes of the region.
 pub(crate) struct StorageNodes {
     nodes: Vec<Node>,
+    /// The nodes of other regions. They get only pins.
+    far: Vec<Arc<Mux<Read>>>,
     shards: Shards,
     /// The node that is asked first; it changes when another one answers instead.
     preferred: AtomicUsize,
@@ -131,6 +138,7 @@ impl StorageNodes {
         };
         Self {
             nodes: nodes.iter().map(stream).collect(),
+            far: Vec::new(),
             shards: Shards::new(nodes),
             preferred: AtomicUsize::new(spread % nodes.len().max(1)),
             attempt,
@@ -309,6 +317,8 @@ impl StorageNodes {
             let last = match answer.map(|reply| reply.result) {
                 Ok(Some(storage_read_reply::Result::Error(error))) => match KvError::from_proto(&error) {
                     error if may_work_elsewhere(&error) => error,
+                    // This node may have missed a pin that another one keeps.
+                    KvError::SnapshotTooOld { .. } if attempt + 1 < holders.len() => continue,
                     error => return Err(error),
                 },
                 Ok(Some(result)) => {

@@ -9,6 +9,7 @@
 //! lock.
 
 mod atomic;
+mod changes;
 mod read;
 mod refresh;
 mod start;

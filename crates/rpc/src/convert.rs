@@ -180,6 +180,23 @@ pub fn ascending_ranges(first: &KeyRange, further: Vec<v1::KeySpan>) -> Result<V
     }
 }
 
+/// The ranges of a request for a change, after a check of all its limits.
+pub fn changed_ranges(request: &v1::FirstChangeRequest) -> Result<Vec<KeyRange>, KvError> {
+    let keys = &request.keys;
+    check_limit("keys to validate", keys.len(), limits::MAX_BATCH_KEYS)?;
+    let bytes = keys.iter().map(Bytes::len).sum();
+    check_limit("bytes of keys to validate", bytes, limits::MAX_TXN_READ_BYTES)?;
+    if !keys.is_sorted() {
+        return Err(KvError::invalid("the keys to validate must be ascending"));
+    }
+    let Some((first, further)) = request.spans.split_first() else {
+        return Ok(Vec::new());
+    };
+    let first = range_from_bytes(first.start.clone(), first.end.clone());
+    let further = ascending_ranges(&first, further.to_vec())?;
+    Ok([first].into_iter().chain(further).collect())
+}
+
 /// The inverse of [`range_from_bytes`].
 pub fn range_to_bytes(range: KeyRange) -> (Bytes, Bytes) {
     (range.start.0, range.end.map(|end| end.0).unwrap_or_default())

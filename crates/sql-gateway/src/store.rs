@@ -354,11 +354,16 @@ impl Validation for ClientTransaction {
 
     fn first_change(
         &self,
-        _since: u64,
-        _keys: Vec<Bytes>,
-        _ranges: Vec<(Bytes, Bytes)>,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
     ) -> BoxFuture<'_, SqlResult<Option<(Bytes, u64)>>> {
-        async { Err(SqlError::unsupported("a transaction of this age")) }.boxed()
+        let keys = keys.into_iter().map(Key).collect();
+        let ranges = ranges
+            .into_iter()
+            .map(|(start, end)| KeyRange::new(Key(start), Key(end)));
+        let change = self.handle.first_change(Timestamp(since), keys, ranges.collect());
+        async move { Ok(change.await.map_err(error)?.map(|(key, at)| (key.0, at.0))) }.boxed()
     }
 
     fn is_suspended(&self) -> bool {
@@ -374,6 +379,7 @@ impl Validation for ClientTransaction {
         let mut given = CommitOptions::default();
         given.locker = locker.and_then(<dyn Any>::downcast_ref::<Locker>).cloned();
         given.fails_if_locked = options.fails_if_locked;
+        given.ignores_locks = options.ignores_locks;
         given.additions = options.additions;
         given.addition_reads = options.addition_reads.into_iter().map(Key).collect();
         self.handle.set_commit_options(given);

@@ -1,6 +1,6 @@
 //! The settings of a storage node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +47,16 @@ pub struct Config {
     /// The retention in milliseconds: older versions are removed, except the newest of each key.
     /// Not below the longest age of a transaction, or long transactions end with SNAPSHOT_TOO_OLD.
     pub retention_ms: u64,
+    /// Pins keep snapshots up to this age, in milliseconds.
+    pub max_pin_age_ms: u64,
+    /// A pin ends when it was not renewed for this long, in milliseconds. After its start, the node
+    /// removes no version for as long.
+    pub pin_lease_ms: u64,
+    /// Pins keep nothing while less than so many percent of the disk are free.
+    pub pin_min_free_percent: u8,
+    /// Measures the file system of a directory. Not an operator's setting.
+    #[serde(skip)]
+    pub disk_space: Option<DiskSpace>,
     /// The pause between two sweeps, in milliseconds. Each sweep looks at all versions.
     pub sweep_interval_ms: u64,
     /// The pause between two chunks of a sweep, in milliseconds, which leaves time for reads.
@@ -101,6 +111,9 @@ pub struct Config {
     pub checkpoint_writer: Writer,
 }
 
+/// Returns the size of a directory's file system and its free part, in bytes.
+pub type DiskSpace = fn(&Path) -> Option<(u64, u64)>;
+
 /// The data that a cluster held before the first entry of its journal.
 #[derive(Clone, Debug, Default)]
 pub enum Origin {
@@ -146,6 +159,10 @@ impl Default for Config {
             cache_bytes: 128 << 20,
             newest_cache_bytes: 128 << 20,
             retention_ms: u64::try_from(limits::DEFAULT_RETENTION.as_millis()).unwrap_or(u64::MAX),
+            max_pin_age_ms: 24 * 60 * 60 * 1_000,
+            pin_lease_ms: 300_000,
+            pin_min_free_percent: 5,
+            disk_space: None,
             sweep_interval_ms: 60_000,
             sweep_pause_ms: 2,
             sweep_chunk: 1_000,
@@ -181,6 +198,7 @@ impl Config {
         let positive = [
             ("cache_bytes", self.cache_bytes),
             ("retention_ms", self.retention_ms),
+            ("pin_lease_ms", self.pin_lease_ms),
             ("sweep_interval_ms", self.sweep_interval_ms),
             ("sweep_chunk", self.sweep_chunk as u64),
             ("page_bytes", self.page_bytes as u64),
@@ -199,6 +217,9 @@ impl Config {
         ];
         if let Some((name, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err(format!("storage.{name} must be greater than zero"));
+        }
+        if self.pin_min_free_percent > 100 {
+            return Err("storage.pin_min_free_percent must not exceed 100".to_owned());
         }
         let limit = limits::MAX_MESSAGE_BYTES / 2;
         if self.page_bytes > self.max_page_bytes || self.max_page_bytes > limit {

@@ -30,6 +30,7 @@ mod error;
 mod feed_selection;
 mod history;
 mod intake;
+mod pins;
 mod readiness;
 mod reads;
 mod restore;
@@ -42,7 +43,7 @@ mod test_node;
 mod wanted_closures;
 
 pub use checkpoint::InitialCheckpoint;
-pub use config::{Config, Origin, Peer, Writer};
+pub use config::{Config, DiskSpace, Origin, Peer, Writer};
 pub use error::{FeedFault, StoreError};
 pub use service::{run, start, start_with_store};
 pub use store::Engine;

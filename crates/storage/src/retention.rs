@@ -1,4 +1,5 @@
 //! Removes versions that no read can see any more, in small steps, and moves the horizon (R6).
+//! Pins hold it back (R27).
 //!
 //! ```text
 //! horizon = now - retention  ──>  in force for reads  ──>  the engine drops what is hidden there (fjall, while it merges files)
@@ -15,7 +16,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_protocol::deletions::{RangeDeletion, newest_of};
-use meridian_protocol::visibility::Horizon;
 use meridian_types::{KeyRange, RangeId, RangeMap, Timestamp};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -108,15 +108,13 @@ impl Retention {
         self.next_horizon = Instant::now() + self.interval();
         self.note_figures();
         let shared = &self.shared;
-        let mut horizon = Horizon::new(shared.horizon());
-        horizon.advance(shared.clock.now(), shared.config.retention());
         // Refuse older reads before anything below the horizon is removed.
-        shared.raise_horizon(horizon.at());
+        let horizon = shared.advance_horizon();
         // An engine without new versions has nothing to merge.
         let applied = Some(self.applied());
         if self.told != applied {
             self.told = applied;
-            let dropped = shared.store.expire(horizon.at())?;
+            let dropped = shared.store.expire(horizon)?;
             self.effort.merges = dropped.map_or(Merges::None, |_| Merges::Running);
             Figures::add(&shared.figures.versions_dropped, dropped.unwrap_or_default());
         } else if self.effort.merges == Merges::Running {

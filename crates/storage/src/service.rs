@@ -15,7 +15,7 @@ use meridian_rpc::{Env, Listener, Service, ServiceFailure, Started};
 use meridian_types::{NodeName, limits};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::RoutesBuilder;
@@ -29,7 +29,7 @@ use crate::error::{CheckpointFault, StoreError};
 use crate::readiness;
 use crate::reads::Reads;
 use crate::retention::Retention;
-use crate::shared::Shared;
+use crate::shared::{Shared, lock};
 use crate::store::{VersionStore, aside, engine};
 
 const ROLE: &str = "storage";
@@ -268,6 +268,7 @@ impl Service for StorageService {
             closed: map.by_stream(stream).map_or(0, |range| shared.closed(range.id).0),
         });
         let figures = &shared.figures;
+        let disk_bytes = figures.disk_bytes.load(Ordering::Relaxed);
         let counters = [
             ("entries_applied", &figures.entries_applied),
             ("versions_applied", &figures.versions_applied),
@@ -310,6 +311,7 @@ impl Service for StorageService {
             state: self.state(),
             applied: applied.collect(),
             figures: figures.collect(),
+            oldest_pin: lock(&shared.pins).status(Instant::now(), disk_bytes),
             ..ServiceStatus::default()
         }
     }

@@ -8,17 +8,22 @@ use std::time::Duration;
 use meridian_clock::SharedClock;
 use meridian_metrics::{Histogram, names};
 use meridian_protocol::closing::ClosedMap;
-use meridian_protocol::visibility::SnapshotTooOld;
+use meridian_protocol::events;
+use meridian_protocol::visibility::{Horizon, SnapshotTooOld};
+use meridian_rpc::internal::UserPin;
 use meridian_rpc::owner::Owners;
+use meridian_rpc::v1::PinResponse;
 use meridian_rpc::{Env, KvError};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, Lsn, NodeName, RangeId, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, KeyRange, Lsn, NodeName, RangeId, StreamId, Timestamp};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::checkpoint::Checkpoints;
 use crate::config::{Config, Origin};
 use crate::error::StoreError;
+use crate::pins::Pins;
 use crate::reads::Pace;
 use crate::store::cached::{self, Lookups};
 use crate::store::{HidingStore, Progress, VersionStore};
@@ -51,6 +56,8 @@ pub(crate) struct Shared {
     pub shutdown: CancellationToken,
     /// Reads below this are refused (R6). Raised before any version below it is removed.
     horizon: AtomicU64,
+    /// Locked while retention raises the horizon, so that it cannot overtake a new pin.
+    pub pins: Mutex<Pins>,
     /// The closed timestamps that owners reported since the feed was opened. The closures may still
     /// be on their way.
     announced: Mutex<ClosedMap>,
@@ -148,6 +155,7 @@ impl Shared {
             horizon = horizon.max(base.at());
         }
         Ok(Self {
+            pins: Mutex::new(Pins::new(&config, Instant::now())),
             config,
             node: env.node.clone(),
             clock: env.clock.clone(),
@@ -218,10 +226,58 @@ impl Shared {
         self.horizon.fetch_max(to.0, Ordering::SeqCst);
     }
 
+    /// R27: moves the horizon to the retention, or as far as pins allow. Returns it.
+    pub fn advance_horizon(&self) -> Timestamp {
+        let space = self
+            .config
+            .disk_space
+            .and_then(|space| space(&self.config.data_dir));
+        let wanted_free = |total| total / 100 * u64::from(self.config.pin_min_free_percent);
+        let mut pins = lock(&self.pins);
+        let now = self.clock.now();
+        let mut horizon = Horizon::default();
+        horizon.advance(now, self.config.retention());
+        pins.is_disk_short = space.is_some_and(|(total, free)| free < wanted_free(total));
+        let bytes = self.figures.disk_bytes.load(Ordering::Relaxed);
+        if let Some(pin) = pins.status(Instant::now(), bytes)
+            && pins.is_disk_short
+            && (self.horizon()..horizon.at()).contains(&Timestamp(pin.at))
+        {
+            tracing::warn!(node = %self.node, pin.holder, "disk space is short: pinned snapshots are dropped");
+        }
+        self.raise_horizon(horizon.at().min(self.limit_of(&pins)));
+        tracing::trace!(target: events::TARGET, event = "expired", horizon = self.horizon().0);
+        pins.note_size(now.earliest, self.horizon(), bytes);
+        self.horizon()
+    }
+
+    /// The highest horizon that pins allow.
+    pub fn pin_limit(&self) -> Timestamp {
+        self.limit_of(&lock(&self.pins))
+    }
+
+    fn limit_of(&self, pins: &Pins) -> Timestamp {
+        let map = self.owners.map();
+        let has_pins = map.entries.is_empty() || map.cluster_version >= ClusterVersion::LARGE_TRANSACTIONS;
+        let limit = pins.limit(Instant::now(), self.clock.now().earliest, has_pins);
+        limit.unwrap_or(Timestamp::MAX)
+    }
+
+    /// Takes, renews or ends a pin.
+    pub fn pin(&self, UserPin { user, pin }: UserPin) -> Result<PinResponse, KvError> {
+        let pin = pin.unwrap_or_default();
+        let (id, sequence, at) = (pin.id, pin.sequence, pin.at);
+        let mut pins = lock(&self.pins);
+        pins.set(user, pin, Instant::now())?;
+        let (horizon, lease_ms) = (self.horizon().0, self.config.pin_lease_ms);
+        tracing::trace!(target: events::TARGET, event = "pinned", id, sequence, at, horizon, lease_ms);
+        Ok(PinResponse { horizon, lease_ms })
+    }
+
     /// Refuses a read below the horizon (R6). Called before a read and again after its evaluation,
     /// because retention may have removed versions that it needed.
     pub fn admit(&self, at: Timestamp) -> Result<(), KvError> {
-        let horizon = meridian_protocol::visibility::Horizon::new(self.horizon());
+        let horizon = Horizon::new(self.horizon());
         horizon
             .admit(at)
             .map_err(|SnapshotTooOld { horizon, .. }| KvError::SnapshotTooOld { min_start: horizon })

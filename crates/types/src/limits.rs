@@ -45,3 +45,5 @@ pub const MAX_PROGRAM_BYTES: usize = 128 << 10;
 pub const MAX_BATCH_KEYS: usize = 10_000;
 /// Most open savepoints of a transaction.
 pub const MAX_SAVEPOINTS: usize = 1_000;
+/// Longest name of the holder of a pin, in bytes.
+pub const MAX_PIN_HOLDER_BYTES: usize = 100;

@@ -478,6 +478,7 @@ impl Node {
                 .short_retention
                 .map_or(default.sweep_interval_ms, |_| 3_600_000),
             checkpoint_chunk: chunk,
+            pin_lease_ms: 1,
             checkpoint_writer: meridian_storage::Writer::Task,
             programs: Some(meridian_sql_gateway::start_program),
             ..default

@@ -279,6 +279,16 @@ fn storage(name: &str, fields: &Fields) -> Result<Event, String> {
             at: fields.timestamp("at")?,
             newest: fields.timestamp("newest")?,
         },
+        "pinned" => Event::Pinned {
+            id: fields.number("id")?,
+            sequence: fields.number("sequence")?,
+            at: fields.timestamp("at")?,
+            horizon: fields.timestamp("horizon")?,
+            lease_ms: fields.number("lease_ms")?,
+        },
+        "expired" => Event::Expired {
+            horizon: fields.timestamp("horizon")?,
+        },
         other => return Err(format!("unknown event {other:?}: {fields}")),
     })
 }

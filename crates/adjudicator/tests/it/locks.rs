@@ -146,6 +146,20 @@ async fn the_holders_commit_passes_the_lock_on_with_its_timestamp() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_commit_that_ignores_locks_passes_them_but_no_conflict() {
+    let mut range = Range::start(Config::default()).await;
+    let (first, second) = (range.txn("k"), range.txn("k"));
+    let ignoring = || DecideRequest {
+        ignores_locks: true,
+        ..DecideRequest::default()
+    };
+    range.commit_with(&first, ignoring()).await;
+    let id = range.decider.send_with(&second, ignoring()).await;
+    assert_eq!(range.refusal(id).await, Reason::Conflict);
+    assert_eq!(range.list().await, [(1, vec![])]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiter_that_keeps_asking_outlives_a_silent_holder() {
     let mut range = Range::start(Config::default()).await;
     sleep(SOON).await;

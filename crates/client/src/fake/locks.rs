@@ -85,7 +85,7 @@ impl Locks {
         request: &v1::CommitRequest,
         has_waited: bool,
     ) -> Option<Key> {
-        if txn.writes.is_empty() {
+        if txn.writes.is_empty() || (request.ignores_locks && txn.changes_tables) {
             return None;
         }
         let written: Vec<Key> = txn.writes.keys().cloned().collect();

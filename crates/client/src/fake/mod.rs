@@ -224,6 +224,11 @@ impl FakeCluster {
         state.store.horizon = state.store.now();
     }
 
+    /// The snapshots that clients have pinned. The fake only records them.
+    pub fn pins(&self) -> Vec<Timestamp> {
+        self.lock().store.pins.values().copied().map(Timestamp).collect()
+    }
+
     /// Sets how many rows a page of a scan has at most.
     pub fn set_page_rows(&self, rows: usize) {
         self.lock().page_rows = rows.max(1);

@@ -11,11 +11,12 @@ use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{self, SessionOp, SessionReply};
 use meridian_rpc::{KvError, predicate};
-use meridian_types::{CommitToken, Key, KeyRange, LOCK_YIELDS_AFTER, StreamId, Timestamp, TxnId};
+use meridian_types::{CommitToken, Key, KeyRange, LOCK_YIELDS_AFTER, StreamId, Timestamp, TxnId, limits};
 use tokio::time::Instant;
 
 use super::store::{Store, Txn};
 use super::{ClusterState, Fault};
+use crate::options::millis;
 
 /// What to do after an operation.
 pub(super) enum After {
@@ -140,6 +141,7 @@ impl Session {
                 let listed = state.locks.as_mut().map(|locks| locks.list(request.only_waiting));
                 Ok(Some(Reply::Locks(listed.unwrap_or_default())))
             }
+            Op::Pin(request) => Ok(Some(Reply::Pinned(state.store.pin(&request)))),
             Op::Rollback(_) => {
                 self.txns.remove(&number);
                 Ok(Some(Reply::RolledBack(v1::RollbackResponse {})))
@@ -178,6 +180,11 @@ impl Session {
             transaction: Bytes::new(),
             cluster_version: version.0,
             token: Some(token(id, 0).into()),
+            max_age_ms: millis(limits::MAX_TXN_AGE),
+            pin_after_ms: state
+                .locks
+                .as_ref()
+                .map_or(0, |_| millis(limits::DEFAULT_RETENTION / 6)),
         }))
     }
 
@@ -270,7 +277,7 @@ fn can_refresh(state: &ClusterState, txn: &Txn) -> bool {
 
 /// What the answer to a read says about its snapshot.
 fn snapshot(state: &ClusterState, txn: &Txn) -> Option<v1::Snapshot> {
-    let timestamp = txn.start.filter(|_| can_refresh(state, txn))?;
+    let timestamp = txn.start.filter(|_| txn.reads_past || can_refresh(state, txn))?;
     Some(v1::Snapshot { timestamp, age_ms: 0 })
 }
 
@@ -293,6 +300,13 @@ fn read_op(state: &mut ClusterState, txn: &mut Txn, op: Op) -> KvResult<Reply> {
             Ok(Reply::Values(v1::BatchGetResponse {
                 values: values?,
                 snapshot: snapshot(state, txn),
+            }))
+        }
+        Op::FirstChange(request) if txn.changes_tables && state.locks.is_some() => {
+            let changed = store.first_change(txn, &request)?;
+            Ok(Reply::Changed(v1::FirstChangeResponse {
+                snapshot: snapshot(state, txn),
+                ..changed
             }))
         }
         Op::DeleteRange(delete) => {

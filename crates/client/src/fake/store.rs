@@ -4,18 +4,24 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_rpc::KvError;
+use meridian_rpc::convert::changed_ranges;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::v1::{AtomicRequest, BeginRequest, Isolation};
+use meridian_rpc::v1::{
+    AtomicRequest, BeginRequest, FirstChangeRequest, FirstChangeResponse, Isolation, PinRequest, PinResponse,
+};
 use meridian_types::{AtomicOperation, Key, KeyRange, Timestamp, TxnId, limits};
 
 /// The fake's clock starts at `EPOCH` and advances by `TICK` each time it is read.
 const EPOCH: u64 = 1_700_000_000_000_000_000;
 const TICK: u64 = 1_000;
+const PIN_LEASE_MS: u64 = 300_000;
 
 pub(super) struct Store {
     versions: BTreeMap<Key, Vec<(u64, Option<Bytes>)>>,
     clock: u64,
     pub(super) horizon: u64,
+    /// The pinned snapshots by their ids. They do not expire.
+    pub(super) pins: BTreeMap<u64, u64>,
     /// The commit timestamp; `None` if the transaction must never commit.
     outcomes: BTreeMap<TxnId, Option<u64>>,
 }
@@ -26,6 +32,7 @@ impl Default for Store {
             versions: BTreeMap::new(),
             clock: EPOCH,
             horizon: 0,
+            pins: BTreeMap::new(),
             outcomes: BTreeMap::new(),
         }
     }
@@ -37,6 +44,7 @@ pub(super) struct Txn {
     pub(super) generation: u64,
     pub(super) start: Option<u64>,
     pub(super) min_start: u64,
+    pub(super) reads_past: bool,
     /// The next read takes a new snapshot.
     pub(super) is_outdated: bool,
     /// The first snapshot, if there was a later one.
@@ -60,6 +68,7 @@ impl Txn {
             generation,
             start: (begin.at != 0).then_some(begin.at),
             min_start: begin.min_start,
+            reads_past: begin.at != 0,
             is_outdated: false,
             first_start: None,
             earlier: Vec::new(),
@@ -89,12 +98,50 @@ impl Store {
             }
         };
         txn.start = Some(start);
-        if start < self.horizon {
+        self.admit(start)
+    }
+
+    fn admit(&self, at: u64) -> KvResult<u64> {
+        if at < self.horizon {
             return Err(KvError::SnapshotTooOld {
                 min_start: Timestamp(self.horizon),
             });
         }
-        Ok(start)
+        Ok(at)
+    }
+
+    pub(super) fn pin(&mut self, request: &PinRequest) -> PinResponse {
+        match request.at {
+            0 => self.pins.remove(&request.id),
+            at => self.pins.insert(request.id, at),
+        };
+        PinResponse {
+            horizon: self.horizon,
+            lease_ms: PIN_LEASE_MS,
+        }
+    }
+
+    pub(super) fn first_change(
+        &mut self,
+        txn: &mut Txn,
+        request: &FirstChangeRequest,
+    ) -> KvResult<FirstChangeResponse> {
+        let (at, since) = (self.read_at(txn)?, self.admit(request.since)?);
+        let points = request.keys.iter().map(|key| KeyRange::point(Key(key.clone())));
+        let ranges = points
+            .chain(changed_ranges(request)?)
+            .filter(|range| !range.is_empty());
+        let mut keys = ranges.flat_map(|range| self.versions.range::<[u8], _>(range.bounds()));
+        let changed = keys.find_map(|(key, versions)| {
+            let (timestamp, _) = versions.iter().rfind(|(timestamp, _)| *timestamp <= at)?;
+            (*timestamp > since).then(|| (key.0.clone(), *timestamp))
+        });
+        let (key, timestamp) = changed.unwrap_or_default();
+        Ok(FirstChangeResponse {
+            key,
+            timestamp,
+            ..FirstChangeResponse::default()
+        })
     }
 
     /// The snapshot of a read.

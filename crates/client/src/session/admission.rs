@@ -137,6 +137,7 @@ fn size(op: &Op) -> usize {
         Op::ClearRange(clear) => clear.start.len() + clear.end.len(),
         Op::Savepoint(savepoint) | Op::RollbackTo(savepoint) => savepoint.name.len(),
         Op::Atomic(atomic) => atomic.key.len(),
+        Op::FirstChange(request) => keys_size(&request.keys) + spans_size(&request.spans),
         Op::Lock(request) => {
             let locks = request.locks.iter().map(|lock| lock.key.len() + 8);
             locks.sum::<usize>() + spans_size(&request.watched)
@@ -152,6 +153,7 @@ fn size(op: &Op) -> usize {
         | Op::ScanNext(_)
         | Op::Refresh(_)
         | Op::ListLocks(_)
+        | Op::Pin(_)
         | Op::Rollback(_)
         | Op::Outcome(_) => 0,
     };

@@ -35,6 +35,9 @@ pub struct CommitOptions {
     /// If another session has locked one of its keys, fail at once instead of waiting. The error is
     /// a [`Conflict`](crate::KvError::Conflict) with that key and the timestamp zero.
     pub fails_if_locked: bool,
+    /// No lock holds the commit up. Needs [`Builder::changes_tables`](crate::Builder::changes_tables)
+    /// and cluster version 5.
+    pub ignores_locks: bool,
     /// Writes that the owner of their range may repeat on a newer value, instead of reporting a
     /// conflict. Needs [`Builder::changes_tables`](crate::Builder::changes_tables).
     pub additions: Vec<Addition>,
@@ -67,6 +70,7 @@ impl TxnState {
         let options = std::mem::take(&mut locking.options);
         let own = locking.own.clone().filter(|own| own.holder().holds_any());
         request.fails_if_locked = options.fails_if_locked || (own.is_some() && self.run.is_some());
+        request.ignores_locks = options.ignores_locks;
         let locker = options.locker.or(own);
         // The transaction whose turn it is might wait for these locks.
         request.waits_for_turn &= locker.is_none();

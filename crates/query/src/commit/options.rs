@@ -36,6 +36,7 @@ pub(crate) struct CommitOptions {
 struct Extras {
     locker: Option<Locker>,
     fails_if_locked: bool,
+    ignores_locks: bool,
     earlier: Option<Box<EarlierChecks>>,
     additions: Vec<Addition>,
     addition_reads: Vec<Bytes>,
@@ -44,10 +45,12 @@ struct Extras {
 impl CommitOptions {
     pub(crate) fn new(request: CommitRequest, waits_for_turn: bool) -> Self {
         let has_hints = !(request.additions.is_empty() && request.addition_reads.is_empty());
-        let has_extras = request.locker.is_some() || request.fails_if_locked || has_hints;
+        let has_extras =
+            request.locker.is_some() || request.fails_if_locked || request.ignores_locks || has_hints;
         let extras = Extras {
             locker: request.locker,
             fails_if_locked: request.fails_if_locked,
+            ignores_locks: request.ignores_locks,
             earlier: None,
             additions: request.additions,
             addition_reads: request.addition_reads,
@@ -76,6 +79,11 @@ impl CommitOptions {
         self.extras.as_ref().is_some_and(|extras| extras.fails_if_locked)
     }
 
+    /// Whether no lock holds the commit up.
+    pub(super) fn ignores_locks(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.ignores_locks)
+    }
+
     /// Checks what the client has asked for, and adds what the transaction has collected.
     pub(super) fn complete(
         &mut self,
@@ -92,6 +100,11 @@ impl CommitOptions {
         if has_hints && !txn.options.changes_tables {
             return Err(KvError::invalid(
                 "only SQL engines send additions and their reads with a commit; use the operation Atomic",
+            ));
+        }
+        if extras.ignores_locks && !txn.options.changes_tables {
+            return Err(KvError::invalid(
+                "only the commits of SQL engines may ignore locks",
             ));
         }
         if extras.locker.is_some_and(|locker| locker.session == 0) {

@@ -181,6 +181,7 @@ fn prepare_request(
         trace: prepared.span.is_on(),
         locker: prepared.options.locker(),
         has_waited: prepared.has_waited,
+        ignores_locks: prepared.options.ignores_locks(),
         earlier: prepared.options.earlier(&part.keys, prepared.start),
     }
 }

@@ -314,6 +314,7 @@ fn decide_request(
         trace: prepared.span.is_on(),
         locker: options.locker(),
         has_waited: prepared.has_waited,
+        ignores_locks: prepared.options.ignores_locks(),
         earlier: part
             .map(|part| options.earlier(&part.keys, prepared.start))
             .unwrap_or_default(),

@@ -65,6 +65,10 @@ impl Session {
                 let listing = self.list_locks(id, request, deadline_in_ms(timeout_ms));
                 self.launch(id, listing);
             }
+            Some(Op::Pin(request)) => {
+                let pinning = self.pin(id, request, deadline_in_ms(timeout_ms));
+                self.launch(id, pinning);
+            }
             Some(Op::ScanNext(next)) => self.scan_next(id, timeout_ms, &next),
             Some(_) if self.table.may_start(txn, is_exclusive(&op)) => self.start(op),
             Some(_) => self.table.queue(txn, op),
@@ -176,7 +180,12 @@ impl Session {
         let reply = reply.map_err(Clone::clone);
         // Keep a failed `Begin` too, so that operations already sent for it get the same error.
         self.table.insert(number, begun);
-        let is_read = |op: &Op| matches!(op, Op::Get(_) | Op::BatchGet(_) | Op::Scan(_));
+        let is_read = |op: &Op| {
+            matches!(
+                op,
+                Op::Get(_) | Op::BatchGet(_) | Op::Scan(_) | Op::FirstChange(_)
+            )
+        };
         let next = self.backlog.front().filter(|next| next.txn == number);
         match (reply, next.and_then(|next| next.op.as_ref())) {
             // The client has sent a read without waiting for this reply.
@@ -257,14 +266,14 @@ impl Session {
         deadline: Instant,
     ) -> KvResult<Work> {
         let permit = self.processor.admit()?;
-        let start = |operation| {
-            let place = self.table.on_start(number, exclusive);
-            self.started(id, place, operation, Some(permit))
+        let start = |session: &mut Self, operation| {
+            let place = session.table.on_start(number, exclusive);
+            session.started(id, place, operation, Some(permit))
         };
         Ok(match op {
             Op::Get(get) => {
                 let issued = txn.issue_get(vec![get.key], get.for_update)?.numbered(id);
-                let op = start(Operation::Get);
+                let op = start(self, Operation::Get);
                 Box::pin(async move {
                     let got = issued.run_one(op.processor(), deadline).await;
                     op.finish(CompletedKind::Final, got.map(Reply::Value)).await
@@ -272,15 +281,23 @@ impl Session {
             }
             Op::BatchGet(get) => {
                 let issued = txn.issue_get(get.keys, get.for_update)?.numbered(id);
-                let op = start(Operation::BatchGet);
+                let op = start(self, Operation::BatchGet);
                 Box::pin(async move {
                     let got = issued.run_batch(op.processor(), deadline).await;
                     op.finish(CompletedKind::Final, got.map(Reply::Values)).await
                 })
             }
+            Op::FirstChange(request) => {
+                let issued = txn.issue_first_change(&self.processor, request)?;
+                let op = start(self, Operation::BatchGet);
+                Box::pin(async move {
+                    let changed = issued.run(op.processor(), deadline).await;
+                    op.finish(CompletedKind::Final, changed.map(Reply::Changed)).await
+                })
+            }
             Op::DeleteRange(range) => {
                 let spec = delete_range_spec(range)?;
-                let op = start(Operation::DeleteRange);
+                let op = start(self, Operation::DeleteRange);
                 Box::pin(async move {
                     let deleted = op.processor().delete_range(&txn, spec, deadline).await;
                     let reply = deleted.map(|deleted| Reply::Deleted(DeleteRangeResponse { deleted }));
@@ -289,7 +306,7 @@ impl Session {
             }
             Op::Atomic(request) => {
                 let atomic = Atomic::new(request)?;
-                let op = start(Operation::Atomic);
+                let op = start(self, Operation::Atomic);
                 Box::pin(async move {
                     let done = txn.run_atomic(op.processor(), atomic, deadline).await;
                     let reply = done.map(|()| Reply::Atomic(AtomicResponse {}));

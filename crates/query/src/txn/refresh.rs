@@ -72,7 +72,7 @@ impl Txn {
             ));
         }
         if !request.only_before_reads {
-            self.check_is_engine(processor, "refresh")?;
+            self.check_is_engine(processor, "refresh", ClusterVersion::LOCKS)?;
         }
         let mut state = self.lock();
         self.check(&state)?;
@@ -86,25 +86,25 @@ impl Txn {
 
     /// Lets the commit check keys from an earlier snapshot.
     pub(crate) fn check_since(&self, processor: &Processor, request: CheckRequest) -> KvResult<()> {
-        self.check_is_engine(processor, "check")?;
+        self.check_is_engine(processor, "check", ClusterVersion::LOCKS)?;
         self.change(|state| {
             state.earlier.get_or_insert_default().add(request)?;
             state.account(0)
         })
     }
 
-    fn check_is_engine(&self, processor: &Processor, operation: &str) -> KvResult<()> {
+    /// Refuses an operation that needs an SQL engine and a cluster version.
+    pub(crate) fn check_is_engine(
+        &self,
+        processor: &Processor,
+        operation: &str,
+        version: ClusterVersion,
+    ) -> KvResult<()> {
         if !self.options.changes_tables {
             return Err(KvError::invalid(format!(
                 "{operation} is for transactions of SQL engines, which begin with changes_tables"
             )));
         }
-        if !processor.has_locks() {
-            return Err(KvError::invalid(format!(
-                "{operation} needs cluster version {}: upgrade all nodes, then raise the version",
-                ClusterVersion::LOCKS
-            )));
-        }
-        Ok(())
+        processor.check_version(operation, version)
     }
 }

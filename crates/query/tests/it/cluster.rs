@@ -154,7 +154,11 @@ impl Cluster {
 
     /// Raises the cluster version to one with locks.
     pub fn with_locks(self) -> Self {
-        let raised = self.map.borrow().with_cluster_version(ClusterVersion::LOCKS);
+        self.with_version(ClusterVersion::LOCKS)
+    }
+
+    pub fn with_version(self, version: ClusterVersion) -> Self {
+        let raised = self.map.borrow().with_cluster_version(version);
         self.map.send_replace(Arc::new(raised.unwrap()));
         self
     }

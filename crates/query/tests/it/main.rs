@@ -8,6 +8,7 @@ mod cluster;
 mod commits;
 mod limits;
 mod locks;
+mod old_snapshots;
 mod programs;
 mod ranges;
 mod reads;

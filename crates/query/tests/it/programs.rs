@@ -55,14 +55,23 @@ async fn scanned(txn: &mut Txn, request: ScanRequest) -> (String, usize) {
         transaction,
         ..request
     };
+    let has_program = !request.program.is_empty();
     let mut pages = txn.client.scan(request).await.unwrap().into_inner();
-    let (mut text, mut computed) = (Vec::new(), 0);
+    let (mut text, mut computed, mut resume) = (Vec::new(), 0, Bytes::new());
     while let Some(page) = pages.message().await.unwrap() {
         assert_eq!(page.reads_further, has_further);
         computed += page.outputs.iter().map(Bytes::len).sum::<usize>();
+        let before = text.len();
         text.extend(page.outputs.concat());
         for row in page.rows {
             text.extend([&row.key[..], b"=", &row.value, b";"].concat());
+        }
+        if has_program {
+            // Each page has exactly the keys between two places at which the scan could resume.
+            let entries = text[before..].split(|byte| *byte == b';');
+            let mut keys = entries.filter_map(|entry| entry.get(..3));
+            assert!(keys.all(|key| key >= &resume[..] && (page.last || key < &page.resume[..])));
+            resume = page.resume;
         }
     }
     (String::from_utf8(text).unwrap(), computed)

@@ -22,7 +22,7 @@ fn check(since: u64, keys: &[&'static str]) -> Op {
 }
 
 /// A session in which transaction 1 of an engine has begun.
-async fn engine(cluster: &Cluster, read_only: bool) -> Session {
+pub async fn engine(cluster: &Cluster, read_only: bool) -> Session {
     let mut session = Session::open(cluster.client()).await;
     let request = BeginRequest {
         changes_tables: true,

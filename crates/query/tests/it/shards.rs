@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Txn};
 use crate::world::ReadScript;
 
 /// The first two parts overlap.
-fn parts() -> Vec<KeyRange> {
+pub fn parts() -> Vec<KeyRange> {
     [("", "h"), ("f", "p"), ("p", "")]
         .map(|(start, end)| KeyRange {
             start: start.into(),

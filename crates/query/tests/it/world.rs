@@ -310,6 +310,19 @@ impl Core {
         }
     }
 
+    fn first_change(&self, request: &v1::FirstChangeRequest, at: Timestamp) -> v1::FirstChangeResponse {
+        let keys = changed_keys(request).flat_map(|range| self.versions.range::<[u8], _>(range.bounds()));
+        let mut versions =
+            keys.flat_map(|(key, versions)| versions.iter().map(|(commit, _)| (key.0.clone(), commit.0)));
+        let changed = versions.find(|(_, commit)| (request.since + 1..=at.0).contains(commit));
+        let (key, timestamp) = changed.unwrap_or_default();
+        v1::FirstChangeResponse {
+            key,
+            timestamp,
+            ..v1::FirstChangeResponse::default()
+        }
+    }
+
     /// Goes on with the further ranges, and lists the rows if there is any program.
     fn scan_further(&self, scan: &ScanKeys, at: Timestamp) -> ScannedPage {
         let mut page = self.scan(scan.clone(), at);
@@ -380,6 +393,11 @@ impl Core {
     }
 }
 
+fn changed_keys(request: &v1::FirstChangeRequest) -> impl Iterator<Item = KeyRange> {
+    let points = request.keys.iter().map(|key| KeyRange::point(Key(key.clone())));
+    points.chain(request.spans.iter().cloned().map(KeyRange::from))
+}
+
 /// A simple evaluation for the fakes and the model of the tests.
 pub fn holds(predicate: &v1::Predicate, value: &[u8]) -> bool {
     match predicate.op() {
@@ -416,6 +434,11 @@ impl FakeStorage {
                 scan.further.last().map_or(&scan.end, |last| &last.end).clone(),
             ),
             storage_read::Read::Closed(query) => (query.start.clone(), query.end.clone()),
+            storage_read::Read::FirstChange(request) => {
+                let mut asked = changed_keys(request);
+                return assert!(asked.all(|range| self.keys.includes(&range)), "{}", self.name);
+            }
+            storage_read::Read::Pin(_) => return,
         };
         let asked = range_from_bytes(asked.0, asked.1);
         assert_eq!(
@@ -480,6 +503,10 @@ impl FakeStorage {
             storage_read::Read::Closed(_) => {
                 storage_read_reply::Result::Closed(ClosedAnswer { closed: closed.0 })
             }
+            storage_read::Read::FirstChange(request) => {
+                storage_read_reply::Result::Changed(core.first_change(&request, at))
+            }
+            storage_read::Read::Pin(_) => storage_read_reply::Result::Pinned(v1::PinResponse::default()),
         })
     }
 }

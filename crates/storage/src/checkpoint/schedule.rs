@@ -117,11 +117,14 @@ impl CheckpointScheduler {
     }
 
     /// After a start or a failed attempt the checkpoint is full, so that it counts at once. A node
-    /// that restarts often would never publish a thin one.
+    /// that restarts often would never publish a thin one. A thin one lacks pinned versions.
     fn extent(&self, applied: u64, interval: Duration) -> Extent {
         let (Some(before), Some(last)) = (self.applied_before, self.shared.checkpoints.verified()) else {
             return Extent::Full;
         };
+        if self.shared.pin_limit() != Timestamp::MAX {
+            return Extent::Full;
+        }
         let retention = self.shared.config.retention();
         Extent::choose(last.keys, applied - before, retention, interval)
     }

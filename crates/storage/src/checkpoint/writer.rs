@@ -3,7 +3,7 @@
 //! Invariants: the positions are read before the first version, so the checkpoint contains every
 //! write of the entries up to them that its horizon does not hide. The deletions of key ranges are
 //! read between both. No sweep runs until the last version is read. A thin checkpoint counts only
-//! when what it lacks has expired.
+//! when what it lacks has expired, and is not pinned.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -93,10 +93,10 @@ pub(crate) async fn write(
     let began = Instant::now();
     let checkpoint = prepare(shared, env, rng, &mut throttle, horizon).await?;
     let took = began.elapsed();
-    if !wait_until_expired(shared, horizon, &throttle).await {
+    if !wait_until_expired(shared, horizon, &throttle).await || shared.pin_limit() < horizon {
         tracing::info!(
             node = %shared.node,
-            "a thin checkpoint is discarded, because of a restore or a step of the clock: a full one follows"
+            "a thin checkpoint is discarded, because of a pin, a restore or a step of the clock: a full one follows"
         );
         discard(shared);
         return Ok(None);

@@ -15,6 +15,7 @@ use meridian_rpc::v1::GetResponse;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, RangeId, RangeMap, Timestamp, limits};
 
+use super::changes::Changes;
 use super::prefetch::Lookup;
 use super::scan::Scan;
 use crate::config::Config;
@@ -31,6 +32,7 @@ pub(super) const ROW_OVERHEAD_BYTES: usize = 24;
 pub(super) enum Job {
     Get(Get),
     Scan(Box<Scan>),
+    Changes(Box<Changes>),
 }
 
 /// The result of one chunk.
@@ -52,15 +54,19 @@ impl Job {
                 Self::Get(Get::new(get))
             }
             Read::Scan(scan) => Self::Scan(Box::new(Scan::new(scan, config)?)),
-            Read::Closed(_) => {
-                return Err(KvError::internal(
-                    "a request for the closed timestamp is not a \
-                                                             read",
-                ));
-            }
+            Read::FirstChange(request) => Self::Changes(Box::new(Changes::new(request, config)?)),
+            Read::Closed(_) | Read::Pin(_) => return Err(KvError::internal("this request is not a read")),
         };
         let ranges = job.ranges(map)?;
         Ok((job, ranges))
+    }
+
+    /// The oldest snapshot whose versions a read at `at` needs.
+    pub fn oldest(&self, at: Timestamp) -> Timestamp {
+        match self {
+            Self::Get(_) | Self::Scan(_) => at,
+            Self::Changes(changes) => at.min(changes.since),
+        }
     }
 
     /// The ranges that remain to be read.
@@ -81,6 +87,7 @@ impl Job {
                 Ok(ranges)
             }
             Self::Scan(scan) => ranges_of(map, &scan.span()),
+            Self::Changes(changes) => ranges_of(map, &changes.span()),
         }
     }
 
@@ -89,6 +96,7 @@ impl Job {
         let is_free = match self {
             Self::Get(get) => get.keys.iter().all(|key| closed.covers_key(range, at, key)),
             Self::Scan(scan) => closed.covers_keys(range, at, &scan.span()),
+            Self::Changes(changes) => closed.covers_keys(range, at, &changes.span()),
         };
         is_free || (is_broken(Rule::InFlight) && closed.reach(range) >= at)
     }
@@ -101,6 +109,7 @@ impl Job {
                 Some(KeyRange::new(Key(first.clone()), Key(last.clone()).successor()))
             }
             Self::Scan(scan) => Some(scan.span()),
+            Self::Changes(changes) => Some(changes.span()),
         }
     }
 
@@ -116,6 +125,7 @@ impl Job {
                 missing.cloned().map(Lookup::Key).collect()
             }
             Self::Scan(scan) => scan.lookups(steps),
+            Self::Changes(changes) => changes.lookups(steps),
         }
     }
 
@@ -134,6 +144,7 @@ impl Job {
         match self {
             Self::Get(get) => get.step(store, at, steps),
             Self::Scan(scan) => scan.step(store, at, steps),
+            Self::Changes(changes) => changes.step(store, at, steps),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Answers reads (R4 to R6).
 
+mod changes;
 mod connection;
 mod evaluation;
 mod job;

@@ -175,6 +175,10 @@ impl OpenReads {
                 self.reply(id, Answer::Closed(ClosedAnswer { closed: closed.0 }));
                 return Ok(false);
             }
+            Some(Read::Pin(pin)) => {
+                self.reply(id, Answer::Pinned(self.shared.pin(pin)?));
+                return Ok(false);
+            }
             Some(read) => read,
         };
         let at = Timestamp(at);
@@ -186,9 +190,9 @@ impl OpenReads {
                 now.latest
             )));
         }
-        self.shared.admit(at)?;
         let permit = self.shared.permit_read(bytes)?;
         let (job, ranges) = Job::new(read, &map, &self.shared.config)?;
+        self.shared.admit(job.oldest(at))?;
         // The span allocates, and a node with all keys refuses none.
         if self.shared.config.keys != KeyRange::all()
             && let Some(keys) = job.span()
@@ -337,7 +341,7 @@ impl OpenReads {
                     (keys, keys, SLOW_KEY * u32::try_from(keys).unwrap_or(u32::MAX))
                 }
                 // The work of a scan is hard to predict: count one chunk as a quarter of a slice.
-                Job::Scan(_) => (SLICE_STEPS, SLICE_STEPS / 4, SLOW_CHUNK),
+                Job::Scan(_) | Job::Changes(_) => (SLICE_STEPS, SLICE_STEPS / 4, SLOW_CHUNK),
             };
             let began = Instant::now();
             let stepped = reading.job.step(&*self.shared.store, reading.at, chunk);
@@ -374,7 +378,7 @@ impl OpenReads {
 
     /// Answers a read if R6 still allows it, and as soon as R4 does.
     fn done(&mut self, mut reading: Reading, answer: Answer, consulted: Consulted) {
-        if let Err(error) = self.shared.admit(reading.at) {
+        if let Err(error) = self.shared.admit(reading.job.oldest(reading.at)) {
             return self.reply(reading.id, Answer::Error(error.to_proto()));
         }
         if let Some(measured) = &mut reading.measured {

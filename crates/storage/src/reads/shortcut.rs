@@ -27,6 +27,7 @@ fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadRep
         Read::Get(get) => get.keys.len() as u64 <= MAX_KEYS,
         Read::Scan(scan) => (1..=MAX_KEYS).contains(&scan.limit) && scan.program.is_empty(),
         Read::Closed(_) => true,
+        Read::FirstChange(_) | Read::Pin(_) => false,
     };
     if !is_small || shared.shutdown.is_cancelled() {
         return None;

@@ -9,6 +9,7 @@ mod journal;
 mod other_journals;
 mod owner;
 mod peer;
+mod pins;
 mod programs;
 mod ranges;
 mod reads;

@@ -162,7 +162,7 @@ async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
             .contains("cluster version 1 (can be raised to 4)")
     );
     assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "4");
-    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 4"));
+    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 5"));
     for node in nodes_in_order(&cluster) {
         let said = refusal(&released(commit), cluster.config(), &node).await;
         assert!(said.contains("unknown field `version`"), "{node}: {said}");

@@ -159,3 +159,25 @@ async fn a_clock_that_is_set_back_does_not_stop_checkpoints() {
     busy.node.clock.set(busy.now().saturating_sub(SECOND * 86_400));
     busy.assert_next_is_full().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_thin_checkpoint_counts_while_an_older_snapshot_is_pinned() {
+    let mut busy = Busy::start(Config {
+        pin_lease_ms: 3_600_000,
+        ..Config::default()
+    });
+    busy.next_checkpoint().await;
+    let pin = Some(meridian_rpc::v1::PinRequest {
+        at: busy.now().0,
+        ..Default::default()
+    });
+    busy.run_for(660).await;
+    assert_eq!(busy.files.list().unwrap(), [CHECKPOINT, NEXT]);
+    let user = String::new();
+    busy.node
+        .shared
+        .pin(meridian_rpc::internal::UserPin { user, pin })
+        .unwrap();
+    busy.assert_next_is_full().await;
+    busy.assert_next_is_full().await;
+}

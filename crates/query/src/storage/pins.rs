@@ -1,0 +1,66 @@
+//! Passes a pin on to the storage nodes of all regions (R27). Its holder may continue in another
+//! region, and a node may be restored from the checkpoint of any other.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use meridian_rpc::error::KvResult;
+use meridian_rpc::internal::{StorageRead, UserPin, storage_read, storage_read_reply};
+use meridian_rpc::v1::PinResponse;
+use meridian_rpc::{KvError, Network};
+use meridian_types::NodeName;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{Read, StorageNodes, unexpected};
+use crate::mux::{Mux, MuxLimits};
+
+impl StorageNodes {
+    /// Adds the nodes of the other regions.
+    pub(crate) fn with_far(
+        mut self,
+        network: &Network,
+        names: &[NodeName],
+        limits: MuxLimits,
+        shutdown: &CancellationToken,
+    ) -> Self {
+        let stream = |name| {
+            Mux::new(
+                network.transport(name),
+                limits,
+                self.retry.clone(),
+                shutdown.clone(),
+            )
+        };
+        self.far = names.iter().map(stream).collect();
+        self
+    }
+
+    /// Fails only if no node accepts the pin. The others get it with a renewal.
+    pub(crate) async fn pin(&self, pin: UserPin, deadline: Instant) -> KvResult<PinResponse> {
+        let until = deadline.min(Instant::now() + self.attempt);
+        let nodes = self.nodes.iter().map(|node| &node.reads).chain(&self.far);
+        let answers = join_all(nodes.map(|node| pin_at(node, pin.clone(), until))).await;
+        let lowest = answers.into_iter().reduce(|one, other| match (one, other) {
+            (Ok(one), Ok(other)) => Ok(PinResponse {
+                horizon: one.horizon.min(other.horizon),
+                lease_ms: one.lease_ms.min(other.lease_ms),
+            }),
+            (one, other) => one.or(other),
+        });
+        lowest.unwrap_or_else(|| Err(unexpected()))
+    }
+}
+
+async fn pin_at(node: &Arc<Mux<Read>>, pin: UserPin, until: Instant) -> KvResult<PinResponse> {
+    let request = StorageRead {
+        read: Some(storage_read::Read::Pin(pin)),
+        ..StorageRead::default()
+    };
+    match node.call(request, until).await.map(|reply| reply.result) {
+        Ok(Some(storage_read_reply::Result::Pinned(answer))) => Ok(answer),
+        Ok(Some(storage_read_reply::Result::Error(error))) => Err(KvError::from_proto(&error)),
+        Ok(_) => Err(unexpected()),
+        Err(error) => Err(KvError::unavailable(format!("storage node {}", error.what()))),
+    }
+}

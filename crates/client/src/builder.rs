@@ -19,6 +19,7 @@ use crate::client::Inner;
 use crate::error::Result;
 use crate::login::Login;
 use crate::pool::{Pool, Sessions, Targets};
+use crate::resumable::Keeper;
 use crate::transport::{Security, Target};
 
 /// The default lifetime of a session. New sessions spread the load over routers that were added
@@ -55,6 +56,7 @@ pub struct Builder {
     patience: Duration,
     seed: Option<u64>,
     changes_tables: bool,
+    pin_holder: String,
 }
 
 /// An endpoint as the program names it. Addresses become targets when all options are known.
@@ -78,6 +80,7 @@ impl Default for Builder {
             patience: DEFAULT_PATIENCE,
             seed: None,
             changes_tables: false,
+            pin_holder: "a client".to_owned(),
         }
     }
 }
@@ -236,6 +239,16 @@ impl Builder {
         self
     }
 
+    /// Sets how the cluster's status names this client while it pins a snapshot. Cut to 100 bytes.
+    #[must_use]
+    pub fn pin_holder(mut self, name: impl Into<String>) -> Self {
+        self.pin_holder = name.into();
+        while self.pin_holder.len() > limits::MAX_PIN_HOLDER_BYTES {
+            self.pin_holder.pop();
+        }
+        self
+    }
+
     /// Starts connecting and returns at once. Must be called within a tokio runtime.
     ///
     /// # Errors
@@ -270,6 +283,7 @@ impl Builder {
                 tokens: Tokens::new(self.budget),
                 deadline: self.deadline,
                 changes_tables: self.changes_tables,
+                keeper: Keeper::new(self.pin_holder),
             }),
         })
     }

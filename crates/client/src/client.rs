@@ -29,6 +29,7 @@ use crate::execute::{Execute, Executed};
 use crate::options::{ScanOptions, TxnOptions};
 use crate::outcome::{Outcome, resolve};
 use crate::pool::Pool;
+use crate::resumable::Keeper;
 use crate::retries::{Retries, min_start};
 use crate::scan::Row;
 use crate::session::describe;
@@ -58,6 +59,7 @@ pub(crate) struct Inner {
     pub(crate) deadline: Duration,
     /// Whether its transactions may change the tables of SQL.
     pub(crate) changes_tables: bool,
+    pub(crate) keeper: Keeper,
 }
 
 impl Inner {

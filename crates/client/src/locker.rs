@@ -17,6 +17,7 @@ use meridian_types::{Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 use crate::client::{Client, Inner};
 use crate::error::Result;
 
+pub(crate) use calls::CallRetries;
 use held::Holder;
 
 /// A holder of locks. Made by [`Client::locker`].

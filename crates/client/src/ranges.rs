@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use meridian_rpc::v1::KeySpan;
+use meridian_rpc::v1::{KeySpan, ScanPage};
 use meridian_types::limits::{MAX_BATCH_KEYS, MAX_SCAN_RANGE_BYTES};
 
 use crate::error::Result;
@@ -71,6 +71,19 @@ impl Txn {
 impl RangesScan {
     /// The next page, which may be empty; `None` after the last.
     pub async fn next_page(&mut self) -> Result<Option<RangesPage>> {
+        Ok(self.receive().await?.map(|page| RangesPage {
+            outputs: page.outputs,
+            rows: page.rows.into_iter().map(Row::from).collect(),
+        }))
+    }
+
+    /// Whether the ranges that were requested are read, and the first key of the others.
+    pub(crate) fn progress(&self) -> (bool, Option<&Bytes>) {
+        let is_finished = self.scan.as_ref().is_none_or(Scan::is_finished);
+        (is_finished, self.left.front().map(|(start, _)| start))
+    }
+
+    pub(crate) async fn receive(&mut self) -> Result<Option<ScanPage>> {
         if self.scan.as_ref().is_some_and(Scan::is_finished) {
             self.start_next().await?;
         }
@@ -83,10 +96,7 @@ impl RangesScan {
             sent if page.reads_further => drop(self.left.drain(..sent)),
             _ => self.most_further = 0,
         }
-        Ok(Some(RangesPage {
-            outputs: page.outputs,
-            rows: page.rows.into_iter().map(Row::from).collect(),
-        }))
+        Ok(Some(page))
     }
 
     async fn start_next(&mut self) -> Result<()> {

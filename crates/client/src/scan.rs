@@ -124,13 +124,13 @@ impl Scan {
         })
     }
 
-    /// Reads to the end and returns how many rows the server counted.
-    pub(crate) async fn into_count(mut self) -> Result<u64> {
+    /// Reads to the end and returns how many rows the server counted, and in which snapshot.
+    pub(crate) async fn into_count(mut self) -> Result<(u64, Option<v1::Snapshot>)> {
+        let mut snapshot = None;
         while !self.finished {
-            self.fetch().await?;
-            self.rows.clear();
+            snapshot = self.receive().await?.snapshot;
         }
-        Ok(self.count)
+        Ok((self.count, snapshot))
     }
 
     /// Whether the last page was received.

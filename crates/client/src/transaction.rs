@@ -77,6 +77,11 @@ impl Transaction {
     /// error but [`KvError::OutcomeUnknown`] it is certain that nothing was applied. That one holds
     /// the token for [`Client::outcome`](crate::Client::outcome).
     pub async fn commit(self) -> Result<Committed> {
+        self.commit_shared().await
+    }
+
+    /// The same for a transaction that others refer to. It must be dropped afterwards.
+    pub(crate) async fn commit_shared(&self) -> Result<Committed> {
         self.txn.open.check()?;
         // A traced transaction sends its commit all the same, for the measurements in the answer.
         if self.txn.open.read_only && self.txn.open.lock().calls.is_none() {
@@ -185,6 +190,11 @@ impl Transaction {
 
     /// Rolls back. Nothing is applied, even if this returns an error.
     pub async fn rollback(self) -> Result<()> {
+        self.rollback_shared().await
+    }
+
+    /// The same for a transaction that others refer to.
+    pub(crate) async fn rollback_shared(&self) -> Result<()> {
         let rollback = Op::Rollback(RollbackRequest::default());
         self.txn.open.lock().ended = true;
         let deadline = self.txn.open.deadline();

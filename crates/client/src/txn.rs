@@ -28,6 +28,7 @@ use crate::session::{Failure, Session};
 use crate::trace::{Calls, Trace};
 
 pub(crate) use atomic::{atomic_request, atomics_unsupported};
+pub(crate) use changes::ChangeSearch;
 pub use locking::CommitOptions;
 use locking::Locking;
 
@@ -97,8 +98,16 @@ impl TimeLimit {
     }
 }
 
+/// The ages that the answer to `begin` names. Older servers name none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Terms {
+    pub(crate) max_age: Option<Duration>,
+    pub(crate) pin_after: Option<Duration>,
+}
+
 pub(crate) struct TxnState {
     pub(crate) token: CommitToken,
+    pub(crate) terms: Terms,
     snapshot: Option<Snapshot>,
     cluster_version: u32,
     /// An operation was sent that may have fixed the snapshot.
@@ -140,6 +149,11 @@ impl OpenTxn {
             if let Some(Ok(Reply::Began(began))) = &answer {
                 state.learn(began.token.as_ref());
                 state.cluster_version = began.cluster_version;
+                let age = |ms| (ms != 0).then(|| Duration::from_millis(ms));
+                state.terms = Terms {
+                    max_age: age(began.max_age_ms),
+                    pin_after: age(began.pin_after_ms),
+                };
             }
             if answer.is_some() {
                 state.began = None;
@@ -236,6 +250,7 @@ impl OpenTxn {
         };
         let state = TxnState {
             token,
+            terms: Terms::default(),
             snapshot: None,
             cluster_version: 0,
             has_read: false,
@@ -453,6 +468,11 @@ impl Txn {
 
     /// How many keys of the range have a value.
     pub async fn count(&self, range: KeyRange) -> Result<u64> {
+        Ok(self.request_count(range).await?.0)
+    }
+
+    /// The same, with the snapshot that the answer states.
+    pub(crate) async fn request_count(&self, range: KeyRange) -> Result<(u64, Option<v1::Snapshot>)> {
         let (start, end) = range_to_wire(range);
         let mut request = ScanOptions::default().keys_only().to_request(start, end);
         request.count_only = true;

@@ -115,7 +115,7 @@ async fn act(cli: Cli) -> Result<(), Failure> {
             listen,
             read_committed,
         } => {
-            let builder = Client::builder().changes_tables();
+            let builder = Client::builder().changes_tables().pin_holder("kv-cli postgres");
             let client = connect_with(builder, &global, &credentials).await?;
             or_interrupted(postgres::serve(client, listen, read_committed)).await
         }
@@ -130,7 +130,8 @@ async fn act(cli: Cli) -> Result<(), Failure> {
             .await
         }
         Action::Export(export) => {
-            let client = connect(&global, &credentials).await?;
+            let builder = Client::builder().pin_holder("kv-cli export");
+            let client = connect_with(builder, &global, &credentials).await?;
             or_interrupted(transfer::export(&client, &export, global.format)).await
         }
         Action::Status { watch: Some(every) } => {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::doctor::{self, Severity};
 use crate::output::{Format, Printer, put_bytes};
-use crate::text::{grouped, utc};
+use crate::text::{escape, grouped, utc};
 
 /// Prints the status of the whole cluster.
 pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) -> io::Result<()> {
@@ -23,6 +23,10 @@ pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) ->
             printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes))?;
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
+            let pins = pin_rows(nodes);
+            if !pins.is_empty() {
+                printer.columns(Some("\noldest pinned snapshots"), &PIN_COLUMNS, &pins)?;
+            }
             if let Some(versions) = doctor::members::Versions::of(nodes) {
                 printer.text(&format!("\n{versions}"))?;
             }
@@ -75,6 +79,14 @@ const STREAM_COLUMNS: [&str; 8] = [
     "bytes",
 ];
 const APPLIED_COLUMNS: [&str; 5] = ["stream", "node", "applied", "behind", "closed to"];
+const PIN_COLUMNS: [&str; 6] = [
+    "node",
+    "snapshot",
+    "age",
+    "holder",
+    "user",
+    "bytes held (estimate)",
+];
 
 /// Every service with its node.
 pub(crate) fn services(nodes: &[NodeStatus]) -> impl Iterator<Item = (&NodeStatus, &ServiceStatus)> {
@@ -201,6 +213,22 @@ fn applied_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     in_order(rows)
 }
 
+fn pin_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
+    let pins = services(nodes).filter_map(|(node, service)| Some((node, service.oldest_pin.as_ref()?)));
+    let rows = pins.map(|(node, pin)| {
+        let age_s = node.clock_latest.saturating_sub(pin.at) / 1_000_000_000;
+        vec![
+            node.node.clone(),
+            utc(pin.at),
+            format!("{}:{:02}:{:02}", age_s / 3_600, age_s / 60 % 60, age_s % 60),
+            escape(pin.holder.as_bytes()),
+            escape(pin.user.as_bytes()),
+            grouped(pin.held_bytes),
+        ]
+    });
+    rows.collect()
+}
+
 fn node_json(node: &NodeStatus) -> Map<String, Value> {
     let services: Vec<Value> = node.services.iter().map(service_json).collect();
     let mut fields = object(json!({
@@ -267,14 +295,24 @@ fn service_json(service: &ServiceStatus) -> Value {
         .iter()
         .map(|(name, figure)| (name.clone(), (*figure).into()))
         .collect();
-    json!({
+    let mut fields = object(json!({
         "role": service.role,
         "state": service.state,
         "streams": streams,
         "ranges": ranges,
         "applied": applied,
         "figures": figures,
-    })
+    }));
+    if let Some(pin) = &service.oldest_pin {
+        let pin = json!({
+            "at": pin.at.to_string(),
+            "holder": pin.holder,
+            "user": pin.user,
+            "estimated_held_bytes": pin.held_bytes,
+        });
+        fields.insert("oldest_pin".to_owned(), pin);
+    }
+    fields.into()
 }
 
 pub(crate) fn range_json(range: &OwnedRangeStatus) -> Map<String, Value> {

@@ -22,6 +22,7 @@ mod store;
 mod tasks;
 mod temp_files;
 mod token;
+mod transaction;
 mod users;
 
 use std::io;

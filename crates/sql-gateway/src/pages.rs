@@ -2,26 +2,18 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_client::{RangesScan, Row, Scan};
+use meridian_client::{ResumableScan, Row};
 use meridian_sql::SqlResult;
 use meridian_sql::store::{KeyValue, Pages, ProgramPage, ProgramPages};
 
-use crate::store::error;
+use crate::store::read_error;
 
-pub(crate) struct ClientPages(pub(crate) Scan);
+pub(crate) struct ClientPages(pub(crate) ResumableScan);
 
 impl Pages for ClientPages {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
-        async move { self.0.next_page().await.map(entries).map_err(error) }.boxed()
-    }
-}
-
-pub(crate) struct RangesPages(pub(crate) RangesScan);
-
-impl Pages for RangesPages {
-    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
         async move {
-            while let Some(page) = self.0.next_page().await.map_err(error)? {
+            while let Some(page) = self.0.next_page().await.map_err(read_error)? {
                 if !page.rows.is_empty() {
                     return Ok(entries(page.rows));
                 }
@@ -32,10 +24,10 @@ impl Pages for RangesPages {
     }
 }
 
-impl ProgramPages for RangesPages {
+impl ProgramPages for ClientPages {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
         async move {
-            let page = self.0.next_page().await.map_err(error)?;
+            let page = self.0.next_page().await.map_err(read_error)?;
             Ok(page.map(|page| ProgramPage {
                 outputs: page.outputs,
                 entries: entries(page.rows),

@@ -144,7 +144,8 @@ async fn launch(
 /// A client that calls the query processors as this node, so that it may change tables. The one in
 /// the same process is called directly.
 fn client(config: &Config, env: &Env) -> Result<Client, meridian_client::Error> {
-    let mut builder = Client::builder().changes_tables().sessions(STREAMS);
+    let builder = Client::builder().changes_tables().sessions(STREAMS);
+    let mut builder = builder.pin_holder(format!("SQL node {}", env.node));
     for node in &config.near {
         builder = builder.transport(node.0.clone(), env.network.transport(node));
     }

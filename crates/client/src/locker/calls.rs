@@ -59,14 +59,14 @@ pub(super) fn error_of(failure: Failure) -> (KvError, bool) {
 
 /// The retries of one call, until the client's deadline. They do not draw on the retry budget,
 /// because a takeover would then fail all waiters at once.
-pub(super) struct CallRetries<'a> {
+pub(crate) struct CallRetries<'a> {
     client: &'a Inner,
     deadline: Instant,
     backoff: Backoff,
 }
 
 impl<'a> CallRetries<'a> {
-    pub(super) fn new(client: &'a Inner) -> Self {
+    pub(crate) fn new(client: &'a Inner) -> Self {
         Self {
             client,
             deadline: Instant::now() + client.deadline,
@@ -80,7 +80,7 @@ impl<'a> CallRetries<'a> {
     }
 
     /// Waits before the next try. Returns the error if there should be none.
-    pub(super) async fn pause(&mut self, failure: Failure) -> Result<()> {
+    pub(crate) async fn pause(&mut self, failure: Failure) -> Result<()> {
         let (error, is_temporary) = error_of(failure);
         self.client.pool.health.failed(&error);
         let delay = self.client.random.delay(&mut self.backoff, error.retry_after());

@@ -8,6 +8,7 @@ mod operations;
 mod overload;
 mod read_ahead;
 mod reconnect;
+mod resumable;
 mod retries;
 
 use meridian_client::fake::FakeCluster;

@@ -1,17 +1,16 @@
 //! `export`: writes the records of one snapshot to a file.
 //!
-//! A transaction may last five minutes and an export longer. So it reads in several read-only
-//! transactions at the same timestamp, as long as the cluster keeps the old versions.
+//! A transaction may last five minutes and an export longer. So it reads in a resumable one, which
+//! also pins its snapshot.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
 use meridian_client::{
-    Client, Error, Execute, Key, KeyRange, KvError, Row, ScanOptions, Timestamp, TxnOptions,
+    Client, Error, Execute, Key, KeyRange, KvError, ResumableScan, Row, ScanOptions, Timestamp, TxnOptions,
 };
-use meridian_types::{TABLES_PREFIX, is_table_key, limits};
-use tokio::time::Instant;
+use meridian_types::{TABLES_PREFIX, is_table_key};
 
 use crate::args::Export;
 use crate::failure::{Code, Failure};
@@ -21,8 +20,6 @@ use crate::transfer::Layout;
 use crate::transfer::progress::Progress;
 use crate::transfer::target::Target;
 
-/// The age at which a transaction is replaced by the next one.
-const TXN_AGE: Duration = Duration::from_secs(limits::MAX_TXN_AGE.as_secs() / 2);
 /// The export fails after this many errors without a new record in between.
 const MAX_ERRORS: u32 = 5;
 
@@ -57,36 +54,43 @@ pub async fn export(client: &Client, args: &Export, format: Option<Format>) -> R
 /// Copies the current records of the range. Returns the timestamp of the snapshot.
 async fn copy(
     client: &Client,
-    mut range: KeyRange,
+    range: KeyRange,
     sink: &mut Sink,
     progress: &mut Progress,
 ) -> Result<Timestamp, Failure> {
     let at = current_snapshot(client, &range).await?;
+    let snapshot = client.begin_resumable(TxnOptions::at(at)).await?;
+    let mut scan = snapshot.scan(range, ScanOptions::default()).await?;
+    let copied = async {
+        while let Some(rows) = next_rows(&mut scan, at).await? {
+            sink.write(&rows).await?;
+            let bytes = rows.iter().map(|row| (row.key.0.len() + row.value.len()) as u64);
+            progress.add(rows.len() as u64, bytes.sum(), sink.bytes);
+        }
+        Ok(at)
+    };
+    let copied = copied.await;
+    snapshot.close().await;
+    copied
+}
+
+/// The next page, after some retries if need be.
+async fn next_rows(scan: &mut ResumableScan, at: Timestamp) -> Result<Option<Vec<Row>>, Failure> {
     let mut failures = 0;
     loop {
-        let before = progress.records();
-        let error = match copy_some(client, at, &mut range, sink, progress).await {
-            Ok(true) => return Ok(at),
-            Ok(false) => continue,
-            Err(Stopped::Output(failure)) => return Err(failure),
-            Err(Stopped::Cluster(error)) => error,
-        };
-        if let Error::Kv(KvError::SnapshotTooOld { .. }) = &error {
-            return Err(Failure::new(
-                Code::Failed,
-                format!(
+        match scan.next_page().await {
+            Ok(page) => return Ok(page.map(|page| page.rows)),
+            Err(Error::Kv(KvError::SnapshotTooOld { .. })) => {
+                let what = format!(
                     "the export took too long: the cluster no longer keeps the versions of its snapshot {at}"
-                ),
-            )
-            .advise("export in parts with --prefix, or let the cluster keep old versions for longer"));
-        }
-        failures = if progress.records() > before {
-            1
-        } else {
-            failures + 1
-        };
-        if !error.is_retryable() || failures > MAX_ERRORS {
-            return Err(error.into());
+                );
+                return Err(Failure::new(Code::Failed, what).advise(
+                    "export in parts with --prefix. Long snapshots need cluster version 5, free disk space on \
+                     the storage nodes, and an age below their max_pin_age_ms",
+                ));
+            }
+            Err(error) if error.is_retryable() && failures < MAX_ERRORS => failures += 1,
+            Err(error) => return Err(error.into()),
         }
         tokio::time::sleep(Duration::from_millis(50) * (1 << failures)).await;
     }
@@ -100,46 +104,6 @@ async fn current_snapshot(client: &Client, range: &KeyRange) -> Result<Timestamp
     };
     let read = client.execute(&Execute::new().get(key)).await?;
     Ok(read.committed.token.start)
-}
-
-/// Why copying stopped: an error of the cluster can be retried, one of the output cannot.
-enum Stopped {
-    Cluster(Error),
-    Output(Failure),
-}
-
-impl From<Error> for Stopped {
-    fn from(error: Error) -> Self {
-        Self::Cluster(error)
-    }
-}
-
-/// Copies until the end of the range (returns true), or until the transaction is getting old. Moves
-/// the start of `range` behind the copied records.
-async fn copy_some(
-    client: &Client,
-    at: Timestamp,
-    range: &mut KeyRange,
-    sink: &mut Sink,
-    progress: &mut Progress,
-) -> Result<bool, Stopped> {
-    let began = Instant::now();
-    let txn = client.begin(TxnOptions::at(at)).await?;
-    let mut scan = txn.scan(range.clone(), ScanOptions::default()).await?;
-    while began.elapsed() < TXN_AGE {
-        let rows = scan.next_page().await?;
-        let Some(last) = rows.last() else {
-            return Ok(true);
-        };
-        sink.write(&rows).await.map_err(Stopped::Output)?;
-        let bytes = rows
-            .iter()
-            .map(|row| (row.key.0.len() + row.value.len()) as u64)
-            .sum();
-        range.start = last.key.successor();
-        progress.add(rows.len() as u64, bytes, sink.bytes);
-    }
-    Ok(false)
 }
 
 /// Writes rows in the layout of the file.

@@ -90,11 +90,6 @@ impl Progress {
         )
     }
 
-    /// Records done.
-    pub fn records(&self) -> u64 {
-        self.records
-    }
-
     fn rate(&self) -> u64 {
         (self.records as f64 / self.began.elapsed().as_secs_f64().max(1e-3)) as u64
     }

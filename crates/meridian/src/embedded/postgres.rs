@@ -52,7 +52,11 @@ impl Cluster {
             address,
         } in sockets
         {
-            let client = self.builder_in(&region).changes_tables().connect_lazy();
+            let client = self
+                .builder_in(&region)
+                .changes_tables()
+                .pin_holder(format!("SQL in {region}"))
+                .connect_lazy();
             let client = client.map_err(|error| Error::Usage(error.to_string()))?;
             let (access, tls) = match &self.inner.security {
                 Some(Security { access, tls, .. }) => (Some(access.clone()), Some(tls.clone())),

@@ -208,6 +208,7 @@ pub const SYSTEM_ERROR: &str = "58000";
 pub const IO_ERROR: &str = "58030";
 pub const UNDEFINED_FILE: &str = "58P01";
 pub const DUPLICATE_FILE: &str = "58P02";
+pub const SNAPSHOT_TOO_OLD: &str = "72000";
 pub const PLPGSQL_ERROR: &str = "P0000";
 pub const RAISE_EXCEPTION: &str = "P0001";
 pub const NO_DATA_FOUND: &str = "P0002";

@@ -80,7 +80,7 @@ async fn a_pin_keeps_a_snapshot_and_its_changes_until_it_ends() {
 }
 
 #[tokio::test]
-async fn a_search_for_changes_waits_for_the_closure() {
+async fn a_search_for_changes_waits_for_the_closure_and_the_clock() {
     let world = world();
     let node = world.start(world.config());
     let mut reader = node.reader().await;
@@ -89,6 +89,8 @@ async fn a_search_for_changes_waits_for_the_closure() {
     assert!(reader.is_unanswered(ids[0], Duration::from_millis(20)).await);
     world.commit(NOW - 50, &[("k", Some("2"))]);
     world.close(NOW);
+    assert!(reader.is_unanswered(ids[0], Duration::from_millis(20)).await);
+    world.clock.advance(Duration::from_secs(1));
     let changed = reader.answer(ids[0]).await;
     assert!(matches!(changed, Ok(Answer::Changed(change)) if change.timestamp == NOW - 50));
 }

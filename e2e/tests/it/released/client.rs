@@ -17,8 +17,9 @@ use meridian_client::{
     AccessChange, Addition, AtomicOperation, Builder, Client, CommitOptions, CommitToken, Committed, Error,
     Execute, Executed, Grant, Hop, HopKind, Isolation, Key, KeyRange, KvError, Lock, LockEntry, LockMode,
     LockOutcome, LockRequest, LockWait, LockWaiting, Locker, LockerId, NumberEncoding, Outcome, Predicate,
-    RangeChange, RangesPage, RangesRequest, RangesScan, Result, RetryBudget, Row, Scan, ScanOptions,
-    Snapshot, Timestamp, Trace, Transaction, Txn, TxnId, TxnOptions, Versioned, password_verifier,
+    RangeChange, RangesPage, RangesRequest, RangesScan, Result, Resumable, ResumableScan, RetryBudget, Row,
+    Scan, ScanOptions, Snapshot, Timestamp, Trace, Transaction, Txn, TxnId, TxnOptions, Versioned,
+    password_verifier,
 };
 
 fn builders(client: &Client, budget: RetryBudget) -> Result<Builder> {
@@ -197,6 +198,31 @@ async fn checks(txn: &Txn) -> Result<()> {
     let _: (Option<Locker>, bool, Vec<Addition>, Vec<Key>) =
         (locker, fails_if_locked, additions, addition_reads);
     Txn::set_commit_options(txn, CommitOptions::default());
+    Ok(())
+}
+
+async fn long_transactions(builder: Builder, txn: &Txn) -> Result<()> {
+    let client = Builder::pin_holder(builder, "report").connect().await?;
+    let CommitOptions { ignores_locks, .. } = CommitOptions::default();
+    let _: bool = ignores_locks;
+    let (since, keys, ranges) = (Timestamp::ZERO, vec![Key::from("key")], vec![KeyRange::all()]);
+    let _: Option<(Key, Timestamp)> = Txn::first_change(txn, since, keys.clone(), ranges.clone()).await?;
+    let long: Resumable = Client::begin_resumable(&client, TxnOptions::default()).await?;
+    let _: Option<(Key, Timestamp)> = Resumable::first_change(&long, since, keys, ranges).await?;
+    let _: Vec<Option<Bytes>> = Resumable::batch_get(&long, &[Bytes::from("key")]).await?;
+    let _: u64 = Resumable::count(&long, &KeyRange::all()).await?;
+    let _: ResumableScan = Resumable::scan(&long, KeyRange::all(), ScanOptions::default()).await?;
+    let mut scan = Resumable::scan_ranges(&long, RangesRequest::default()).await?;
+    let _: Option<RangesPage> = ResumableScan::next_page(&mut scan).await?;
+    Resumable::refresh(&long, since).await?;
+    let _: (Option<Timestamp>, u32) = (Resumable::snapshot(&long), Resumable::cluster_version(&long));
+    let _: (bool, Option<Txn>) = (Resumable::is_suspended(&long), Resumable::try_attach(&long));
+    let _: Txn = Resumable::attach(&long).await?;
+    Resumable::set_commit_options(&long, CommitOptions::default());
+    let _: Committed = Resumable::commit(&long).await?;
+    Resumable::rollback(&long).await?;
+    Resumable::end(&long);
+    Resumable::close(long).await;
     Ok(())
 }
 

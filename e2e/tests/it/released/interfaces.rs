@@ -129,7 +129,7 @@ fn the_client_library_keeps_every_public_item() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
     let exported = exported(&fs::read_to_string(root.join("client/src/lib.rs")).unwrap());
     let mut items = exported.clone();
-    let client = ["client/src", "client/src/txn"]
+    let client = ["client/src", "client/src/resumable", "client/src/txn"]
         .into_iter()
         .flat_map(|directory| fs::read_dir(root.join(directory)).unwrap())
         .map(|entry| entry.unwrap().path());

@@ -1,0 +1,202 @@
+//! A transaction that outlives its transactions in query processors, as long as it only reads.
+//!
+//! ```text
+//!            idle, old or lost             read
+//! open ──────────────────────> suspended <──────> reads its snapshot with `at`
+//!  │ ^                             │
+//!  │ └────── refresh, then read ───┘
+//!  └── attach ──> attached: lives and ends with that one transaction
+//! ```
+//! Invariants: all reads between two refreshes have one snapshot. Changes are sent only to a
+//! transaction that has itself read the last snapshot, so its commit checks them from there.
+
+mod keeper;
+mod scan;
+mod state;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_rpc::KvError;
+use meridian_types::{Key, KeyRange, Timestamp};
+
+use crate::client::Client;
+use crate::error::Result;
+use crate::options::TxnOptions;
+use crate::transaction::Committed;
+use crate::txn::{ChangeSearch, CommitOptions, Txn, check_key};
+use state::{Shared, Source, suspended};
+
+pub(crate) use keeper::Keeper;
+pub use scan::ResumableScan;
+
+/// A transaction whose snapshot can last for hours. Made by [`Client::begin_resumable`].
+///
+/// Until it is [attached](Self::attach), it holds nothing in a query processor after a few idle
+/// seconds, and continues when one is lost. From cluster version 5 on, the client pins its first
+/// snapshot beyond the retention until it is dropped, which also rolls it back.
+///
+/// This holds if it reads [the past](TxnOptions::at), or if the client [changes
+/// tables](crate::Builder::changes_tables) and the cluster version is at least 5. Otherwise it has
+/// the limits of any transaction.
+pub struct Resumable {
+    shared: Arc<Shared>,
+}
+
+impl Client {
+    /// Begins a [`Resumable`] transaction.
+    pub async fn begin_resumable(&self, options: TxnOptions) -> Result<Resumable> {
+        let shared = Shared::begin(self.inner.clone(), options).await?;
+        Ok(Resumable { shared })
+    }
+}
+
+impl Resumable {
+    /// As [`Txn::batch_get`].
+    pub async fn batch_get(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+        keys.iter().try_for_each(|key| check_key(&Key(key.clone())))?;
+        if let Some(key) = keys.first() {
+            self.shared.note_readable(|| KeyRange::point(Key(key.clone())));
+        }
+        let read = |source: Arc<Source>| async move { source.txn.request_values(keys).await };
+        self.shared.read(read).await
+    }
+
+    /// As [`Txn::count`].
+    pub async fn count(&self, range: &KeyRange) -> Result<u64> {
+        self.shared.note_readable(|| range.clone());
+        let count = |source: Arc<Source>| async move { source.txn.request_count(range.clone()).await };
+        self.shared.read(count).await
+    }
+
+    /// As [`Txn::first_change`].
+    pub async fn first_change(
+        &self,
+        since: Timestamp,
+        keys: Vec<Key>,
+        ranges: Vec<KeyRange>,
+    ) -> Result<Option<(Key, Timestamp)>> {
+        let mut search = ChangeSearch::new(since, keys, ranges);
+        loop {
+            let rest = &search;
+            let ask = |source: Arc<Source>| async move {
+                let answer = source.txn.request_change(rest.request()).await?;
+                let snapshot = answer.snapshot;
+                Ok((answer, snapshot))
+            };
+            let answer = self.shared.read(ask).await?;
+            let change = search.absorb(answer);
+            if change.is_some() || search.is_done() {
+                return Ok(change);
+            }
+        }
+    }
+
+    /// As [`Txn::refresh`]. If it is suspended, the next read begins a transaction that can commit.
+    pub async fn refresh(&self, min_start: Timestamp) -> Result<()> {
+        if self.shared.has_scan_without_snapshot() {
+            // The scan could not be resumed otherwise.
+            self.batch_get(&[]).await?;
+        }
+        self.shared.refresh(min_start).await
+    }
+
+    /// The snapshot of the last read, as [`Txn::snapshot`].
+    pub fn snapshot(&self) -> Option<Timestamp> {
+        self.shared.lock().snapshot()
+    }
+
+    /// As [`Txn::cluster_version`].
+    pub fn cluster_version(&self) -> u32 {
+        self.shared.lock().cluster_version()
+    }
+
+    /// Whether the transaction that has taken its snapshot has ended, or soon will. It still reads,
+    /// but cannot be attached.
+    pub fn is_suspended(&self) -> bool {
+        self.shared.lock().is_suspended()
+    }
+
+    /// Its transaction in the query processor, for writes and checks. From now on it is never
+    /// suspended or resumed.
+    ///
+    /// # Errors
+    /// [`KvError::Aborted`] if it is suspended.
+    pub async fn attach(&self) -> Result<Txn> {
+        loop {
+            if let Some(txn) = self.try_attach() {
+                return Ok(txn);
+            }
+            if self.is_suspended() {
+                return Err(match self.shared.options.read_only {
+                    true => KvError::ReadOnly.into(),
+                    false => suspended(),
+                });
+            }
+            // Nothing was read, so another transaction serves as well.
+            let source = self.shared.source(&self.shared.view(), true).await?;
+            source.txn.open.check()?;
+        }
+    }
+
+    /// Like [`Self::attach`], but `None` also if it would have to begin a transaction.
+    pub fn try_attach(&self) -> Option<Txn> {
+        self.shared.lock().attach()
+    }
+
+    /// As [`Txn::set_commit_options`].
+    pub fn set_commit_options(&self, options: CommitOptions) {
+        self.shared.lock().commit_options = Some(Box::new(options));
+    }
+
+    /// As [`Transaction::commit`](crate::Transaction::commit). It ends in any case.
+    ///
+    /// # Errors
+    /// Also those of [`Self::attach`].
+    pub async fn commit(&self) -> Result<Committed> {
+        let attached = self.attach().await;
+        let options = self.shared.lock().commit_options.take();
+        let source = self.shared.end();
+        attached?;
+        let source = source.ok_or_else(suspended)?;
+        if let Some(options) = options {
+            source.txn.set_commit_options(*options);
+        }
+        source.txn.commit_shared().await
+    }
+
+    /// Rolls back, and waits until the query processor has. Nothing is applied, even after an error.
+    pub async fn rollback(&self) -> Result<()> {
+        match self.shared.end() {
+            Some(source) => source.txn.rollback_shared().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Rolls back without waiting.
+    pub fn end(&self) {
+        self.shared.end();
+    }
+
+    /// Rolls back, and waits until its pin is released. For a program that exits next.
+    pub async fn close(self) {
+        let client = self.shared.client.clone();
+        drop(self);
+        client.keeper.tend(&client).await;
+    }
+}
+
+impl Drop for Resumable {
+    fn drop(&mut self) {
+        self.end();
+        self.shared.client.keeper.remove(self.shared.id);
+    }
+}
+
+impl std::fmt::Debug for Resumable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Resumable")
+            .field("snapshot", &self.snapshot())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,230 @@
+//! Scans that continue in another transaction, after the last key that they have returned.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+
+use bytes::Bytes;
+use meridian_rpc::v1;
+use meridian_types::{Key, KeyRange};
+
+use super::Resumable;
+use super::state::{Shared, Source, View, suspended};
+use crate::error::Result;
+use crate::options::ScanOptions;
+use crate::ranges::{RangesPage, RangesRequest, RangesScan};
+use crate::scan::{Row, Scan};
+use crate::txn::Txn;
+
+/// The pages of a scan of a [`Resumable`] transaction. It keeps its snapshot after a refresh, and
+/// may be read on after an error.
+pub struct ResumableScan {
+    shared: Arc<Shared>,
+    view: Arc<View>,
+    /// Its number among the scans of a source.
+    id: u64,
+    source: Weak<Source>,
+    request: Request,
+    position: Position,
+    /// How many rows it has returned.
+    rows: u64,
+}
+
+enum Request {
+    One(KeyRange, ScanOptions),
+    Many(RangesRequest),
+}
+
+/// Where a scan continues.
+enum Position {
+    Start,
+    /// The first key of the rest, or in reverse the end of the rest.
+    Border(Bytes),
+    /// Only its open scan knows: it sees own writes, or the server is too old to tell.
+    Unknown,
+    End,
+}
+
+/// A scan in a query processor.
+pub(super) enum OpenScan {
+    One(Scan),
+    Many(RangesScan),
+}
+
+impl Resumable {
+    /// As [`Txn::scan`].
+    pub async fn scan(&self, range: KeyRange, options: ScanOptions) -> Result<ResumableScan> {
+        self.shared.note_readable(|| range.clone());
+        self.start(options.for_update, Request::One(range, options)).await
+    }
+
+    /// As [`Txn::scan_ranges`].
+    pub async fn scan_ranges(&self, request: RangesRequest) -> Result<ResumableScan> {
+        self.start(request.for_update, Request::Many(request)).await
+    }
+
+    async fn start(&self, for_update: bool, request: Request) -> Result<ResumableScan> {
+        if for_update {
+            self.attach().await?;
+        }
+        let id = {
+            let mut state = self.shared.lock();
+            state.next_scan += 1;
+            state.next_scan
+        };
+        let mut scan = ResumableScan {
+            shared: self.shared.clone(),
+            view: self.shared.view(),
+            id,
+            source: Weak::new(),
+            request,
+            position: Position::Start,
+            rows: 0,
+        };
+        let mut retries = None;
+        loop {
+            let source = self.shared.source(&scan.view, true).await?;
+            match scan.open(&source.txn).await {
+                Ok(open) => {
+                    if self.shared.lock().is_attached {
+                        scan.position = Position::Unknown;
+                    }
+                    scan.park(&source, open);
+                    return Ok(scan);
+                }
+                Err(error) => Box::pin(self.shared.recover(&source, error, &mut retries)).await?,
+            }
+        }
+    }
+}
+
+impl ResumableScan {
+    /// The next page, which may be empty; `None` after the last.
+    pub async fn next_page(&mut self) -> Result<Option<RangesPage>> {
+        let (shared, mut retries) = (self.shared.clone(), None);
+        while !matches!(self.position, Position::End) {
+            let (source, open) = match (self.unpark(), &self.position) {
+                (Some((source, open)), _) => (source, Some(open)),
+                (None, Position::Unknown) => return Err(suspended()),
+                (None, _) => (shared.source(&self.view, false).await?, None),
+            };
+            match self.receive(&source, open).await {
+                Ok(None) => self.position = Position::End,
+                Ok(Some((open, page))) if shared.accepts(&self.view, &source, page.snapshot) => {
+                    self.advance(&open, &page);
+                    if !matches!(self.position, Position::End) {
+                        self.park(&source, open);
+                    }
+                    let (outputs, rows) = (page.outputs, page.rows.into_iter().map(Row::from).collect());
+                    return Ok(Some(RangesPage { outputs, rows }));
+                }
+                Ok(_) => {}
+                Err(error) => Box::pin(shared.recover(&source, error, &mut retries)).await?,
+            }
+        }
+        Ok(None)
+    }
+
+    /// `None`: no range has keys.
+    async fn receive(
+        &self,
+        source: &Source,
+        open: Option<OpenScan>,
+    ) -> Result<Option<(OpenScan, v1::ScanPage)>> {
+        let mut open = match open {
+            Some(open) => open,
+            None => Box::pin(self.open(&source.txn)).await?,
+        };
+        let page = match &mut open {
+            OpenScan::One(scan) => scan.receive().await?,
+            OpenScan::Many(scan) => match scan.receive().await? {
+                Some(page) => page,
+                None => return Ok(None),
+            },
+        };
+        Ok(Some((open, page)))
+    }
+
+    /// Begins to scan the rest.
+    async fn open(&self, txn: &Txn) -> Result<OpenScan> {
+        let border = match &self.position {
+            Position::Border(border) => Some(border),
+            _ => None,
+        };
+        match &self.request {
+            Request::One(range, options) => {
+                let (mut range, mut options) = (range.clone(), options.clone());
+                match border.cloned().map(Key) {
+                    Some(border) if options.reverse => range.end = Some(border),
+                    Some(border) => range.start = border,
+                    None => {}
+                }
+                options.limit = options.limit.map(|limit| limit.saturating_sub(self.rows));
+                txn.scan(range, options).await.map(OpenScan::One)
+            }
+            Request::Many(request) => {
+                let mut request = request.clone();
+                if let Some(border) = border {
+                    // Ranges before the border become empty, and are left out.
+                    let passed = request.ranges.iter_mut().filter(|(start, _)| start < border);
+                    passed.for_each(|(start, _)| *start = border.clone());
+                }
+                txn.scan_ranges(request).await.map(OpenScan::Many)
+            }
+        }
+    }
+
+    fn advance(&mut self, open: &OpenScan, page: &v1::ScanPage) {
+        self.rows += page.rows.len() as u64;
+        let (is_reverse, limit) = match &self.request {
+            Request::One(_, options) => (options.reverse, options.limit),
+            Request::Many(_) => (false, None),
+        };
+        let (is_finished, next_range) = match open {
+            OpenScan::One(scan) => (scan.is_finished(), None),
+            OpenScan::Many(scan) => scan.progress(),
+        };
+        let is_full = limit.is_some_and(|limit| (1..=self.rows).contains(&limit));
+        self.position = match (next_range.filter(|_| is_finished), page.rows.last()) {
+            (None, _) if is_finished || is_full => Position::End,
+            _ if matches!(self.position, Position::Unknown) => return,
+            (Some(start), _) => Position::Border(start.clone()),
+            _ if !page.resume.is_empty() => Position::Border(page.resume.clone()),
+            (_, Some(last)) if is_reverse => Position::Border(last.key.clone()),
+            (_, Some(last)) => Position::Border(Key(last.key.clone()).successor().0),
+            _ if page.outputs.is_empty() => return,
+            _ => Position::Unknown,
+        };
+    }
+
+    fn park(&mut self, source: &Arc<Source>, open: OpenScan) {
+        scans(source).insert(self.id, open);
+        self.source = Arc::downgrade(source);
+    }
+
+    fn unpark(&mut self) -> Option<(Arc<Source>, OpenScan)> {
+        let source = std::mem::take(&mut self.source).upgrade()?;
+        let open = scans(&source).remove(&self.id)?;
+        Some((source, open))
+    }
+}
+
+fn scans(source: &Source) -> MutexGuard<'_, BTreeMap<u64, OpenScan>> {
+    source.scans.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Drop for ResumableScan {
+    fn drop(&mut self) {
+        // The scan ends before its transaction.
+        if let Some((_source, open)) = self.unpark() {
+            drop(open);
+        }
+    }
+}
+
+impl std::fmt::Debug for ResumableScan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ResumableScan")
+            .field("rows", &self.rows)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,310 @@
+//! A transaction of the engine's store. Until it sends a change or a check, it is a mere snapshot,
+//! which the client library suspends, resumes and pins.
+
+use std::any::Any;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use futures::{FutureExt, TryFutureExt};
+use meridian_client::{
+    Client, CommitOptions, Error, Hop, Isolation, Key, KeyRange, Locker, RangesRequest, Resumable,
+    ScanOptions, Timestamp, Txn, TxnOptions,
+};
+use meridian_sql::error::state;
+use meridian_sql::store::{self, Begin, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation};
+use meridian_sql::{SqlError, SqlResult};
+use meridian_types::{ClusterVersion, limits};
+
+use crate::pages::ClientPages;
+use crate::store::{error, exceeds_limit, read_error};
+use crate::token::token_text;
+
+/// For a transaction that cannot be suspended. PostgreSQL has no limit.
+const IDLE_TIMEOUT: Duration = limits::MAX_TXN_AGE;
+/// How many keys one request reads, if their values fit into its answer.
+const BATCH: usize = 1_000;
+/// So many values of the largest size fit into an answer.
+const SAFE_BATCH: usize = 8;
+
+pub(crate) struct ClientTransaction {
+    txn: Resumable,
+    /// Keeps the measurements after the commit.
+    traced: Option<Txn>,
+    /// Without writes there is nothing to commit: what was read is one snapshot. But the cluster
+    /// must know the outcome of a transaction whose token was asked for. Set before a change is
+    /// sent, so that the commit fails if the change could not be.
+    needs_commit: AtomicBool,
+    has_ended: AtomicBool,
+}
+
+impl ClientTransaction {
+    pub(crate) async fn begin(client: &Client, begin: Begin) -> SqlResult<Self> {
+        let options = TxnOptions {
+            isolation: match begin.serializable {
+                true => Isolation::Serializable,
+                false => Isolation::Snapshot,
+            },
+            read_only: begin.read_only,
+            idle_timeout: Some(IDLE_TIMEOUT),
+            min_start: begin.min_start.map(Timestamp),
+            at: begin.at.map(Timestamp),
+            trace: begin.is_traced,
+            ..TxnOptions::default()
+        };
+        let txn = client.begin_resumable(options).await.map_err(error)?;
+        let traced = begin.is_traced.then(|| txn.try_attach()).flatten();
+        Ok(Self {
+            needs_commit: AtomicBool::new(traced.is_some()),
+            has_ended: AtomicBool::new(false),
+            traced,
+            txn,
+        })
+    }
+
+    /// Sends a change.
+    fn change<'a, T, F>(&'a self, send: impl FnOnce(Txn) -> F + Send + 'a) -> BoxFuture<'a, SqlResult<T>>
+    where
+        F: Future<Output = Result<T, Error>> + Send + 'a,
+    {
+        async move {
+            self.needs_commit.store(true, Relaxed);
+            let txn = self.txn.attach().await.map_err(error)?;
+            send(txn).await.map_err(error)
+        }
+        .boxed()
+    }
+
+    /// Reads in large batches, and in smaller ones when an answer would be too large.
+    async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut found = Vec::with_capacity(keys.len());
+        let mut most = BATCH;
+        while let Some(batch) = keys[found.len()..].chunks(most).next() {
+            match self.txn.batch_get(batch).await {
+                Ok(values) => found.extend(values),
+                Err(error) if exceeds_limit(&error) && batch.len() > SAFE_BATCH => {
+                    most = SAFE_BATCH.max(batch.len() / 4);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+
+    async fn open_ranges(&self, request: RangesRequest) -> SqlResult<Box<ClientPages>> {
+        self.needs_commit.fetch_or(request.for_update, Relaxed);
+        let pages = self.txn.scan_ranges(request).await.map_err(read_error)?;
+        Ok(Box::new(ClientPages(pages)))
+    }
+}
+
+/// Reads in small batches, all at once. The commit checks the keys.
+async fn read_for_update(txn: Txn, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Error> {
+    if let [key] = &keys[..] {
+        return Ok(vec![txn.get_checked(Key(key.clone())).await?]);
+    }
+    let read = |batch: &[Bytes]| txn.batch_get_checked(batch.iter().cloned().map(Key).collect::<Vec<_>>());
+    let mut found = Vec::with_capacity(keys.len());
+    for values in join_all(keys.chunks(SAFE_BATCH).map(read)).await {
+        found.extend(values?);
+    }
+    Ok(found)
+}
+
+fn range((start, end): (Bytes, Bytes)) -> KeyRange {
+    KeyRange::new(Key(start), Key(end))
+}
+
+impl Transaction for ClientTransaction {
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        match for_update {
+            true => self.change(|txn| read_for_update(txn, keys)),
+            false => async move { self.read_batches(&keys).await.map_err(read_error) }.boxed(),
+        }
+    }
+
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.change(|txn| async move { txn.check_range(range((start, end))).await })
+    }
+
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        async move {
+            self.needs_commit.fetch_or(scan.for_update, Relaxed);
+            let options = ScanOptions {
+                limit: (scan.limit > 0).then_some(scan.limit),
+                reverse: scan.reverse,
+                for_update: scan.for_update,
+                ..ScanOptions::default()
+            };
+            let pages = self.txn.scan(range((scan.start, scan.end)), options).await;
+            Ok(Box::new(ClientPages(pages.map_err(read_error)?)) as Box<dyn Pages>)
+        }
+        .boxed()
+    }
+
+    fn scan_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        let mut request = RangesRequest::default();
+        request.ranges = ranges;
+        self.open_ranges(request)
+            .map_ok(|pages| pages as Box<dyn Pages>)
+            .boxed()
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        let mut request = RangesRequest::default();
+        (request.ranges, request.program) = (scan.ranges, scan.program);
+        (request.first_page_rows, request.for_update) = (scan.first_page_rows, scan.for_update);
+        self.open_ranges(request)
+            .map_ok(|pages| Some(pages as Box<dyn ProgramPages>))
+            .boxed()
+    }
+
+    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.change(|txn| async move { txn.put(Key(key), value).await })
+    }
+
+    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.change(|txn| async move { txn.delete(Key(key)).await })
+    }
+
+    fn clear(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
+        self.change(|txn| async move { txn.clear_range(range((start, end))).await.map(|()| true) })
+    }
+
+    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.change(|txn| async move { txn.savepoint(name).await })
+    }
+
+    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.change(|txn| async move { txn.rollback_to(name).await })
+    }
+
+    fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
+        async move {
+            self.txn
+                .count(&range((start, end)))
+                .await
+                .map(Some)
+                .map_err(read_error)
+        }
+        .boxed()
+    }
+
+    fn token(&self) -> Option<String> {
+        let txn = self.txn.try_attach()?;
+        self.needs_commit.store(true, Relaxed);
+        Some(token_text(&txn.token()))
+    }
+
+    fn hops(&self) -> Vec<store::Hop> {
+        let trace = self.traced.as_ref().and_then(Txn::trace).unwrap_or_default();
+        trace.hops.iter().map(hop).collect()
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        Some(self)
+    }
+
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            if self.has_ended.swap(true, Relaxed) {
+                return Err(SqlError::new(
+                    state::NO_ACTIVE_SQL_TRANSACTION,
+                    "the transaction has ended",
+                ));
+            }
+            if self.needs_commit.load(Relaxed) {
+                return self.txn.commit().await.map(drop).map_err(error);
+            }
+            self.txn.end();
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        async move {
+            self.has_ended.store(true, Relaxed);
+            // Nothing is applied, even if this fails.
+            let _ = self.txn.rollback().await;
+        }
+        .boxed()
+    }
+}
+
+impl Validation for ClientTransaction {
+    fn snapshot(&self) -> Option<u64> {
+        self.txn.snapshot().map(|snapshot| snapshot.0)
+    }
+
+    fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>> {
+        self.txn.refresh(Timestamp(min_start)).map_err(error).boxed()
+    }
+
+    fn check_since(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<()>> {
+        let (keys, ranges) = (keys.into_iter().map(Key), ranges.into_iter().map(range));
+        async move {
+            // If the check cannot be sent, the commit must fail.
+            let attached = self.txn.attach().await;
+            let txn = attached.inspect_err(|_| self.needs_commit.store(true, Relaxed))?;
+            txn.check_since(Timestamp(since), keys.collect(), ranges.collect())
+                .await
+        }
+        .map_err(error)
+        .boxed()
+    }
+
+    fn first_change(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<(Bytes, Bytes)>,
+    ) -> BoxFuture<'_, SqlResult<Option<(Bytes, u64)>>> {
+        let (keys, ranges) = (keys.into_iter().map(Key), ranges.into_iter().map(range));
+        let change = self
+            .txn
+            .first_change(Timestamp(since), keys.collect(), ranges.collect());
+        async move { Ok(change.await.map_err(read_error)?.map(|(key, at)| (key.0, at.0))) }.boxed()
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.txn.is_suspended()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::from_wire(self.txn.cluster_version())
+    }
+
+    fn set_commit_options(&self, options: store::CommitOptions) {
+        let locker = options.locker.as_ref().map(|locker| locker.handle());
+        let mut given = CommitOptions::default();
+        given.locker = locker.and_then(<dyn Any>::downcast_ref::<Locker>).cloned();
+        (given.fails_if_locked, given.ignores_locks) = (options.fails_if_locked, options.ignores_locks);
+        given.additions = options.additions;
+        given.addition_reads = options.addition_reads.into_iter().map(Key).collect();
+        self.txn.set_commit_options(given);
+    }
+}
+
+fn hop(hop: &Hop) -> store::Hop {
+    let name = hop.kind().as_str_name().to_ascii_lowercase();
+    store::Hop {
+        name: name.replace('_', " "),
+        place: match (hop.node.as_str(), hop.region.as_str()) {
+            (node, "") => node.to_owned(),
+            (node, region) => format!("{node} ({region})"),
+        },
+        depth: usize::try_from(hop.depth).unwrap_or_default(),
+        is_beside: hop.beside,
+        micros: hop.duration_us,
+    }
+}

@@ -196,7 +196,8 @@ families! {
 
     SQL_FAILING: GAUGE "meridian_sql_task_failing_seconds" ["task"] SQL ALWAYS,
         "How long every run of a background task has failed; 0 after a run without an error. The tasks free \
-         dropped and temporary tables (garbage), continue index builds (indexes), renew advisory locks (locks), \
+         dropped and temporary tables (garbage), continue index builds (indexes), fold the large \
+         transactions of dead processes (layers), renew advisory locks and leases (locks), \
          take the privileges of removed users away (removals), and sample tables (statistics).";
 
     ADJUDICATOR_ANSWERS: COUNTER "meridian_adjudicator_answers_total" ["answer"] ADJUDICATOR ALWAYS,

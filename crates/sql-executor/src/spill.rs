@@ -10,20 +10,19 @@
 //! batches.
 
 mod codec;
-mod space;
 mod tape;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::temp::file_error;
+pub use meridian_sql_ir::temp::{TempFile, TempFiles, TempSpace};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::{SqlError, SqlResult};
 
-pub use self::space::{TempFile, TempFiles, TempSpace};
 pub(crate) use self::tape::{Partitions, Tape, TapeWriter};
 use crate::Run;
 use crate::batches::Batch;
@@ -163,7 +162,7 @@ impl Spill {
     /// Writes the queued blocks.
     pub(crate) async fn flush(&self) -> SqlResult<()> {
         while let Some((file, offset, bytes)) = self.begin_write() {
-            file.write(offset, bytes).await.map_err(failed)?;
+            file.write(offset, bytes).await.map_err(file_error)?;
             let mut blocks = lock(&self.blocks);
             let written = blocks.writing.remove(&offset);
             blocks.held.release(written.map_or(0, |bytes| bytes.len()));
@@ -186,7 +185,7 @@ impl Spill {
             }
             blocks.file.clone().ok_or_else(no_file)?
         };
-        file.read(offset, len).await.map_err(failed)
+        file.read(offset, len).await.map_err(file_error)
     }
 
     /// Takes blocks back. The file goes with the last one.
@@ -213,14 +212,4 @@ impl Spill {
 
 fn no_file() -> SqlError {
     SqlError::internal("rows were spilled without a file")
-}
-
-fn failed(error: io::Error) -> SqlError {
-    let code = match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => state::DISK_FULL,
-        _ => state::IO_ERROR,
-    };
-    SqlError::new(code, format!("could not use a temporary file: {error}")).hint(
-        "Raise work_mem, or see that the server's directory for temporary files is writable and has room.",
-    )
 }

@@ -15,7 +15,9 @@ enum Task {
     Garbage,
     /// Continues indexes whose builders have died.
     Indexes,
-    /// Prolongs and releases advisory locks.
+    /// Folds the layers of large transactions whose process has died.
+    Layers,
+    /// Prolongs and releases advisory locks and leases.
     Locks,
     /// Takes the privileges of removed users and roles away, if no session has done so.
     Removals,
@@ -24,9 +26,10 @@ enum Task {
 }
 
 impl Task {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Garbage,
         Self::Indexes,
+        Self::Layers,
         Self::Locks,
         Self::Removals,
         Self::Statistics,
@@ -36,6 +39,7 @@ impl Task {
         match self {
             Self::Garbage => "garbage",
             Self::Indexes => "indexes",
+            Self::Layers => "layers",
             Self::Locks => "locks",
             Self::Removals => "removals",
             Self::Statistics => "statistics",
@@ -46,7 +50,7 @@ impl Task {
         Duration::from_secs(match self {
             Self::Garbage => 60,
             // A builder that does not advance for so long counts as dead.
-            Self::Indexes => 10,
+            Self::Indexes | Self::Layers => 10,
             Self::Locks => 1,
             Self::Removals | Self::Statistics => 5,
         })
@@ -102,7 +106,7 @@ impl Tasks {
         let (mut is_complete, name) = (true, task.name());
         let engines = match task {
             Task::Locks | Task::Statistics => Ok(self.engines.opened()),
-            Task::Garbage | Task::Indexes => self.engines.read_all().await,
+            Task::Garbage | Task::Indexes | Task::Layers => self.engines.read_all().await,
             // One transaction covers all databases.
             Task::Removals => self.engines.apply_removals().await.map(|()| Vec::new()),
         };
@@ -115,6 +119,7 @@ impl Tasks {
             let result = match task {
                 Task::Garbage => engine.collect_garbage().await,
                 Task::Indexes => engine.continue_building().await,
+                Task::Layers => engine.fold_layers().await,
                 Task::Locks => engine.keep_locks().await,
                 Task::Removals => Ok(()),
                 Task::Statistics => engine.refresh_statistics().await,

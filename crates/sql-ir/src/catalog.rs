@@ -259,6 +259,13 @@ impl Catalog {
         self.objects.values().filter_map(|object| object.as_table())
     }
 
+    /// Whether only the writers of one row and the builder of this index write each of its entries.
+    pub fn is_derived_index(&self, storage: u32, index: u32) -> bool {
+        let table = self.tables().find(|table| table.storage == storage);
+        let mut secondary = table.into_iter().flat_map(|table| table.indexes.iter().skip(1));
+        secondary.any(|known| known.id == index && !known.is_unique)
+    }
+
     /// The table with this number.
     pub fn table(&self, oid: Oid) -> Option<&Table> {
         self.objects.get(&oid)?.as_table()

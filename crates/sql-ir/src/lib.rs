@@ -15,6 +15,7 @@ pub mod privileges;
 pub mod pushdown;
 pub mod statistics;
 pub mod store;
+pub mod temp;
 
 pub use decoder::RowDecoder;
 pub use meridian_types::LockMode;

@@ -289,7 +289,7 @@ pub trait Validation: Send + Sync {
 }
 
 /// How a commit treats locks and concurrent additions.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct CommitOptions {
     /// Its locks do not hold the commit up.
     pub locker: Option<Arc<dyn Locker>>,

@@ -12,15 +12,14 @@
 //! | `schema_change` | DDL within a transaction |
 //! | `copy`, `cursor`, `explain`, `lock_table`, `maintenance`, `set` | those statements |
 //! | `transaction`, `modes` | the state of a transaction; its isolation level and access mode |
-//! | `block`, `subtransactions` | transaction blocks and savepoints; the writes under savepoints |
+//! | `block` | transaction blocks and savepoints |
 //! | `commit`, `replay` | commits a transaction, and runs it again after a conflict |
 //! | `locks` | makes holders of locks conflict |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
-//! | `cached` | spares small transactions calls to the store |
-//! | `snapshots`, `history` | newer snapshots, and restarts of statements; what was written under which |
+//! | `snapshots` | newer snapshots, and restarts of statements |
 //! | `contention` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
-//! | `bulk_load`, `loaded` | bulk loads into empty tables; keeps their rows during a replay |
+//! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
 //! | `limits` | the limits of Aurora DSQL, for tests |
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
@@ -34,8 +33,6 @@ mod admission;
 mod audit;
 mod block;
 mod build;
-mod bulk_load;
-mod cached;
 mod catalog_merge;
 mod client;
 mod commit;
@@ -49,7 +46,6 @@ mod discards;
 mod explain;
 mod frame;
 mod garbage;
-mod history;
 mod limits;
 mod loaded;
 mod lock_table;
@@ -68,7 +64,6 @@ mod snapshots;
 mod startup;
 mod statement;
 mod statistics;
-mod subtransactions;
 mod transaction;
 mod users;
 mod utility;
@@ -82,6 +77,8 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
 use meridian_sql_ir::catalog::{Catalog, Job};
 use meridian_sql_ir::store::Store;
+pub use meridian_sql_transaction::Clock;
+use meridian_sql_transaction::{Resources, Thresholds, Transactions};
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::roles::SharedDirectory;
 pub use meridian_sql_types::settings::{SETTINGS, check_default};
@@ -92,9 +89,6 @@ pub use databases::Engines;
 pub(crate) use frame::{Frame, Nested};
 use removals::Removals;
 pub(crate) use set::{setting_text, zone_of_interval};
-
-/// Returns the time: microseconds since 2000-01-01 UTC.
-pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// What the engine is told about itself.
 #[derive(Clone, Debug)]
@@ -116,8 +110,11 @@ pub struct Options {
     pub settings: Vec<(String, String)>,
     /// Gives the bytes of random UUIDs and secrets. `None`: the operating system does.
     pub random_bytes: Option<fn(&mut [u8])>,
-    /// Where statements spill the rows that exceed `work_mem`. `None`: they keep them in memory.
+    /// Where statements spill the rows that exceed `work_mem`, and transactions their writes.
+    /// `None`: they keep them in memory.
     pub temp_space: Option<Arc<TempSpace>>,
+    /// From which sizes on transactions spill, and commit as layers.
+    pub transactions: Thresholds,
 }
 
 impl Default for Options {
@@ -131,6 +128,7 @@ impl Default for Options {
             settings: Vec::new(),
             random_bytes: None,
             temp_space: None,
+            transactions: Thresholds::default(),
         }
     }
 }
@@ -138,6 +136,7 @@ impl Default for Options {
 /// The engine of one process. Its state is only what it has read or taken from the store.
 pub struct Engine {
     store: Arc<dyn Store>,
+    transactions: Arc<Transactions>,
     clock: Clock,
     options: Options,
     budget: Arc<Budget>,
@@ -185,6 +184,7 @@ impl Engine {
     ) -> Arc<Self> {
         Self::sharing(
             Removals::new(store.clone()),
+            0,
             store,
             clock,
             options,
@@ -195,6 +195,7 @@ impl Engine {
 
     fn sharing(
         removals: Arc<Removals>,
+        database: u32,
         store: Arc<dyn Store>,
         clock: Clock,
         options: Options,
@@ -208,6 +209,14 @@ impl Engine {
                 clock.clone(),
                 catalog.clone(),
             )),
+            transactions: Transactions::new(Resources {
+                store: store.clone(),
+                clock: clock.clone(),
+                budget: budget.clone(),
+                temp_space: options.temp_space.clone(),
+                database,
+                thresholds: options.transactions,
+            }),
             removals,
             store,
             clock,
@@ -274,8 +283,8 @@ impl Engine {
         locks
     }
 
-    /// Keeps the advisory locks of open sessions, and releases those of others. Must be called
-    /// every second.
+    /// Keeps the advisory locks and the leases of open sessions, and releases those of others. Must
+    /// be called every second.
     pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut result = release_left(&*self.store, &self.left_locks).await;
@@ -288,8 +297,14 @@ impl Engine {
             for prolonged in futures::future::join_all(prolonged).await {
                 result = result.and(prolonged);
             }
+            result = result.and(self.transactions.keep_leases().await);
             result.and(self.publish_sessions().await)
         })
+    }
+
+    /// Finishes the large transactions whose process has died after their commit.
+    pub fn fold_layers(&self) -> BoxFuture<'_, SqlResult<()>> {
+        self.transactions.fold_layers()
     }
 
     fn known_catalog(&self) -> Arc<Catalog> {

@@ -31,6 +31,7 @@ pub use meridian_sql_executor as execute;
 pub use meridian_sql_functions as functions;
 pub use meridian_sql_ir::{catalog, expr, logical, plan, privileges, pushdown, store};
 pub use meridian_sql_optimizer as planner;
+pub use meridian_sql_transaction as transaction;
 pub use meridian_sql_types::{
     Context, Datum, Oid, SqlError, SqlResult, Type, context, encoding, error, memory, roles, session,
     settings, types, value,

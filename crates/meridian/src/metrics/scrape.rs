@@ -39,6 +39,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("query", "commits_told_by_journal", &names::QUERY_TOLD_EARLY, &[]),
     ("sql", "garbage_failing_s", &names::SQL_FAILING, &["garbage"]),
     ("sql", "indexes_failing_s", &names::SQL_FAILING, &["indexes"]),
+    ("sql", "layers_failing_s", &names::SQL_FAILING, &["layers"]),
     ("sql", "locks_failing_s", &names::SQL_FAILING, &["locks"]),
     ("sql", "removals_failing_s", &names::SQL_FAILING, &["removals"]),
     (

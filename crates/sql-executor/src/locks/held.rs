@@ -85,6 +85,11 @@ impl HeldLocks {
         }
     }
 
+    /// The session to which they belong.
+    pub fn session(&self) -> u64 {
+        self.id.session
+    }
+
     /// Whether it holds this lock.
     pub fn has(&self, wanted: &Lock) -> bool {
         lock(&self.state).held.contains_key(wanted)

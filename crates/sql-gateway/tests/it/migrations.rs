@@ -114,7 +114,7 @@ async fn no_replay_discards_rows_that_were_written_meanwhile() {
             "COMMIT",
             "1",
         ),
-        ("INSERT INTO kept VALUES (1)", load, "1"),
+        ("INSERT INTO kept VALUES (1)", &format!("{load}; COMMIT"), "1"),
     ] {
         rows(&a, "TRUNCATE kept").await;
         rows(&a, "BEGIN; TRUNCATE kept").await;

@@ -184,8 +184,8 @@ async fn a_load_does_not_ask_the_store_whether_its_keys_are_new() {
         .await;
     let load = "INSERT INTO t SELECT n, md5(n::text), n % 7 FROM generate_series(1, 20000) n";
     let (_, keys) = database.run(load).await;
-    // The first attempt reads until its transaction is full.
-    assert!(keys < 13_000, "{keys} keys");
+    // Only for its first rows.
+    assert!(keys < 3_000, "{keys} keys");
     database.run("CREATE INDEX ON t (n) INCLUDE (code)").await;
     assert_eq!(database.engine.verify().await.unwrap(), [""; 0]);
 }

@@ -6,6 +6,7 @@
 //! PREFIX 'b' 0 0                          the owner and the privileges of the first database
 //! PREFIX 'b' name                         a database that CREATE DATABASE has made
 //! PREFIX 'c'                              the version of the catalog, and the format
+//! PREFIX 'c' 0 0 (two bytes)              the layers: large transactions that are not folded yet
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
 //! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
@@ -28,6 +29,7 @@
 //! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
 //! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
+//! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
 //! PREFIX 't' storage 0 'g' row            a guard key: deleted with the row, or when its key columns change
 //! PREFIX 't' storage 0 's' row kind marker  deleted by holders of shared row locks, so that exclusive ones notice them
@@ -174,6 +176,12 @@ pub fn catalog_version() -> Bytes {
     Bytes::from_static(KEY)
 }
 
+/// The list of layers.
+pub fn layers() -> Bytes {
+    const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'c', 0, 0];
+    Bytes::from_static(KEY)
+}
+
 /// The descriptor of an object.
 pub fn descriptor(oid: Oid) -> Bytes {
     key(b'c', &[oid.0]).into()
@@ -208,6 +216,11 @@ pub fn storage(key: &[u8]) -> Option<u32> {
 /// The number whose rows this mark deletes.
 pub fn garbage_storage(key: &[u8]) -> Option<u32> {
     number(key, b'g')
+}
+
+/// The number whose rows this key keeps.
+pub fn kept_storage(key: &[u8]) -> Option<u32> {
+    number(key, b'k')
 }
 
 /// The last value of a sequence.
@@ -300,6 +313,14 @@ pub fn all_jobs() -> (Bytes, Bytes) {
 /// The version of a table's descriptor.
 pub fn table_version(storage: u32) -> Bytes {
     key(b't', &[storage]).into()
+}
+
+/// The fence of a table. It does not follow the version directly: the store would merge the checks
+/// of both into a range, which no lock holds up.
+pub fn fence(storage: u32) -> Bytes {
+    let mut key = key(b't', &[storage]);
+    key.put_u16(0);
+    key.into()
 }
 
 /// The beginning of all entries of an index.

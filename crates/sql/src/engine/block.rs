@@ -65,10 +65,8 @@ impl TransactionState {
     }
 
     /// Forgets a mark and all later ones.
-    pub(super) async fn release(&self, mark: &Mark) -> SqlResult<()> {
-        self.bulk_load.release(&mark.id).await?;
-        self.history.release(&mark.id);
-        self.subtransactions.release(&mark.id)
+    pub(super) fn release(&self, mark: &Mark) -> SqlResult<()> {
+        self.workspace.release(&mark.id)
     }
 
     /// Undoes everything since a mark, at which it had this catalog. Keeps the locks at the owners.
@@ -116,7 +114,7 @@ impl EngineSession {
             }
             Transaction::Release(name) => {
                 self.needs_explicit_block("RELEASE SAVEPOINT")?;
-                self.release(self.savepoint(&name.value)?).await?;
+                self.release(self.savepoint(&name.value)?)?;
                 "RELEASE"
             }
         })
@@ -181,11 +179,11 @@ impl EngineSession {
         Ok(())
     }
 
-    async fn release(&mut self, index: usize) -> SqlResult<()> {
+    fn release(&mut self, index: usize) -> SqlResult<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         let released = open.savepoints.drain(index..).next();
         if let Some(savepoint) = released {
-            open.release(&savepoint.mark).await?;
+            open.release(&savepoint.mark)?;
             // As in PostgreSQL, the access mode of a subtransaction ends with it.
             self.set_read_only(savepoint.is_read_only);
         }

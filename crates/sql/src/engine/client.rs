@@ -20,7 +20,6 @@ use meridian_sql_types::session::{
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use super::cached::Expected;
 use super::contention::Lost;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
@@ -175,7 +174,7 @@ impl EngineSession {
     /// The transaction, which begins now if there is none.
     pub(super) async fn transaction(&mut self) -> SqlResult<&mut TransactionState> {
         if self.open.is_none() {
-            Box::pin(self.begin_transaction(Expected::default())).await?;
+            Box::pin(self.begin_transaction(Vec::new())).await?;
         }
         self.open
             .as_mut()
@@ -183,7 +182,7 @@ impl EngineSession {
     }
 
     /// Begins a transaction, while there is none.
-    pub(super) async fn begin_transaction(&mut self, expected: Expected) -> SqlResult<()> {
+    pub(super) async fn begin_transaction(&mut self, expected: Vec<Bytes>) -> SqlResult<()> {
         if !self.has_begun {
             let context = Arc::make_mut(&mut self.context);
             context.statement_time = (self.engine.clock)();
@@ -201,12 +200,12 @@ impl EngineSession {
         };
         let mut open = self.engine.open_for(begin, &self.locks, held, expected).await?;
         if self.is_read_committed() {
-            if open.history.snapshot().is_none() {
+            if open.workspace.snapshot().is_none() {
                 open = Box::pin(self.wait_for_version(open)).await?;
             }
             (open.is_read_committed, open.locks_writes) = (true, !self.is_autocommit);
         }
-        open.subtransactions.set_read_only(begin.read_only);
+        open.workspace.set_read_only(begin.read_only);
         open.set_constraint_modes(&self.constraints);
         if self.has_limits() {
             open.limit();
@@ -225,7 +224,7 @@ impl EngineSession {
         for _ in 0..VERSION_ATTEMPTS {
             self.engine.store.sleep(VERSION_PAUSE_MS).await;
             open = self.engine.reopen(&open).await?;
-            if open.history.snapshot().is_some() {
+            if open.workspace.snapshot().is_some() {
                 return Ok(open);
             }
         }
@@ -352,7 +351,7 @@ impl EngineSession {
         let Some(open) = &mut self.open else { return Ok(()) };
         open.is_replayable &= !has_unread;
         // What the commit itself writes is not refused.
-        open.subtransactions.set_read_only(false);
+        open.workspace.set_read_only(false);
         self.begin.read_only = open.begin.read_only;
         let has_checks = !lock(&open.scope.deferred).is_empty() || !lock(&open.scope.rechecks).is_empty();
         // The checks must see what was committed since the last statement.

@@ -2,21 +2,21 @@
 //!
 //! | the refusal | next |
 //! |---|---|
-//! | says nothing against what the transaction has done: a lock, an unrelated schema change, a check that can be repeated | [redo](super::history) its writes in a new transaction of the store |
+//! | says nothing against what the transaction has done: a lock, an unrelated schema change, a check that can be repeated | redo its writes in a new transaction of the store |
 //! | is a real conflict of an autocommit statement | run the statement again |
 //! | is a real conflict of any other transaction | [replay](super::replay) its statements, and compare their results |
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use meridian_sql_executor::SequenceState;
+use meridian_sql_executor::{SequenceState, Waiting};
 use meridian_sql_ir::catalog::{Table, keys};
-use meridian_sql_ir::store::{Begin, CommitOptions};
+use meridian_sql_ir::store::CommitOptions;
+use meridian_sql_transaction::CommitSettings;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::TransactionStatus;
 use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_types::LockWait;
 
-use super::cached::Expected;
 use super::client::EngineSession;
 use super::conflict::explained;
 use super::contention::{Conflict, Contender};
@@ -38,7 +38,7 @@ impl TransactionState {
     }
 
     fn can_redo(&self) -> bool {
-        self.is_redoable && self.history.snapshot().is_some()
+        self.is_redoable && self.workspace.snapshot().is_some()
     }
 
     /// Whether a deferred constraint may be violated only because writes of an old snapshot were
@@ -54,9 +54,9 @@ impl TransactionState {
             return false;
         };
         let is_exempt =
-            *key == keys::catalog_version() || self.is_derived_key(key) && self.history.has_written(key);
+            *key == keys::catalog_version() || self.is_derived_key(key) && conflict.usage.is_written;
         let written_at = conflict.written_at.unwrap_or(newest);
-        is_exempt || self.history.since(key).is_none_or(|since| written_at <= since)
+        is_exempt || conflict.usage.since.is_none_or(|since| written_at <= since)
     }
 }
 
@@ -98,10 +98,10 @@ impl EngineSession {
 
     /// Prepares the next attempt after a conflict, or returns the error for the client.
     async fn go_on(&mut self, error: SqlError, contender: &mut Contender, is_block: bool) -> SqlResult<()> {
-        let (engine, conflict) = (&self.engine, Conflict::of(&error));
         let Some(open) = &mut self.open else {
             return Err(error);
         };
+        let (engine, conflict) = (&self.engine, Conflict::within(&error, open).await?);
         let is_load = open.steps.iter().any(|step| step.is_load);
         if contender.is_exhausted(is_load) || !open.can_redo() && !open.can_run_again() {
             return Err(error);
@@ -177,10 +177,8 @@ impl EngineSession {
         if contender.is_exhausted(is_load) {
             return Err(explained(error, open, &self.context));
         }
-        let newest = match contender
-            .wait(&self.engine, open, &Conflict::of(&error), &context)
-            .await
-        {
+        let conflict = Conflict::within(&error, open).await?;
+        let newest = match contender.wait(&self.engine, open, &conflict, &context).await {
             Err(error) if error.code == state::LOCK_NOT_AVAILABLE => return Err(error),
             Ok(newest) => newest,
             // A deadlock. The client knows of none of its locks, so they can end.
@@ -206,19 +204,23 @@ impl EngineSession {
             return Ok(None);
         };
         open.savepoints.clear();
+        let waiting = Waiting::of(&self.context);
+        open.workspace.begin_commit(CommitSettings {
+            catalog: Some(open.before.clone()),
+            session: open.scope.held.session(),
+            is_patient: waiting.wait == LockWait::Patiently,
+            lock_timeout_ms: waiting.timeout_ms,
+            is_committing: Some(self.is_committing.clone()),
+        });
         self.engine
             .prepare_commit(open, &self.context, &self.sequences, is_block)
             .await?;
-        self.is_committing.store(true, Ordering::Relaxed);
         let committed = super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await;
         match committed {
             Ok(()) => {}
-            Err(error) if error.code == state::SERIALIZATION_FAILURE => {
-                self.is_committing.store(false, Ordering::Relaxed);
-                return Ok(Some(error));
-            }
+            Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(Some(error)),
             Err(error) => {
-                // It may be committed, so rows that were committed ahead must stay.
+                // It may be committed, so it must not be rolled back.
                 if let Some(open) = self.open.take() {
                     open.release_locks().await;
                 }
@@ -243,13 +245,13 @@ impl Engine {
     /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
     /// `false` if only a replay can go on.
     async fn redo(&self, open: &mut TransactionState) -> SqlResult<bool> {
-        let begin = Begin {
-            min_start: open.begin.min_start.max(open.history.next_start()),
-            ..open.begin
-        };
         let locked = open.locks.all();
-        let layers = self.layers(begin, Expected::default()).await?;
-        let latest = layers.catalog;
+        if !open.workspace.rebase(open.begin.min_start).await? {
+            return Ok(false);
+        }
+        let latest = self
+            .load_catalog(&open.workspace.committed(), &open.before)
+            .await?;
         // A serializable transaction has read the rows under the old number of such a table.
         let has_moved = |table: &Table| {
             open.scope.locks.has_read(table.storage)
@@ -257,18 +259,10 @@ impl Engine {
                     .table(table.oid)
                     .is_none_or(|now| now.storage != table.storage)
         };
-        // A query processor that has just started may not know the cluster version yet.
-        if layers.history.snapshot().is_none()
-            || open.bulk_load.is_incomplete().await
-            || begin.serializable && open.before.tables().any(has_moved)
-        {
+        if open.begin.serializable && open.before.tables().any(has_moved) {
+            open.is_redoable = false;
             return Ok(false);
         }
-        layers.history.redo(&open.history).await?;
-        layers.bulk_load.take_over(&open.bulk_load).await;
-        open.txn = layers.bulk_load.clone();
-        (open.bulk_load, open.history) = (layers.bulk_load, layers.history);
-        (open.cached, open.subtransactions) = (layers.cached, layers.subtransactions);
         (open.locked, open.is_redone) = (locked, true);
         if !open.changes_schema() || open.follow_catalog(latest).await? {
             return Ok(true);
@@ -286,7 +280,6 @@ impl Engine {
         sequences: &Arc<Mutex<SequenceState>>,
         is_block: bool,
     ) -> SqlResult<()> {
-        open.history.begin_commit();
         self.check_deferred(open, None, context, sequences).await?;
         if context.temporary_schema.is_some() {
             Box::pin(open.delete_rows_on_commit()).await?;
@@ -298,22 +291,17 @@ impl Engine {
         }
         let pending = &open.scope.pending_sequences;
         pending.publish(&*open.txn, &open.before, &open.catalog).await?;
-        if open.cached.write_totals().0 == 0 {
+        if open.workspace.write_totals().0 == 0 {
             return Ok(());
         }
         open.locks.check(&*open.txn, &open.locked).await?;
-        // A refresh or a redo has compared the catalog, and the row protects its index entries.
-        let is_exempt = |key: &_, is_only_written| {
-            *key == keys::catalog_version() || is_only_written && open.is_derived_key(key)
-        };
-        open.history.check_earlier(is_exempt).await?;
         if let Some(validation) = open.txn.validation() {
             let mut additions = lock(&open.scope.additions).clone();
             additions.retain(|added| !open.scope.locks.has_row(&added.key.0) && !open.changes_schema());
             validation.set_commit_options(CommitOptions {
                 // The client knows the token, so only the store can try again.
                 fails_if_locked: open.is_redoable || !open.takes_locks,
-                addition_reads: open.history.independent(&mut additions),
+                addition_reads: open.workspace.independent(&mut additions),
                 additions,
                 ..open.scope.held.commit_options()
             });

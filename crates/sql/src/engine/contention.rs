@@ -7,14 +7,15 @@
 //! |---|---|
 //! | the first conflict | the key, and all rows that it writes if they are few. Additions share their locks |
 //! | the second | the same, exclusively |
-//! | more, or with a schema change | also the table of the key |
+//! | more, or with a schema change, or if it is large | also the table of the key |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Waiting, has_firm_locks, lock_on, table_lock};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_transaction::Usage;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -31,8 +32,6 @@ const FEW_WRITES: usize = 48;
 const PATIENCE: usize = 3;
 /// How often the checks of a commit are repeated before it locks what they read.
 const RECHECKS: usize = 20;
-/// COMMIT cannot be cancelled, so it waits no longer than a transaction may last.
-const LONGEST_WAIT_MS: u64 = 300_000;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
 const RETRY_WAIT_MS: u64 = 10_000;
 /// Without locks, the random pause before the next run doubles up to 2 to this power.
@@ -43,6 +42,8 @@ pub(super) struct Conflict {
     pub(super) key: Option<Bytes>,
     /// The timestamp of the other write. `None`: the key was locked, or there is none.
     pub(super) written_at: Option<u64>,
+    /// What the transaction has done with the key.
+    pub(super) usage: Usage,
 }
 
 impl Conflict {
@@ -51,7 +52,17 @@ impl Conflict {
         Self {
             key: names.and_then(|names| names.key.clone()),
             written_at: names.and_then(|names| names.written_at).filter(|at| *at > 0),
+            usage: Usage::default(),
         }
+    }
+
+    /// The same, for the transaction that was refused.
+    pub(super) async fn within(error: &SqlError, open: &TransactionState) -> SqlResult<Self> {
+        let mut conflict = Self::of(error);
+        if let Some(key) = &conflict.key {
+            conflict.usage = open.workspace.usage(key).await?;
+        }
+        Ok(conflict)
     }
 
     pub(super) fn is_locked(&self) -> bool {
@@ -68,7 +79,8 @@ pub(super) struct Contender {
     losses: usize,
     /// How often it had taken too long to be checked.
     pub(super) delays: usize,
-    lost: BTreeSet<Bytes>,
+    /// The keys of the conflicts, and whether it has written them.
+    lost: BTreeMap<Bytes, bool>,
     locks: Vec<Lock>,
     /// The transaction's own locks come before this.
     mark: Option<usize>,
@@ -85,7 +97,8 @@ impl Contender {
         self.refusals += 1;
         self.losses += usize::from(conflict.written_at.is_some());
         self.delays += usize::from(conflict.key.is_none());
-        self.lost.extend(conflict.key.clone());
+        self.lost
+            .extend(conflict.key.clone().map(|key| (key, conflict.usage.is_written)));
     }
 
     /// Waits until the next run can win. Returns the newest write that this run must see.
@@ -98,11 +111,9 @@ impl Contender {
     ) -> SqlResult<u64> {
         let written_at = conflict.written_at.unwrap_or_default();
         // Locks on keys that only the commit reads would add waits that PostgreSQL does not have.
-        let is_only_rechecked = |key: &Bytes| {
-            open.is_read_committed && !open.history.has_written(key) && open.history.since(key).is_none()
-        };
-        if written_at > 0 && self.refusals < RECHECKS && conflict.key.as_ref().is_some_and(is_only_rechecked)
-        {
+        let Usage { is_written, since } = conflict.usage;
+        let is_only_rechecked = open.is_read_committed && !is_written && since.is_none();
+        if written_at > 0 && self.refusals < RECHECKS && is_only_rechecked {
             self.refusals += 1;
             return Ok(written_at);
         }
@@ -135,12 +146,8 @@ impl Contender {
                 LockWait::Together
             },
             // A long run would lose its locks again and again.
-            is_firm: session.is_firm || self.losses > 1,
-            timeout_ms: if session.timeout_ms > 0 {
-                session.timeout_ms
-            } else {
-                LONGEST_WAIT_MS
-            },
+            is_firm: session.is_firm || self.losses > 1 || open.workspace.is_large(),
+            timeout_ms: session.timeout_ms,
         };
         match held.take(self.locks.clone(), Vec::new(), waiting).await {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
@@ -171,13 +178,14 @@ impl Contender {
 
     /// The locks for the next run, in the order of their keys.
     fn wanted(&self, open: &TransactionState) -> Vec<Lock> {
-        let written = open.history.few_written(FEW_WRITES).unwrap_or_default();
+        let written = open.workspace.few_written(FEW_WRITES).unwrap_or_default();
         let contended = written.iter().filter(|key| open.is_unique_key(key));
         let additions = lock(&open.scope.additions);
         let mode = |key: &Bytes| {
             let is_table = keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage));
             let is_guard = keys::index_of(key) == Some(0);
-            match (open.history.has_written(key), is_table || is_guard) {
+            let is_written = written.contains(key) || self.lost.get(key) == Some(&true);
+            match (is_written, is_table || is_guard) {
                 (true, true) => LockMode::Exclusive,
                 (false, true) if is_table => LockMode::RowExclusive,
                 (false, true) => LockMode::RowShare,
@@ -188,16 +196,18 @@ impl Contender {
                 (false, false) => LockMode::ForShare,
             }
         };
-        let keys = contended.chain(&self.lost);
+        let keys = contended.chain(self.lost.keys());
         let mut locks: BTreeSet<Lock> = keys.map(|key| lock_on(key.clone(), mode(key))).collect();
-        for key in &self.lost {
+        // On a busy table, a large transaction would lose on another row each time.
+        let patience = if open.workspace.is_large() { 0 } else { PATIENCE };
+        for key in self.lost.keys() {
             let Some(storage) = keys::storage(key) else {
                 continue;
             };
             let version = keys::table_version(storage);
-            if open.history.has_written(&version) {
+            if open.workspace.has_written_version(storage) {
                 locks.insert(table_lock(storage, LockMode::Exclusive));
-            } else if self.losses > PATIENCE && *key != version {
+            } else if self.losses > patience && *key != version {
                 locks.insert(table_lock(storage, LockMode::ShareRowExclusive));
             }
         }
@@ -207,7 +217,7 @@ impl Contender {
     /// What the session remembers if the transaction fails.
     pub(super) fn into_lost(self, open: &TransactionState) -> Option<Lost> {
         let mut locks = self.wanted(open);
-        locks.retain(|lock| self.lost.contains(&lock.key.0) && lock.mode >= LockMode::ForAddition);
+        locks.retain(|lock| self.lost.contains_key(&lock.key.0) && lock.mode >= LockMode::ForAddition);
         locks
             .iter_mut()
             .for_each(|lock| lock.mode = LockMode::ForNoKeyUpdate);
@@ -225,25 +235,19 @@ impl Contender {
 impl TransactionState {
     /// Whether a key is a row or an entry of a unique index.
     fn is_unique_key(&self, key: &Bytes) -> bool {
-        self.index_with(key)
-            .is_some_and(|(position, is_unique)| position == 0 || is_unique)
+        let table = keys::storage(key).and_then(|storage| self.shared_table(storage));
+        let mut indexes = table
+            .into_iter()
+            .flat_map(|table| table.indexes.iter().enumerate());
+        indexes.any(|(position, index)| {
+            Some(index.id) == keys::index_of(key) && (position == 0 || index.is_unique)
+        })
     }
 
     /// Whether only the writers of one row and the builder of its index write a key.
     pub(super) fn is_derived_key(&self, key: &Bytes) -> bool {
-        self.index_with(key)
-            .is_some_and(|(position, is_unique)| position > 0 && !is_unique)
-    }
-
-    /// The position of the index to which a key belongs, and whether that is unique.
-    fn index_with(&self, key: &Bytes) -> Option<(usize, bool)> {
-        let (table, id) = (self.shared_table(keys::storage(key)?)?, keys::index_of(key)?);
-        let (position, index) = table
-            .indexes
-            .iter()
-            .enumerate()
-            .find(|(_, index)| index.id == id)?;
-        Some((position, index.is_unique))
+        let index = keys::storage(key).zip(keys::index_of(key));
+        index.is_some_and(|(storage, index)| self.before.is_derived_index(storage, index))
     }
 }
 

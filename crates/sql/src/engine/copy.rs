@@ -390,9 +390,9 @@ impl EngineSession {
             return Ok(());
         };
         // The next run gets only what is committed.
-        open.bulk_load.flush().await?;
+        open.workspace.flush_loads().await?;
         let takes_numbers = !copy.frame.run.sequence_calls().made.is_empty();
-        if let Some(writes) = open.bulk_load.writes(table.storage).await
+        if let Some(writes) = open.workspace.load_writes(table.storage).await?
             && !takes_numbers
         {
             open.loaded.push(Loaded {

@@ -119,6 +119,7 @@ impl Engines {
             let (clock, directory) = (self.first.clock.clone(), self.first.directory.clone());
             let engine = Engine::sharing(
                 self.first.removals.clone(),
+                database.number,
                 Arc::new(store),
                 clock,
                 options,

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -18,7 +18,7 @@ use super::transaction::TransactionState;
 
 /// The rows that a transaction block may discard: those from before its first such statement.
 pub(super) struct Discardable {
-    snapshot: Box<dyn Transaction>,
+    snapshot: Arc<dyn Transaction>,
     catalog: Arc<Catalog>,
 }
 
@@ -46,9 +46,7 @@ impl Engine {
             read_only: true,
             ..Begin::default()
         };
-        let snapshot = self.store.begin(begin).await?;
-        // The first read fixes it.
-        snapshot.get(vec![keys::catalog_version()], false).await?;
+        let snapshot = self.transactions.begin(begin, Vec::new()).await?;
         let catalog = open.before.clone();
         open.discardable = Some(Arc::new(Discardable { snapshot, catalog }));
         Ok(())

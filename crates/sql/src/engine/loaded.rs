@@ -42,21 +42,25 @@ impl Loaded {
             return Ok(false);
         };
         // Later statements of the transaction may have changed the rows.
-        if old.bulk_load.writes(self.table.storage).await != Some(self.writes) {
+        if old.workspace.load_writes(self.table.storage).await? != Some(self.writes) {
             return Ok(false);
         }
         if open.is_shared(&table) && !open.is_empty(&table).await? {
             return Ok(false);
         }
+        open.workspace
+            .adopt_load(&old.workspace, self.table.storage)
+            .await?;
         open.move_to_storage(&table, self.table.storage).await?;
         Ok(true)
     }
 }
 
 impl TransactionState {
-    /// Lets the rows of a table be committed ahead, so that their number is not limited. Returns
-    /// the table in this case. It must be one that this transaction has created or emptied. For a
-    /// large load, another one without rows will do.
+    /// Lets the rows of a table be committed ahead, instead of being buffered. Returns the table
+    /// in this case. It must be one that this transaction has created or emptied. In a cluster
+    /// without layers, a large load also takes another one without rows, and then conflicts with
+    /// all its writers.
     pub(super) async fn begin_bulk_load(
         &mut self,
         table: &Table,
@@ -66,7 +70,8 @@ impl TransactionState {
         if is_written || !self.savepoints.is_empty() {
             return Ok(None);
         }
-        if self.is_shared(table) && !(is_large && self.is_empty(table).await?) {
+        let is_needed = is_large && !self.workspace.is_unlimited();
+        if self.is_shared(table) && !(is_needed && self.is_empty(table).await?) {
             return Ok(None);
         }
         match self.txn.write_ahead().await? {

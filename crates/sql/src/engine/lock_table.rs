@@ -49,7 +49,7 @@ impl TransactionState {
             .await?;
         // A read-only transaction is serial at its snapshot, whatever others do.
         for table in tables.iter().filter(|_| !self.begin.read_only) {
-            let since = self.history.snapshot().unwrap_or_default();
+            let since = self.workspace.snapshot().unwrap_or_default();
             self.scope.locks.lock_table(table.storage, mode, since);
         }
         Ok(())
@@ -65,7 +65,7 @@ impl TransactionState {
         self.wait_for_tables(frame, parents.iter().copied(), LockMode::Exclusive, false)
             .await?;
         for table in changed.iter().chain(&parents) {
-            let since = self.history.snapshot().unwrap_or_default();
+            let since = self.workspace.snapshot().unwrap_or_default();
             self.scope.locks.note_changed(table.storage, since);
         }
         Ok(())

@@ -42,12 +42,12 @@ impl TransactionState {
     /// Adds the writes and checks that stand for the locks. `is_block`: the client has ended the
     /// transaction with COMMIT, so it may have relied on the locks between its statements.
     pub(super) async fn enforce_locks(&self, is_block: bool) -> SqlResult<()> {
-        if !is_block && self.cached.write_totals().0 == 0 {
+        if !is_block && self.workspace.write_totals().0 == 0 {
             // The locks end with the statement, and have protected no write.
             return Ok(());
         }
         // Locks from before SET TRANSACTION READ ONLY still count.
-        self.subtransactions.set_read_only(self.begin.read_only);
+        self.workspace.set_read_only(self.begin.read_only);
         let excluded = self.enforce_table_locks().await?;
         for (storage, since) in &excluded {
             if let Some(table) = self
@@ -55,7 +55,7 @@ impl TransactionState {
                 .filter(|_| !is_broken(Rule::TableLock))
             {
                 for span in [keys::lock_markers(table.storage), rows_of(table)] {
-                    self.history.check_span_since(span, *since).await?;
+                    self.workspace.check_span_since(span, *since);
                 }
             }
         }
@@ -67,7 +67,7 @@ impl TransactionState {
         });
         for (markers, since) in self.scope.locks.markers() {
             if keys::storage(&markers.0).is_some_and(|storage| self.is_open_to_others(storage)) {
-                self.history.check_span_since(markers, since).await?;
+                self.workspace.check_span_since(markers, since);
             }
         }
         // Under READ COMMITTED, the write of a locked row counts only from its own snapshot.
@@ -75,12 +75,9 @@ impl TransactionState {
             .iter()
             .filter(|row| row.is_written && !is_broken(Rule::RowLock))
         {
-            if self
-                .history
-                .since(&row.key)
-                .is_some_and(|since| since > row.since)
-            {
-                self.history.check_key_since(row.key.clone(), row.since).await?;
+            let used = self.workspace.usage(&row.key).await?;
+            if used.since.is_some_and(|since| since > row.since) {
+                self.workspace.check_key_since(row.key.clone(), row.since);
             }
         }
         rows.retain(|row| !row.is_written);
@@ -108,17 +105,16 @@ impl TransactionState {
                     continue;
                 }
             };
-            self.history
+            self.workspace
                 .write_since(keys::lock_marker(storage, marker), None, since)
                 .await?;
-            self.history
-                .check_key_since(keys::table_version(storage), since)
-                .await?;
+            self.workspace
+                .check_key_since(keys::table_version(storage), since);
         }
         if self.changes_schema() {
             let since = |table: &Table| {
                 let locked = self.scope.locks.changed_since(table.storage);
-                locked.unwrap_or(self.history.first_snapshot())
+                locked.unwrap_or(self.workspace.first_snapshot())
             };
             let parents = new_parents(&self.before, &self.catalog);
             for parent in parents.iter().filter(|_| !is_broken(Rule::NewParent)) {
@@ -140,19 +136,21 @@ impl TransactionState {
 
     async fn write_version(&self, storage: u32, since: u64) -> SqlResult<()> {
         let version = keys::table_version(storage);
-        self.history.write_since(version, Some(Bytes::new()), since).await
+        self.workspace
+            .write_since(version, Some(Bytes::new()), since)
+            .await
     }
 
     /// Whether the transaction has room for one more write of so many bytes.
     fn has_room(&self, more: usize) -> bool {
-        let (keys, bytes) = self.cached.write_totals();
+        let (keys, bytes) = self.workspace.write_totals();
         keys + SPARE_KEYS <= MAX_TXN_KEYS && bytes + more + SPARE_BYTES <= MAX_TXN_BYTES
     }
 
     /// Without the cluster version with locks, other nodes may not check markers, so a shared lock
     /// is enforced like an exclusive one.
     fn is_shared_lock(&self, row: &LockedRow) -> bool {
-        row.mode <= LockMode::ForShare && self.history.snapshot().is_some()
+        row.mode <= LockMode::ForShare && self.workspace.snapshot().is_some()
     }
 
     /// Writes locked rows back as they are, or their markers, as long as they fit.
@@ -160,7 +158,7 @@ impl TransactionState {
         let mut done = 0;
         'fitting: for chunk in rows.chunks(CHUNK).filter(|_| !is_broken(Rule::RowLock)) {
             let keys = chunk.iter().map(|row| row.key.clone()).collect();
-            for (row, value) in chunk.iter().zip(self.history.get(keys, false).await?) {
+            for (row, value) in chunk.iter().zip(self.workspace.get(keys, false).await?) {
                 let LockedRow { key, since, .. } = row;
                 if !self.has_room(key.len() + value.as_ref().map_or(0, Bytes::len)) {
                     break 'fitting;
@@ -168,19 +166,19 @@ impl TransactionState {
                 if self.is_shared_lock(row) {
                     let marker = keys::share_marker(key, row.mode == LockMode::ForKeyShare, identifier());
                     if !is_broken(Rule::SharedMarker) {
-                        self.history.delete(marker).await?;
+                        self.workspace.delete(marker).await?;
                     }
-                    self.history.check_key_since(key.clone(), *since).await?;
+                    self.workspace.check_key_since(key.clone(), *since);
                 } else {
                     // Without a value, this transaction or a later one has deleted the row.
-                    self.history.write_since(key.clone(), value, *since).await?;
+                    self.workspace.write_since(key.clone(), value, *since).await?;
                 }
                 done += 1;
             }
         }
         let mut tables = BTreeMap::new();
         for row in rows.iter().skip(done) {
-            self.history.check_key_since(row.key.clone(), row.since).await?;
+            self.workspace.check_key_since(row.key.clone(), row.since);
             if let Some(storage) = keys::storage(&row.key).filter(|_| !is_broken(Rule::RowLock)) {
                 let since = tables.entry(storage).or_insert(row.since);
                 *since = row.since.min(*since);
@@ -200,7 +198,7 @@ impl TransactionState {
         let (guards, mut tables) = self.scope.locks.guards();
         for guard in guards {
             match self.has_room(guard.len()) {
-                true => self.history.delete(guard).await?,
+                true => self.workspace.delete(guard).await?,
                 false => tables.extend(keys::storage(&guard)),
             }
         }
@@ -208,7 +206,7 @@ impl TransactionState {
             .into_iter()
             .filter(|storage| self.shared_table(*storage).is_some())
         {
-            self.history
+            self.workspace
                 .put(keys::table_version(storage), Bytes::new())
                 .await?;
         }

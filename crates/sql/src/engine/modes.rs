@@ -55,7 +55,7 @@ impl EngineSession {
     pub(super) fn set_read_only(&mut self, is_read_only: bool) {
         self.begin.read_only = is_read_only;
         if let Some(open) = &self.open {
-            open.subtransactions.set_read_only(self.refuses_all_writes());
+            open.workspace.set_read_only(self.refuses_all_writes());
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A query must use the catalog of its snapshot. Nearly always that is the one that this process
 //! knows. So a query that is alone and has a plan for it reads its rows together with the version
-//! of the catalog, in one step. If the version is another one, the query runs in a transaction.
+//! of the catalog, in one step. If the version is another one, or its table has a layer, the query
+//! runs in a transaction.
 //!
 //! In the same way, a transaction reads the rows of its first statement together with the version.
 
@@ -11,9 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use meridian_sql_parser::ast;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_sql_transaction::covers_any;
 
-use super::cached::Expected;
 use super::client::EngineSession;
 use meridian_sql_executor::point;
 use meridian_sql_ir::catalog::{Catalog, is_current, keys};
@@ -25,18 +25,11 @@ use meridian_sql_types::{Datum, SqlResult};
 
 impl EngineSession {
     /// What a statement needs first, if the catalog is still the one that this process knows.
-    pub(super) fn expected(&self, prepared: &Arc<Prepared>, params: &[Datum]) -> Option<Expected> {
+    pub(super) fn expected(&self, prepared: &Arc<Prepared>, params: &[Datum]) -> Option<Vec<Bytes>> {
         let catalog = self.engine.known_catalog();
         let plan = self.known_plan(prepared, &catalog)?;
         let env = self.guessed_env(catalog, prepared, params)?;
-        let checks = match plan.main_modify() {
-            Some(modify) if !is_broken(Rule::TableVersion) => {
-                vec![keys::table_version(modify.table.storage)]
-            }
-            _ => Vec::new(),
-        };
-        let reads = point::first_keys(&plan, &env).unwrap_or_default();
-        Some(Expected { reads, checks })
+        point::first_keys(&plan, &env)
     }
 
     /// The epochs of the sequences that an INSERT into this table will probably read.
@@ -91,11 +84,15 @@ impl EngineSession {
         let Ok(Some(mut wanted)) = point::keys(&plan, &env) else {
             return Ok(None);
         };
-        wanted.push(keys::catalog_version());
+        wanted.extend([keys::layers(), keys::catalog_version()]);
         let Some(mut found) = self.engine.store.read(wanted).await? else {
             return Ok(None);
         };
         if !is_current(&env.catalog, found.pop().flatten().as_ref()) {
+            return Ok(None);
+        }
+        let wanted = || point::keys(&plan, &env).ok().flatten().unwrap_or_default();
+        if covers_any(found.pop().flatten().as_ref(), wanted) {
             return Ok(None);
         }
         let rows = point::rows(&plan, found, &env)?;

@@ -88,9 +88,6 @@ impl Engine {
         }
         open.statistics.restore(old.statistics.own_samples());
         open.discardable.clone_from(&old.discardable);
-        for load in &old.loaded {
-            old.bulk_load.hand_over(load.table.storage, &open.bulk_load).await;
-        }
         open.loaded.clone_from(&old.loaded);
         let reached = lock(&rewound).clone();
         *lock(sequences) = reached;

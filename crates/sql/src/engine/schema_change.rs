@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::Effects;
 use meridian_sql_ir::catalog::{Table, keys};
-use meridian_sql_ir::store::{Transaction, read_range};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, Prepared, TransactionStatus};
@@ -111,12 +111,12 @@ impl EngineSession {
             let start = self.statement_start().await?;
             let open = self.transaction().await?;
             let (before, changes) = (open.catalog.clone(), open.changes.len());
-            let writes = open.cached.write_totals().0;
+            let writes = open.workspace.write_totals().0;
             let done = match open.change_catalog(&frame, may_build).await {
                 Ok(done) => done,
                 Err(error) => {
                     // Writes of the failed attempt would stay if only the catalog grew.
-                    let is_clean = open.cached.write_totals().0 == writes && open.changes.len() == changes;
+                    let is_clean = open.workspace.write_totals().0 == writes && open.changes.len() == changes;
                     if is_clean && std::mem::take(&mut may_be_old) && self.finds_new_objects(&error).await? {
                         earlier = frame.run.take_effects();
                         continue;
@@ -217,8 +217,14 @@ impl TransactionState {
                 continue;
             }
             for index in &table.indexes {
-                for (key, _) in read_range(&*self.bulk_load, keys::entries(table.storage, index.id)).await? {
-                    self.bulk_load.delete(key).await?;
+                let mut pages = (self
+                    .workspace
+                    .scan_ranges(vec![keys::entries(table.storage, index.id)]))
+                .await?;
+                while let Some(page) = Some(pages.next().await?).filter(|page| !page.is_empty()) {
+                    for (key, _) in page {
+                        self.workspace.delete(key).await?;
+                    }
                 }
             }
         }

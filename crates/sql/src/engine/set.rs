@@ -75,8 +75,9 @@ impl EngineSession {
         // A replay would be another transaction, and the client would be told that this one is not
         // committed.
         (open.is_replayable, open.is_redoable) = (false, false);
-        open.txn
-            .token()
+        open.workspace
+            .commit_token()
+            .await?
             .ok_or_else(|| SqlError::unsupported("the commit token of this store"))
     }
 

@@ -22,9 +22,6 @@ use super::client::EngineSession;
 use super::portal::OpenPortal;
 use super::transaction::TransactionState;
 
-/// The pauses add up to more than the clocks of a cluster may differ.
-const LONGEST_PAUSE_MS: u64 = 2_048;
-
 /// The state of a transaction before a statement, if it can return there without a replay.
 pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>)>);
 
@@ -34,41 +31,18 @@ impl Engine {
     pub(super) async fn refresh(&self, open: &mut TransactionState) -> SqlResult<bool> {
         let min_start = open.scope.held.take_outdated().unwrap_or_default();
         (open.locked, open.is_refreshing) = (open.locks.all(), true);
-        open.cached.forget();
-        open.history.refresh(min_start, keys::catalog_version()).await?;
-        let latest = match open.changes_schema() {
-            // Its own writes hide the committed catalog.
-            true => self.catalog_of_snapshot(open).await?,
-            false => self.load_catalog(&*open.cached, &open.before).await?,
-        };
+        open.workspace.refresh(min_start).await?;
+        let latest = self
+            .load_catalog(&open.workspace.committed(), &open.before)
+            .await?;
         open.is_refreshing = latest.version != open.before.version && !open.follow_catalog(latest).await?;
         Ok(!open.is_refreshing)
     }
 
-    /// The committed catalog in the snapshot of a transaction. Another query processor may get the
-    /// read, and refuses it as invalid until its own clock has reached that time.
-    async fn catalog_of_snapshot(&self, open: &TransactionState) -> SqlResult<Arc<Catalog>> {
-        let mut pause_ms = 1;
-        loop {
-            match self.catalog_at(open.history.snapshot(), &open.before).await {
-                Err(error) if error.code == state::INTERNAL_ERROR && pause_ms <= LONGEST_PAUSE_MS => {
-                    self.store.sleep(pause_ms).await;
-                    pause_ms *= 2;
-                }
-                read => return Ok(read?.0),
-            }
-        }
-    }
-
-    /// The committed catalog at a timestamp or now, and that timestamp.
-    async fn catalog_at(
-        &self,
-        at: Option<u64>,
-        likely: &Arc<Catalog>,
-    ) -> SqlResult<(Arc<Catalog>, Option<u64>)> {
+    /// The committed catalog of the present, and the timestamp of that snapshot.
+    async fn latest_catalog(&self, likely: &Arc<Catalog>) -> SqlResult<(Arc<Catalog>, Option<u64>)> {
         let begin = Begin {
             read_only: true,
-            at,
             ..Begin::default()
         };
         let txn = self.store.begin(begin).await?;
@@ -79,7 +53,11 @@ impl Engine {
         ))
     }
 
-    async fn load_catalog(&self, txn: &dyn Transaction, likely: &Arc<Catalog>) -> SqlResult<Arc<Catalog>> {
+    pub(super) async fn load_catalog(
+        &self,
+        txn: &dyn Transaction,
+        likely: &Arc<Catalog>,
+    ) -> SqlResult<Arc<Catalog>> {
         let known = self.known_catalog();
         let catalog = catalog::load(
             txn,
@@ -152,7 +130,7 @@ impl EngineSession {
             Ok(None) | Err(_) => return Ok(false),
         };
         again.set_constraint_modes(&self.constraints);
-        again.subtransactions.set_read_only(self.refuses_all_writes());
+        again.workspace.set_read_only(self.refuses_all_writes());
         if let Some(old) = self.open.replace(again) {
             old.txn.rollback().await;
         }
@@ -192,7 +170,7 @@ impl EngineSession {
         if outdated.is_some() {
             open.roll_back_to(&mark, catalog).await?;
         }
-        open.release(&mark).await?;
+        open.release(&mark)?;
         if outdated.is_some() {
             Box::pin(self.refresh()).await?;
         }
@@ -214,7 +192,7 @@ impl EngineSession {
         let Some(open) = self.open.as_ref().filter(may_be_old) else {
             return Ok(false);
         };
-        let (latest, snapshot) = self.engine.catalog_at(None, &open.before).await?;
+        let (latest, snapshot) = self.engine.latest_catalog(&open.before).await?;
         if latest.version <= open.before.version {
             return Ok(false);
         }
@@ -227,7 +205,7 @@ impl EngineSession {
         };
         let added = open.adopt_new_objects(&latest);
         for storage in &added {
-            open.history
+            open.workspace
                 .set_floor(keys::table_version(*storage), snapshot.unwrap_or_default());
         }
         Ok(!added.is_empty())

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::{Effects, Rows, Run};
-use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -180,7 +179,7 @@ impl EngineSession {
         if self.open.is_none() {
             let mut expected = self.expected(prepared, &params).unwrap_or_default();
             if let Some(table) = body.inserted_table().filter(|_| has_fresh_snapshot) {
-                expected.reads.extend(self.expected_epochs(table));
+                expected.extend(self.expected_epochs(table));
             }
             Box::pin(self.begin_transaction(expected)).await?;
         }
@@ -234,14 +233,14 @@ impl EngineSession {
             self.read_ahead().await;
         }
         let start = self.statement_start().await?;
-        let (mut result, mut is_load) = (self.start_plan(&frame, &plan, false).await, false);
+        let (mut result, mut is_load) = (self.start_plan(&frame, &plan).await, false);
         if matches!(&result, Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED)
             && let Some(again) = Box::pin(self.retry_as_bulk_load(&frame, body)).await?
         {
             // Frees the memory of the first attempt.
             frame = again;
             plan = self.plan(&frame, body).await?;
-            (result, is_load) = (self.start_plan(&frame, &plan, true).await, true);
+            (result, is_load) = (self.start_plan(&frame, &plan).await, true);
         }
         // An error may be due to an outdated row, unless it has ended a wait.
         let may_restart = result.as_ref().err().is_none_or(|error| {
@@ -277,13 +276,8 @@ impl EngineSession {
     }
 
     /// Starts a plan, and takes the locks for what it has written.
-    async fn start_plan(&mut self, frame: &Frame, plan: &StatementPlan, is_load: bool) -> SqlResult<Outcome> {
-        let run = &frame.run;
+    async fn start_plan(&mut self, frame: &Frame, plan: &StatementPlan) -> SqlResult<Outcome> {
         let outcome = frame.start(plan).await?;
-        if !is_load && plan.properties.command == Command::Insert && run.txn.may_overflow(0, 0) {
-            // Reports now if there were too many writes, while the statement can still run again.
-            run.txn.get(vec![keys::catalog_version()], false).await?;
-        }
         self.lock_writes(frame).await.map(|()| outcome)
     }
 
@@ -328,13 +322,12 @@ impl EngineSession {
         }
     }
 
-    /// Replays the transaction up to an INSERT that has too many rows, and returns the frame in
-    /// which that is a bulk load. `None`: this is not possible.
+    /// Replays the transaction up to an INSERT that has too many rows for a cluster without layers,
+    /// and returns the frame in which that is a bulk load. `None`: this is not possible.
     async fn retry_as_bulk_load(&mut self, failed: &Frame, body: Plannable<'_>) -> SqlResult<Option<Frame>> {
-        let open = self
-            .open
-            .as_ref()
-            .filter(|open| open.is_replayable && open.savepoints.is_empty());
+        let open = self.open.as_ref().filter(|open| {
+            open.is_replayable && open.savepoints.is_empty() && !open.workspace.is_unlimited()
+        });
         let (Some(open), Some(table)) = (open, body.inserted_table()) else {
             return Ok(None);
         };

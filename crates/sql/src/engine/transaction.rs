@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, OnceLock};
 
+use bytes::Bytes;
 use meridian_sql_executor::{
     ConstraintModes, Effects, HeldLocks, Locking, PendingCheck, Run, SequenceState, SessionLock,
     SessionLocks, SessionScope, TransactionScope,
@@ -9,32 +10,23 @@ use meridian_sql_executor::{
 use meridian_sql_ir::catalog::{self, Catalog};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_transaction::Workspace;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 use super::block::Savepoint;
-use super::bulk_load::BulkLoad;
-use super::cached::{Cached, Expected};
 use super::discards::Discardable;
-use super::history::History;
 use super::loaded::Loaded;
 use super::plans::StoredDefinitions;
 use super::replay::Step;
 use super::retained::StepMemory;
 use super::statistics::TransactionStatistics;
-use super::subtransactions::Subtransactions;
 use super::{Engine, lock};
 
 /// An open transaction.
 pub(super) struct TransactionState {
     pub(super) txn: Arc<dyn Transaction>,
-    /// The same, to keep rows while the transaction runs again.
-    pub(super) bulk_load: Arc<BulkLoad>,
-    /// The same, for its snapshots and what it has written under them.
-    pub(super) history: Arc<History>,
-    /// The same, for the keys that it has used.
-    pub(super) cached: Arc<Cached>,
-    /// The same, to release savepoints.
-    pub(super) subtransactions: Subtransactions,
+    /// The same, for its snapshots, savepoints and bulk loads.
+    pub(super) workspace: Arc<Workspace>,
     pub(super) begin: Begin,
     pub(super) catalog: Arc<Catalog>,
     /// The committed catalog of its snapshot.
@@ -90,7 +82,7 @@ impl TransactionState {
 
     /// The snapshot with which its statements compare what they lock.
     pub(super) fn locking_snapshot(&self) -> Option<u64> {
-        self.history.snapshot().filter(|_| self.takes_locks)
+        self.workspace.snapshot().filter(|_| self.takes_locks)
     }
 
     /// Gives a further run of a transaction the modes of the last one.
@@ -99,15 +91,6 @@ impl TransactionState {
         self.is_read_committed = old.is_read_committed;
         self.locks_writes = old.locks_writes;
     }
-}
-
-/// A transaction of the store under the layers of the engine, with the catalog of its snapshot.
-pub(super) struct Layers {
-    pub(super) bulk_load: Arc<BulkLoad>,
-    pub(super) history: Arc<History>,
-    pub(super) cached: Arc<Cached>,
-    pub(super) subtransactions: Subtransactions,
-    pub(super) catalog: Arc<Catalog>,
 }
 
 impl Engine {
@@ -120,7 +103,7 @@ impl Engine {
             self.left_locks.clone(),
         ));
         let held = Arc::new(locks.new_holder());
-        self.open_for(begin, &locks, held, Expected::default()).await
+        self.open_for(begin, &locks, held, Vec::new()).await
     }
 
     /// Begins a transaction anew, with its locks, in a snapshot that shows what it has locked.
@@ -130,60 +113,29 @@ impl Engine {
             min_start: old.begin.min_start.max(held.take_outdated()),
             ..old.begin
         };
-        let mut expected = old.cached.expected_again();
-        if begin.serializable {
-            // The commit would check these keys even if this run does not read them.
-            expected.reads.clear();
-        }
+        let expected = old.workspace.read_keys();
         let mut open = self.open_for(begin, &old.locks, held, expected).await?;
         open.inherit_modes(old);
         open.scope.held.prepare_commit(&*open.txn);
         Ok(open)
     }
 
-    pub(super) async fn layers(&self, begin: Begin, mut expected: Expected) -> SqlResult<Layers> {
-        let subtransactions = Subtransactions::new(self.store.begin(begin).await?);
-        let cached = Arc::new(Cached::new(Box::new(subtransactions.clone()), begin.read_only));
-        let version = catalog::keys::catalog_version();
-        if !expected.reads.contains(&version) {
-            expected.reads.insert(0, version);
-        }
-        cached.fetch(expected).await?;
-        let catalog = catalog::load(&*cached, &self.known_catalog()).await?;
-        self.learn(&catalog);
-        let history = Arc::new(History::new(cached.clone(), begin.serializable, begin.read_only));
-        let bulk_load = BulkLoad::new(history.clone(), self.store.clone(), self.clock.clone());
-        Ok(Layers {
-            bulk_load: Arc::new(bulk_load),
-            history,
-            cached,
-            subtransactions,
-            catalog,
-        })
-    }
-
-    /// Begins a transaction of a session, which has these advisory locks.
+    /// Begins a transaction of a session, which has these advisory locks. `expected`: the keys that
+    /// it will probably read.
     pub(super) async fn open_for(
         &self,
         begin: Begin,
         locks: &Arc<SessionLocks>,
         held: Arc<HeldLocks>,
-        expected: Expected,
+        expected: Vec<Bytes>,
     ) -> SqlResult<TransactionState> {
         let locked = locks.all();
-        let Layers {
-            bulk_load,
-            history,
-            cached,
-            subtransactions,
-            catalog,
-        } = self.layers(begin, expected).await?;
+        let workspace = self.transactions.begin(begin, expected).await?;
+        let catalog = catalog::load(&workspace.committed(), &self.known_catalog()).await?;
+        self.learn(&catalog);
         Ok(TransactionState {
-            txn: bulk_load.clone(),
-            bulk_load,
-            history,
-            cached,
-            subtransactions,
+            txn: workspace.clone(),
+            workspace,
             begin,
             before: catalog.clone(),
             numbers: self.numbers.clone(),
@@ -239,7 +191,7 @@ impl Engine {
         );
         run.locking = Locking {
             snapshot: open.locking_snapshot(),
-            since: open.history.snapshot().unwrap_or_default(),
+            since: open.workspace.snapshot().unwrap_or_default(),
             locks_writes: open.locks_writes,
             has_new_parents: open.changes_schema()
                 && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::{decode, entries};
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{Begin, read_range};
+use meridian_sql_ir::store::{Begin, Transaction, read_range};
 use meridian_sql_types::{Context, SqlResult};
 
 use super::Engine;
@@ -23,7 +23,7 @@ impl Engine {
                 read_only: true,
                 ..Begin::default()
             };
-            let txn = self.store.begin(begin).await?;
+            let txn = self.transactions.begin(begin, Vec::new()).await?;
             let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
             let mut wrong = Vec::new();
             for table in catalog.tables() {

@@ -7,7 +7,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Job, Table, keys};
-use meridian_sql_ir::store::{Begin, KeyValue, Transaction};
+use meridian_sql_ir::store::{Begin, KeyValue};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::super::Engine;
@@ -97,8 +97,7 @@ impl Engine {
         open: &TransactionState,
         entries: Vec<KeyValue>,
     ) -> BoxFuture<'static, SqlResult<()>> {
-        // It is never redone, so it needs no history.
-        let txn = open.cached.clone();
+        let txn = open.txn.clone();
         let commit = async move {
             put_all(&*txn, entries).await?;
             txn.commit().await

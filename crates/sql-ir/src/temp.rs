@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
-
-use crate::run::lock;
 
 /// A place for temporary files.
 pub trait TempFiles: Send + Sync {
@@ -64,21 +62,34 @@ impl TempSpace {
         self.used_bytes.load(Relaxed)
     }
 
-    pub(super) fn create(&self) -> Arc<dyn TempFile> {
+    /// An empty file.
+    pub fn create(&self) -> Arc<dyn TempFile> {
         self.files.create()
     }
 
-    /// Counts bytes for a file that has `total` with them.
-    pub(super) fn take(&self, bytes: u64, total: u64) -> SqlResult<()> {
+    /// Counts bytes for the file of a statement, which has `total` with them.
+    pub fn take(&self, bytes: u64, total: u64) -> SqlResult<()> {
+        let advice = "Select fewer rows or columns, add an index for the order or the join";
+        self.take_for("statement", advice, bytes, total)
+    }
+
+    /// The same for the files with the writes of a transaction.
+    pub fn take_for_writes(&self, bytes: u64, total: u64) -> SqlResult<()> {
+        let advice =
+            "Write fewer rows in one transaction, COPY into a table that it has created or truncated";
+        self.take_for("transaction", advice, bytes, total)
+    }
+
+    fn take_for(&self, user: &str, advice: &str, bytes: u64, total: u64) -> SqlResult<()> {
         let share = self.quota_bytes / 4 * 3;
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.quota_bytes);
         let (what, advice) = if total > share {
             (
                 format!(
-                    "the statement needs more than {} MiB of temporary files",
+                    "the {user} needs more than {} MiB of temporary files",
                     share >> 20
                 ),
-                "Select fewer rows or columns, add an index for the order or the join",
+                advice,
             )
         } else if self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_err() {
             let quota = self.quota_bytes >> 20;
@@ -93,9 +104,21 @@ impl TempSpace {
             .hint(format!("{advice}, or raise the node's settings.sql_temp_bytes.")))
     }
 
-    pub(super) fn give_back(&self, bytes: u64) {
+    /// Counts the end of a file with so many bytes.
+    pub fn give_back(&self, bytes: u64) {
         self.used_bytes.fetch_sub(bytes, Relaxed);
     }
+}
+
+/// The failure of a temporary file as clients know it.
+pub fn file_error(error: io::Error) -> SqlError {
+    let code = match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => state::DISK_FULL,
+        _ => state::IO_ERROR,
+    };
+    SqlError::new(code, format!("could not use a temporary file: {error}")).hint(
+        "Raise work_mem, or see that the server's directory for temporary files is writable and has room.",
+    )
 }
 
 struct MemoryFiles;
@@ -110,12 +133,18 @@ struct MemoryFile(Mutex<BTreeMap<u64, Bytes>>);
 
 impl TempFile for MemoryFile {
     fn write(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
-        lock(&self.0).insert(offset, bytes);
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(offset, bytes);
         Box::pin(async { Ok(()) })
     }
 
     fn read(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        let found = lock(&self.0)
+        let found = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
             .get(&offset)
             .filter(|bytes| bytes.len() == len)
             .cloned();

@@ -1,103 +1,118 @@
-//! Commits the writes of a load in chunks. One is committed while the next is filled.
+//! Bulk loads: the rows of a table that the transaction has created or emptied. They bypass the
+//! write buffer, and are committed in chunks under a [leased](crate::lease) number that nothing
+//! refers to yet. The descriptor, which the transaction itself writes, publishes them.
 //!
 //! Each new row asks whether its unique keys are free. No other transaction writes these rows, so
 //! that is mostly known without the store.
 
 use std::collections::{BTreeMap, HashSet};
-use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::SqlResult;
-use meridian_types::limits::{MAX_KEY_BYTES, MAX_TXN_BYTES, MAX_TXN_KEYS, MAX_VALUE_BYTES};
 
-/// Rows are committed when they have so many keys or bytes. With one more, they must still fit into
-/// a transaction.
-const CHUNK: usize = MAX_TXN_KEYS * 2 / 5;
-const CHUNK_BYTES: usize = MAX_TXN_BYTES * 2 / 5;
-/// The store may refuse a longer key, after the number of its database was added.
-const SAFE_KEY_BYTES: usize = MAX_KEY_BYTES - 16;
+use crate::lease::Lease;
+use crate::pipeline::{Pipeline, persist, send};
+use crate::run::hash;
+use crate::{CHUNK_BYTES, Transactions};
+
 /// So many hashes of keys take 18 MiB.
 const MAX_HASHES: usize = 1_800_000;
 
 /// `None`: the key is deleted.
 type Chunk = BTreeMap<Bytes, Option<Bytes>>;
 
-#[derive(Default)]
-pub(super) struct Chunks {
+/// The loads of one transaction. One chunk is committed while the next is filled.
+pub(crate) struct Chunks {
+    store: Arc<dyn Store>,
+    chunk_keys: usize,
     next: Chunk,
     next_bytes: usize,
+    /// Those of `next`. Rows that arrived after the end of their lease would stay for ever.
+    leases: Vec<Arc<Lease>>,
     /// Only one at a time, because two chunks may write the same key.
-    committing: Option<BoxFuture<'static, SqlResult<()>>>,
+    committing: Pipeline,
     /// Sees all chunks before `next`.
     reading: Option<Arc<dyn Transaction>>,
     sent: SentKeys,
-    has_failed: bool,
 }
 
 impl Chunks {
-    /// Whether the commit of a chunk has failed.
-    pub(super) fn is_incomplete(&self) -> bool {
-        self.has_failed
+    pub(crate) fn new(shared: &Transactions) -> Self {
+        Self {
+            store: shared.store().clone(),
+            chunk_keys: shared.resources.thresholds.chunk_keys(),
+            next: Chunk::new(),
+            next_bytes: 0,
+            leases: Vec::new(),
+            committing: Pipeline::new(shared.store().clone(), 1),
+            reading: None,
+            sent: SentKeys::default(),
+        }
     }
 
-    pub(super) async fn write(
+    /// Whether the commit of a chunk has failed.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.committing.has_failed()
+    }
+
+    pub(crate) async fn write(
         &mut self,
-        store: &Arc<dyn Store>,
+        lease: &Arc<Lease>,
         key: Bytes,
         value: Option<Bytes>,
     ) -> SqlResult<()> {
-        let value_bytes = value.as_ref().map_or(0, Bytes::len);
-        if key.len() > SAFE_KEY_BYTES || value_bytes > MAX_VALUE_BYTES {
-            // A refusal is an error of this statement, and must not fail a whole chunk later.
-            let trial = store.begin(Begin::default()).await?;
-            trial.put(key.clone(), value.clone().unwrap_or_default()).await?;
-            trial.rollback().await;
+        if self.next.len() >= self.chunk_keys || self.next_bytes >= CHUNK_BYTES {
+            self.send().await?;
         }
-        self.next_bytes += key.len() + value_bytes;
+        if self.leases.last().is_none_or(|last| !Arc::ptr_eq(last, lease)) {
+            self.leases.push(lease.clone());
+        }
+        self.next_bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
         self.next.insert(key, value);
-        if self.next.len() >= CHUNK || self.next_bytes >= CHUNK_BYTES {
-            self.send(store).await?;
-        }
         Ok(())
     }
 
     /// Begins to commit what was written.
-    async fn send(&mut self, store: &Arc<dyn Store>) -> SqlResult<()> {
-        self.settle().await?;
-        if !self.next.is_empty() {
-            let chunk = std::mem::take(&mut self.next);
-            chunk.keys().for_each(|key| self.sent.add(key));
-            (self.next_bytes, self.reading) = (0, None);
-            self.committing = Some(store.spawn(commit(store.clone(), chunk).boxed()));
+    async fn send(&mut self) -> SqlResult<()> {
+        self.committing.make_room().await?;
+        if self.next.is_empty() {
+            return Ok(());
         }
+        let (chunk, leases) = (std::mem::take(&mut self.next), std::mem::take(&mut self.leases));
+        chunk.keys().for_each(|key| self.sent.add(key));
+        (self.next_bytes, self.reading) = (0, None);
+        let store = self.store.clone();
+        self.committing.start(async move {
+            let (chunk, _leases) = (&chunk, leases);
+            let write = |txn: Arc<dyn Transaction>| async move {
+                for (key, value) in chunk {
+                    send(&*txn, key.clone(), value.clone()).await?;
+                }
+                Ok(())
+            };
+            persist(&*store, write).await
+        });
         Ok(())
     }
 
-    /// Waits for the chunk that was sent. If the caller gives up, the next one goes on waiting.
-    pub(super) async fn settle(&mut self) -> SqlResult<()> {
-        let Some(committing) = &mut self.committing else {
-            return Ok(());
-        };
-        let result = committing.await;
-        self.committing = None;
-        self.has_failed |= result.is_err();
-        result
+    /// Commits all that was written.
+    pub(crate) async fn flush(&mut self) -> SqlResult<()> {
+        self.send().await?;
+        self.committing.finish().await
     }
 
-    /// Commits all that was written.
-    pub(super) async fn flush(&mut self, store: &Arc<dyn Store>) -> SqlResult<()> {
-        self.send(store).await?;
-        self.settle().await
+    /// Waits for the chunk that is under way, and drops the next one.
+    pub(crate) async fn abandon(mut self) {
+        // Its rows are garbage either way.
+        let _ = self.committing.finish().await;
     }
 
     /// A transaction that sees all chunks that were sent.
-    pub(super) async fn committed(&mut self, store: &dyn Store) -> SqlResult<Arc<dyn Transaction>> {
-        self.settle().await?;
+    pub(crate) async fn committed(&mut self) -> SqlResult<Arc<dyn Transaction>> {
+        self.committing.finish().await?;
         if let Some(reading) = &self.reading {
             return Ok(reading.clone());
         }
@@ -105,21 +120,16 @@ impl Chunks {
             read_only: true,
             ..Begin::default()
         };
-        Ok(self.reading.insert(store.begin(begin).await?.into()).clone())
+        Ok(self.reading.insert(self.store.begin(begin).await?.into()).clone())
     }
 
     /// The values of keys. `is_adopted`: another transaction has written rows under their number.
-    pub(super) async fn get(
-        &mut self,
-        store: &dyn Store,
-        keys: &[Bytes],
-        is_adopted: bool,
-    ) -> SqlResult<Vec<Option<Bytes>>> {
+    pub(crate) async fn get(&mut self, keys: &[Bytes], is_adopted: bool) -> SqlResult<Vec<Option<Bytes>>> {
         let is_stored = |key: &Bytes| !self.next.contains_key(key) && (is_adopted || self.sent.may_have(key));
         let stored: Vec<Bytes> = keys.iter().filter(|key| is_stored(key)).cloned().collect();
         let mut found = Vec::new();
         if !stored.is_empty() {
-            found = self.committed(store).await?.get(stored.clone(), false).await?;
+            found = self.committed().await?.get(stored.clone(), false).await?;
         }
         let mut found = stored.iter().zip(found).peekable();
         let value = |key: &Bytes| match found.next_if(|(read, _)| *read == key) {
@@ -128,17 +138,6 @@ impl Chunks {
         };
         Ok(keys.iter().map(value).collect())
     }
-}
-
-async fn commit(store: Arc<dyn Store>, chunk: Chunk) -> SqlResult<()> {
-    let txn = store.begin(Begin::default()).await?;
-    for (key, value) in chunk {
-        match value {
-            Some(value) => txn.put(key, value).await?,
-            None => txn.delete(key).await?,
-        }
-    }
-    txn.commit().await
 }
 
 /// Tells of most keys that no chunk had them.
@@ -154,13 +153,6 @@ type IndexId = (Option<u32>, Option<u32>);
 
 fn index_of(key: &[u8]) -> IndexId {
     (keys::storage(key), keys::index_of(key))
-}
-
-/// The same in every run.
-fn hash(key: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(key);
-    hasher.finish()
 }
 
 impl SentKeys {

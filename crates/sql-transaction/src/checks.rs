@@ -1,0 +1,171 @@
+//! The read set of a transaction: keys and ranges that others must not have written, each since a
+//! snapshot (R25). A full set takes in keys that were not read. That can cause conflicts, but hides
+//! none.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
+
+use crate::successor;
+
+/// The commit adds checks of its own.
+const MAX_CHECKS: usize = MAX_TXN_READS * 3 / 4;
+const MAX_BYTES: usize = MAX_TXN_READ_BYTES / 2;
+
+/// A key, or with an end a range.
+pub(crate) type Checked = (Bytes, Option<Bytes>);
+
+#[derive(Clone, Copy)]
+struct Check {
+    since: u64,
+    /// A rollback to a mark before this epoch ends it.
+    epoch: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Checks {
+    all: BTreeMap<Checked, Check>,
+    bytes: usize,
+    /// No check has a later epoch.
+    last_epoch: u64,
+}
+
+fn size((start, end): &Checked) -> usize {
+    // The store makes a range of a key.
+    start.len() + end.as_ref().map_or(start.len(), Bytes::len)
+}
+
+impl Check {
+    fn join(&mut self, other: Self) {
+        (self.since, self.epoch) = (self.since.min(other.since), self.epoch.min(other.epoch));
+    }
+}
+
+impl Checks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(crate) fn add(&mut self, checked: Checked, since: u64, epoch: u64) {
+        let check = Check { since, epoch };
+        if let Some(known) = self.all.get_mut(&checked) {
+            return known.join(check);
+        }
+        if checked.1.as_ref().is_some_and(|end| *end <= checked.0) {
+            return;
+        }
+        self.bytes += size(&checked);
+        self.last_epoch = self.last_epoch.max(epoch);
+        // A slice would keep a whole page in memory.
+        self.all
+            .insert((Bytes::copy_from_slice(&checked.0), checked.1), check);
+        if self.all.len() > MAX_CHECKS || self.bytes > MAX_BYTES {
+            self.widen();
+        }
+    }
+
+    /// Closes half of the gaps: first those that are none, then those whose bounds have the longest
+    /// common prefixes, so that a range leaves its index last.
+    fn widen(&mut self) {
+        let all: Vec<_> = std::mem::take(&mut self.all).into_iter().collect();
+        let mut reached = Bytes::new();
+        let mut gaps = Vec::with_capacity(all.len());
+        for (position, ((start, end), _)) in all.iter().enumerate() {
+            let common = match *start < reached {
+                true => usize::MAX,
+                false => start.iter().zip(&reached).take_while(|(a, b)| a == b).count(),
+            };
+            gaps.push((Reverse(common), position));
+            reached = reached.max(end.as_ref().unwrap_or(start).clone());
+        }
+        gaps.sort_unstable();
+        let mut is_closed = vec![false; all.len()];
+        gaps.iter()
+            .take(all.len() / 2)
+            .for_each(|(_, position)| is_closed[*position] = true);
+        let mut merged: Vec<(Checked, Check)> = Vec::new();
+        for (((start, end), check), is_closed) in all.into_iter().zip(is_closed) {
+            match merged.last_mut().filter(|_| is_closed) {
+                Some(((first, last), joined)) => {
+                    let before = last.take().unwrap_or_else(|| successor(first));
+                    *last = Some(before.max(end.unwrap_or_else(|| successor(&start))));
+                    joined.join(check);
+                }
+                None => merged.push(((start, end), check)),
+            }
+        }
+        for (checked, check) in merged {
+            self.all.entry(checked).or_insert(check).join(check);
+        }
+        self.bytes = self.all.keys().map(size).sum();
+    }
+
+    /// Ends the checks after the mark with this epoch.
+    pub(crate) fn roll_back(&mut self, epoch: u64) {
+        if self.last_epoch > epoch {
+            self.all.retain(|_, check| check.epoch <= epoch);
+            (self.bytes, self.last_epoch) = (self.all.keys().map(size).sum(), epoch);
+        }
+    }
+
+    /// Whether there is a check of just this key.
+    pub(crate) fn has_key(&self, key: &Bytes) -> bool {
+        self.all.contains_key(&(key.clone(), None))
+    }
+
+    /// The earliest snapshot from which a key is checked.
+    pub(crate) fn since(&self, key: &Bytes) -> Option<u64> {
+        let before = self.iter().take_while(|((start, _), _)| start <= key);
+        let covering = before.filter(|((start, end), _)| end.as_ref().map_or(start == key, |end| key < end));
+        covering.map(|(_, since)| since).min()
+    }
+
+    /// In the order of their first keys.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Checked, u64)> {
+        self.all.iter().map(|(checked, check)| (checked, check.since))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(table: u8, number: usize) -> Bytes {
+        [&[table, 1][..], &(number * 7_919 % 100_003).to_be_bytes()]
+            .concat()
+            .into()
+    }
+
+    #[test]
+    fn a_full_set_widens_within_its_tables_and_loses_no_key() {
+        let mut checks = Checks::default();
+        checks.add((vec![2].into(), None), 5, 1);
+        for number in 0..20_000 {
+            checks.add(
+                (key(1 + 2 * (number % 2) as u8, number), None),
+                10 + number as u64,
+                1,
+            );
+        }
+        assert!(checks.all.len() <= MAX_CHECKS);
+        for number in (0..20_000).step_by(97) {
+            let since = checks.since(&key(1 + 2 * (number % 2) as u8, number));
+            assert!(since.is_some_and(|since| since <= 10 + number as u64), "{number}");
+        }
+        assert!(checks.has_key(&vec![2].into()));
+        assert_eq!(checks.since(&key(2, 0)), None);
+    }
+
+    #[test]
+    fn a_rollback_keeps_what_was_checked_before_its_mark() {
+        let mut checks = Checks::default();
+        checks.add(("a".into(), Some("c".into())), 5, 1);
+        checks.add(("a".into(), Some("c".into())), 6, 2);
+        checks.add(("x".into(), None), 6, 2);
+        checks.roll_back(1);
+        let since = ["b", "c", "x"].map(|key| checks.since(&key.into()));
+        assert_eq!(since, [Some(5), None, None]);
+    }
+}

@@ -1,0 +1,436 @@
+//! Commits a workspace (R29).
+//!
+//! A small, young transaction gives its writes and checks to the store's transaction that has read
+//! its snapshot. Any other *moves on* to a new snapshot first, and is checked from its own ones:
+//!
+//! | it moves on because | and also |
+//! |---|---|
+//! | it is too large | has staged a [layer](crate::layer), and locks the fences of its tables |
+//! | one of its tables has a layer | waits for the fold |
+//! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
+//! | it has a bulk load | sees that its [lease](crate::lease) still holds |
+//!
+//! A refusal that says nothing against the transaction is followed by another attempt. The others
+//! are for the engine to handle.
+
+mod divide;
+mod progress;
+mod validate;
+mod waits;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
+
+use self::divide::Divided;
+pub(crate) use self::progress::Progress;
+pub use self::progress::{CommitPhase, CommitProgress};
+use self::validate::{Footprint, Horizon};
+use self::waits::Waits;
+use crate::checks::Checked;
+use crate::layer::{Layer, encode_list, fence_value, folded_by};
+use crate::lease::check_mark;
+use crate::pipeline::send;
+use crate::snapshot::Snapshot;
+use crate::workspace::is_row_key;
+use crate::{Span, Workspace};
+
+/// How many refusals it bears that name a key, and how many that name none.
+const REFUSALS: u32 = 200;
+const DELAYS: u32 = 10;
+
+/// What a commit needs to know of its session.
+#[derive(Clone, Default)]
+pub struct CommitSettings {
+    /// The committed catalog of the last snapshot. With it, entries of non-unique indexes are not
+    /// checked from earlier ones: their rows protect them.
+    pub catalog: Option<Arc<Catalog>>,
+    /// The session that holds the transaction's locks; 0: it has none.
+    pub session: u64,
+    /// It waits for row locks that are not firm until they end.
+    pub is_patient: bool,
+    /// A wait for another transaction fails with 55P03 after this time; 0: never.
+    pub lock_timeout_ms: u64,
+    /// Set from when the transaction may be committed. Until then, the commit can be cancelled.
+    pub is_committing: Option<Arc<AtomicBool>>,
+}
+
+struct Commit<'a> {
+    workspace: &'a Workspace,
+    settings: CommitSettings,
+    options: CommitOptions,
+    has_token: bool,
+    divided: Divided,
+    checks: Vec<(Checked, u64)>,
+    footprint: Footprint,
+    horizon: Horizon,
+    /// That of the next attempt.
+    snapshot: Arc<Snapshot>,
+    has_moved: bool,
+    /// The owners cannot check its keys from their own snapshots.
+    needs_storage: bool,
+    waits: Waits,
+}
+
+pub(crate) fn validation(txn: &dyn Transaction) -> SqlResult<&dyn Validation> {
+    txn.validation()
+        .ok_or_else(|| SqlError::internal("this store has one snapshot for each transaction"))
+}
+
+/// A query processor that has just started may not know the cluster version yet.
+pub(crate) fn unknown_version() -> SqlError {
+    SqlError::new(
+        state::SERIALIZATION_FAILURE,
+        "could not serialize access due to a restart of a server",
+    )
+    .hint("Run the transaction again.")
+}
+
+pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
+    let divided = Divided::of(workspace).await?;
+    if !divided.writes.is_empty() || divided.staged.is_some() || !divided.leases.is_empty() {
+        return Commit::new(workspace, divided).run().await;
+    }
+    // It has read one snapshot, and is serializable at that point.
+    let txn = {
+        let state = workspace.state();
+        let is_open = !state.snapshot.is_suspended();
+        state
+            .committer
+            .clone()
+            .or_else(|| is_open.then(|| state.snapshot.txn.clone()))
+    };
+    let flag = workspace.state().settings.is_committing.clone();
+    flag.iter().for_each(|flag| flag.store(true, Relaxed));
+    match txn {
+        Some(txn) => txn
+            .commit()
+            .await
+            .inspect_err(|_| flag.iter().for_each(|flag| flag.store(false, Relaxed))),
+        None => Ok(()),
+    }
+}
+
+impl<'a> Commit<'a> {
+    fn new(workspace: &'a Workspace, divided: Divided) -> Self {
+        let state = &mut *workspace.state();
+        let checks: Vec<_> = state
+            .checks
+            .iter()
+            .map(|(checked, since)| (checked.clone(), since))
+            .collect();
+        let mut horizon = Horizon::new(state.snapshot.timestamp, state.floors.clone());
+        horizon.catalog.clone_from(&state.settings.catalog);
+        Self {
+            workspace,
+            settings: state.settings.clone(),
+            options: std::mem::take(&mut state.options),
+            has_token: state.has_token,
+            footprint: Footprint::of(&divided, &checks),
+            divided,
+            checks,
+            horizon,
+            snapshot: state.snapshot.clone(),
+            has_moved: false,
+            needs_storage: false,
+            waits: Waits::default(),
+        }
+    }
+
+    async fn run(mut self) -> SqlResult<()> {
+        let committed = self.attempts().await;
+        self.waits.end().await;
+        committed?;
+        if is_broken(Rule::RowsFirst) {
+            self.workspace.flush_loads().await?;
+        }
+        if self.divided.staged.is_some() {
+            Box::pin(self.fold_own()).await;
+        }
+        Ok(())
+    }
+
+    async fn attempts(&mut self) -> SqlResult<()> {
+        let (mut must_move, mut refusals, mut delays) = (self.must_move(), 0, 0);
+        if self.snapshot.timestamp.is_none() && !self.snapshot.layers.is_empty() {
+            return Err(unknown_version());
+        }
+        loop {
+            let moved = match must_move {
+                true => Box::pin(self.move_on()).await,
+                false => Ok(()),
+            };
+            let (error, is_validation) = match moved {
+                Ok(()) => match self.attempt().await {
+                    Ok(()) => return Ok(()),
+                    Err(error) => (error, false),
+                },
+                Err(error) => (error, true),
+            };
+            if error.code != state::SERIALIZATION_FAILURE || self.has_token || !self.snapshot.has_layers {
+                return Err(error);
+            }
+            let written_at = error.names.as_ref().and_then(|names| names.written_at);
+            match error.names.as_ref().and_then(|names| names.key.as_ref()) {
+                Some(key) if !is_validation && refusals < REFUSALS && self.may_pass(key, written_at) => {
+                    refusals += 1
+                }
+                // An owner was replaced, or the store's transaction has ended.
+                None if delays < DELAYS => {
+                    self.workspace.shared.store().sleep((1 << delays) - 1).await;
+                    (self.needs_storage, delays) = (true, delays + 1);
+                }
+                _ => return Err(error),
+            }
+            must_move = true;
+        }
+    }
+
+    fn must_move(&self) -> bool {
+        let state = self.workspace.state();
+        let is_elsewhere = |txn: &Arc<dyn Transaction>| !Arc::ptr_eq(txn, &self.snapshot.txn);
+        self.snapshot.timestamp.is_some()
+            && (self.divided.staged.is_some()
+                || self.divided.leases.iter().any(|lease| lease.is_renewed)
+                || state.seen.iter().any(|(layer, _)| self.footprint.meets(layer))
+                || state.committer.as_ref().is_some_and(is_elsewhere)
+                || self.workspace.begin.at.is_some()
+                || self.snapshot.is_suspended()
+                || self.is_old())
+    }
+
+    /// Whether another attempt may pass after a refusal that names this key, and prepares it.
+    fn may_pass(&mut self, key: &Bytes, written_at: Option<u64>) -> bool {
+        let storage = keys::storage(key);
+        // A lock has the timestamp 0. An earlier write lies in a range that the transaction has read.
+        let is_recent = written_at.is_none_or(|at| at == 0 || Some(at) > self.snapshot.timestamp);
+        if is_recent && storage.is_some_and(|storage| *key == keys::fence(storage)) {
+            self.waits.needs_fences = true;
+            return true;
+        }
+        // Its tables were checked as a whole. Only storage knows whether its own keys have changed.
+        let is_coarse =
+            |layer: &Layer| storage.is_some_and(|storage| layer.covers(storage)) && is_row_key(key);
+        if written_at != Some(0)
+            && self
+                .divided
+                .staged
+                .as_ref()
+                .is_some_and(|staged| is_coarse(&staged.layer))
+        {
+            self.needs_storage = true;
+            return true;
+        }
+        let is_mark = |number| self.divided.leases.iter().any(|lease| lease.number == number);
+        is_recent && (*key == keys::layers() || keys::garbage_storage(key).is_some_and(is_mark))
+    }
+
+    /// Takes a snapshot in which none of its tables has a layer, and validates up to there.
+    async fn move_on(&mut self) -> SqlResult<()> {
+        loop {
+            self.lock_fences().await?;
+            self.snapshot = self.next_snapshot().await?;
+            self.has_moved = true;
+            let blocking = self
+                .snapshot
+                .layers
+                .iter()
+                .find(|layer| self.footprint.meets(layer));
+            if let Some(layer) = blocking.cloned() {
+                self.wait_for_fold(&layer).await?;
+                continue;
+            }
+            self.read_marks_and_fences().await?;
+            // With a token it has one attempt, which must not fail for a coarse check.
+            self.needs_storage |= self.is_old() || self.has_token && self.divided.staged.is_some();
+            if self.needs_storage && self.snapshot.has_layers {
+                self.validate().await?;
+            }
+            if !self.wait_for_row_locks().await? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn next_snapshot(&self) -> SqlResult<Arc<Snapshot>> {
+        let (min_start, committer) = {
+            let state = self.workspace.state();
+            let min_start = state
+                .next_start()
+                .max(self.snapshot.timestamp)
+                .max(Some(self.waits.newest));
+            (min_start, state.committer.clone().filter(|_| self.has_token))
+        };
+        let txn = match committer {
+            Some(txn) => {
+                validation(&*txn)?.refresh(min_start.unwrap_or_default()).await?;
+                txn
+            }
+            None => {
+                let begin = Begin {
+                    min_start,
+                    is_traced: self.workspace.begin.is_traced,
+                    ..Begin::default()
+                };
+                self.workspace.shared.store().begin(begin).await?.into()
+            }
+        };
+        let snapshot = Snapshot::read(txn, Vec::new()).await?;
+        match snapshot.timestamp.is_some() && snapshot.has_layers >= self.snapshot.has_layers {
+            true => Ok(snapshot),
+            false => Err(unknown_version()),
+        }
+    }
+
+    /// Sees that its leases hold, and learns which writes of its tables were only those of folds.
+    async fn read_marks_and_fences(&mut self) -> SqlResult<()> {
+        let txn = &*self.snapshot.txn;
+        let renewed = self.divided.leases.iter().filter(|lease| lease.is_renewed);
+        let marks: Vec<Bytes> = renewed.map(|lease| keys::garbage(lease.number)).collect();
+        if !marks.is_empty() && !is_broken(Rule::LayerLease) {
+            (txn.get(marks, false).await?.iter()).try_for_each(|mark| check_mark(mark.as_ref()))?;
+        }
+        let seen = self.workspace.state().seen.clone();
+        for (layer, from) in seen.into_iter().filter(|(layer, _)| self.footprint.meets(layer)) {
+            let fences = txn
+                .get(layer.tables.iter().copied().map(keys::fence).collect(), false)
+                .await?;
+            for (storage, fence) in layer.tables.iter().zip(fences) {
+                if let Some(to) = folded_by(fence.as_ref(), layer.number) {
+                    self.horizon.folds.insert(*storage, from..to);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn attempt(&mut self) -> SqlResult<()> {
+        let txn = self.snapshot.txn.clone();
+        self.workspace.state().committer = Some(txn.clone());
+        for (key, version) in &self.divided.writes {
+            send(&*txn, key.clone(), version.value.clone()).await?;
+        }
+        if !self.divided.leases.is_empty() {
+            Box::pin(self.publish(&*txn)).await?;
+        }
+        match self.snapshot.timestamp {
+            Some(now) => self.send_checks(validation(&*txn)?, now).await?,
+            None => Box::pin(self.send_plain_checks(&*txn)).await?,
+        }
+        if let Some(validation) = txn.validation() {
+            validation.set_commit_options(self.commit_options());
+        }
+        self.set_may_be_committed(true);
+        let committed = txn.commit().await;
+        if committed
+            .as_ref()
+            .is_err_and(|error| error.code == state::SERIALIZATION_FAILURE)
+        {
+            self.set_may_be_committed(false);
+        }
+        committed
+    }
+
+    fn set_may_be_committed(&self, may_be: bool) {
+        self.divided
+            .leases
+            .iter()
+            .for_each(|lease| lease.set_may_be_published(may_be));
+        self.settings
+            .is_committing
+            .iter()
+            .for_each(|flag| flag.store(may_be, Relaxed));
+    }
+
+    fn commit_options(&mut self) -> CommitOptions {
+        // Only the first attempt has the snapshot from which the additions were computed.
+        let additions = std::mem::take(&mut self.options.additions);
+        let addition_reads = std::mem::take(&mut self.options.addition_reads);
+        let (additions, addition_reads) = if self.has_moved {
+            Default::default()
+        } else {
+            (additions, addition_reads)
+        };
+        CommitOptions {
+            locker: self.options.locker.clone().or_else(|| self.waits.locker.clone()),
+            // The holder of that lock may be waiting for its fences.
+            fails_if_locked: self.options.fails_if_locked || self.divided.staged.is_some(),
+            ignores_locks: self.options.ignores_locks,
+            additions,
+            addition_reads,
+        }
+    }
+
+    /// The writes that keep its leased keys, and show its layer to all.
+    async fn publish(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        for lease in &self.divided.leases {
+            match lease.is_renewed {
+                true => txn.delete(keys::garbage(lease.number)).await?,
+                false => lease.check_time((self.workspace.shared.resources.clock)())?,
+            }
+        }
+        let Some(staged) = &self.divided.staged else {
+            return Ok(());
+        };
+        let layers = [&self.snapshot.layers[..], std::slice::from_ref(&staged.layer)].concat();
+        txn.put(keys::layers(), encode_list(&layers)).await?;
+        for storage in &staged.layer.tables {
+            txn.put(keys::fence(*storage), fence_value(staged.layer.number, None))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Has the owners check each key from its own snapshot. This waits for no answer.
+    async fn send_checks(&self, validation: &dyn Validation, now: u64) -> SqlResult<()> {
+        let mut groups: BTreeMap<u64, (Vec<Bytes>, Vec<Span>)> = BTreeMap::new();
+        let mut add = |(start, end): Checked, since: u64| {
+            let (keys, spans) = groups.entry(since.min(now)).or_default();
+            match end {
+                Some(end) => spans.push((start, end)),
+                None => keys.push(start),
+            }
+        };
+        for (key, version) in &self.divided.writes {
+            if let Some(since) = self.horizon.of_write(key, version.since, now) {
+                add((key.clone(), None), since);
+            }
+        }
+        for (checked, since) in &self.checks {
+            add(checked.clone(), self.horizon.of_check(checked, *since));
+        }
+        for (checked, since) in self.divided.staged.iter().flat_map(|staged| &staged.spans) {
+            if !is_broken(Rule::LayerSpan) {
+                add(checked.clone(), self.horizon.of_check(checked, *since));
+            }
+        }
+        // Also if its snapshot has no layers yet: the cluster version may rise before it commits.
+        self.footprint.fences().for_each(|fence| add((fence, None), now));
+        for (since, (keys, spans)) in groups {
+            validation.check_since(since, keys, spans).await?;
+        }
+        Ok(())
+    }
+
+    /// The same for a cluster version whose transactions have one snapshot.
+    async fn send_plain_checks(&self, txn: &dyn Transaction) -> SqlResult<()> {
+        let (mut keys, mut spans) = (self.footprint.fences().collect::<Vec<_>>(), Vec::new());
+        for ((start, end), _) in self.checks.iter().cloned() {
+            match end {
+                Some(end) => spans.push((start, end)),
+                None => keys.push(start),
+            }
+        }
+        if !keys.is_empty() {
+            txn.get(keys, true).await?;
+        }
+        txn.check_ranges(spans).await
+    }
+}

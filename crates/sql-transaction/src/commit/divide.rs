@@ -1,0 +1,155 @@
+//! Divides a write set among the commit itself, its bulk loads and a layer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::SqlResult;
+use meridian_types::mutation::{Rule, is_broken};
+
+use super::CommitPhase;
+use crate::Workspace;
+use crate::block::Version;
+use crate::checks::Checked;
+use crate::layer::{Layer, Stager};
+use crate::lease::Lease;
+use crate::workspace::{Size, is_row_key};
+
+#[derive(Default)]
+pub(super) struct Divided {
+    /// Those of the commit itself, ascending.
+    pub(super) writes: Vec<(Bytes, Version)>,
+    /// Those of the loads that it publishes, and that of its layer.
+    pub(super) leases: Vec<Arc<Lease>>,
+    pub(super) staged: Option<Staged>,
+}
+
+pub(super) struct Staged {
+    pub(super) layer: Layer,
+    /// The row keys of each of its tables, with the earliest snapshot of their writes.
+    pub(super) spans: Vec<(Checked, u64)>,
+    pub(super) keys: usize,
+}
+
+/// The tables that go into the layer: all but the smallest, whose writers need not wait for a fold.
+/// `room`: what the commit itself can take of them.
+fn large_tables(tables: &[(u32, Size)], room: Size) -> Vec<u32> {
+    let mut tables = tables.to_vec();
+    tables.sort_unstable_by_key(|(storage, size)| (*size, *storage));
+    let mut used = Size::default();
+    tables.retain(|(_, size)| {
+        let mut with = used;
+        with.add(*size);
+        if with.is_within(room) {
+            used = with;
+        }
+        !with.is_within(room)
+    });
+    let mut large: Vec<u32> = tables.into_iter().map(|(storage, _)| storage).collect();
+    large.sort_unstable();
+    large
+}
+
+impl Divided {
+    pub(super) async fn of(workspace: &Workspace) -> SqlResult<Self> {
+        let is_simple = !workspace.is_large() && workspace.state().loads.is_empty();
+        match is_simple.then(|| workspace.buffer.few(usize::MAX)).flatten() {
+            Some(writes) => Ok(Self {
+                writes,
+                ..Self::default()
+            }),
+            None => Box::pin(Self::with_commits(workspace)).await,
+        }
+    }
+
+    /// Commits the loads, and stages the layer if it needs one.
+    async fn with_commits(workspace: &Workspace) -> SqlResult<Self> {
+        let mut divided = Self::default();
+        let loads = workspace.state().loads.clone();
+        for (number, load) in &loads {
+            if workspace.keeps(*number).await? {
+                divided.leases.push(load.lease.clone());
+            }
+        }
+        let (tables, done) = (layered_tables(workspace).await?, Arc::<AtomicU64>::default());
+        let (mut stager, mut earliest) = (None, BTreeMap::<u32, u64>::new());
+        if !tables.is_empty() {
+            let total = workspace.state().sizes.distinct.keys;
+            workspace.enter(CommitPhase::Staging, &done, total);
+        }
+        let mut writes = workspace.write_set();
+        while let Some((key, version)) = writes.next().await? {
+            let storage = keys::storage(&key).filter(|_| is_row_key(&key));
+            if let Some(load) = storage.and_then(|storage| loads.get(&storage)) {
+                if divided.leases.iter().any(|kept| Arc::ptr_eq(kept, &load.lease)) {
+                    workspace.write_chunk(&load.lease, key, version.value).await?;
+                }
+            } else if let Some(storage) = storage.filter(|storage| tables.binary_search(storage).is_ok()) {
+                let since = earliest.entry(storage).or_insert(version.since);
+                *since = version.since.min(*since);
+                let stager = match &mut stager {
+                    Some(stager) => stager,
+                    None => stager.insert(Stager::new(&workspace.shared).await?),
+                };
+                stager.add(key, version).await?;
+                done.fetch_add(1, Relaxed);
+            } else if !keys::kept_storage(&key)
+                .and_then(|number| loads.get(&number))
+                .is_some_and(|load| load.lease.is_renewed)
+            {
+                divided.writes.push((key, version));
+            }
+        }
+        if !divided.leases.is_empty() && !is_broken(Rule::RowsFirst) {
+            workspace.flush_loads().await?;
+        }
+        if let Some(stager) = stager {
+            let (layer, lease) = stager.finish(earliest.keys().copied().collect()).await?;
+            let span = |(storage, since)| {
+                let (start, end) = (keys::lock_markers(storage).0, keys::table_contents(storage).1);
+                ((start, Some(end)), since)
+            };
+            divided.leases.push(lease);
+            divided.staged = Some(Staged {
+                layer,
+                spans: earliest.into_iter().map(span).collect(),
+                keys: done.load(Relaxed) as usize,
+            });
+        }
+        Ok(divided)
+    }
+}
+
+async fn layered_tables(workspace: &Workspace) -> SqlResult<Vec<u32>> {
+    let limit = workspace.commit_limit();
+    if !workspace.is_unlimited() || !workspace.is_large() || workspace.size_within(limit).await?.is_some() {
+        return Ok(Vec::new());
+    }
+    let state = workspace.state();
+    // The other half is for fences.
+    let direct = state.sizes.direct();
+    let room = Size {
+        keys: limit.keys.saturating_sub(direct.keys) / 2,
+        bytes: limit.bytes.saturating_sub(direct.bytes) / 2,
+    };
+    Ok(large_tables(&state.sizes.tables, room))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tables_that_do_not_fit_go_into_the_layer() {
+        let size = |keys, bytes| Size { keys, bytes };
+        let tables = [
+            (1, size(90, 90)),
+            (2, size(1, 500)),
+            (3, size(20, 20)),
+            (4, size(5, 5)),
+        ];
+        assert_eq!(large_tables(&tables, size(100, 100)), [1, 2]);
+    }
+}

@@ -1,0 +1,293 @@
+//! From which snapshot each key of a commit is checked, and the validation by storage (R28).
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::store::Validation;
+use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::limits::MAX_TXN_READ_BYTES;
+use meridian_types::mutation::{Rule, is_broken};
+
+use super::divide::Divided;
+use super::{Commit, CommitPhase, validation};
+use crate::Span;
+use crate::checks::Checked;
+use crate::layer::Layer;
+use crate::workspace::is_row_key;
+
+/// With more tables, a commit checks the list of layers instead of their fences.
+const MAX_FENCES: usize = 1_000;
+/// What one request to storage has at most.
+const BATCH_KEYS: usize = 4_000;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The tables that a commit writes or checks.
+pub(super) struct Footprint {
+    /// Their storage, ascending. `None`: it may be any.
+    tables: Option<Vec<u32>>,
+}
+
+/// The storage of the one table in which all of these keys lie.
+fn table_of((start, end): &Checked) -> Option<u32> {
+    keys::storage(start).filter(|storage| end.as_ref().is_none_or(|end| *end <= keys::table(*storage).1))
+}
+
+impl Footprint {
+    pub(super) fn of(divided: &Divided, checks: &[(Checked, u64)]) -> Self {
+        let mut tables = Vec::new();
+        let mut add = |storage: u32| {
+            if tables.last() != Some(&storage) {
+                tables.push(storage);
+            }
+        };
+        divided
+            .writes
+            .iter()
+            .filter_map(|(key, _)| keys::storage(key))
+            .for_each(&mut add);
+        divided
+            .staged
+            .iter()
+            .flat_map(|staged| &staged.layer.tables)
+            .copied()
+            .for_each(&mut add);
+        for (checked, _) in checks {
+            match (table_of(checked), &checked.1) {
+                (Some(storage), _) => add(storage),
+                (None, Some(end)) if checked.0 < keys::table(u32::MAX).1 && *end > keys::table_version(0) => {
+                    return Self { tables: None };
+                }
+                (None, _) => {}
+            }
+        }
+        tables.sort_unstable();
+        tables.dedup();
+        let tables = Some(tables).filter(|tables| tables.len() <= MAX_FENCES);
+        Self { tables }
+    }
+
+    pub(super) fn tables(&self) -> &[u32] {
+        self.tables.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn meets(&self, layer: &Layer) -> bool {
+        !is_broken(Rule::LayerFence)
+            && (self.tables.as_ref()).is_none_or(|tables| tables.iter().any(|storage| layer.covers(*storage)))
+    }
+
+    /// Keys of which the publication of a layer that it meets writes one.
+    pub(super) fn fences(&self) -> impl Iterator<Item = Bytes> {
+        let fences = self.tables().iter().copied().map(keys::fence);
+        (fences.chain(self.tables.is_none().then(keys::layers))).filter(|_| !is_broken(Rule::LayerFence))
+    }
+}
+
+/// Up to when keys are known to be unchanged.
+pub(super) struct Horizon {
+    /// The last snapshot of the workspace.
+    last: u64,
+    floors: BTreeMap<Bytes, u64>,
+    pub(super) catalog: Option<Arc<Catalog>>,
+    /// For a table: from a snapshot with its layer to the end of the fold, nothing else wrote it.
+    pub(super) folds: BTreeMap<u32, Range<u64>>,
+    /// Storage has validated all keys up to here.
+    validated: u64,
+    /// The last index that was looked up, and whether it is derived.
+    known_index: Mutex<Option<((u32, u32), bool)>>,
+}
+
+impl Horizon {
+    pub(super) fn new(last: Option<u64>, floors: BTreeMap<Bytes, u64>) -> Self {
+        Self {
+            last: last.unwrap_or_default(),
+            floors,
+            catalog: None,
+            folds: BTreeMap::new(),
+            validated: 0,
+            known_index: Mutex::default(),
+        }
+    }
+
+    /// Whether only the writers of one row and the builder of its index write a key.
+    fn is_derived(&self, key: &[u8]) -> bool {
+        let (Some(catalog), Some(index)) = (&self.catalog, keys::storage(key).zip(keys::index_of(key)))
+        else {
+            return false;
+        };
+        let mut known = crate::lock(&self.known_index);
+        let look_up = || (index, catalog.is_derived_index(index.0, index.1));
+        known.take_if(|(known, _)| *known != index);
+        known.get_or_insert_with(look_up).1
+    }
+
+    /// The snapshot from which a written key must still be checked, if it is before `now`.
+    pub(super) fn of_write(&self, key: &Bytes, since: u64, now: u64) -> Option<u64> {
+        Some(self.of_key(key, since)).filter(|since| *since < now && !self.is_derived(key))
+    }
+
+    pub(super) fn of_check(&self, checked: &Checked, since: u64) -> u64 {
+        match checked {
+            (key, None) => self.of_key(key, since),
+            _ => self.in_table(table_of(checked), since.min(self.last)),
+        }
+    }
+
+    fn of_key(&self, key: &Bytes, since: u64) -> u64 {
+        // With each new snapshot, the engine has compared the catalog.
+        let since = if *key == keys::catalog_version() {
+            self.last
+        } else {
+            since.min(self.last)
+        };
+        let floor = self.floors.get(key).copied().unwrap_or_default();
+        self.in_table(keys::storage(key).filter(|_| is_row_key(key)), since.max(floor))
+    }
+
+    fn in_table(&self, storage: Option<u32>, since: u64) -> u64 {
+        let fold = storage
+            .and_then(|storage| self.folds.get(&storage))
+            .filter(|fold| fold.contains(&since));
+        fold.map_or(since, |fold| fold.end).max(self.validated)
+    }
+}
+
+/// Keys for one request to storage, each with its snapshot.
+#[derive(Default)]
+struct Batch {
+    items: Vec<(u64, Checked)>,
+    bytes: usize,
+}
+
+impl Batch {
+    async fn add(&mut self, storage: &dyn Validation, checked: Checked, since: u64) -> SqlResult<()> {
+        self.bytes += checked.0.len() + checked.1.as_ref().map_or(0, Bytes::len);
+        self.items.push((since, checked));
+        match self.items.len() >= BATCH_KEYS || self.bytes >= BATCH_BYTES {
+            true => self.ask(storage).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if a key has changed. It asks from the earliest snapshot for all, and bisects the
+    /// snapshots only if the answer may be too early for its key.
+    async fn ask(&mut self, storage: &dyn Validation) -> SqlResult<()> {
+        let Self { mut items, .. } = std::mem::take(self);
+        items.sort();
+        let mut parts = vec![&items[..]];
+        while let Some(part) = parts.pop() {
+            let Some((&(earliest, _), &(latest, _))) = part.first().zip(part.last()) else {
+                continue;
+            };
+            let (keys, spans) = in_order(part);
+            match storage.first_change(earliest, keys, spans).await? {
+                Some((key, at)) if at > latest || earliest == latest => return Err(conflict(key, at)),
+                Some(_) => {
+                    let middle = part[(part.len() - 1) / 2].0.min(latest - 1);
+                    let (early, late) = part.split_at(part.partition_point(|(since, _)| *since <= middle));
+                    parts.extend([late, early]);
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The keys and the ranges, ascending and disjoint.
+fn in_order(items: &[(u64, Checked)]) -> (Vec<Bytes>, Vec<Span>) {
+    let mut all: Vec<&Checked> = items.iter().map(|(_, checked)| checked).collect();
+    all.sort();
+    all.dedup();
+    let (mut keys, mut spans) = (Vec::new(), Vec::<Span>::new());
+    for (start, end) in all.into_iter().cloned() {
+        match (end, spans.last_mut()) {
+            (None, _) => keys.push(start),
+            (Some(end), Some((_, reached))) if start <= *reached => *reached = end.max(reached.clone()),
+            (Some(end), _) => spans.push((start, end)),
+        }
+    }
+    (keys, spans)
+}
+
+fn conflict(key: Bytes, written_at: u64) -> SqlError {
+    SqlError::new(
+        state::SERIALIZATION_FAILURE,
+        "could not serialize access due to concurrent update",
+    )
+    .hint("Run the transaction again.")
+    .names(ErrorNames {
+        key: Some(key),
+        written_at: Some(written_at),
+        ..ErrorNames::default()
+    })
+}
+
+impl Commit<'_> {
+    /// Whether the owners have probably forgotten one of its snapshots, or cannot be sent all keys
+    /// of the earlier ones.
+    pub(super) fn is_old(&self) -> bool {
+        let Some(now) = self.snapshot.timestamp.filter(|_| self.snapshot.has_layers) else {
+            return false;
+        };
+        let writes = self
+            .divided
+            .writes
+            .iter()
+            .map(|(key, version)| (key.len(), version.since));
+        let spans = self.divided.staged.iter().flat_map(|staged| &staged.spans);
+        let checks = self.checks.iter().chain(spans).map(|(_, since)| (0, *since));
+        let (mut earliest, mut bytes) = (now, 0);
+        for (key_bytes, since) in writes.chain(checks) {
+            let since = since.min(self.horizon.last);
+            earliest = earliest.min(since);
+            bytes += if since < now { key_bytes } else { 0 };
+        }
+        let window_ms = self.workspace.shared.resources.thresholds.owner_window_ms;
+        (now - earliest) / 1_000_000 > window_ms || bytes > MAX_TXN_READ_BYTES / 4
+    }
+
+    /// Asks storage whether one of its keys has changed up to the snapshot of the next attempt.
+    pub(super) async fn validate(&mut self) -> SqlResult<()> {
+        if !is_broken(Rule::OldChecks) {
+            self.ask_storage().await?;
+        }
+        self.horizon.validated = self.snapshot.timestamp.unwrap_or_default();
+        Ok(())
+    }
+
+    async fn ask_storage(&self) -> SqlResult<()> {
+        let (storage, mut batch) = (validation(&*self.snapshot.txn)?, Batch::default());
+        let now = self.snapshot.timestamp.unwrap_or_default();
+        for (key, version) in &self.divided.writes {
+            if let Some(since) = self.horizon.of_write(key, version.since, now) {
+                batch.add(storage, (key.clone(), None), since).await?;
+            }
+        }
+        for (checked, since) in &self.checks {
+            let since = self.horizon.of_check(checked, *since);
+            if since < now {
+                batch.add(storage, checked.clone(), since).await?;
+            }
+        }
+        batch.ask(storage).await?;
+        let Some(staged) = &self.divided.staged else {
+            return Ok(());
+        };
+        let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());
+        self.workspace.enter(CommitPhase::Validating, &done, staged.keys);
+        while let Some((key, version)) = writes.next().await? {
+            if is_row_key(&key) && keys::storage(&key).is_some_and(|storage| staged.layer.covers(storage)) {
+                if let Some(since) = self.horizon.of_write(&key, version.since, now) {
+                    batch.add(storage, (key, None), since).await?;
+                }
+                done.fetch_add(1, Relaxed);
+            }
+        }
+        batch.ask(storage).await
+    }
+}

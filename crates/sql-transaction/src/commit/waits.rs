@@ -1,0 +1,218 @@
+//! What a commit waits for. No wait decides anything: without them it would only be refused more
+//! often, or make the holders of locks lose.
+//!
+//! A commit that holds fences waits for nothing but further fences, in their order.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{Either, select};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::Locker;
+use meridian_sql_types::error::state;
+use meridian_sql_types::random::identifier;
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::{Key, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
+
+use super::{Commit, CommitPhase};
+use crate::layer::{Fold, Layer};
+use crate::workspace::is_row_key;
+
+/// How often a large commit gives way to the holders of its rows. Later ones lose against it.
+const ROW_LOCK_ROUNDS: usize = 3;
+
+#[derive(Default)]
+pub(super) struct Waits {
+    /// Has the transaction's session, but ends with the commit.
+    pub(super) locker: Option<Arc<dyn Locker>>,
+    session: u64,
+    /// It was refused because of a fence, so it queues for them.
+    pub(super) needs_fences: bool,
+    fences: Vec<Lock>,
+    /// The newest write of the keys that it has locked.
+    pub(super) newest: u64,
+    row_lock_rounds: usize,
+}
+
+impl Waits {
+    async fn unlock_fences(&mut self) {
+        let fences = std::mem::take(&mut self.fences);
+        if let Some(locker) = self.locker.as_ref().filter(|_| !fences.is_empty()) {
+            locker.unlock(fences).await;
+        }
+    }
+
+    pub(super) async fn end(&mut self) {
+        if let Some(locker) = self.locker.take() {
+            locker.unlock_all().await;
+        }
+    }
+}
+
+impl Commit<'_> {
+    /// Waits, but no longer than `lock_timeout`.
+    async fn within_timeout<T>(&self, work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
+        self.workspace.enter(CommitPhase::Waiting, &Arc::default(), 0);
+        let timeout = async {
+            match self.settings.lock_timeout_ms {
+                0 => std::future::pending().await,
+                millis => self.workspace.shared.store().sleep(millis).await,
+            }
+        };
+        match select(pin!(work), pin!(timeout)).await {
+            Either::Left((done, _)) => done,
+            Either::Right(_) => Err(SqlError::new(
+                state::LOCK_NOT_AVAILABLE,
+                "canceling statement due to lock timeout",
+            )),
+        }
+    }
+
+    async fn lock(&mut self, locks: Vec<Lock>, wait: LockWait) -> SqlResult<()> {
+        if self.waits.locker.is_none() {
+            let known = Some(self.settings.session).filter(|session| *session != 0);
+            self.waits.session = known.unwrap_or_else(|| identifier().max(1));
+            // The session counts its own scopes up from 0.
+            let (session, scope) = (self.waits.session, identifier() | 1 << 63);
+            self.waits.locker = self.workspace.shared.store().locker(LockerId { session, scope });
+        }
+        let Some(locker) = self.waits.locker.clone() else {
+            return Ok(());
+        };
+        let request = LockRequest {
+            locks,
+            watched: Vec::new(),
+            wait,
+            is_firm: true,
+        };
+        // After an error, the commit decides without the locks.
+        match self
+            .within_timeout(async { Ok(locker.lock(request).await.ok()) })
+            .await?
+        {
+            Some(LockOutcome::Granted(grant)) => self.waits.newest = self.waits.newest.max(grant.newest.0),
+            Some(LockOutcome::Deadlock { .. }) if self.settings.is_patient => {
+                return Err(SqlError::new(state::DEADLOCK_DETECTED, "deadlock detected")
+                    .detail("The commit waits for a row that it has changed, and whose holder waits for it.")
+                    .hint("Run the transaction again."));
+            }
+            Some(LockOutcome::Deadlock { .. } | LockOutcome::Unsupported) | None => {}
+        }
+        Ok(())
+    }
+
+    /// Keeps writers from the tables of its layer, and layers from its other tables.
+    pub(super) async fn lock_fences(&mut self) -> SqlResult<()> {
+        let own = self.divided.staged.as_ref().map(|staged| &staged.layer);
+        if own.is_none() && !self.waits.needs_fences {
+            return Ok(());
+        }
+        let tables: BTreeSet<u32> = (self.footprint.tables().iter())
+            .chain(own.iter().flat_map(|layer| &layer.tables))
+            .copied()
+            .collect();
+        let fence = |storage| Lock {
+            key: Key(keys::fence(storage)),
+            mode: match own.is_some_and(|layer| layer.covers(storage)) {
+                true => LockMode::Exclusive,
+                false => LockMode::RowShare,
+            },
+        };
+        let fences: Vec<Lock> = tables.into_iter().map(fence).collect();
+        if !self.waits.fences.is_empty() {
+            // A refused commit may have lost some, and must not wait for these while it has others.
+            self.waits.unlock_fences().await;
+        }
+        self.waits.fences.clone_from(&fences);
+        match fences.is_empty() {
+            true => Ok(()),
+            false => self.lock(fences, LockWait::Patiently).await,
+        }
+    }
+
+    /// Waits until a layer is removed, and folds it if its own process does not.
+    pub(super) async fn wait_for_fold(&mut self, layer: &Layer) -> SqlResult<()> {
+        self.waits.unlock_fences().await;
+        self.waits.needs_fences = true;
+        self.within_timeout(Fold::of(&self.workspace.shared, layer).ended)
+            .await
+    }
+
+    /// The transaction is committed. The client waits for the fold all the same, so that it cannot
+    /// write faster than the cluster folds, and its next transaction meets no layer.
+    pub(super) async fn fold_own(&self) {
+        if let Some(staged) = &self.divided.staged {
+            let fold = Fold::of(&self.workspace.shared, &staged.layer);
+            self.workspace
+                .enter(CommitPhase::Folding, &fold.done, staged.keys);
+            // The next writer or a background task goes on with it.
+            let _ = fold.ended.await;
+        }
+    }
+
+    /// The owners do not see the keys of a layer, so it waits for their locks itself (R24). Returns
+    /// whether it had to, and has given up its fences.
+    pub(super) async fn wait_for_row_locks(&mut self) -> SqlResult<bool> {
+        let Some(staged) = self
+            .divided
+            .staged
+            .as_ref()
+            .filter(|_| self.waits.row_lock_rounds < ROW_LOCK_ROUNDS)
+        else {
+            return Ok(false);
+        };
+        let shared = &self.workspace.shared;
+        let entries = shared.store().locks().await.unwrap_or_default();
+        let locked = locked_by_others(
+            &entries,
+            shared.resources.database,
+            self.waits.session,
+            &staged.layer,
+        );
+        let written = self.workspace.buffer.get(&locked, None, false).await?;
+        let lock = |(key, _): (Bytes, _)| Lock {
+            mode: if keys::index_of(&key) == Some(0) {
+                LockMode::Exclusive
+            } else {
+                LockMode::ForNoKeyUpdate
+            },
+            key: Key(key),
+        };
+        let wanted = locked
+            .into_iter()
+            .zip(written)
+            .filter(|(_, written)| written.is_some());
+        let wanted: Vec<Lock> = wanted.map(lock).collect();
+        if wanted.is_empty() {
+            return Ok(false);
+        }
+        self.waits.row_lock_rounds += 1;
+        self.waits.unlock_fences().await;
+        let wait = if self.settings.is_patient {
+            LockWait::Patiently
+        } else {
+            LockWait::Briefly
+        };
+        self.lock(wanted, wait).await.map(|()| true)
+    }
+}
+
+/// The keys in the tables of a layer whose locks hold up a write of this session, ascending.
+fn locked_by_others(entries: &[LockEntry], database: u32, session: u64, layer: &Layer) -> Vec<Bytes> {
+    let (mut others, mut own) = (BTreeSet::new(), BTreeSet::new());
+    for entry in entries.iter().filter(|entry| entry.waiting.is_none()) {
+        let (number, key) = keys::split_database(&entry.lock.key.0);
+        if number != database || !is_row_key(&key) || !keys::storage(&key).is_some_and(|at| layer.covers(at))
+        {
+            continue;
+        }
+        match entry.locker.session == session {
+            true if entry.lock.mode.permits_writes() => own.insert(key),
+            false if entry.lock.mode.excludes_writes() => others.insert(key),
+            _ => false,
+        };
+    }
+    others.difference(&own).cloned().collect()
+}

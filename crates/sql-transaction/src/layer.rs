@@ -1,0 +1,249 @@
+//! Layers: how a write set of any size is committed at one timestamp, though every commit of the
+//! store is small.
+//!
+//! ```text
+//! stage     many commits   sorted blocks and their directory, under a leased number
+//! publish   ONE commit     the layer in the list of layers, the fences of its tables, other writes
+//! fold      many commits   each writes the keys of some blocks, and deletes these blocks
+//! remove    one commit     the list without the layer, the fences, no directory
+//! ```
+//!
+//! Readers merge the layers of their snapshot over the tables, so a fold changes no result. Every
+//! transaction that writes or checks a table checks its fence, and does not commit from a snapshot
+//! in which the table has a layer. So a table has one layer at most, and only the fold writes it.
+//!
+//! | key | value |
+//! |---|---|
+//! | [`keys::layers`] | the format (1); for each layer its number, its pages, how many tables, their storage |
+//! | [`keys::fence`] | the number of the table's last layer; once that is removed, a timestamp (8) after its fold |
+//! | index 1 of the number, block, part (1) | a part of a [block](crate::block) |
+//! | index 2 of the number, page | for each block its keys, raw and stored bytes, and its first and last key with their lengths |
+//!
+//! Other numbers have four bytes, the most significant first.
+
+mod fold;
+mod stage;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::{Buf, BufMut, Bytes};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+pub(crate) use self::fold::{Fold, Folds, fold_all};
+pub(crate) use self::stage::Stager;
+use crate::block::{BlockInfo, damaged};
+use crate::lock;
+
+const FORMAT: u8 = 1;
+const BLOCKS: u32 = 1;
+const PAGES: u32 = 2;
+/// A block with a value of the largest size exceeds that size.
+const PART_BYTES: usize = 768 << 10;
+/// A process keeps the directories of so many layers.
+const KEPT_DIRECTORIES: usize = 4;
+
+/// A published layer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Layer {
+    pub(crate) number: u32,
+    /// Of its directory.
+    pub(crate) pages: u32,
+    /// The storage of its tables, ascending.
+    pub(crate) tables: Vec<u32>,
+}
+
+impl Layer {
+    pub(crate) fn covers(&self, storage: u32) -> bool {
+        self.tables.binary_search(&storage).is_ok()
+    }
+
+    fn page_keys(&self) -> impl Iterator<Item = Bytes> {
+        (0..self.pages).map(|page| page_key(self.number, page))
+    }
+}
+
+pub(crate) fn encode_list(layers: &[Layer]) -> Bytes {
+    let mut out = vec![FORMAT];
+    for layer in layers {
+        let header = [layer.number, layer.pages, layer.tables.len() as u32];
+        header
+            .iter()
+            .chain(&layer.tables)
+            .for_each(|number| out.put_u32(*number));
+    }
+    out.into()
+}
+
+pub(crate) fn decode_list(record: Option<&Bytes>) -> SqlResult<Vec<Layer>> {
+    let Some((format, mut rest)) = record.and_then(|record| record.split_first()) else {
+        return Ok(Vec::new());
+    };
+    if *format != FORMAT {
+        let what =
+            format!("the layers of this cluster have format {format}, and this program knows {FORMAT}");
+        return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+            .hint("Use the version of Meridian that has written them, or a later one."));
+    }
+    let mut layers = Vec::new();
+    while !rest.is_empty() {
+        let mut next = || {
+            rest.try_get_u32()
+                .map_err(|_| damaged("the list of layers is cut short"))
+        };
+        let (number, pages, count) = (next()?, next()?, next()?);
+        let tables = (0..count).map(|_| next()).collect::<SqlResult<_>>()?;
+        layers.push(Layer {
+            number,
+            pages,
+            tables,
+        });
+    }
+    Ok(layers)
+}
+
+/// Whether a layer may hide one of the keys that were read. `record`: the value of
+/// [`keys::layers`].
+pub fn covers_any(record: Option<&Bytes>, read: impl Fn() -> Vec<Bytes>) -> bool {
+    let is_covered = |layer: &Layer| {
+        read()
+            .iter()
+            .filter_map(|key| keys::storage(key))
+            .any(|at| layer.covers(at))
+    };
+    decode_list(record).map_or(true, |layers| layers.iter().any(is_covered))
+}
+
+pub(crate) fn fence_value(number: u32, folded_by: Option<u64>) -> Bytes {
+    let mut value = number.to_be_bytes().to_vec();
+    value.extend(folded_by.iter().flat_map(|timestamp| timestamp.to_be_bytes()));
+    value.into()
+}
+
+/// A timestamp after all writes of the fold of a layer, and before all others since its
+/// publication, if the fence still knows it.
+pub(crate) fn folded_by(fence: Option<&Bytes>, number: u32) -> Option<u64> {
+    let timestamp = fence?.strip_prefix(&number.to_be_bytes())?;
+    Some(u64::from_be_bytes(timestamp.try_into().ok()?))
+}
+
+/// The keys of the parts of a block.
+pub(crate) fn block_keys(number: u32, block: usize, info: &BlockInfo) -> impl Iterator<Item = Bytes> + use<> {
+    (0..info.stored_bytes.div_ceil(PART_BYTES)).map(move |part| {
+        let mut key = keys::index(number, BLOCKS);
+        key.put_u32(block as u32);
+        key.put_u8(part as u8);
+        key.into()
+    })
+}
+
+/// The block with these parts. `None`: it is folded.
+pub(crate) fn joined(parts: impl IntoIterator<Item = Option<Bytes>>) -> Option<Bytes> {
+    let mut parts: Vec<Bytes> = parts.into_iter().collect::<Option<_>>()?;
+    match parts.len() {
+        1 => parts.pop(),
+        _ => Some(parts.concat().into()),
+    }
+}
+
+fn page_key(number: u32, page: u32) -> Bytes {
+    [&keys::index(number, PAGES)[..], &page.to_be_bytes()]
+        .concat()
+        .into()
+}
+
+fn encode_info(info: &BlockInfo, page: &mut Vec<u8>) {
+    for number in [info.keys, info.raw_bytes, info.stored_bytes] {
+        page.put_u32(number as u32);
+    }
+    for key in [&info.first, &info.last] {
+        page.put_u32(key.len() as u32);
+        page.put_slice(key);
+    }
+}
+
+fn decode_info(page: &mut Bytes) -> Option<BlockInfo> {
+    let number = |page: &mut Bytes| Some(page.try_get_u32().ok()? as usize);
+    let key = |page: &mut Bytes| {
+        number(page)
+            .filter(|bytes| *bytes <= page.len())
+            .map(|bytes| page.split_to(bytes))
+    };
+    Some(BlockInfo {
+        keys: number(page)?,
+        raw_bytes: number(page)?,
+        stored_bytes: number(page)?,
+        first: key(page)?,
+        last: key(page)?,
+    })
+}
+
+/// The directories of the newest layers that a process has read. They never change.
+#[derive(Default)]
+pub(crate) struct Directories(Mutex<BTreeMap<u32, Arc<[BlockInfo]>>>);
+
+impl Directories {
+    /// `txn` has the layer in its snapshot.
+    pub(crate) async fn of(&self, layer: &Layer, txn: &dyn Transaction) -> SqlResult<Arc<[BlockInfo]>> {
+        if let Some(known) = lock(&self.0).get(&layer.number) {
+            return Ok(known.clone());
+        }
+        let mut directory = Vec::new();
+        for page in txn.get(layer.page_keys().collect(), false).await? {
+            let mut page = page.ok_or_else(|| damaged("a page of a directory is missing"))?;
+            while !page.is_empty() {
+                directory.push(decode_info(&mut page).ok_or_else(|| damaged("a directory is cut short"))?);
+            }
+        }
+        let (directory, mut known) = (Arc::<[_]>::from(directory), lock(&self.0));
+        if known.len() >= KEPT_DIRECTORIES {
+            known.pop_first();
+        }
+        known.insert(layer.number, directory.clone());
+        Ok(directory)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    /// Cluster version 5 writes these.
+    #[test]
+    fn stored_records_stay_readable() {
+        let list = Bytes::from_static(b"\x01\x80\0\0\x05\0\0\0\x01\0\0\0\x02\0\0\x40\0\0\0\x40\x07");
+        let layers = decode_list(Some(&list)).unwrap();
+        let (number, pages, tables) = (0x8000_0005, 1, vec![0x4000, 0x4007]);
+        assert_eq!(
+            layers,
+            [Layer {
+                number,
+                pages,
+                tables
+            }]
+        );
+        assert_eq!(encode_list(&layers), list);
+        assert!(decode_list(Some(&list.slice(..list.len() - 1))).is_err());
+
+        let page = Bytes::from_static(b"\0\0\0\x02\0\0\0\x10\0\x10\0\0\0\0\0\x01a\0\0\0\x02bc");
+        let info = decode_info(&mut page.clone()).unwrap();
+        assert_eq!((info.keys, info.raw_bytes, &info.last[..]), (2, 16, &b"bc"[..]));
+        let mut encoded = Vec::new();
+        encode_info(&info, &mut encoded);
+        assert_eq!(encoded, page);
+        let last_part = block_keys(number, 3, &info).last().unwrap();
+        assert_eq!(last_part, &b"\xffSt\x80\0\0\x05\0\0\0\x01\0\0\0\x03\x01"[..]);
+
+        let fence = Bytes::from_static(b"\x80\0\0\x05\0\0\0\0\0\0\x01\0");
+        assert_eq!(fence_value(number, Some(256)), fence);
+        assert_eq!(
+            [number, 1].map(|number| folded_by(Some(&fence), number)),
+            [Some(256), None]
+        );
+    }
+}

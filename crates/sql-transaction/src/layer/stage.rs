@@ -1,0 +1,122 @@
+//! Writes the blocks and the directory of a layer, which no reader knows before it is published.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{KeyValue, Transaction};
+use meridian_sql_types::SqlResult;
+
+use super::{Layer, PART_BYTES, block_keys, encode_info, page_key};
+use crate::block::{BlockInfo, BlockWriter, Version};
+use crate::lease::{Lease, check_mark};
+use crate::pipeline::{Pipeline, persist};
+use crate::{CHUNK_BYTES, Transactions};
+
+const PAGE_BYTES: usize = 256 << 10;
+const IN_FLIGHT: usize = 2;
+
+pub(crate) struct Stager {
+    shared: Arc<Transactions>,
+    lease: Arc<Lease>,
+    writer: BlockWriter,
+    blocks: usize,
+    page: Vec<u8>,
+    pages: u32,
+    /// The writes of the next commit.
+    chunk: Vec<KeyValue>,
+    chunk_bytes: usize,
+    pipeline: Pipeline,
+}
+
+impl Stager {
+    pub(crate) async fn new(shared: &Arc<Transactions>) -> SqlResult<Self> {
+        Ok(Self {
+            lease: Lease::take(shared, true).await?,
+            writer: BlockWriter::new(false, shared.resources.thresholds.chunk_keys()),
+            blocks: 0,
+            page: Vec::new(),
+            pages: 0,
+            chunk: Vec::new(),
+            chunk_bytes: 0,
+            pipeline: Pipeline::new(shared.store().clone(), IN_FLIGHT),
+            shared: shared.clone(),
+        })
+    }
+
+    /// Adds the write of the next key.
+    pub(crate) async fn add(&mut self, key: Bytes, version: Version) -> SqlResult<()> {
+        let Some((info, block)) = self.writer.add(key, &[version]) else {
+            return Ok(());
+        };
+        self.add_block(&info, &block);
+        let is_full = self.chunk.len() >= self.shared.resources.thresholds.chunk_keys();
+        match is_full || self.chunk_bytes >= CHUNK_BYTES / 2 {
+            true => self.send().await,
+            false => Ok(()),
+        }
+    }
+
+    fn add_block(&mut self, info: &BlockInfo, block: &Bytes) {
+        let parts = block.chunks(PART_BYTES).map(|part| block.slice_ref(part));
+        self.chunk
+            .extend(block_keys(self.lease.number, self.blocks, info).zip(parts));
+        self.chunk_bytes += block.len();
+        self.blocks += 1;
+        encode_info(info, &mut self.page);
+        if self.page.len() >= PAGE_BYTES {
+            self.end_page();
+        }
+    }
+
+    fn end_page(&mut self) {
+        let page = std::mem::take(&mut self.page);
+        self.chunk_bytes += page.len();
+        self.chunk
+            .push((page_key(self.lease.number, self.pages), page.into()));
+        self.pages += 1;
+    }
+
+    async fn send(&mut self) -> SqlResult<()> {
+        self.pipeline.make_room().await?;
+        let (chunk, store, lease) = (
+            std::mem::take(&mut self.chunk),
+            self.shared.store().clone(),
+            self.lease.clone(),
+        );
+        self.chunk_bytes = 0;
+        self.pipeline.start(async move {
+            let (chunk, lease) = (&chunk, &lease);
+            let write = |txn: Arc<dyn Transaction>| async move {
+                // The read also waits for a storage node that lags.
+                let mark = txn.get(vec![keys::garbage(lease.number)], false).await?.pop();
+                check_mark(mark.flatten().as_ref())?;
+                for (key, value) in chunk {
+                    txn.put(key.clone(), value.clone()).await?;
+                }
+                Ok(())
+            };
+            persist(&*store, write).await
+        });
+        Ok(())
+    }
+
+    /// Returns when everything is known to be committed. `tables`: those of its keys, ascending.
+    pub(crate) async fn finish(mut self, tables: Vec<u32>) -> SqlResult<(Layer, Arc<Lease>)> {
+        if let Some((info, block)) = self.writer.finish() {
+            self.add_block(&info, &block);
+        }
+        self.end_page();
+        self.send().await?;
+        self.pipeline.finish().await?;
+        let (number, pages) = (self.lease.number, self.pages);
+        Ok((
+            Layer {
+                number,
+                pages,
+                tables,
+            },
+            self.lease,
+        ))
+    }
+}

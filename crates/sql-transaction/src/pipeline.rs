@@ -1,0 +1,106 @@
+//! The small transactions that carry the parts of a large one.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+/// The pauses between them add up to about a minute, in which the cluster replaces a dead node.
+const ATTEMPTS: u32 = 40;
+const LONGEST_PAUSE_MS: u64 = 2_000;
+
+pub(crate) fn send(txn: &dyn Transaction, key: Bytes, value: Option<Bytes>) -> BoxFuture<'_, SqlResult<()>> {
+    match value {
+        Some(value) => txn.put(key, value),
+        None => txn.delete(key),
+    }
+}
+
+fn may_pass(error: &SqlError) -> bool {
+    [
+        state::SERIALIZATION_FAILURE,
+        state::TRANSACTION_RESOLUTION_UNKNOWN,
+        state::CONNECTION_FAILURE,
+        state::CANNOT_CONNECT_NOW,
+        state::INSUFFICIENT_RESOURCES,
+    ]
+    .contains(&error.code)
+}
+
+/// Runs and commits a transaction until it succeeds. The work must be idempotent: an attempt whose
+/// outcome is unknown is repeated. It cannot land after the repetition, with which it conflicts.
+pub(crate) async fn persist<T, F: Future<Output = SqlResult<T>>>(
+    store: &dyn Store,
+    work: impl Fn(Arc<dyn Transaction>) -> F,
+) -> SqlResult<T> {
+    let mut attempt = 0;
+    loop {
+        let committed = async {
+            let txn: Arc<dyn Transaction> = store.begin(Begin::default()).await?.into();
+            let result = work(txn.clone()).await?;
+            txn.commit().await.map(|()| result)
+        };
+        match committed.await {
+            Err(error) if may_pass(&error) && attempt < ATTEMPTS => {
+                let longest = LONGEST_PAUSE_MS.min(2 << attempt);
+                let jitter = meridian_sql_types::random::identifier() % longest.div_ceil(2);
+                store.sleep(longest - jitter).await;
+            }
+            result => return result,
+        }
+        attempt += 1;
+    }
+}
+
+/// Work in the background, of which a bounded amount is under way.
+pub(crate) struct Pipeline {
+    store: Arc<dyn Store>,
+    depth: usize,
+    running: VecDeque<BoxFuture<'static, SqlResult<()>>>,
+    failure: Option<SqlError>,
+}
+
+impl Pipeline {
+    pub(crate) fn new(store: Arc<dyn Store>, depth: usize) -> Self {
+        Self {
+            store,
+            depth,
+            running: VecDeque::new(),
+            failure: None,
+        }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    /// Waits until at most so much is under way. A call that is cancelled loses nothing.
+    async fn drain(&mut self, most: usize) -> SqlResult<()> {
+        while self.running.len() > most
+            && let Some(oldest) = self.running.front_mut()
+        {
+            let result = oldest.await;
+            self.running.pop_front();
+            self.failure = self.failure.take().or(result.err());
+        }
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until [`Self::start`] may follow.
+    pub(crate) async fn make_room(&mut self) -> SqlResult<()> {
+        self.drain(self.depth - 1).await
+    }
+
+    pub(crate) fn start(&mut self, work: impl Future<Output = SqlResult<()>> + Send + 'static) {
+        self.running.push_back(self.store.spawn(Box::pin(work)));
+    }
+
+    /// Waits for all. After a failure, every call returns it.
+    pub(crate) async fn finish(&mut self) -> SqlResult<()> {
+        self.drain(0).await
+    }
+}

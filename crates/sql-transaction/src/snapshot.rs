@@ -1,0 +1,227 @@
+//! One snapshot of the store, with the layers that are published in it.
+//!
+//! It spares a small transaction most of its calls to the store: what it will probably read is
+//! fetched at once, and nothing is read twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{Scan, Transaction, Validation};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
+use meridian_types::ClusterVersion;
+use meridian_types::mutation::{Rule, is_broken};
+
+use crate::layer::{Layer, decode_list};
+use crate::run::{Run, hash};
+use crate::{Transactions, lock, successor};
+
+/// What the cache holds at most.
+const MAX_KEYS: usize = 64;
+const MAX_BYTES: usize = 64 << 10;
+/// After a read of so many keys of which none exists, it looks where their indexes end.
+const MIN_MISSES: usize = 500;
+
+pub(crate) struct Snapshot {
+    pub(crate) txn: Arc<dyn Transaction>,
+    /// `None`: the cluster version has neither locks nor checks from earlier snapshots.
+    pub(crate) timestamp: Option<u64>,
+    /// Whether the cluster version has layers, and storage validates.
+    pub(crate) has_layers: bool,
+    pub(crate) layers: Vec<Layer>,
+    /// Those of the layers that were read.
+    runs: Mutex<Vec<(u32, Arc<Run>)>>,
+    cache: Mutex<Cache>,
+    /// For some indexes, by their storage and id: no stored key is this one or greater.
+    ceilings: Mutex<BTreeMap<(u32, u32), Bytes>>,
+}
+
+/// Values of the store, without the layers.
+#[derive(Default)]
+struct Cache {
+    entries: Vec<(Bytes, Option<Bytes>)>,
+    bytes: usize,
+    has_overflowed: bool,
+}
+
+impl Cache {
+    fn get(&self, key: &Bytes) -> Option<&Option<Bytes>> {
+        self.entries
+            .iter()
+            .find(|(known, _)| known == key)
+            .map(|(_, value)| value)
+    }
+
+    fn note(&mut self, keys: Vec<Bytes>, values: &[Option<Bytes>]) {
+        for (key, value) in keys.into_iter().zip(values) {
+            let bytes = self.bytes + key.len() + value.as_ref().map_or(0, Bytes::len);
+            if self.entries.len() >= MAX_KEYS || bytes > MAX_BYTES {
+                self.has_overflowed = true;
+            } else if self.get(&key).is_none() {
+                // A slice would keep the whole message of the store in memory.
+                self.entries
+                    .push((key, value.as_deref().map(Bytes::copy_from_slice)));
+                self.bytes = bytes;
+            }
+        }
+    }
+}
+
+impl Snapshot {
+    /// Reads the snapshot that a transaction takes next, and these keys in it.
+    pub(crate) async fn read(txn: Arc<dyn Transaction>, mut expected: Vec<Bytes>) -> SqlResult<Arc<Self>> {
+        let own = [keys::catalog_version(), keys::layers()];
+        if expected.len() > MAX_KEYS {
+            expected.clear();
+        }
+        expected.retain(|key| !own.contains(key));
+        expected.splice(..0, own.clone());
+        let found = match txn.get(expected.clone(), false).await {
+            // The statements may not need these keys, or not all at once.
+            Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => txn.get(own.into(), false).await?,
+            found => found?,
+        };
+        let layers = decode_list(found.get(1).and_then(Option::as_ref))?;
+        let mut cache = Cache::default();
+        cache.note(expected, &found);
+        let validation = txn.validation();
+        let timestamp = validation.and_then(Validation::snapshot);
+        let version = validation.map(Validation::cluster_version).unwrap_or_default();
+        Ok(Arc::new(Self {
+            has_layers: timestamp.is_some() && version >= ClusterVersion::LARGE_TRANSACTIONS,
+            txn,
+            timestamp,
+            layers,
+            runs: Mutex::default(),
+            cache: Mutex::new(cache),
+            ceilings: Mutex::default(),
+        }))
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.txn.validation().is_some_and(Validation::is_suspended)
+    }
+
+    /// The keys that were read, if they are few.
+    pub(crate) fn read_keys(&self) -> Vec<Bytes> {
+        let cache = lock(&self.cache);
+        let entries = cache.entries.iter().filter(|_| !cache.has_overflowed);
+        entries.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The layer of the table to which a key belongs.
+    pub(crate) async fn layer_of(&self, shared: &Transactions, key: &[u8]) -> SqlResult<Option<Arc<Run>>> {
+        let covers = |layer: &&Layer| keys::storage(key).is_some_and(|storage| layer.covers(storage));
+        let Some(layer) = self
+            .layers
+            .iter()
+            .find(covers)
+            .filter(|_| !is_broken(Rule::LayerRead))
+        else {
+            return Ok(None);
+        };
+        if let Some((_, run)) = lock(&self.runs)
+            .iter()
+            .find(|(number, _)| *number == layer.number)
+        {
+            return Ok(Some(run.clone()));
+        }
+        let directory = Box::pin(shared.directories.of(layer, &*self.txn)).await?;
+        let run = Arc::new(Run::of_layer(directory, self.txn.clone(), layer.number));
+        lock(&self.runs).push((layer.number, run.clone()));
+        Ok(Some(run))
+    }
+
+    /// The committed values of keys.
+    pub(crate) async fn get(&self, shared: &Transactions, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+        match self.layers.is_empty() {
+            true => self.get_stored(keys).await,
+            false => Box::pin(self.get_layered(shared, keys)).await,
+        }
+    }
+
+    async fn get_stored(&self, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+        if keys.len() > MAX_KEYS {
+            return Box::pin(self.get_many(keys)).await;
+        }
+        let known = {
+            let cache = lock(&self.cache);
+            keys.iter().map(|key| cache.get(key).cloned()).collect()
+        };
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let found = self.txn.get(keys.clone(), false).await?;
+        lock(&self.cache).note(keys, &found);
+        Ok(found)
+    }
+
+    /// A large INSERT asks whether its unique keys are free. Those of an empty table, and ascending
+    /// ones, lie above all that are stored.
+    async fn get_many(&self, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+        let index_of = |key: &Bytes| keys::storage(key).zip(keys::index_of(key));
+        let may_exist: Vec<bool> = {
+            let ceilings = lock(&self.ceilings);
+            let ceiling = |key| ceilings.get(&index_of(key)?);
+            keys.iter()
+                .map(|key| ceiling(key).is_none_or(|ceiling| key < ceiling))
+                .collect()
+        };
+        let asked = keys.iter().zip(&may_exist).filter(|(_, may_exist)| **may_exist);
+        let asked: Vec<Bytes> = asked.map(|(key, _)| key.clone()).collect();
+        let found = match asked.is_empty() {
+            true => Vec::new(),
+            false => self.txn.get(asked, false).await?,
+        };
+        if found.len() >= MIN_MISSES && found.iter().all(Option::is_none) {
+            for index in keys.iter().filter_map(index_of).collect::<BTreeSet<_>>() {
+                self.learn_ceiling(index).await?;
+            }
+        }
+        let mut found = found.into_iter();
+        Ok(may_exist
+            .into_iter()
+            .map(|may_exist| may_exist.then(|| found.next()).flatten().flatten())
+            .collect())
+    }
+
+    async fn learn_ceiling(&self, index: (u32, u32)) -> SqlResult<()> {
+        if lock(&self.ceilings).contains_key(&index) {
+            return Ok(());
+        }
+        let (start, end) = keys::entries(index.0, index.1);
+        let last = Scan {
+            start,
+            end,
+            limit: 1,
+            reverse: true,
+            for_update: false,
+        };
+        let page = self.txn.scan(last).await?.next().await?;
+        lock(&self.ceilings).insert(
+            index,
+            page.first().map_or_else(Bytes::new, |(key, _)| successor(key)),
+        );
+        Ok(())
+    }
+
+    async fn get_layered(&self, shared: &Transactions, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+        let mut found = self.get_stored(keys.clone()).await?;
+        let mut order: Vec<_> = keys.iter().zip(&mut found).collect();
+        order.sort_unstable();
+        let mut versions = Vec::new();
+        for (key, value) in order {
+            if let Some(run) = self.layer_of(shared, key).await?
+                && let Some(index) = run.find_key(key, hash(key))
+            {
+                run.versions(index, key, &mut versions).await?;
+                if let Some(version) = versions.pop() {
+                    *value = version.value;
+                }
+            }
+        }
+        Ok(found)
+    }
+}

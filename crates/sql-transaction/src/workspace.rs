@@ -1,0 +1,417 @@
+//! One transaction: its snapshots, savepoints, writes and checks.
+//!
+//! Each key is checked from the snapshot of its first write or check (R25). So READ COMMITTED can
+//! take a new snapshot for each statement, and any transaction of the store can make the commit.
+
+mod reads;
+mod sizes;
+mod traits;
+mod writes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::Addition;
+
+use self::reads::{Sight, View};
+pub(crate) use self::sizes::{Size, Sizes, is_row_key};
+pub(crate) use self::writes::Load;
+use crate::buffer::{Buffer, Mark};
+use crate::checks::{Checked, Checks};
+use crate::commit::{CommitProgress, CommitSettings, Progress};
+use crate::layer::Layer;
+use crate::load::Chunks;
+use crate::snapshot::Snapshot;
+use crate::{Span, Transactions, lock};
+
+/// Stands for the last snapshot, whichever that will be.
+pub(crate) const LAST: u64 = u64::MAX;
+
+/// An open transaction. Its [`Transaction`] takes any amount of writes from cluster version 5 on.
+pub struct Workspace {
+    this: Weak<Self>,
+    pub(crate) shared: Arc<Transactions>,
+    pub(crate) begin: Begin,
+    pub(crate) buffer: Arc<Buffer>,
+    /// From the first bulk load on.
+    pub(crate) chunks: futures::lock::Mutex<Option<Box<Chunks>>>,
+    state: Mutex<State>,
+}
+
+pub(crate) struct State {
+    pub(crate) snapshot: Arc<Snapshot>,
+    first_snapshot: u64,
+    /// The store's first transaction, after it was replaced. It pins the first snapshot.
+    origin: Option<Arc<dyn Transaction>>,
+    /// The store's transaction that commits, once the client has its token or it has begun to.
+    pub(crate) committer: Option<Arc<dyn Transaction>>,
+    pub(crate) has_token: bool,
+    /// Layers, each with the first snapshot that had it.
+    pub(crate) seen: Vec<(Layer, u64)>,
+    savepoints: Vec<(String, Mark)>,
+    /// What follows it belongs to one attempt to commit.
+    committing: Option<Mark>,
+    /// The epoch of the last view.
+    last_frozen: u64,
+    is_read_only: bool,
+    pub(crate) checks: Checks,
+    /// Keys that are checked only from these timestamps on.
+    pub(crate) floors: BTreeMap<Bytes, u64>,
+    /// The keys that were read, once for each read, unless there were too many or a range.
+    reads: Vec<Bytes>,
+    has_other_reads: bool,
+    pub(crate) sizes: Sizes,
+    pub(crate) loads: BTreeMap<u32, Load>,
+    pub(crate) options: CommitOptions,
+    pub(crate) settings: CommitSettings,
+    pub(crate) progress: Option<Progress>,
+}
+
+/// What a transaction has done with a key.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// It has written the key.
+    pub is_written: bool,
+    /// The snapshot from which the key must be unchanged, unless only the last one counts.
+    pub since: Option<u64>,
+}
+
+impl State {
+    /// The snapshot from which a use counts that happens now.
+    fn since(&self) -> u64 {
+        self.snapshot
+            .timestamp
+            .filter(|_| self.committing.is_none())
+            .unwrap_or(LAST)
+    }
+
+    /// The epoch after the innermost savepoint; 0 without one.
+    fn epoch(&self) -> u64 {
+        let innermost = self.savepoints.last().map(|(_, mark)| mark);
+        self.committing
+            .as_ref()
+            .or(innermost)
+            .map_or(0, |mark| mark.epoch + 1)
+    }
+
+    fn check(&mut self, checked: Checked, since: u64) {
+        // No other transaction knows the number of a load.
+        if self.load_of(&checked.0).is_none() {
+            self.checks.add(checked, since, self.epoch());
+        }
+    }
+
+    fn note_layers(&mut self) {
+        for layer in &self.snapshot.layers {
+            if self.seen.iter().all(|(known, _)| known != layer) {
+                self.seen
+                    .push((layer.clone(), self.snapshot.timestamp.unwrap_or(LAST)));
+            }
+        }
+    }
+
+    fn position(&self, name: &str) -> SqlResult<usize> {
+        let position = self.savepoints.iter().rposition(|(known, _)| known == name);
+        position.ok_or_else(|| SqlError::internal(format!("no savepoint is named {name}")))
+    }
+
+    /// The earliest snapshot from which all its checks are earlier ones.
+    pub(crate) fn next_start(&self) -> Option<u64> {
+        Some(
+            self.floors
+                .values()
+                .copied()
+                .fold(self.snapshot.timestamp?, u64::max)
+                + 1,
+        )
+    }
+}
+
+impl Workspace {
+    pub(crate) async fn begin(
+        shared: &Arc<Transactions>,
+        begin: Begin,
+        expected: Vec<Bytes>,
+    ) -> SqlResult<Arc<Self>> {
+        let of_store = Begin {
+            // The workspace keeps the read set.
+            serializable: false,
+            read_only: begin.read_only || begin.at.is_some(),
+            ..begin
+        };
+        let snapshot = Snapshot::read(shared.store().begin(of_store).await?.into(), expected).await?;
+        let mut state = State {
+            first_snapshot: snapshot.timestamp.unwrap_or_default(),
+            snapshot,
+            origin: None,
+            committer: None,
+            has_token: false,
+            seen: Vec::new(),
+            savepoints: Vec::new(),
+            committing: None,
+            last_frozen: 0,
+            is_read_only: begin.read_only,
+            checks: Checks::default(),
+            floors: BTreeMap::new(),
+            reads: Vec::new(),
+            has_other_reads: false,
+            sizes: Sizes::default(),
+            loads: BTreeMap::new(),
+            options: CommitOptions::default(),
+            settings: CommitSettings::default(),
+            progress: None,
+        };
+        state.note_layers();
+        if begin.serializable && !begin.read_only {
+            // Every statement has read the catalog.
+            state.check((keys::catalog_version(), None), LAST);
+        }
+        Ok(Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            shared: shared.clone(),
+            begin,
+            buffer: Arc::new(Buffer::new(shared.clone())),
+            chunks: futures::lock::Mutex::default(),
+            state: Mutex::new(state),
+        }))
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    fn current(&self) -> Arc<Snapshot> {
+        self.state().snapshot.clone()
+    }
+
+    /// The timestamp of the present snapshot. `None`: the cluster version has no locks.
+    pub fn snapshot(&self) -> Option<u64> {
+        self.state().snapshot.timestamp
+    }
+
+    /// That of the first one in which it has done anything.
+    pub fn first_snapshot(&self) -> u64 {
+        self.state().first_snapshot
+    }
+
+    /// Whether the cluster version allows any amount of writes.
+    pub fn is_unlimited(&self) -> bool {
+        self.state().snapshot.has_layers
+    }
+
+    /// The present snapshot without the transaction's own writes. Its reads are no checks.
+    pub fn committed(self: &Arc<Self>) -> impl Transaction + use<> {
+        View::new(self.clone(), Sight::Committed)
+    }
+
+    /// The keys that another run of the same statements will probably read.
+    pub fn read_keys(&self) -> Vec<Bytes> {
+        self.current().read_keys()
+    }
+
+    /// Moves to a new snapshot, at or after `min_start`.
+    pub async fn refresh(&self, min_start: u64) -> SqlResult<()> {
+        let txn = self.current().txn.clone();
+        crate::commit::validation(&*txn)?.refresh(min_start).await?;
+        let snapshot = Snapshot::read(txn, Vec::new()).await?;
+        let state = &mut *self.state();
+        if snapshot.timestamp < state.snapshot.timestamp {
+            return Err(crate::commit::unknown_version());
+        }
+        state.snapshot = snapshot;
+        state.note_layers();
+        let has_read = state.has_other_reads || !state.reads.is_empty();
+        if !has_read && state.checks.is_empty() && state.sizes.all.keys == 0 {
+            state.first_snapshot = state.snapshot.timestamp.unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// After a refused commit: undoes what that has added, and moves to a new transaction of the
+    /// store. Returns `false` if it cannot commit from there.
+    pub async fn rebase(&self, min_start: Option<u64>) -> SqlResult<bool> {
+        let begin = Begin {
+            min_start: min_start.max(self.state().next_start()),
+            is_traced: self.begin.is_traced,
+            ..Begin::default()
+        };
+        let snapshot = Snapshot::read(self.shared.store().begin(begin).await?.into(), Vec::new()).await?;
+        let is_incomplete = self
+            .chunks
+            .lock()
+            .await
+            .as_ref()
+            .is_some_and(|chunks| chunks.is_incomplete());
+        // A query processor that has just started may not know the cluster version yet.
+        if snapshot.timestamp.is_none() || is_incomplete {
+            return Ok(false);
+        }
+        let state = &mut *self.state();
+        self.end_attempt(state);
+        let old = std::mem::replace(&mut state.snapshot, snapshot);
+        state.origin.get_or_insert_with(|| old.txn.clone());
+        (state.committer, state.has_other_reads) = (None, true);
+        state.note_layers();
+        Ok(true)
+    }
+
+    /// A text with which the store tells what became of the transaction. It then has only one
+    /// attempt to commit.
+    pub async fn commit_token(&self) -> SqlResult<Option<String>> {
+        let (snapshot, known) = (self.current(), self.state().committer.clone());
+        let txn = match known {
+            Some(txn) => txn,
+            None if snapshot.is_suspended() || self.begin.at.is_some() => {
+                let txn = self.shared.store().begin(Begin::default()).await?;
+                Snapshot::read(txn.into(), Vec::new()).await?.txn.clone()
+            }
+            None => snapshot.txn.clone(),
+        };
+        let (token, state) = (txn.token(), &mut *self.state());
+        (state.committer, state.has_token) = (Some(txn), true);
+        Ok(token)
+    }
+
+    /// Refuses writes from now on, or allows them again.
+    pub fn set_read_only(&self, is_read_only: bool) {
+        self.state().is_read_only = is_read_only || self.begin.read_only;
+    }
+
+    fn set_savepoint(&self, name: String) {
+        let mark = self.buffer.mark();
+        self.state().savepoints.push((name, mark));
+    }
+
+    /// Ends a savepoint and all later ones, and keeps their writes.
+    pub fn release(&self, name: &str) -> SqlResult<()> {
+        let state = &mut *self.state();
+        state.savepoints.truncate(state.position(name)?);
+        Ok(())
+    }
+
+    fn roll_back_to(&self, name: &str) -> SqlResult<()> {
+        let state = &mut *self.state();
+        state.savepoints.truncate(state.position(name)? + 1);
+        if let Some((_, mark)) = state.savepoints.last() {
+            self.buffer.roll_back(mark);
+            state.sizes.roll_back(mark.epoch);
+            // The client has seen what a serializable transaction has read.
+            if !self.begin.serializable {
+                state.checks.roll_back(mark.epoch);
+            }
+        }
+        Ok(())
+    }
+
+    fn end_attempt(&self, state: &mut State) {
+        if let Some(mark) = state.committing.take() {
+            self.buffer.roll_back(&mark);
+            state.sizes.roll_back(mark.epoch);
+            state.checks.roll_back(mark.epoch);
+        }
+    }
+
+    /// Ends all savepoints. What follows belongs to one attempt to commit, and is checked from the
+    /// snapshot of that attempt.
+    pub fn begin_commit(&self, settings: CommitSettings) {
+        let state = &mut *self.state();
+        self.end_attempt(state);
+        state.savepoints.clear();
+        (state.committing, state.settings) = (Some(self.buffer.mark()), settings);
+    }
+
+    /// How far its commit is, if that takes several steps.
+    pub fn progress(&self) -> Option<CommitProgress> {
+        self.state().progress.as_ref().map(Progress::get)
+    }
+
+    /// Lets the commit check a key from the snapshot in which it was locked.
+    pub fn check_key_since(&self, key: Bytes, since: u64) {
+        self.state().check((key, None), since);
+    }
+
+    /// The same for a range.
+    pub fn check_span_since(&self, (start, end): Span, since: u64) {
+        self.state().check((start, Some(end)), since);
+    }
+
+    /// Writes of a key up to this timestamp are no conflict.
+    pub fn set_floor(&self, key: Bytes, floor: u64) {
+        self.state().floors.insert(key, floor);
+    }
+
+    /// What it has done with a key.
+    pub async fn usage(&self, key: &Bytes) -> SqlResult<Usage> {
+        let written = self
+            .buffer
+            .get(std::slice::from_ref(key), None, true)
+            .await?
+            .pop()
+            .flatten();
+        let state = self.state();
+        let since = written
+            .iter()
+            .map(|version| version.since)
+            .chain(state.checks.since(key));
+        let floor = state.floors.get(key).copied().unwrap_or_default();
+        Ok(Usage {
+            is_written: written.is_some(),
+            since: since
+                .min()
+                .filter(|since| *since != LAST)
+                .map(|since| since.max(floor)),
+        })
+    }
+
+    /// The keys that it has written, if they are few.
+    pub fn few_written(&self, most: usize) -> Option<BTreeSet<Bytes>> {
+        Some(self.buffer.few(most)?.into_iter().map(|(key, _)| key).collect())
+    }
+
+    /// Keeps the additions on whose results nothing in the transaction depends, and returns the
+    /// other keys that it has read. If these are unchanged, a replay would differ only in the sums.
+    pub fn independent(&self, additions: &mut Vec<Addition>) -> Vec<Bytes> {
+        if additions.is_empty() {
+            return Vec::new();
+        }
+        let state = self.state();
+        let is_possible = !state.has_other_reads
+            && !self.begin.serializable
+            && state.snapshot.timestamp == Some(state.first_snapshot);
+        additions.retain(|addition| {
+            let key = &addition.key.0;
+            is_possible
+                && state.reads.iter().filter(|read| *read == key).count() == 1
+                && !state.checks.has_key(key)
+                && state.load_of(key).is_none()
+        });
+        let is_added = |key: &Bytes| additions.iter().any(|addition| addition.key.0 == *key);
+        match additions.is_empty() {
+            true => Vec::new(),
+            false => state.reads.iter().filter(|key| !is_added(key)).cloned().collect(),
+        }
+    }
+
+    /// Frees what an ended transaction holds, and lets the rows that it has not published be
+    /// deleted now.
+    pub(crate) async fn end(&self) {
+        self.buffer.clear();
+        let has_leases = {
+            let state = &mut *self.state();
+            let has_staged = state.progress.take().is_some();
+            !std::mem::take(&mut state.loads).is_empty() || has_staged
+        };
+        if has_leases {
+            let chunks = self.chunks.lock().await.take();
+            if let Some(chunks) = chunks {
+                chunks.abandon().await;
+            }
+            // Otherwise they are deleted when their leases end.
+            let _ = Box::pin(self.shared.leases.end_dropped(&self.shared.resources)).await;
+        }
+    }
+}

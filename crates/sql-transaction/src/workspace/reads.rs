@@ -1,0 +1,267 @@
+//! The reads of a transaction: its own writes, over layers, over its snapshot.
+//!
+//! The keys of one scan belong to one table, and so do those of one `get` that reads a bulk load.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_ir::store::{Pages, ProgramPages, ProgramScan, Scan, Transaction};
+use meridian_sql_types::SqlResult;
+
+use super::Workspace;
+use super::writes::read_only;
+use crate::Span;
+use crate::buffer::{Mark, Reading, Visibility};
+use crate::load::Chunks;
+use crate::merge::Source;
+use crate::overlay::{HeldPages, Interleaved, Overlay, Writes, hull};
+
+/// With more reads, a transaction's additions conflict like other writes.
+const MAX_READS: usize = 64;
+
+/// Which of its own writes a read sees.
+pub(super) enum Sight {
+    All,
+    Before(Arc<Mark>),
+    Committed,
+}
+
+/// A transaction that only reads.
+pub(super) struct View {
+    pub(super) workspace: Arc<Workspace>,
+    pub(super) sight: Sight,
+}
+
+impl View {
+    pub(super) fn new(workspace: Arc<Workspace>, sight: Sight) -> Self {
+        Self { workspace, sight }
+    }
+}
+
+impl Sight {
+    fn mark(&self) -> Option<&Arc<Mark>> {
+        match self {
+            Self::Before(mark) => Some(mark),
+            Self::All | Self::Committed => None,
+        }
+    }
+}
+
+/// Where a scan reads.
+struct Sources {
+    txn: Arc<dyn Transaction>,
+    /// The transaction is not that of the snapshot, so the scan must keep it.
+    is_load: bool,
+    /// `None`: nothing lies over its keys.
+    reading: Option<Reading>,
+}
+
+impl Sources {
+    fn held<P: ?Sized>(&self, pages: Box<P>) -> HeldPages<P> {
+        let _txn = self.txn.clone();
+        HeldPages { pages, _txn }
+    }
+
+    fn pages(&self, pages: Box<dyn Pages>) -> Box<dyn Pages> {
+        if self.is_load {
+            Box::new(self.held(pages))
+        } else {
+            pages
+        }
+    }
+}
+
+impl Workspace {
+    /// Whether the commit checks a read.
+    fn is_checked(&self, for_update: bool) -> SqlResult<bool> {
+        match self.begin.read_only {
+            true if for_update => Err(read_only()),
+            true => Ok(false),
+            false => Ok(for_update || self.begin.serializable),
+        }
+    }
+
+    pub(super) fn check_key(&self, key: Bytes) -> SqlResult<()> {
+        self.is_checked(true)?;
+        let state = &mut *self.state();
+        state.check((key, None), state.since());
+        Ok(())
+    }
+
+    fn note_keys(&self, sight: &Sight, keys: &[Bytes], for_update: bool) -> SqlResult<()> {
+        if matches!(sight, Sight::Committed) {
+            return Ok(());
+        }
+        let (is_checked, state) = (self.is_checked(for_update)?, &mut *self.state());
+        for key in keys.iter().filter(|_| is_checked) {
+            state.check((key.clone(), None), state.since());
+        }
+        state.has_other_reads |= state.reads.len() + keys.len() > MAX_READS;
+        if !state.has_other_reads {
+            state.reads.extend_from_slice(keys);
+        }
+        Ok(())
+    }
+
+    pub(super) fn note_spans(&self, sight: &Sight, spans: &[Span], for_update: bool) -> SqlResult<()> {
+        if matches!(sight, Sight::Committed) {
+            return Ok(());
+        }
+        let (is_checked, state) = (self.is_checked(for_update)?, &mut *self.state());
+        state.has_other_reads = true;
+        for (start, end) in spans.iter().filter(|_| is_checked) {
+            state.check((start.clone(), Some(end.clone())), state.since());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read(
+        &self,
+        sight: &Sight,
+        keys: Vec<Bytes>,
+        for_update: bool,
+    ) -> SqlResult<Vec<Option<Bytes>>> {
+        self.note_keys(sight, &keys, for_update)?;
+        let own = match sight {
+            Sight::Committed => Vec::new(),
+            _ => {
+                self.buffer
+                    .get(&keys, sight.mark().map(Arc::as_ref), false)
+                    .await?
+            }
+        };
+        if own.iter().all(Option::is_none) {
+            return self.read_under(keys).await;
+        }
+        let others = keys.into_iter().zip(&own).filter(|(_, own)| own.is_none());
+        let mut found = self
+            .read_under(others.map(|(key, _)| key).collect())
+            .await?
+            .into_iter();
+        let value =
+            |own: Option<crate::block::Version>| own.map_or_else(|| found.next().flatten(), |own| own.value);
+        Ok(own.into_iter().map(value).collect())
+    }
+
+    /// The values of keys that the buffer lacks.
+    async fn read_under(&self, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+        let Some(first) = keys.first() else {
+            return Ok(Vec::new());
+        };
+        let (snapshot, is_adopted) = {
+            let state = self.state();
+            (
+                state.snapshot.clone(),
+                state.load_of(first).map(|load| load.is_adopted),
+            )
+        };
+        let Some(is_adopted) = is_adopted else {
+            return snapshot.get(&self.shared, keys).await;
+        };
+        Box::pin(async move {
+            let mut chunks = self.chunks.lock().await;
+            let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(&self.shared)));
+            chunks.get(&keys, is_adopted).await
+        })
+        .await
+    }
+
+    /// A transaction of the store that sees all rows of the loads.
+    async fn loaded(&self) -> SqlResult<Arc<dyn Transaction>> {
+        let mut chunks = self.chunks.lock().await;
+        let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(&self.shared)));
+        chunks.flush().await?;
+        chunks.committed().await
+    }
+
+    async fn sources(&self, sight: &Sight, span: &Span) -> SqlResult<Sources> {
+        let mut reading = match sight {
+            Sight::Committed => Reading {
+                sources: Vec::new(),
+                visibility: Visibility::COMMITTED,
+                mark: None,
+            },
+            _ => self.buffer.reading(span, sight.mark()),
+        };
+        let (snapshot, is_load) = {
+            let state = self.state();
+            let storage = meridian_sql_ir::catalog::keys::storage(&span.0);
+            (
+                state.snapshot.clone(),
+                storage.is_some_and(|storage| state.loads.contains_key(&storage)),
+            )
+        };
+        let layer = snapshot.layer_of(&self.shared, &span.0).await?;
+        let layer = layer.filter(|run| run.find(&span.0, &span.1, false).is_some());
+        reading.sources.extend(layer.map(Source::Run));
+        Ok(Sources {
+            txn: match is_load {
+                true => Box::pin(self.loaded()).await?,
+                false => snapshot.txn.clone(),
+            },
+            is_load,
+            reading: Some(reading).filter(|reading| !reading.sources.is_empty()),
+        })
+    }
+
+    pub(super) async fn read_range(&self, sight: &Sight, mut scan: Scan) -> SqlResult<Box<dyn Pages>> {
+        let span = [(scan.start.clone(), scan.end.clone())];
+        self.note_spans(sight, &span, std::mem::take(&mut scan.for_update))?;
+        let mut sources = self.sources(sight, &span[0]).await?;
+        let pages = match sources.reading.take() {
+            Some(reading) => Box::new(Box::pin(Overlay::of_scan(&sources.txn, scan, reading)).await?),
+            None => sources.txn.scan(scan).await?,
+        };
+        Ok(sources.pages(pages))
+    }
+
+    pub(super) async fn read_ranges(&self, sight: &Sight, ranges: Vec<Span>) -> SqlResult<Box<dyn Pages>> {
+        self.note_spans(sight, &ranges, false)?;
+        let mut sources = self.sources(sight, &hull(&ranges)).await?;
+        let writes = sources
+            .reading
+            .take()
+            .map(|reading| Writes::new(reading, &ranges, false));
+        let pages = sources.txn.scan_ranges(ranges).await?;
+        Ok(sources.pages(match writes {
+            Some(writes) => Box::new(Overlay::new(pages, writes)),
+            None => pages,
+        }))
+    }
+
+    pub(super) async fn read_with_program(
+        &self,
+        sight: &Sight,
+        mut scan: ProgramScan,
+    ) -> SqlResult<Option<Box<dyn ProgramPages>>> {
+        self.note_spans(sight, &scan.ranges, std::mem::take(&mut scan.for_update))?;
+        let mut sources = self.sources(sight, &hull(&scan.ranges)).await?;
+        if let Some(reading) = sources.reading.take() {
+            let pages = Box::pin(Interleaved::begin(&sources.txn, scan, reading)).await?;
+            return Ok(pages.map(|pages| Box::new(pages) as _));
+        }
+        let pages = sources.txn.scan_with_program(scan).await?;
+        Ok(pages.map(|pages| {
+            if sources.is_load {
+                Box::new(sources.held(pages))
+            } else {
+                pages
+            }
+        }))
+    }
+
+    pub(super) async fn count_keys(&self, sight: &Sight, span: Span) -> SqlResult<Option<u64>> {
+        self.note_spans(sight, std::slice::from_ref(&span), false)?;
+        let sources = self.sources(sight, &span).await?;
+        match sources.reading {
+            Some(_) => Ok(None),
+            None => sources.txn.count(span.0, span.1).await,
+        }
+    }
+
+    pub(super) fn freeze(&self) -> Option<View> {
+        let mark = Arc::new(self.buffer.mark());
+        self.state().last_frozen = mark.epoch;
+        Some(View::new(self.this.upgrade()?, Sight::Before(mark)))
+    }
+}

@@ -1,0 +1,137 @@
+//! How much a transaction has written, and the limits on that.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::ClusterVersion;
+use meridian_types::limits::{MAX_KEY_BYTES, MAX_TXN_BYTES, MAX_TXN_KEYS, MAX_VALUE_BYTES};
+use smallvec::SmallVec;
+
+/// Of some writes, as the store counts them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Size {
+    pub(crate) keys: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Size {
+    /// The largest commit of the store.
+    pub(crate) const MAX: Self = Self {
+        keys: MAX_TXN_KEYS,
+        bytes: MAX_TXN_BYTES,
+    };
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+    }
+
+    pub(crate) fn is_within(self, limit: Self) -> bool {
+        self.keys <= limit.keys && self.bytes <= limit.bytes
+    }
+}
+
+/// Whether a key belongs to the rows of a table: an entry of an index, or a marker of a lock.
+pub(crate) fn is_row_key(key: &[u8]) -> bool {
+    keys::index_of(key).is_some_and(|index| index != u32::MAX)
+}
+
+/// Upper bounds: replaced and undone writes may count.
+#[derive(Default)]
+pub(crate) struct Sizes {
+    /// Of every write so far.
+    pub(crate) all: Size,
+    /// Of the write set.
+    pub(crate) distinct: Size,
+    /// Of the row keys of each table, by its storage.
+    pub(crate) tables: SmallVec<[(u32, Size); 2]>,
+    /// The other keys, which no layer takes, with the epoch of their first write and their bytes.
+    direct: BTreeMap<Bytes, (u64, usize)>,
+    direct_bytes: usize,
+}
+
+impl Sizes {
+    pub(crate) fn direct(&self) -> Size {
+        Size {
+            keys: self.direct.len(),
+            bytes: self.direct_bytes,
+        }
+    }
+
+    pub(crate) fn has_direct(&self, key: &Bytes) -> bool {
+        self.direct.contains_key(key)
+    }
+
+    /// Counts the write of a key that is no row key, or refuses it.
+    pub(super) fn add_direct(&mut self, key: &Bytes, bytes: usize, epoch: u64) -> SqlResult<()> {
+        let known = self.direct.get(key).copied();
+        let size = Size {
+            keys: self.direct.len() + usize::from(known.is_none()),
+            bytes: self.direct_bytes - known.map_or(0, |(_, bytes)| bytes) + bytes,
+        };
+        if !size.is_within(Size::MAX) {
+            let what = "the transaction changes too many objects of the schema";
+            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+                .detail(format!("Their definitions may have {}.", store_limits()))
+                .hint("Commit after every 1,000 objects."));
+        }
+        self.direct
+            .insert(key.clone(), (known.map_or(epoch, |(first, _)| first), bytes));
+        self.direct_bytes = size.bytes;
+        Ok(())
+    }
+
+    /// `storage`: of a row key. `is_new`: the write set may have lacked the key.
+    pub(super) fn add(&mut self, storage: Option<u32>, bytes: usize, is_new: bool) {
+        let keys = usize::from(is_new);
+        self.all.add(Size { keys: 1, bytes });
+        self.distinct.add(Size { keys, bytes });
+        let Some(storage) = storage else { return };
+        match self.tables.binary_search_by_key(&storage, |(known, _)| *known) {
+            Ok(position) => self.tables[position].1.add(Size { keys, bytes }),
+            Err(position) => self.tables.insert(position, (storage, Size { keys, bytes })),
+        }
+    }
+
+    pub(super) fn roll_back(&mut self, mark: u64) {
+        self.direct.retain(|_, (epoch, _)| *epoch <= mark);
+        self.direct_bytes = self.direct.values().map(|(_, bytes)| bytes).sum();
+    }
+}
+
+fn store_limits() -> String {
+    format!("{MAX_TXN_KEYS} keys and {} MiB", MAX_TXN_BYTES >> 20)
+}
+
+/// For a cluster version without layers.
+pub(super) fn too_many_writes() -> SqlError {
+    let version = ClusterVersion::LARGE_TRANSACTIONS;
+    let what = format!(
+        "a transaction can write {} before cluster version {version}",
+        store_limits()
+    );
+    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+        .detail("Each changed row is one key, and so is each of its index entries.")
+        .hint("Upgrade all nodes and run kv-cli raise-version, or write fewer rows in one transaction.")
+}
+
+/// Refuses a write that the store would.
+pub(super) fn check_lengths(key_bytes: usize, value_bytes: usize) -> SqlResult<()> {
+    let (what, hint) = if key_bytes > MAX_KEY_BYTES {
+        (
+            format!("index row size {key_bytes} exceeds maximum {MAX_KEY_BYTES}"),
+            "Index a hash of the value, such as md5(), or a prefix of it.",
+        )
+    } else if value_bytes > MAX_VALUE_BYTES {
+        (
+            format!("row is too big: size {value_bytes}, maximum size {MAX_VALUE_BYTES}"),
+            "Divide it among several rows.",
+        )
+    } else {
+        return Ok(());
+    };
+    Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint(hint))
+}

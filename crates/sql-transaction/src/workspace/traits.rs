@@ -1,0 +1,242 @@
+//! A workspace and its views as transactions of a store.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use meridian_sql_ir::store::{
+    CommitOptions, Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
+};
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::ClusterVersion;
+
+use super::reads::{Sight, View};
+use super::{Size, Workspace};
+use crate::Span;
+use crate::commit::{commit, validation};
+
+#[deny(clippy::missing_trait_methods)]
+impl Transaction for Workspace {
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        self.read(&Sight::All, keys, for_update).boxed()
+    }
+
+    fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        ready(self.check_key(key)).boxed()
+    }
+
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        ready(self.note_spans(&Sight::All, &[(start, end)], true)).boxed()
+    }
+
+    fn check_ranges(&self, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {
+        ready(self.note_spans(&Sight::All, &ranges, true)).boxed()
+    }
+
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.read_range(&Sight::All, scan).boxed()
+    }
+
+    fn scan_ranges(&self, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.read_ranges(&Sight::All, ranges).boxed()
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        self.read_with_program(&Sight::All, scan).boxed()
+    }
+
+    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.write(key, Some(value), None)
+    }
+
+    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.write(key, None, None)
+    }
+
+    /// The buffer has single keys only.
+    fn clear(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
+        ready(Ok(false)).boxed()
+    }
+
+    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        self.set_savepoint(name);
+        ready(Ok(())).boxed()
+    }
+
+    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
+        ready(self.roll_back_to(&name)).boxed()
+    }
+
+    fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
+        self.count_keys(&Sight::All, (start, end)).boxed()
+    }
+
+    fn frozen(&self) -> Option<Arc<dyn Transaction>> {
+        Some(Arc::new(self.freeze()?))
+    }
+
+    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+        self.begin_load().map(|number| number.map(Some)).boxed()
+    }
+
+    fn may_overflow(&self, count: usize, bytes: usize) -> bool {
+        let all = self.state().sizes.all;
+        all.keys + count >= Size::MAX.keys * 4 / 5 || all.bytes + bytes >= Size::MAX.bytes * 4 / 5
+    }
+
+    /// See [`Workspace::commit_token`], which may have to wait.
+    fn token(&self) -> Option<String> {
+        None
+    }
+
+    fn hops(&self) -> Vec<Hop> {
+        let state = self.state();
+        state.committer.as_ref().unwrap_or(&state.snapshot.txn).hops()
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        let has_it = self.state().snapshot.txn.validation().is_some();
+        has_it.then_some(self)
+    }
+
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            commit(self).await?;
+            self.end().await;
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        async move {
+            let (snapshot, committer) = (self.current(), self.state().committer.take());
+            snapshot.txn.rollback().await;
+            if let Some(committer) = committer {
+                committer.rollback().await;
+            }
+            self.end().await;
+        }
+        .boxed()
+    }
+}
+
+impl Validation for Workspace {
+    fn snapshot(&self) -> Option<u64> {
+        Self::snapshot(self)
+    }
+
+    fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>> {
+        Self::refresh(self, min_start).boxed()
+    }
+
+    fn check_since(&self, since: u64, keys: Vec<Bytes>, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {
+        keys.into_iter().for_each(|key| self.check_key_since(key, since));
+        ranges
+            .into_iter()
+            .for_each(|span| self.check_span_since(span, since));
+        ready(Ok(())).boxed()
+    }
+
+    fn first_change(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<Span>,
+    ) -> BoxFuture<'_, SqlResult<Option<(Bytes, u64)>>> {
+        async move {
+            validation(&*self.current().txn)?
+                .first_change(since, keys, ranges)
+                .await
+        }
+        .boxed()
+    }
+
+    /// It commits all the same.
+    fn is_suspended(&self) -> bool {
+        false
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        let state = self.state();
+        state
+            .snapshot
+            .txn
+            .validation()
+            .map(Validation::cluster_version)
+            .unwrap_or_default()
+    }
+
+    fn set_commit_options(&self, options: CommitOptions) {
+        self.state().options = options;
+    }
+}
+
+fn only_reads() -> BoxFuture<'static, SqlResult<()>> {
+    ready(Err(SqlError::internal("a view of a transaction only reads"))).boxed()
+}
+
+impl Transaction for View {
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        self.workspace.read(&self.sight, keys, for_update).boxed()
+    }
+
+    fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.workspace.check_at_commit(key)
+    }
+
+    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.workspace.check_range(start, end)
+    }
+
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.workspace.read_range(&self.sight, scan).boxed()
+    }
+
+    fn scan_ranges(&self, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        self.workspace.read_ranges(&self.sight, ranges).boxed()
+    }
+
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        self.workspace.read_with_program(&self.sight, scan).boxed()
+    }
+
+    fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
+        self.workspace.count_keys(&self.sight, (start, end)).boxed()
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        self.workspace.validation()
+    }
+
+    fn put(&self, _key: Bytes, _value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        only_reads()
+    }
+
+    fn delete(&self, _key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        only_reads()
+    }
+
+    fn savepoint(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
+        only_reads()
+    }
+
+    fn rollback_to(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
+        only_reads()
+    }
+
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        only_reads()
+    }
+
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
+}

@@ -1,0 +1,289 @@
+//! A multi-versioned store in memory, with small commits, no locks, and faults. Every call lets
+//! other tasks run.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use meridian_sql_ir::store::{Begin, CommitOptions, KeyValue, Pages, Scan, Store, Transaction, Validation};
+use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::ClusterVersion;
+use tokio::task::yield_now;
+
+type Span = (Bytes, Bytes);
+
+/// What happens to a commit with writes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Fault {
+    /// As after a takeover.
+    Aborted,
+    /// It is committed, but its client does not learn that.
+    AnswerLost,
+    /// It is not committed, and the call never returns.
+    Died,
+}
+
+#[derive(Clone, Default)]
+pub struct TestStore(Arc<Mutex<State>>);
+
+#[derive(Default)]
+pub struct State {
+    now: u64,
+    versions: BTreeMap<Bytes, Vec<(u64, Option<Bytes>)>>,
+    /// The owners refuse older snapshots, whose transactions are suspended.
+    forgotten: u64,
+    /// For the next commits with writes.
+    pub faults: VecDeque<Option<Fault>>,
+    pub largest_commit: usize,
+    pub commits: usize,
+    pub has_old_version: bool,
+}
+
+impl State {
+    fn value(&self, key: &Bytes, at: u64) -> Option<Bytes> {
+        self.versions
+            .get(key)?
+            .iter()
+            .rfind(|(written, _)| *written <= at)?
+            .1
+            .clone()
+    }
+
+    fn change(&self, (start, end): Span, since: u64, through: u64) -> Option<(Bytes, u64)> {
+        self.versions.range(start..end).find_map(|(key, versions)| {
+            let (at, _) = versions
+                .iter()
+                .rfind(|(at, _)| (since + 1..=through).contains(at))?;
+            Some((key.clone(), *at))
+        })
+    }
+}
+
+impl TestStore {
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap()
+    }
+
+    pub fn micros(&self) -> i64 {
+        (self.state().now / 1_000) as i64
+    }
+
+    /// Lets time pass, in which the owners forget all writes.
+    pub fn pass(&self, seconds: u64) {
+        let state = &mut *self.state();
+        state.now += seconds * 1_000_000_000 + 1;
+        state.forgotten = state.now;
+    }
+
+    /// The keys that exist now.
+    pub fn keys(&self) -> Vec<Bytes> {
+        let state = self.state();
+        let exists = |key: &&Bytes| state.value(key, u64::MAX).is_some();
+        state.versions.keys().filter(exists).cloned().collect()
+    }
+}
+
+impl Store for TestStore {
+    fn begin(&self, _: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        let (store, own) = (self.clone(), Mutex::default());
+        ready(Ok(Box::new(Txn { store, own }) as _)).boxed()
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        tokio::spawn(work).map(Result::unwrap).boxed()
+    }
+
+    fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        tokio::time::sleep(Duration::from_millis(millis)).boxed()
+    }
+}
+
+struct Txn {
+    store: TestStore,
+    own: Mutex<Own>,
+}
+
+#[derive(Default)]
+struct Own {
+    snapshot: Option<u64>,
+    writes: BTreeMap<Bytes, Option<Bytes>>,
+    checks: Vec<(Span, u64)>,
+}
+
+fn point(key: &Bytes) -> Span {
+    (key.clone(), [&key[..], &[0]].concat().into())
+}
+
+fn refusal(change: Option<(Bytes, u64)>) -> SqlError {
+    let (key, written_at) = change.unzip();
+    SqlError::new(state::SERIALIZATION_FAILURE, "refused").names(ErrorNames {
+        key,
+        written_at,
+        ..ErrorNames::default()
+    })
+}
+
+impl Txn {
+    fn own(&self) -> MutexGuard<'_, Own> {
+        self.own.lock().unwrap()
+    }
+
+    fn start(&self) -> u64 {
+        *self.own().snapshot.get_or_insert_with(|| {
+            let state = &mut *self.store.state();
+            state.now += 1;
+            state.now
+        })
+    }
+
+    fn decide(&self) -> SqlResult<Option<Fault>> {
+        let (start, own) = (self.start(), std::mem::take(&mut *self.own()));
+        self.own().snapshot = own.snapshot;
+        let state = &mut *self.store.state();
+        if own.writes.is_empty() {
+            return Ok(None);
+        }
+        let fault = state.faults.pop_front().flatten();
+        for (span, since) in own.writes.keys().map(|key| (point(key), start)).chain(own.checks) {
+            if since < state.forgotten || fault == Some(Fault::Aborted) {
+                return Err(refusal(None));
+            }
+            if let Some(change) = state.change(span, since, u64::MAX) {
+                return Err(refusal(Some(change)));
+            }
+        }
+        if fault != Some(Fault::Died) {
+            (state.now, state.commits) = (state.now + 1, state.commits + 1);
+            state.largest_commit = state.largest_commit.max(own.writes.len());
+            for (key, value) in own.writes {
+                state.versions.entry(key).or_default().push((state.now, value));
+            }
+        }
+        Ok(fault)
+    }
+}
+
+impl Transaction for Txn {
+    fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        assert!(!for_update && self.own().writes.is_empty());
+        let at = self.start();
+        let found = keys.iter().map(|key| self.store.state().value(key, at)).collect();
+        yield_now().map(|()| Ok(found)).boxed()
+    }
+
+    fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        let (at, state) = (self.start(), self.store.state());
+        let keys = state.versions.range(scan.start.clone()..scan.end.max(scan.start));
+        let mut rows: Vec<_> = keys
+            .filter_map(|(key, _)| Some((key.clone(), state.value(key, at)?)))
+            .collect();
+        if scan.reverse {
+            rows.reverse();
+        }
+        rows.truncate(if scan.limit > 0 {
+            scan.limit as usize
+        } else {
+            usize::MAX
+        });
+        ready(Ok(Box::new(SmallPages(rows.into_iter())) as _)).boxed()
+    }
+
+    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        assert!(value.len() <= meridian_types::limits::MAX_VALUE_BYTES);
+        self.own().writes.insert(key, Some(value));
+        ready(Ok(())).boxed()
+    }
+
+    fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.own().writes.insert(key, None);
+        ready(Ok(())).boxed()
+    }
+
+    fn savepoint(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
+        panic!("the workspace keeps the savepoints");
+    }
+
+    fn rollback_to(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
+        panic!("the workspace keeps the savepoints");
+    }
+
+    fn validation(&self) -> Option<&dyn Validation> {
+        Some(self)
+    }
+
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            yield_now().await;
+            match self.decide()? {
+                Some(Fault::AnswerLost) => {
+                    Err(SqlError::new(state::TRANSACTION_RESOLUTION_UNKNOWN, "unknown"))
+                }
+                Some(Fault::Died) => std::future::pending().await,
+                Some(Fault::Aborted) | None => yield_now().map(Ok).await,
+            }
+        }
+        .boxed()
+    }
+
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
+}
+
+impl Validation for Txn {
+    fn snapshot(&self) -> Option<u64> {
+        self.own().snapshot
+    }
+
+    fn refresh(&self, _: u64) -> BoxFuture<'_, SqlResult<()>> {
+        self.own().snapshot = None;
+        ready(Ok(())).boxed()
+    }
+
+    fn check_since(&self, since: u64, keys: Vec<Bytes>, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {
+        let spans = keys.iter().map(point).chain(ranges);
+        self.own().checks.extend(spans.map(|span| (span, since)));
+        ready(Ok(())).boxed()
+    }
+
+    fn first_change(
+        &self,
+        since: u64,
+        keys: Vec<Bytes>,
+        ranges: Vec<Span>,
+    ) -> BoxFuture<'_, SqlResult<Option<(Bytes, u64)>>> {
+        assert!(keys.is_sorted() && ranges.is_sorted());
+        let (at, state) = (self.start(), self.store.state());
+        let change = keys
+            .iter()
+            .map(point)
+            .chain(ranges)
+            .find_map(|span| state.change(span, since, at));
+        yield_now().map(|()| Ok(change)).boxed()
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.start() < self.store.state().forgotten
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        match self.store.state().has_old_version {
+            true => ClusterVersion::INCLUDED_COLUMNS,
+            false => ClusterVersion::LARGE_TRANSACTIONS,
+        }
+    }
+
+    fn set_commit_options(&self, _: CommitOptions) {}
+}
+
+struct SmallPages(std::vec::IntoIter<KeyValue>);
+
+impl Pages for SmallPages {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
+        ready(Ok(self.0.by_ref().take(7).collect())).boxed()
+    }
+}

@@ -104,6 +104,27 @@ fn the_engine_keeps_one_version_of_each_period_and_runs_go_with_the_horizon() {
 }
 
 #[test]
+fn a_pinned_horizon_keeps_every_version_beyond_the_limit_of_runs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = written(dir.path());
+    let mut model = one_busy_key();
+    for period in 3..263 {
+        let versions = [0, 1].map(|tick| write(0, period * TICKS_IN_A_PERIOD + tick));
+        apply(&store, &versions);
+        model.versions.extend(versions);
+        store.merge();
+    }
+    let last = 262 * TICKS_IN_A_PERIOD;
+    assert_eq!(store.release(at(0), at(last)).unwrap(), at(0));
+    assert_eq!(run_files(dir.path()).len(), 256);
+    check_from(&store, &model, 0..=3);
+    check_from(&store, &model, last..=last + 1);
+    assert_eq!(all_versions(&store, 1_000).len(), model.versions.len());
+    store.release(at(last), at(last)).unwrap();
+    assert_eq!(run_files(dir.path()).len(), 0);
+}
+
+#[test]
 fn a_thin_checkpoint_reads_no_run_that_its_horizon_hides() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = written(dir.path());

@@ -226,8 +226,8 @@ impl Channel {
     }
 }
 
-/// Whether the statement ends a transaction block. It must not be interrupted: the client would not
-/// know whether the transaction is committed.
+/// Whether the statement ends a transaction block. Only a request to cancel may interrupt it, and
+/// only before its outcome could be unknown.
 pub(crate) fn is_commit(statement: &Statement) -> bool {
     statement.kind == StatementKind::Commit
 }

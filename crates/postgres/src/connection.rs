@@ -206,9 +206,10 @@ impl Connection {
     /// The end of a pipeline: commits, unless there was an error or a transaction block is open.
     async fn sync(&mut self) {
         self.is_skipping = false;
-        match self.channel.session.sync().await {
+        match self.end_transaction().await {
             Ok(()) => self.release(),
-            Err(error) => {
+            Err(Stop::Gone) => {}
+            Err(Stop::Failed(error) | Stop::Refused(error) | Stop::Fatal(error)) => {
                 self.completed = None;
                 self.channel.send_notices();
                 self.channel.io.responses.error("ERROR", &error);
@@ -216,6 +217,22 @@ impl Connection {
         }
         self.end_portals();
         self.ready();
+    }
+
+    /// Commits a transaction that is not in a block.
+    async fn end_transaction(&mut self) -> Result<(), Stop> {
+        let session = &mut self.channel.session;
+        match self
+            .interrupts
+            .guard_commit(async { Ok(session.sync().await?) })
+            .await
+        {
+            Err(Stop::Refused(cancelled)) => {
+                session.abort();
+                Err(Stop::Failed(cancelled))
+            }
+            result => result,
+        }
     }
 
     /// Portals live no longer than their transaction.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
@@ -105,9 +105,36 @@ impl Interrupts {
             () = after(statement_timeout_ms) => "statement timeout",
             done = &mut work => return done,
         };
+        tokio::select! {
+            biased;
+            () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
+            done = self.cancel(work, why) => done,
+        }
+    }
+
+    /// Runs a commit. As in PostgreSQL, it has no timeout, but the client can cancel it while it
+    /// checks and prepares.
+    pub(crate) async fn guard_commit<T>(
+        &self,
+        work: impl Future<Output = Result<T, Stop>>,
+    ) -> Result<T, Stop> {
+        self.is_committing.store(false, Ordering::Relaxed);
+        let mut work = pin!(work);
+        tokio::select! {
+            biased;
+            done = &mut work => done,
+            () = self.cancelled.notified() => self.cancel(work, "user request").await,
+        }
+    }
+
+    /// Ends a statement, but only after its commit has an outcome, and not after a success.
+    async fn cancel<T>(
+        &self,
+        mut work: Pin<&mut impl Future<Output = Result<T, Stop>>>,
+        why: &str,
+    ) -> Result<T, Stop> {
         let is_committing = || self.is_committing.load(Ordering::Relaxed);
-        // The statement goes on until its commit has an outcome, and to its end after a success.
-        let finishing = poll_fn(|task| {
+        poll_fn(|task| {
             if is_committing()
                 && let Poll::Ready(done) = work.as_mut().poll(task)
             {
@@ -118,12 +145,8 @@ impl Interrupts {
             }
             let what = format!("canceling statement due to {why}");
             Poll::Ready(Err(Stop::refused(state::QUERY_CANCELED, what)))
-        });
-        tokio::select! {
-            biased;
-            () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
-            done = finishing => done,
-        }
+        })
+        .await
     }
 
     /// Waits for the first message of a transaction, unless the server drains.

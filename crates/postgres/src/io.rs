@@ -34,10 +34,10 @@ const READ_BYTES: usize = 16 << 10;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// Beyond this size, results go to the socket before more rows are read.
 const WRITE_BYTES: usize = 64 << 10;
-/// Longer messages count against the memory of the process, so many times: their buffer grows by
-/// doubling, and their values are copied.
+/// Longer messages count against the memory of the process, so many times: their values are copied,
+/// and may grow when they are parsed.
 const LONG_BYTES: usize = 256 << 10;
-const LONG_COPIES: usize = 4;
+const LONG_COPIES: usize = 3;
 /// How often the state of the connection is checked while nothing can be read ahead.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -150,7 +150,11 @@ impl Io {
             && let Some(length) = request::next_length(&self.input).filter(|length| *length > LONG_BYTES)
         {
             match budget.reserve(length.saturating_mul(LONG_COPIES)) {
-                Ok(held) => self.long = Long::Arriving(held),
+                Ok(held) => {
+                    self.long = Long::Arriving(held);
+                    self.input
+                        .reserve(length.saturating_sub(self.input.len()) + READ_AHEAD_BYTES);
+                }
                 Err(error) => {
                     self.long = Long::Skipped(length);
                     return Ok(Some(request::refused(&self.input, error)));

@@ -110,6 +110,9 @@ fn is_plain(oid: Oid) -> bool {
     matches!(oid, Oid::TEXT | Oid::VARCHAR | Oid::UNKNOWN)
 }
 
+/// Larger buffers are freed after their value.
+const KEPT_BYTES: usize = 1 << 20;
+
 /// Writes rows. Keeps its buffers from row to row.
 #[derive(Default)]
 pub(crate) struct RowWriter {
@@ -135,7 +138,11 @@ impl RowWriter {
         responses.row(columns.len(), |out| {
             for (index, (value, column)) in row.iter().zip(columns).enumerate() {
                 let format = formats.get(index).copied().unwrap_or_default();
-                self.value(value, column.ty, format, context, out)?;
+                let written = self.value(value, column.ty, format, context, out);
+                if self.text.capacity() + self.binary.capacity() > KEPT_BYTES {
+                    *self = Self::default();
+                }
+                written?;
             }
             Ok(())
         })

@@ -6,12 +6,14 @@
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::function::{Comparison, Volatility};
 use meridian_sql_ir::plan::{Modify, Plan};
+use meridian_sql_types::memory::size;
 use meridian_sql_types::types::numeric::precision_and_scale;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{Datum, Oid, Type};
 use meridian_types::{Addition, AtomicOperation, Key, NumberEncoding};
 
 use crate::eval::is_plain;
+use crate::large::LARGE_BYTES;
 use crate::point;
 use crate::rows::{encode, encode_value};
 use crate::run::lock;
@@ -65,6 +67,10 @@ impl Writer<'_> {
         }
         // The header of the first column is one byte.
         let length = encode_value(written).len() - 1;
+        if self.run.has_met_large() || size::stored_row(new) >= LARGE_BYTES / 2 {
+            // The stored row may differ from this one.
+            return None;
+        }
         let end = encode(&self.table, new.get(..=position)?).len();
         Some(Addition {
             key: Key(self.key(new).ok()?),

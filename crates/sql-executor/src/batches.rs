@@ -7,8 +7,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::spill::Spool;
 use super::stream::Pace;
-use super::{BATCH, Output, Rows, Run, pause, produce};
+use super::{BATCH, Output, Rows, Run, pause};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::memory::{Held, size};
@@ -237,13 +238,13 @@ impl Run {
     }
 
     /// All rows of a statement now, to be read later.
-    pub async fn buffered(&self, rows: Rows<'_>) -> SqlResult<Rows<'static>> {
-        let mut held = self.memory.hold();
-        let all = collect(rows, &mut held).await?;
-        Ok(produce(move |mut out| async move {
-            out.send_held(all, &mut held).await;
-            Ok(())
-        }))
+    pub async fn buffered(&self, mut rows: Rows<'_>, env: &Env) -> SqlResult<Rows<'static>> {
+        let mut all = Spool::new(self);
+        while let Some(batch) = rows.try_next().await? {
+            batch.into_iter().try_for_each(|row| all.push(row, self, env))?;
+            self.flush_spilled().await?;
+        }
+        Ok(all.rows())
     }
 }
 

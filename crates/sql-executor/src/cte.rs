@@ -17,7 +17,11 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::run::lock;
 use crate::set::Seen;
+use crate::spill::{Tape, TapeWriter};
 use crate::{BATCH, Rows, Run, produce};
+
+/// Beyond `work_mem`, the newest rows go to a tape when they have about this size.
+const TAPE_BYTES: usize = 4 << 20;
 
 /// The rows that operators read from elsewhere than their inputs.
 #[derive(Default)]
@@ -26,32 +30,69 @@ pub(crate) struct Ctes {
     input: Mutex<Vec<Row>>,
 }
 
+/// The rows of a WITH query so far: the first ones in memory, then tapes, then the newest ones.
 #[derive(Default)]
 struct Buffer {
     rows: Vec<Row>,
+    /// Each with the number of rows before it.
+    tapes: Vec<(usize, Arc<Tape>)>,
+    newest: Vec<Row>,
     is_complete: bool,
     /// A reader waits for more rows.
     is_wanted: bool,
 }
 
+/// What a reader gets next.
+enum Next {
+    Rows(Vec<Row>),
+    /// It has read so many of these rows already.
+    Tape(Arc<Tape>, usize),
+}
+
 impl Buffer {
+    /// The number of rows before the newest ones.
+    fn older(&self) -> usize {
+        self.tapes
+            .last()
+            .map_or(self.rows.len(), |(start, tape)| start + tape.len())
+    }
+
     /// The rows from `start` on; none at the end.
-    fn poll_rows(&mut self, start: usize) -> Poll<Vec<Row>> {
-        let rest = self.rows.get(start..).unwrap_or_default();
+    fn poll_rows(&mut self, start: usize) -> Poll<Next> {
+        let rest = match start.checked_sub(self.older()) {
+            Some(start) => self.newest.get(start..),
+            None => match self
+                .tapes
+                .partition_point(|(first, _)| *first <= start)
+                .checked_sub(1)
+            {
+                Some(at) => {
+                    let (first, tape) = &self.tapes[at];
+                    return Poll::Ready(Next::Tape(tape.clone(), start - first));
+                }
+                None => self.rows.get(start..),
+            },
+        };
+        let rest = rest.unwrap_or_default();
         if rest.is_empty() && !self.is_complete {
             self.is_wanted = true;
             return Poll::Pending;
         }
-        Poll::Ready(rest.iter().take(BATCH).cloned().collect())
+        Poll::Ready(Next::Rows(rest.iter().take(BATCH).cloned().collect()))
     }
 }
 
 /// A running `With` operator.
 struct With<'a> {
+    run: &'a Run,
+    env: Arc<Env>,
     buffer: Arc<Mutex<Buffer>>,
     query: Rows<'a>,
     body: Rows<'a>,
+    /// Count the first rows of the buffer, and the newest ones.
     held: Held,
+    newest: Held,
+    is_spilling: bool,
 }
 
 impl With<'_> {
@@ -59,16 +100,38 @@ impl With<'_> {
         loop {
             if lock(&self.buffer).is_wanted {
                 let batch = ready!(self.query.poll_next_unpin(context)).transpose()?;
-                self.held.add_rows(batch.as_deref().unwrap_or_default())?;
-                let mut buffer = lock(&self.buffer);
-                (buffer.is_wanted, buffer.is_complete) = (false, batch.is_none());
-                buffer.rows.extend(batch.unwrap_or_default());
+                self.add(batch)?;
             }
             let polled = self.body.poll_next_unpin(context);
             if polled.is_ready() || !lock(&self.buffer).is_wanted {
                 return polled.map(Option::transpose);
             }
         }
+    }
+
+    /// Keeps the next rows of the query. `None`: it has ended.
+    fn add(&mut self, batch: Option<Vec<Row>>) -> SqlResult<()> {
+        let buffer = &mut *lock(&self.buffer);
+        (buffer.is_wanted, buffer.is_complete) = (false, batch.is_none());
+        let Some(batch) = batch else { return Ok(()) };
+        let spill = || self.run.spill(&self.env);
+        self.is_spilling |= !buffer.rows.is_empty() && spill().is_sort_full(buffer.rows.len(), &self.held);
+        if !self.is_spilling {
+            self.held.add_rows(&batch)?;
+            buffer.rows.extend(batch);
+            return Ok(());
+        }
+        if self.newest.bytes() > TAPE_BYTES || spill().is_queue_full(buffer.newest.len(), &self.newest) {
+            let mut tape = TapeWriter::new(spill());
+            for row in std::mem::take(&mut buffer.newest) {
+                tape.push(row.iter())?;
+            }
+            buffer.tapes.push((buffer.older(), tape.close()?));
+            self.newest.clear();
+        }
+        self.newest.add_rows(&batch)?;
+        buffer.newest.extend(batch);
+        Ok(())
     }
 }
 
@@ -102,12 +165,22 @@ impl Run {
                 buffer.ok_or_else(|| SqlError::internal("a WITH query is read outside of its scope"))?;
             let mut read = 0;
             loop {
-                let batch = poll_fn(|_| lock(&buffer).poll_rows(read)).await;
-                if batch.is_empty() {
-                    return Ok(());
+                self.flush_spilled().await?;
+                match poll_fn(|_| lock(&buffer).poll_rows(read)).await {
+                    Next::Rows(batch) if batch.is_empty() => return Ok(()),
+                    Next::Rows(batch) => {
+                        read += batch.len();
+                        out.send(batch).await;
+                    }
+                    Next::Tape(tape, mut known) => {
+                        read += tape.len() - known;
+                        let mut rows = tape.rows();
+                        while let Some(mut batch) = rows.try_next().await? {
+                            known -= batch.drain(..known.min(batch.len())).len();
+                            out.send(batch).await;
+                        }
+                    }
                 }
-                read += batch.len();
-                out.send(batch).await;
             }
         })
     }
@@ -117,8 +190,12 @@ impl Run {
             let mut with = With {
                 buffer: self.publish(id, Buffer::default()),
                 query: self.rows(query, env.clone()),
-                body: self.rows(body, env),
+                body: self.rows(body, env.clone()),
                 held: self.memory.hold(),
+                newest: self.memory.hold(),
+                is_spilling: false,
+                run: self,
+                env,
             };
             while let Some(batch) = poll_fn(|context| with.poll_body(context)).await? {
                 out.send(batch).await;

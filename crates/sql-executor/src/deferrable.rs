@@ -11,7 +11,6 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Scan;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use meridian_types::limits::MAX_TXN_KEYS;
 
 use super::Run;
 use super::duplicates::constraint_names;
@@ -19,8 +18,8 @@ use super::foreign_keys::{PendingCheck, described_key, is_same, positions, value
 use super::rows::append;
 use super::write::Writer;
 
-/// More values than this come from a bulk load, so they make up most of their index.
-const MANY_VALUES: usize = MAX_TXN_KEYS / 2;
+/// More values than this are looked up together.
+const MANY_VALUES: usize = 16;
 
 /// The prefix that a row's entry in a deferrable index shares with its duplicates. `None`: it can
 /// have none.
@@ -73,24 +72,29 @@ fn resolve(env: &Env, (table, index): (Oid, Oid)) -> Option<(&Table, usize, &Ind
 }
 
 impl Run {
-    /// Reads the indexes with very many checks once, and keeps only the checks that will fail.
+    /// Looks up many checks of an index at once, and keeps only those that will fail.
     pub(super) async fn without_unique(
         &self,
         mut checks: Vec<PendingCheck>,
         env: &Env,
     ) -> SqlResult<Vec<PendingCheck>> {
-        let mut counts: BTreeMap<(Oid, Oid), usize> = BTreeMap::new();
-        for check in checks
-            .iter()
-            .filter(|check| matches!(check, PendingCheck::Unique { .. }))
-        {
-            *counts.entry(check.key()).or_default() += 1;
+        let mut wanted: BTreeMap<(Oid, Oid), BTreeSet<Bytes>> = BTreeMap::new();
+        for check in &checks {
+            if let PendingCheck::Unique { values, .. } = check
+                && let Some((table, position, index)) = resolve(env, check.key())
+            {
+                wanted
+                    .entry(check.key())
+                    .or_default()
+                    .insert(prefix(table, position, index, values));
+            }
         }
-        for (id, count) in counts {
-            let Some((table, position, index)) = resolve(env, id).filter(|_| count > MANY_VALUES) else {
+        for (id, prefixes) in wanted {
+            let Some((table, position, index)) = resolve(env, id).filter(|_| prefixes.len() > MANY_VALUES)
+            else {
                 continue;
             };
-            let repeated = self.repeated_prefixes(table, index).await?;
+            let repeated = self.repeated_prefixes(index, prefixes).await?;
             checks.retain(|check| match check {
                 PendingCheck::Unique { values, .. } if check.key() == id => {
                     repeated.contains(&prefix(table, position, index, values))
@@ -101,17 +105,20 @@ impl Run {
         Ok(checks)
     }
 
-    async fn repeated_prefixes(&self, table: &Table, index: &Index) -> SqlResult<BTreeSet<Bytes>> {
-        let (start, end) = keys::entries(table.storage, index.id);
-        let mut pages = self
-            .txn
-            .scan(Scan {
-                start,
-                end,
-                for_update: !self.locking.locks_writes,
-                ..Scan::default()
-            })
-            .await?;
+    /// Those of these prefixes that several entries have.
+    async fn repeated_prefixes(
+        &self,
+        index: &Index,
+        prefixes: BTreeSet<Bytes>,
+    ) -> SqlResult<BTreeSet<Bytes>> {
+        let ranges = prefixes
+            .into_iter()
+            .map(|start| (start.clone(), keys::prefix_end(&start)));
+        let ranges: Vec<(Bytes, Bytes)> = ranges.collect();
+        if !self.locking.locks_writes {
+            self.check_ranges(&ranges).await?;
+        }
+        let mut pages = self.txn.scan_ranges(ranges).await?;
         let (mut repeated, mut previous) = (BTreeSet::new(), Bytes::new());
         loop {
             let page = pages.next().await?;

@@ -5,8 +5,8 @@
 //! writes its guard key and checks the range in which rows could refer to it. So two transactions
 //! cannot break the rule together, and an update of the other columns conflicts with neither.
 
-use std::collections::{BTreeSet, HashSet};
-use std::sync::{Arc, PoisonError};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table};
 use meridian_sql_ir::expr::{Env, Row};
@@ -17,7 +17,7 @@ use super::Run;
 use super::duplicates::{constraint_names, shown};
 use super::key_types::KeyTypes;
 use super::referring::Search;
-use super::rows::{decode, row_key};
+use super::rows::row_key;
 use super::sort::HashKey;
 use super::write::Writer;
 
@@ -116,11 +116,6 @@ impl Writer<'_> {
             && self.env.context.settings.text("session_replication_role") != "replica"
     }
 
-    /// Whether new rows may queue checks.
-    pub(crate) fn checks_later(&self) -> bool {
-        !self.table.foreign_keys.is_empty() || self.table.indexes.iter().any(|index| index.is_deferrable)
-    }
-
     /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
     pub(crate) fn check_parents(&mut self, old: Option<&Row>, row: &Row) {
         self.check_deferrable(old, row);
@@ -149,22 +144,7 @@ impl Writer<'_> {
         if self.checks.is_empty() {
             return Ok(());
         }
-        let transaction = &self.run.transaction;
-        let (later, now): (Vec<_>, Vec<_>) = {
-            let modes = transaction
-                .constraints
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            self.checks
-                .into_iter()
-                .partition(|check| modes.defers(check, &self.env.catalog))
-        };
-        transaction
-            .deferred
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .extend(later);
-        self.run.check(self.run.postpone(now), &self.env).await
+        Box::pin(self.run.check_or_defer(self.checks, &self.env)).await
     }
 }
 
@@ -180,9 +160,10 @@ impl Run {
             }
             check => Some(check),
         }));
+        crate::run::lock(&self.transaction.rechecks).limit(self, env)?;
+        self.flush_spilled().await?;
         let checks = self.without_unreferenced(checks, env).await?;
         let checks = self.without_unique(checks, env).await?;
-        let checks = self.check_in_bulk(checks, env).await?;
         for check in self.without_present_parents(checks, env).await? {
             let key = check.key();
             match check {
@@ -210,6 +191,40 @@ impl Run {
         if self.locking.locks_writes {
             crate::run::lock(&self.transaction.rechecks).extend(checks);
         }
+    }
+
+    /// Drops the checks of values that no row refers to, or that a row has again, with one search
+    /// for each foreign key.
+    async fn without_unreferenced(
+        &self,
+        mut checks: Vec<PendingCheck>,
+        env: &Arc<Env>,
+    ) -> SqlResult<Vec<PendingCheck>> {
+        let mut gone: BTreeMap<(Oid, Oid), Vec<Row>> = BTreeMap::new();
+        for check in &checks {
+            if let PendingCheck::Children { values, .. } | PendingCheck::Restrict { values, .. } = check {
+                gone.entry(check.key()).or_default().push(values.clone());
+            }
+        }
+        for (id, mut gone) in gone {
+            let Some((child, key, parent)) = resolve(&env.catalog, id).filter(|_| gone.len() > 1) else {
+                continue;
+            };
+            let types = KeyTypes::new(child, parent, key);
+            let search = Search::referenced(child, key, &types, &gone);
+            let referenced = self.referenced_values(&search, env).await?;
+            gone.retain(|values| referenced.contains(&HashKey(values.clone())));
+            let are_back = self.have_parents(parent, key, &gone).await?;
+            let missing = gone.into_iter().zip(are_back).filter(|(_, is_back)| !is_back);
+            let missing: HashSet<HashKey> = missing.map(|(values, _)| HashKey(values)).collect();
+            checks.retain(|check| match check {
+                _ if check.key() != id => true,
+                PendingCheck::Children { values, .. } => missing.contains(&HashKey(values.clone())),
+                PendingCheck::Restrict { values, .. } => referenced.contains(&HashKey(values.clone())),
+                PendingCheck::Parent { .. } | PendingCheck::Unique { .. } => true,
+            });
+        }
+        Ok(checks)
     }
 
     async fn check_parent(&self, key: (Oid, Oid), wanted: &Row, row: &Row, env: &Arc<Env>) -> SqlResult<()> {
@@ -278,8 +293,10 @@ impl Run {
     ) -> SqlResult<bool> {
         let found = self.txn.get(vec![row_key(child, row)], false).await?;
         if let Some(bytes) = found.into_iter().next().flatten() {
-            let now = decode(child, &bytes, &env.catalog)?;
-            if is_same(&values(&now, &positions(child, &key.columns)), wanted) {
+            let referring = positions(child, &key.columns);
+            let is_needed = |position| referring.contains(&position);
+            let now = self.read_row(&*self.txn, child, bytes, &is_needed, env).await?;
+            if is_same(&values(&now, &referring), wanted) {
                 return Ok(true);
             }
         }

@@ -17,8 +17,10 @@
 //! | `spill` | temporary files, for rows beyond `work_mem` |
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
-//! | `modify`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
+//! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
+//! | `large`, `limits` | values that are stored beside their rows; how much may be written |
 //! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
+//! | `checks` | the queues of these checks |
 //! | `parents`, `referring` | find the rows on the two sides of a foreign key |
 //! | `locks` | the row and table locks of a transaction |
 //! | `additions` | finds updates that commute |
@@ -30,8 +32,9 @@ mod access;
 mod additions;
 mod advisory;
 mod batches;
-mod bulk_checks;
 mod cache;
+mod checks;
+mod chunks;
 mod claims;
 mod constraint_modes;
 mod cte;
@@ -45,6 +48,8 @@ mod hash_join;
 mod hash_lookup;
 mod join;
 mod key_types;
+mod large;
+mod limits;
 mod locks;
 mod lookup_join;
 mod measure;
@@ -74,22 +79,25 @@ mod write;
 pub use access::may_read;
 pub use advisory::{LeftLock, SessionLock, SessionLocks, is_lock_function, release_left};
 pub use batches::BATCH_BYTES;
-pub use bulk_checks::PostponedChecks;
+pub use checks::Checks;
+pub use chunks::Chunks;
 pub use constraint_modes::ConstraintModes;
 pub use deferrable::deferrable_prefix;
 pub use duplicates::constraint_names;
 pub use duplicates::{not_unique, shown};
 pub use foreign_keys::PendingCheck;
+pub use large::{chunks_of, load_row};
+pub use limits::{Written, check_entry};
 pub use locks::{
     HeldLocks, LockedRow, LockedTable, Locking, Locks, Waiting, has_firm_locks, lock_on, table_lock,
 };
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
-pub use modify::next_chunk;
 pub use rows::{Entry, add_labels, entries, entry, rest_of_key, row_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
+pub use spill::KeySet;
 pub use spill::{TempFile, TempFiles, TempSpace};
 pub use write::Writer;
 

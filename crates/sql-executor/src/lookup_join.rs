@@ -158,7 +158,7 @@ impl<'a> NestedLoop<'a> {
             RowDecoder::new(scan, &env.catalog),
         );
         let (mut rows, mut decoded, mut held) = (Vec::new(), Row::new(), run.memory.hold());
-        let mut pages = run.read_spans(scan, spans);
+        let mut pages = run.read_spans(scan, spans, env);
         while let Some(page) = pages.try_next().await? {
             let mut bytes = 0;
             for (key, value) in page {

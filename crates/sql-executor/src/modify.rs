@@ -1,69 +1,92 @@
-//! The operator for INSERT, UPDATE and DELETE. The input must not see these writes, so it is read
-//! completely first, unless it belongs to an INSERT and does not read the table.
+//! The operator for INSERT, UPDATE and DELETE.
+//!
+//! It writes chunk by chunk. The input must not see these writes, so if more of it follows, its
+//! scans read a [frozen](Run::freeze) view of the transaction from the first write on.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::TryStreamExt;
-use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_ir::plan::{Modify, OnConflict, Operation, Plan};
+use meridian_sql_ir::plan::{JoinKind, Modify, OnConflict, Operation, Plan};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::memory::size;
+use meridian_sql_types::progress::Activity;
 use meridian_sql_types::stack::with_stack;
 
+use crate::chunks::CHUNK_BYTES;
+use crate::large::entries_may_hide_large;
 use crate::prefetch::correlated_plans;
-use crate::{BATCH, BATCH_BYTES, Rows, Run, Writer, produce};
-
-/// How many rows are checked and inserted at once.
-const CHUNK: usize = 1_000;
+use crate::spill::Spool;
+use crate::{BATCH, Rows, Run, Writer, pause, produce};
 
 /// A running `Modify` operator.
 struct Modifier<'a> {
     modify: &'a Modify,
     writer: Writer<'a>,
     /// The rows for RETURNING.
-    returned: Vec<Row>,
-    held: Held,
+    returned: Spool,
+    count: u64,
 }
 
 impl Run {
     pub(crate) fn modify<'a>(&'a self, modify: &'a Modify, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
+            let shown = env.context.progress.begin(activity(modify, &env));
             let writer = Writer::new(self, env.clone(), modify.table.clone(), modify.rules.clone()).await?;
             let mut modifier = Modifier {
                 modify,
                 writer,
-                returned: Vec::new(),
-                held: self.memory.hold(),
+                returned: Spool::new(self),
+                count: 0,
             };
-            let count = match &modify.operation {
-                Operation::Insert(conflict) if !may_read(&modify.input, modify.table.storage) => {
-                    modifier
-                        .insert_stream(self.rows(&modify.input, env), conflict.as_ref())
-                        .await?
-                }
-                operation => {
-                    let rows = self.all_rows(&modify.input, env, &mut modifier.held).await?;
-                    match operation {
-                        Operation::Insert(conflict) => modifier.insert(rows, conflict.as_ref()).await?,
-                        Operation::Update(set) => modifier.update(rows, set).await?,
-                        Operation::Delete => modifier.delete(rows).await?,
-                    }
-                }
-            };
-            if let Some(writer) = self.snapshot.defer(modifier.writer) {
+            modifier.write_all().await?;
+            let Modifier {
+                writer,
+                returned,
+                count,
+                ..
+            } = modifier;
+            if let Some(writer) = self.snapshot.defer(writer) {
                 writer.finish().await?;
             }
             if modify.sets_tag {
-                self.affected
-                    .store(u64::try_from(count).unwrap_or(u64::MAX), Ordering::Relaxed);
+                self.affected.store(count, Ordering::Relaxed);
             }
-            out.send_held(modifier.returned, &mut modifier.held).await;
-            Ok(())
+            drop(shown);
+            returned.send(&mut out).await
         })
+    }
+
+    /// The input of a statement. As in PostgreSQL, a row is changed once, although a join may find
+    /// it repeatedly.
+    fn targets<'a>(&'a self, modify: &'a Modify, env: Arc<Env>) -> Rows<'a> {
+        if matches!(modify.operation, Operation::Insert(_)) {
+            return self.rows(&modify.input, env);
+        }
+        if entries_may_hide_large(&modify.table) && reads_only_entries(&modify.input, modify.table.storage) {
+            self.meet_large();
+        }
+        match modify.rules.indexes.first() {
+            Some((key, _)) if may_repeat(&modify.input) => self.distinct(&modify.input, key, env),
+            _ => self.rows(&modify.input, env),
+        }
+    }
+}
+
+/// How other sessions see the statement at its beginning.
+pub(crate) fn activity(modify: &Modify, env: &Env) -> Activity {
+    let command = match modify.operation {
+        Operation::Insert(_) => "INSERT",
+        Operation::Update(_) => "UPDATE",
+        Operation::Delete => "DELETE",
+    };
+    Activity {
+        command: command.into(),
+        table: modify.table.oid,
+        phase: "writing".into(),
+        began: env.context.statement_time,
+        ..Activity::default()
     }
 }
 
@@ -79,139 +102,145 @@ fn may_read(plan: &Plan, storage: u32) -> bool {
     reads
         || match plan {
             Plan::Scan(scan) => scan.table.storage == storage,
-            Plan::Values(_) | Plan::Function(_) => false,
+            Plan::Values(_) | Plan::Function(_) | Plan::Input => false,
             _ => !has_inputs,
         }
 }
 
-/// The next rows of a stream, enough for one write. They count as long as `held` does. Also
-/// returns whether the stream has ended.
-pub async fn next_chunk(rows: &mut Rows<'_>, held: &mut Held) -> SqlResult<(Vec<Row>, bool)> {
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
-    while chunk.len() < CHUNK * 3 / 4 && bytes < BATCH_BYTES {
-        let Some(batch) = rows.try_next().await? else {
-            return Ok((chunk, true));
+/// Whether a plan takes rows of the table with this number from a secondary index alone.
+fn reads_only_entries(plan: &Plan, storage: u32) -> bool {
+    let mut found = matches!(plan, Plan::Scan(scan) if scan.is_index_only && scan.table.storage == storage);
+    plan.for_each_input(&mut |input| found |= reads_only_entries(input, storage));
+    found
+}
+
+/// False only if each row of a plan certainly comes from another row of one table.
+fn may_repeat(mut plan: &Plan) -> bool {
+    loop {
+        plan = match plan {
+            Plan::Scan(_) => return false,
+            Plan::Project(input, _) | Plan::Filter(input, _) | Plan::OneTimeFilter(input, _) => input,
+            Plan::Join(join) if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) => &join.left,
+            _ => return true,
         };
-        let added = batch.iter().map(size::owned_row).sum();
-        held.add(added)?;
-        bytes += added;
-        chunk.extend(batch);
     }
-    Ok((chunk, false))
 }
 
 impl Modifier<'_> {
-    /// Inserts rows while they are computed. So a load needs little memory, and one that is too
-    /// large for its transaction fails early.
-    async fn insert_stream(&mut self, mut rows: Rows<'_>, conflict: Option<&OnConflict>) -> SqlResult<usize> {
-        let (run, mut count) = (self.writer.run, 0);
+    async fn write_all(&mut self) -> SqlResult<()> {
+        let (modify, run, env) = (self.modify, self.writer.run, self.writer.env.clone());
+        let (mut chunks, mut is_first) = (run.chunks(run.targets(modify, env.clone()), &env), true);
         loop {
-            let mut held = run.memory.hold();
-            let (chunk, is_last) = next_chunk(&mut rows, &mut held).await?;
-            if self.modify.returns_rows || conflict.is_some() || self.writer.checks_later() {
-                // Something of each row stays until the statement ends.
-                drop(held);
-                self.held.add_rows(&chunk)?;
+            let (rows, is_last) = chunks.next().await?;
+            let is_insert = matches!(modify.operation, Operation::Insert(_));
+            if is_first && !is_last && (!is_insert || may_read(&modify.input, modify.table.storage)) {
+                run.freeze()?;
             }
-            count += self.insert(chunk, conflict).await?;
+            match &modify.operation {
+                Operation::Insert(conflict) => self.insert(rows, conflict.as_ref()).await?,
+                Operation::Update(set) => self.update(rows, set, is_last).await?,
+                Operation::Delete => self.delete(rows).await?,
+            }
             if is_last {
-                return Ok(count);
+                return self.writer.add_waiting().await;
             }
-            if run.txn.may_overflow(0, 0) {
-                // The store reports with a read that there were too many writes.
-                run.txn.get(vec![keys::catalog_version()], false).await?;
-            }
+            is_first = false;
+            pause().await;
         }
     }
 
-    async fn insert(&mut self, rows: Vec<Row>, conflict: Option<&OnConflict>) -> SqlResult<usize> {
-        let (mut rows, mut count) = (rows.into_iter(), 0);
-        while rows.len() > 0 {
-            let written = self
-                .writer
-                .insert(rows.by_ref().take(CHUNK).collect(), conflict)
-                .await?;
-            count += written.len();
-            for row in &written {
-                self.check_options(row).await?;
-            }
+    fn add_returned(&mut self, row: Row) -> SqlResult<()> {
+        self.returned.push(row, self.writer.run, &self.writer.env)
+    }
+
+    async fn insert(&mut self, rows: Vec<Row>, conflict: Option<&OnConflict>) -> SqlResult<()> {
+        for row in self.writer.insert(rows, conflict).await? {
+            self.count += 1;
+            self.check_options(&row).await?;
             if self.modify.returns_rows {
-                if conflict.is_some() {
-                    self.held.add_rows(&written)?;
-                }
-                self.returned.extend(written);
+                self.add_returned(row)?;
             }
         }
-        Ok(count)
+        Ok(())
     }
 
-    async fn update(&mut self, rows: Vec<Row>, set: &[(usize, Expr)]) -> SqlResult<usize> {
-        let width = self.modify.table.columns.len();
-        let mut changes = Vec::new();
+    async fn update(&mut self, rows: Vec<Row>, set: &[(usize, Expr)], is_last: bool) -> SqlResult<()> {
+        let run = self.writer.run;
         let correlated = correlated_plans(set.iter().map(|(_, value)| value));
-        let mut targets = self.targets(rows)?.into_iter();
-        loop {
-            if changes.len().is_multiple_of(BATCH) {
+        let mut targets = self.unwritten(rows, |row| row).await?.into_iter();
+        let (mut changes, mut held) = (Vec::with_capacity(targets.len()), run.memory.hold());
+        for position in 0.. {
+            if position % BATCH == 0 {
                 let next = targets.as_slice().chunks(BATCH).next().unwrap_or_default();
                 for plan in &correlated {
-                    self.writer.run.prefetch(plan, next, &self.writer.env).await?;
+                    run.prefetch(plan, next, &self.writer.env).await?;
                 }
             }
             let Some(row) = targets.next() else { break };
+            // The new rows can be much larger than the old ones.
+            if held.bytes() >= 2 * CHUNK_BYTES {
+                run.freeze()?;
+                Box::pin(self.replace(std::mem::take(&mut changes), set, false)).await?;
+                held.clear();
+            }
             let new = self.writer.assigned(&row, set).await?;
             self.check_options(&new).await?;
             // The new row, and later its entries.
-            self.held
-                .add(size::owned_row(&new).saturating_add(size::written_row(&new)))?;
+            held.add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;
             changes.push((row, new));
         }
+        self.replace(changes, set, is_last).await
+    }
+
+    async fn replace(
+        &mut self,
+        changes: Vec<(Row, Row)>,
+        set: &[(usize, Expr)],
+        is_last: bool,
+    ) -> SqlResult<()> {
         // A subquery in SET may have started a WITH query that writes these rows.
-        let snapshot = &self.writer.run.snapshot;
-        if snapshot.is_active() {
-            changes.retain(|(old, _)| !self.writer.key(old).is_ok_and(|key| snapshot.has_written(&key)));
-        }
+        let mut changes = self.unwritten(changes, |(old, _)| old).await?;
+        let width = self.modify.table.columns.len();
         for (old, new) in &mut changes {
             let others = old.drain(width..).take(self.modify.others);
             if self.modify.returns_rows {
-                self.returned.push(new.iter().cloned().chain(others).collect());
+                self.add_returned(new.iter().cloned().chain(others).collect())?;
             }
         }
-        if let [(old, new)] = changes.as_slice() {
+        if let ([(old, new)], 0, true) = (changes.as_slice(), self.count, is_last) {
             self.writer.note_addition(self.modify, set, old, new);
         }
-        let count = changes.len();
-        self.writer.update(changes).await.map(|()| count)
+        self.count += changes.len() as u64;
+        let assigned: Vec<usize> = set.iter().map(|(position, _)| *position).collect();
+        self.writer.update(&changes, &assigned, !is_last).await
     }
 
-    async fn delete(&mut self, rows: Vec<Row>) -> SqlResult<usize> {
+    async fn delete(&mut self, rows: Vec<Row>) -> SqlResult<()> {
         let width = self.modify.table.columns.len();
-        let mut rows = self.targets(rows)?;
-        for row in &mut rows {
-            if self.modify.returns_rows {
-                self.returned
-                    .push(row.iter().take(width + self.modify.others).cloned().collect());
-            }
-            row.truncate(width);
+        let rows = self.unwritten(rows, |row| row).await?;
+        self.count += rows.len() as u64;
+        self.writer.delete(&rows).await?;
+        for mut row in rows.into_iter().filter(|_| self.modify.returns_rows) {
+            row.truncate(width + self.modify.others);
+            self.returned.push(row, self.writer.run, &self.writer.env)?;
         }
-        let count = rows.len();
-        self.writer.delete(rows).await.map(|()| count)
+        Ok(())
     }
 
-    /// As in PostgreSQL, a statement changes a row once, although a join or several of its parts
-    /// may find it repeatedly.
-    fn targets(&self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
+    /// Leaves out the rows that another part of the statement has changed, as PostgreSQL does.
+    async fn unwritten<T>(&self, all: Vec<T>, row_of: fn(&T) -> &Row) -> SqlResult<Vec<T>> {
         let snapshot = &self.writer.run.snapshot;
-        if rows.len() <= 1 && !snapshot.is_active() {
-            return Ok(rows);
+        if !snapshot.is_active() {
+            return Ok(all);
         }
-        let (mut seen, mut targets) = (HashSet::new(), Vec::with_capacity(rows.len()));
-        for row in rows {
-            let key = self.writer.key(&row)?;
-            if !snapshot.has_written(&key) && seen.insert(key) {
-                targets.push(row);
+        let mut kept = Vec::with_capacity(all.len());
+        for item in all {
+            let key = self.writer.key(row_of(&item))?;
+            if !snapshot.has_written(&key).await? {
+                kept.push(item);
             }
         }
-        Ok(targets)
+        Ok(kept)
     }
 
     async fn check_options(&self, row: &Row) -> SqlResult<()> {

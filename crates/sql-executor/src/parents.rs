@@ -18,24 +18,24 @@ use super::sort::HashKey;
 use super::write::Writer;
 
 /// How many referenced rows are read at once.
-pub(super) const CHUNK: usize = 1_000;
+const CHUNK: usize = 1_000;
 
-/// So many checks of a statement may run early. More are left to `check_in_bulk`.
+/// So many checks of a statement may run early. More are left for its end, where they run in batches.
 const MAX_EARLY: usize = 256;
 
 impl Writer<'_> {
     /// Queues the checks of rows that an INSERT will write, unless it fails. Takes out those that
     /// need not wait for its end: it removes no row, so a referenced one that exists now will stay.
     pub(crate) fn early_checks(&mut self, rows: &[Row]) -> Vec<PendingCheck> {
-        let known = self.checks.len();
+        let known = self.checks.recent.len();
         rows.iter().for_each(|row| self.check_parents(None, row));
-        self.queued += self.checks.len() - known;
+        self.queued += self.checks.recent.len() - known;
         if self.queued > MAX_EARLY || self.run.snapshot.is_active() || lock(&self.run.postponed).is_some() {
             return Vec::new();
         }
         let table = &self.table;
         let is_early = |check: &mut PendingCheck| matches!(check, PendingCheck::Parent { key, .. } if table.initially_deferred(*key).is_none());
-        self.checks.extract_if(known.., is_early).collect()
+        self.checks.recent.extract_if(known.., is_early).collect()
     }
 }
 

@@ -10,6 +10,7 @@ use super::scan::{Span, spans};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{Operation, Plan, TableScan};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::encoding::row::large;
 
 /// The only table that a plan reads, if all of its other operators take one row after another.
 fn table(plan: &Plan) -> Option<&TableScan> {
@@ -60,6 +61,14 @@ pub fn first_keys(plan: &Plan, env: &Env) -> Option<Vec<Bytes>> {
         }
         _ => None,
     }
+}
+
+/// Whether a query needs large values of these rows, which only a transaction can read.
+pub fn needs_large(plan: &Plan, found: &[Option<Bytes>]) -> bool {
+    let is_needed =
+        |id| table(plan).is_some_and(|scan| scan.table.position(id).is_some_and(|at| scan.reads_large(at)));
+    let mut rows = found.iter().flatten();
+    rows.any(|row| large::has_references(row) && large::small_values(row, is_needed).is_err())
 }
 
 /// The result of a query from the rows with these keys.

@@ -12,11 +12,12 @@ use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{PartialAggregate, Pushdown, TableScan};
 use meridian_sql_ir::pushdown::{Entries, Groups, aggregate_program, decode_group, scan_program};
-use meridian_sql_ir::store::{ProgramPage, ProgramPages, ProgramScan};
+use meridian_sql_ir::store::{KeyValue, ProgramPage, ProgramPages, ProgramScan};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Datum, SqlResult};
 
 use crate::batches::{BATCH_BYTES, Made};
+use crate::large::has_large_rows;
 use crate::measure::key;
 use crate::rows::add_labels;
 use crate::scan::{Span, first_page, spans};
@@ -32,12 +33,22 @@ struct Pages<'a> {
     run: &'a Run,
     scan: &'a TableScan,
     pages: Box<dyn ProgramPages>,
+    /// The rest of a page whose rows have large values.
+    unloaded: std::vec::IntoIter<KeyValue>,
     held: Held,
 }
 
 impl Pages<'_> {
-    async fn next(&mut self) -> SqlResult<Option<ProgramPage>> {
-        let Some(page) = self.pages.next().await? else {
+    async fn next(&mut self, env: &Env) -> SqlResult<Option<ProgramPage>> {
+        if self.unloaded.len() > 0 {
+            let entries = Box::pin(
+                self.run
+                    .load_batch(self.scan, &mut self.unloaded, env, &mut self.held),
+            );
+            let (outputs, entries) = (Vec::new(), entries.await?);
+            return Ok(Some(ProgramPage { outputs, entries }));
+        }
+        let Some(mut page) = self.pages.next().await? else {
             return Ok(None);
         };
         let entries = page.entries.iter().map(|(key, value)| key.len() + value.len());
@@ -45,6 +56,9 @@ impl Pages<'_> {
             .set(page.outputs.iter().map(Bytes::len).chain(entries).sum())?;
         if let Some((measures, pushdown)) = self.run.measures.as_ref().zip(self.scan.pushdown.as_deref()) {
             measures.add_rows(key(pushdown), page.entries.len());
+        }
+        if self.scan.index == 0 && has_large_rows(&page.entries) {
+            self.unloaded = std::mem::take(&mut page.entries).into_iter();
         }
         Ok(Some(page))
     }
@@ -130,7 +144,7 @@ impl Run {
                 batch_rows: self.batch_rows(),
                 held: self.memory.hold(),
             };
-            while let Some(page) = pages.next().await? {
+            while let Some(page) = pages.next(&env).await? {
                 for output in &page.outputs {
                     mapper
                         .send(Entries(output), pushdown.residual.as_ref(), &mut out)
@@ -164,7 +178,7 @@ impl Run {
                 return own.send_above(0, &mut out).await;
             };
             let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
-            while let Some(page) = pages.next().await? {
+            while let Some(page) = pages.next(&env).await? {
                 for output in &page.outputs {
                     // Groups stay in the order of their first rows.
                     own.send_above(0, &mut out).await?;
@@ -212,8 +226,7 @@ impl Run {
         env: &Env,
         for_update: bool,
     ) -> SqlResult<Option<Pages<'a>>> {
-        // Only the executor knows what the statement's own writes have replaced.
-        let Some(program) = program.filter(|_| !self.snapshot.is_active()) else {
+        let Some(program) = program else {
             return Ok(None);
         };
         let Some(ranges) = ascending_ranges(spans(scan, env)?) else {
@@ -225,12 +238,17 @@ impl Run {
             first_page_rows: first_page(scan, env)?,
             for_update,
         };
-        Ok(self.txn.scan_with_program(request).await?.map(|pages| Pages {
-            run: self,
-            scan,
-            pages,
-            held: self.memory.hold(),
-        }))
+        Ok(self
+            .reader()
+            .scan_with_program(request)
+            .await?
+            .map(|pages| Pages {
+                run: self,
+                scan,
+                pages,
+                unloaded: Vec::new().into_iter(),
+                held: self.memory.hold(),
+            }))
     }
 }
 

@@ -7,170 +7,271 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Action, ForeignKey, Table};
-use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::expr::{Expr, Row};
+use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
+use super::checks::CHUNK_CHECKS;
 use super::foreign_keys::{PendingCheck, positions, resolve, values};
 use super::key_types::KeyTypes;
-use super::referring::Search;
+use super::pause;
+use super::referring::{Search, Source};
 use super::rows::encode_value;
 use super::sort::HashKey;
+use super::spill::Spool;
 use super::write::Writer;
 
-/// A change of the rows that refer to deleted or updated ones.
-pub(crate) struct PendingAction {
-    /// The referring table and the foreign key.
-    key: (Oid, Oid),
-    /// The referenced values that are gone.
-    old: Vec<Row>,
-    /// What has replaced each of them. `None`: their rows were deleted.
-    new: Option<Vec<Row>>,
+/// The actions that have yet to run.
+#[derive(Default)]
+pub(crate) struct Actions {
+    queue: VecDeque<PendingAction>,
+    /// So many of the first ones come from earlier changes than the present ones.
+    earlier: usize,
 }
 
-impl PendingAction {
-    fn kind(&self, key: &ForeignKey) -> Action {
-        if self.new.is_some() {
-            key.on_update
-        } else {
-            key.on_delete
-        }
+impl Actions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
     }
 }
 
+/// A change of the rows that refer to deleted or updated ones.
+struct PendingAction {
+    /// The referring table and the foreign key.
+    key: (Oid, Oid),
+    is_update: bool,
+    /// The referenced values that are gone, and after an update what has replaced them. A value is
+    /// replaced only once in an action, so no row is changed twice by it.
+    values: Spool,
+}
+
+fn kind_of(key: &ForeignKey, is_update: bool) -> Action {
+    if is_update { key.on_update } else { key.on_delete }
+}
+
+/// What an action does to each row that it finds.
+enum Effect {
+    Delete,
+    /// Gives the columns at these positions the new referenced values.
+    Follow(Vec<usize>),
+    /// Gives them these defaults, or else NULL.
+    Reset(Vec<usize>, Vec<Expr>),
+}
+
+/// A referring table with its rules, which a chain of cascades binds only once.
+type Bound = (Arc<Table>, Arc<TableRules>);
+
 impl Writer<'_> {
     /// Queues what happens to the rows that refer to deleted ones.
-    pub(crate) fn children_of_deleted(&mut self, rows: &[Row]) {
+    pub(crate) fn children_of_deleted(&mut self, rows: &[Row]) -> SqlResult<()> {
         let catalog = self.env.catalog.clone();
         for (child, key) in catalog.references_to(self.table.oid) {
             let positions = positions(&self.table, &key.to_columns);
             let old = rows.iter().map(|row| values(row, &positions));
-            self.queue(child, key, old.filter(|old| is_referable(old)).collect(), None);
-        }
-    }
-
-    /// Queues what happens to the rows that refer to updated ones.
-    pub(crate) fn children_of_updated(&mut self, changes: &[(Row, Row)]) {
-        let catalog = self.env.catalog.clone();
-        for (child, key) in catalog.references_to(self.table.oid) {
-            let positions = positions(&self.table, &key.to_columns);
-            let (old, new) = changes
-                .iter()
-                .map(|(old, new)| (values(old, &positions), values(new, &positions)))
-                .filter(|(old, new)| is_referable(old) && !is_identical(old, new))
-                .unzip();
-            self.queue(child, key, old, Some(new));
-        }
-    }
-
-    fn queue(&mut self, child: &Table, key: &ForeignKey, old: Vec<Row>, new: Option<Vec<Row>>) {
-        if old.is_empty() || !self.enforces(key) {
-            return;
-        }
-        let action = PendingAction {
-            key: (child.oid, key.oid),
-            old,
-            new,
-        };
-        let kind = action.kind(key);
-        let (table, key) = action.key;
-        let old = action.old.iter().cloned();
-        match kind {
-            Action::Restrict => {
-                self.checks
-                    .extend(old.map(|values| PendingCheck::Restrict { table, key, values }))
-            }
-            // The default may be a value that is gone, too.
-            Action::NoAction | Action::SetDefault => {
-                self.checks
-                    .extend(old.map(|values| PendingCheck::Children { table, key, values }));
-            }
-            Action::Cascade | Action::SetNull => {
-                self.run
-                    .recheck(old.map(|values| PendingCheck::Children { table, key, values }));
-            }
-        }
-        if !matches!(kind, Action::Restrict | Action::NoAction) {
-            self.actions.push(action);
-        }
-    }
-
-    /// Runs the queued actions, and those that they cause.
-    pub(super) async fn run_actions(&mut self) -> SqlResult<()> {
-        let env = self.env.clone();
-        let mut queue = VecDeque::from(std::mem::take(&mut self.actions));
-        while let Some(action) = queue.pop_front() {
-            let Some((child, key, parent)) = resolve(&env.catalog, action.key) else {
-                continue;
-            };
-            let types = KeyTypes::new(child, parent, key);
-            let search = Search::referenced(child, key, &types, &action.old);
-            let rows = self.run.referring(&search, &env).await?;
-            if rows.is_empty() {
-                continue;
-            }
-            let rules = self.run.session.definitions.rules(child, &env)?;
-            let mut writer =
-                Writer::new(self.run, env.clone(), Arc::new(child.clone()), Arc::new(rules)).await?;
-            match (action.kind(key), action.new) {
-                (Action::Cascade, None) => writer.delete(rows).await?,
-                (Action::Cascade, Some(new)) => {
-                    let replacements = action.old.into_iter().map(HashKey).zip(new).collect();
-                    writer.cascade_update(rows, key, &types, &replacements).await?;
-                }
-                (kind, None) if !key.on_delete_columns.is_empty() => {
-                    writer.reset(rows, &key.on_delete_columns, kind).await?;
-                }
-                (kind, _) => writer.reset(rows, &key.columns, kind).await?,
-            }
-            self.checks.append(&mut writer.checks);
-            queue.extend(writer.actions);
+            let gone = old.filter(|old| is_referable(old)).map(|old| (old, Row::new()));
+            self.queue(child, key, false, gone)?;
         }
         Ok(())
     }
 
-    /// ON UPDATE CASCADE.
-    async fn cascade_update(
-        &mut self,
-        rows: Vec<Row>,
-        key: &ForeignKey,
-        types: &KeyTypes,
-        replacements: &HashMap<HashKey, Row>,
-    ) -> SqlResult<()> {
-        let positions = positions(&self.table, &key.columns);
-        let context = &self.env.context;
-        let mut changes = Vec::new();
-        for row in rows {
-            let old = types.referenced(&values(&row, &positions), context);
-            if let Some(new) = replacements.get(&HashKey(old)) {
-                changes.push(self.assign(row, &positions, types.referring(new, context)?)?);
-            }
+    /// Queues what happens to the rows that refer to updated ones.
+    pub(crate) fn children_of_updated(&mut self, changes: &[(Row, Row)]) -> SqlResult<()> {
+        let catalog = self.env.catalog.clone();
+        for (child, key) in catalog.references_to(self.table.oid) {
+            let positions = positions(&self.table, &key.to_columns);
+            let changed = changes
+                .iter()
+                .map(|(old, new)| (values(old, &positions), values(new, &positions)))
+                .filter(|(old, new)| is_referable(old) && !is_identical(old, new));
+            self.queue(child, key, true, changed)?;
         }
-        self.update(changes).await
+        Ok(())
     }
 
-    /// SET NULL or SET DEFAULT.
-    async fn reset(&mut self, rows: Vec<Row>, columns: &[u32], kind: Action) -> SqlResult<()> {
-        let positions = positions(&self.table, columns);
-        let mut defaults = Vec::new();
-        if kind == Action::SetDefault {
-            for column in columns.iter().filter_map(|id| self.table.column(*id)) {
-                defaults.push(
+    fn queue(
+        &mut self,
+        child: &Table,
+        key: &ForeignKey,
+        is_update: bool,
+        changed: impl Iterator<Item = (Row, Row)>,
+    ) -> SqlResult<()> {
+        let mut changed = changed.peekable();
+        if changed.peek().is_none() || !self.enforces(key) {
+            return Ok(());
+        }
+        let (kind, table, key) = (kind_of(key, is_update), child.oid, key.oid);
+        for (values, new) in changed {
+            if !matches!(kind, Action::Restrict | Action::NoAction) {
+                self.add_action(
+                    (table, key),
+                    is_update,
+                    values.iter().cloned().chain(new).collect(),
+                )?;
+            }
+            match kind {
+                Action::Restrict => self.checks.push(PendingCheck::Restrict { table, key, values }),
+                // The default may be a value that is gone, too.
+                Action::NoAction | Action::SetDefault => {
+                    self.checks.push(PendingCheck::Children { table, key, values });
+                }
+                Action::Cascade | Action::SetNull => {
                     self.run
-                        .session
-                        .definitions
-                        .default(&self.table, column, &self.env)?,
-                );
+                        .recheck([PendingCheck::Children { table, key, values }].into_iter());
+                }
             }
         }
-        let mut changes = Vec::new();
+        Ok(())
+    }
+
+    /// Adds values to a waiting action if that has the same effect, so that actions are few.
+    fn add_action(&mut self, key: (Oid, Oid), is_update: bool, values: Row) -> SqlResult<()> {
+        let Actions { queue, earlier } = &mut self.actions;
+        let mut open = queue.iter_mut().skip(if is_update { *earlier } else { 0 });
+        if let Some(action) = open.find(|action| (action.key, action.is_update) == (key, is_update)) {
+            return action.values.push(values, self.run, &self.env);
+        }
+        let mut spool = Spool::new(self.run);
+        spool.push(values, self.run, &self.env)?;
+        queue.push_back(PendingAction {
+            key,
+            is_update,
+            values: spool,
+        });
+        Ok(())
+    }
+
+    /// Runs the queued actions, and those that they cause.
+    pub(super) async fn run_actions(&mut self) -> SqlResult<()> {
+        self.env
+            .context
+            .progress
+            .update(|shown| shown.enter("cascading", None));
+        let mut bound = Vec::new();
+        while let Some(action) = self.actions.queue.pop_front() {
+            self.actions.earlier = self.actions.queue.len();
+            self.run_action(action, &mut bound).await?;
+            pause().await;
+        }
+        Ok(())
+    }
+
+    fn bind(&self, child: &Table, bound: &mut Vec<Bound>) -> SqlResult<Bound> {
+        if let Some(known) = bound.iter().find(|(table, _)| table.oid == child.oid) {
+            return Ok(known.clone());
+        }
+        let rules = self.run.session.definitions.rules(child, &self.env)?;
+        let new = (Arc::new(child.clone()), Arc::new(rules));
+        bound.push(new.clone());
+        Ok(new)
+    }
+
+    fn effect(&self, child: &Table, key: &ForeignKey, is_update: bool) -> SqlResult<Effect> {
+        let columns = match (kind_of(key, is_update), is_update) {
+            (Action::Cascade, false) => return Ok(Effect::Delete),
+            (Action::Cascade, true) => return Ok(Effect::Follow(positions(child, &key.columns))),
+            (_, false) if !key.on_delete_columns.is_empty() => &key.on_delete_columns,
+            _ => &key.columns,
+        };
+        let mut defaults = Vec::new();
+        if kind_of(key, is_update) == Action::SetDefault {
+            for column in columns.iter().filter_map(|id| child.column(*id)) {
+                defaults.push(self.run.session.definitions.default(child, column, &self.env)?);
+            }
+        }
+        Ok(Effect::Reset(positions(child, columns), defaults))
+    }
+
+    async fn run_action(&mut self, action: PendingAction, bound: &mut Vec<Bound>) -> SqlResult<()> {
+        let (run, env) = (self.run, self.env.clone());
+        let Some((child, key, parent)) = resolve(&env.catalog, action.key) else {
+            return Ok(());
+        };
+        let (types, effect) = (
+            KeyTypes::new(child, parent, key),
+            self.effect(child, key, action.is_update)?,
+        );
+        let (table, rules) = self.bind(child, bound)?;
+        let large = rules.needed_columns(child, effect.assigned());
+        let mut chunks = run.chunks_of(CHUNK_CHECKS, action.values.rows(), &env);
+        let (mut writer, mut view, mut is_last) = (None, None, false);
+        while !is_last {
+            let mut old;
+            (old, is_last) = chunks.next().await?;
+            // A row that has got a value which a later chunk replaces must not be found again.
+            if !is_last && view.is_none() && !matches!(effect, Effect::Delete) {
+                view = Some(run.frozen_view()?);
+            }
+            let mut replacements = HashMap::new();
+            for values in old.iter_mut().filter(|_| action.is_update) {
+                let new = values.split_off(values.len() / 2);
+                replacements.insert(HashKey(values.clone()), new);
+            }
+            let search = Search::referenced(child, key, &types, &old);
+            let source = Source {
+                view: view.as_deref(),
+                large: Some(&large),
+            };
+            let (mut found, mut is_found) = (run.chunks(run.referring(&search, source, &env), &env), false);
+            while !is_found {
+                let rows;
+                (rows, is_found) = found.next().await?;
+                if rows.is_empty() {
+                    break;
+                }
+                let writer = match &mut writer {
+                    Some(writer) => writer,
+                    None => {
+                        let mut new = Writer::new(run, env.clone(), table.clone(), rules.clone()).await?;
+                        new.exchange_queues(self);
+                        writer.insert(new)
+                    }
+                };
+                writer
+                    .act(&effect, rows, (&types, &replacements), !(is_last && is_found))
+                    .await?;
+                pause().await;
+            }
+        }
+        if let Some(mut writer) = writer {
+            writer.add_waiting().await?;
+            writer.exchange_queues(self);
+        }
+        Ok(())
+    }
+
+    /// The writers of a statement's actions take turns in adding to its queues.
+    fn exchange_queues(&mut self, other: &mut Writer<'_>) {
+        std::mem::swap(&mut self.checks, &mut other.checks);
+        std::mem::swap(&mut self.actions, &mut other.actions);
+    }
+
+    async fn act(
+        &mut self,
+        effect: &Effect,
+        rows: Vec<Row>,
+        (types, replacements): (&KeyTypes, &HashMap<HashKey, Row>),
+        may_wait: bool,
+    ) -> SqlResult<()> {
+        let Some(assigned) = effect.assigned() else {
+            return self.delete(&rows).await;
+        };
+        let (context, mut changes) = (&self.env.context, Vec::with_capacity(rows.len()));
         for row in rows {
-            let mut new = vec![Datum::Null; positions.len()];
-            for (value, default) in new.iter_mut().zip(&defaults) {
-                *value = self.run.eval(default, &row, &self.env).await?;
+            let mut new = vec![Datum::Null; assigned.len()];
+            if let Effect::Reset(_, defaults) = effect {
+                for (value, default) in new.iter_mut().zip(defaults) {
+                    *value = self.run.eval(default, &row, &self.env).await?;
+                }
+            } else {
+                let old = types.referenced(&values(&row, assigned), context);
+                let Some(replacement) = replacements.get(&HashKey(old)) else {
+                    continue;
+                };
+                new = types.referring(replacement, context)?;
             }
-            changes.push(self.assign(row, &positions, new)?);
+            changes.push(self.assign(row, assigned, new)?);
         }
-        self.update(changes).await
+        self.update(&changes, assigned, may_wait).await
     }
 
     /// A row before and after it gets these values.
@@ -186,11 +287,25 @@ impl Writer<'_> {
     }
 }
 
+impl Effect {
+    /// The positions of the columns that get values. `None`: the rows are deleted.
+    fn assigned(&self) -> Option<&[usize]> {
+        match self {
+            Self::Delete => None,
+            Self::Follow(positions) | Self::Reset(positions, _) => Some(positions),
+        }
+    }
+}
+
 fn is_referable(values: &[Datum]) -> bool {
     !values.iter().any(Datum::is_null)
 }
 
 /// Stricter than equality: a change from 1.0 to 1.00 cascades.
 fn is_identical(old: &[Datum], new: &[Datum]) -> bool {
-    old.iter().map(encode_value).eq(new.iter().map(encode_value))
+    old.iter().zip(new).all(|pair| match pair {
+        (Datum::Int4(old), Datum::Int4(new)) => old == new,
+        (Datum::Int8(old), Datum::Int8(new)) => old == new,
+        (old, new) => encode_value(old) == encode_value(new),
+    })
 }

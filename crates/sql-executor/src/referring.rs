@@ -4,22 +4,24 @@
 mod access;
 
 use std::collections::HashSet;
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use futures::TryStreamExt;
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_ir::store::{Pages, Scan};
+use meridian_sql_ir::store::{KeyValue, Pages, Scan, Transaction};
+use meridian_sql_types::encoding::row::large::has_references;
 use meridian_sql_types::{Datum, SqlResult};
 
 use self::access::{Access, Range};
-use super::batches::Fetch;
+use super::batches::{Batch, Fetch};
 use super::foreign_keys::{positions, values};
 use super::key_types::KeyTypes;
+use super::large::entries_may_hide_large;
 use super::rows::{missing_row, row_keys_of};
 use super::sort::HashKey;
-use super::{BATCH, Run};
+use super::{BATCH, Output, Rows, Run, produce};
 
 /// A search for the rows that have certain values in the columns of a foreign key.
 pub(super) struct Search<'a> {
@@ -72,109 +74,89 @@ impl<'a> Search<'a> {
             .collect()
     }
 
+    /// The wanted values that a row would have to have.
+    fn values_of(&self, row: &Row, positions: &[usize], env: &Env) -> HashKey {
+        let own = values(row, positions);
+        HashKey(match self.types {
+            Some(types) => types.referenced(&own, &env.context),
+            None => own,
+        })
+    }
+
     /// Whether the rows that it finds may have NULLs in the columns of the foreign key.
     fn finds_nulls(&self) -> bool {
         self.types.is_none() && self.wanted.iter().flatten().any(Datum::is_null)
     }
 }
 
-impl Run {
-    /// All rows that the search finds.
-    pub(super) async fn referring(&self, search: &Search<'_>, env: &Env) -> SqlResult<Vec<Row>> {
-        let (mut found, mut held) = (Vec::new(), self.memory.hold());
-        let keep = |row: &mut Row, _| {
-            held.add_rows(std::slice::from_ref(row))?;
-            found.push(std::mem::take(row));
-            Ok(ControlFlow::Continue(()))
-        };
-        self.search(search, true, env, keep).await?;
-        Ok(found)
+/// What a search reads, and which columns its rows need.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    /// A frozen view of the transaction. `None`: the transaction itself.
+    pub(super) view: Option<&'a dyn Transaction>,
+    /// For whole rows: the positions of the columns whose large values are read. `None`: only the
+    /// columns of the foreign key are decoded.
+    pub(super) large: Option<&'a [usize]>,
+}
+
+/// Decodes entries, and sends the rows that have wanted values.
+struct Matcher<'a> {
+    run: &'a Run,
+    search: &'a Search<'a>,
+    source: Source<'a>,
+    env: &'a Env,
+    /// Of the columns of the foreign key.
+    positions: Vec<usize>,
+    decoder: RowDecoder,
+    has_rows: bool,
+    wanted: HashSet<HashKey>,
+    batch: Batch,
+    out: Output,
+}
+
+impl Matcher<'_> {
+    fn reader(&self) -> &dyn Transaction {
+        self.source.view.unwrap_or(&*self.run.txn)
     }
 
-    /// Those of the wanted values that some row has.
-    pub(super) async fn referenced_values(
-        &self,
-        search: &Search<'_>,
-        env: &Env,
-    ) -> SqlResult<HashSet<HashKey>> {
-        let mut found = HashSet::new();
-        let note = |_: &mut Row, values| {
-            found.insert(values);
-            Ok(match found.len() < search.wanted.len() {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            })
-        };
-        self.search(search, false, env, note).await?;
-        Ok(found)
+    fn is_wanted(&self, row: &Row) -> bool {
+        self.wanted
+            .contains(&self.search.values_of(row, &self.positions, self.env))
     }
 
-    /// Whether the search finds a row.
-    pub(super) async fn has_referring(&self, search: &Search<'_>, env: &Env) -> SqlResult<bool> {
-        Ok(!self.referenced_values(search, env).await?.is_empty())
-    }
-
-    /// Calls `visit` with each row that the search finds, and with the wanted values that it has.
-    /// Without `needs_rows`, only the columns of the foreign key are decoded.
-    async fn search(
-        &self,
-        search: &Search<'_>,
-        needs_rows: bool,
-        env: &Env,
-        mut visit: impl FnMut(&mut Row, HashKey) -> SqlResult<ControlFlow<()>> + Send,
-    ) -> SqlResult<()> {
-        let child = search.child;
-        self.keep_definition(child).await?;
-        self.transaction.locks.note_read(child.storage);
-        let access = Access::choose(search, || self.session.definitions.rules(child, env))?;
-        let Some(mut pages) = self.checked_pages(access.ranges(search)?).await? else {
-            return Ok(());
-        };
-        let positions = positions(child, &search.key.columns);
-        let needed: Vec<bool> = (0..child.columns.len())
-            .map(|at| needs_rows || positions.contains(&at))
-            .collect();
-        let is_covered = RowDecoder::covers(child, access.index, Some(&needed));
-        let source = if is_covered { access.index } else { 0 };
-        let decoder = RowDecoder::of_index(child, source, Some(&needed), &env.catalog);
-        let wanted: HashSet<HashKey> = search.wanted.iter().cloned().map(HashKey).collect();
+    async fn offer(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
         let mut row = Row::new();
-        let mut offer = |key: &[u8], value: &[u8]| {
-            decoder.decode(key, value, &mut row)?;
-            let own = values(&row, &positions);
-            let values = HashKey(match search.types {
-                Some(types) => types.referenced(&own, &env.context),
-                None => own,
-            });
-            match wanted.contains(&values) {
-                true => visit(&mut row, values),
-                false => Ok(ControlFlow::Continue(())),
+        for (key, value) in entries {
+            if self.has_rows && has_references(&value) {
+                row = Box::pin(self.with_large(value)).await?;
+            } else {
+                self.decoder.decode(&key, &value, &mut row)?;
             }
-        };
-        if !is_covered {
-            return self.offer_rows(child, &access, pages, offer).await;
-        }
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                return Ok(());
-            }
-            for (key, value) in &page {
-                if offer(key, value)?.is_break() {
-                    return Ok(());
-                }
+            if self.is_wanted(&row) {
+                self.batch.add(std::mem::take(&mut row), &mut self.out).await?;
             }
         }
+        self.batch.send(&mut self.out).await
     }
 
-    /// Calls `offer` with the rows that these entries name.
-    async fn offer_rows(
-        &self,
-        child: &Table,
-        access: &Access,
-        mut pages: Box<dyn Pages>,
-        mut offer: impl FnMut(&[u8], &[u8]) -> SqlResult<ControlFlow<()>> + Send,
-    ) -> SqlResult<()> {
+    /// Decodes a row with large values. Those of other columns are read only if it is wanted.
+    async fn with_large(&self, stored: Bytes) -> SqlResult<Row> {
+        let (run, child) = (self.run, self.search.child);
+        let is_compared = |at| self.positions.contains(&at);
+        let row = run
+            .read_row(self.reader(), child, stored.clone(), &is_compared, self.env)
+            .await?;
+        let Some(large) = self.source.large.filter(|_| self.is_wanted(&row)) else {
+            return Ok(row);
+        };
+        let is_needed = |at| is_compared(at) || large.contains(&at);
+        run.read_row(self.reader(), child, stored, &is_needed, self.env)
+            .await
+    }
+
+    /// Offers the rows that these entries name.
+    async fn offer_rows(&mut self, access: &Access, mut pages: Box<dyn Pages>) -> SqlResult<()> {
+        let child = self.search.child;
         // Unless the ranges are exact, a row can get the wanted values while its entry stays.
         let (mut fetch, mut is_checked, mut is_last) = (Fetch::new(), access.is_exact, false);
         while !is_last {
@@ -185,32 +167,121 @@ impl Run {
                 entries.extend(page.into_iter().map(|(_, value)| value));
             }
             let keys = row_keys_of(child, access.index, &entries);
-            is_checked = is_checked || self.check_rows(child, &keys).await?;
+            is_checked = is_checked || self.run.check_rows(child, &keys).await?;
             let mut keys = keys.as_slice();
             while let Some(keys) = fetch.next(&mut keys) {
-                let rows = self.txn.get(keys.to_vec(), false).await?;
-                let rows: Option<Vec<Bytes>> = rows.into_iter().collect();
-                let rows = rows.ok_or_else(|| missing_row(child))?;
-                fetch.learn(&rows);
-                for value in &rows {
-                    if offer(&[], value)?.is_break() {
-                        return Ok(());
-                    }
-                }
+                let rows = self.reader().get(keys.to_vec(), false).await?;
+                fetch.learn(rows.iter().flatten());
+                let rows: Option<_> = rows.into_iter().map(|row| Some((Bytes::new(), row?))).collect();
+                self.offer(rows.ok_or_else(|| missing_row(child))?).await?;
             }
         }
         Ok(())
     }
+}
+
+impl Run {
+    /// Those of the wanted values that some row has.
+    pub(super) async fn referenced_values(
+        &self,
+        search: &Search<'_>,
+        env: &Env,
+    ) -> SqlResult<HashSet<HashKey>> {
+        let (positions, mut found) = (positions(search.child, &search.key.columns), HashSet::new());
+        let mut rows = self.referring(
+            search,
+            Source {
+                view: None,
+                large: None,
+            },
+            env,
+        );
+        while found.len() < search.wanted.len()
+            && let Some(batch) = rows.try_next().await?
+        {
+            found.extend(batch.iter().map(|row| search.values_of(row, &positions, env)));
+        }
+        Ok(found)
+    }
+
+    /// Whether the search finds a row.
+    pub(super) async fn has_referring(&self, search: &Search<'_>, env: &Env) -> SqlResult<bool> {
+        Ok(!self.referenced_values(search, env).await?.is_empty())
+    }
+
+    /// The rows that the search finds. The reader may change those that it has got.
+    pub(super) fn referring<'a>(
+        &'a self,
+        search: &'a Search<'a>,
+        source: Source<'a>,
+        env: &'a Env,
+    ) -> Rows<'a> {
+        produce(move |out| async move {
+            let child = search.child;
+            self.keep_definition(child).await?;
+            self.transaction.locks.note_read(child.storage);
+            let access = Access::choose(search, || self.session.definitions.rules(child, env))?;
+            let Some(mut pages) = self.checked_pages(access.ranges(search)?, source.view).await? else {
+                return Ok(());
+            };
+            let positions = positions(child, &search.key.columns);
+            let needs_rows = source.large.is_some();
+            let needed: Vec<bool> = (0..child.columns.len())
+                .map(|at| needs_rows || positions.contains(&at))
+                .collect();
+            let is_covered = RowDecoder::covers(child, access.index, Some(&needed));
+            let index = if is_covered { access.index } else { 0 };
+            if needs_rows && index > 0 && entries_may_hide_large(child) {
+                self.meet_large();
+            }
+            let mut matcher = Matcher {
+                run: self,
+                search,
+                source,
+                env,
+                positions,
+                decoder: RowDecoder::of_index(child, index, Some(&needed), &env.catalog),
+                has_rows: index == 0,
+                wanted: search.wanted.iter().cloned().map(HashKey).collect(),
+                batch: self.batch(),
+                out,
+            };
+            if !is_covered {
+                return matcher.offer_rows(&access, pages).await;
+            }
+            loop {
+                let page = pages.next().await?;
+                if page.is_empty() {
+                    return Ok(());
+                }
+                matcher.offer(page).await?;
+            }
+        })
+    }
+
+    /// Lets the commit check ascending ranges of an index: too many as one.
+    pub(super) async fn check_ranges(&self, ranges: &[Range]) -> SqlResult<()> {
+        match (ranges.first(), ranges.last()) {
+            (Some((start, _)), Some((_, end))) if !self.transaction.locks.admit_parents(ranges.len()) => {
+                self.txn.check_range(start.clone(), end.clone()).await
+            }
+            _ => self.txn.check_ranges(ranges.to_vec()).await,
+        }
+    }
 
     /// Reads ascending ranges, and lets the commit check them: too many as one. READ COMMITTED
     /// watches them instead until the statement has its locks, and reads them again at the commit.
-    async fn checked_pages(&self, ranges: Vec<Range>) -> SqlResult<Option<Box<dyn Pages>>> {
+    async fn checked_pages(
+        &self,
+        ranges: Vec<Range>,
+        view: Option<&dyn Transaction>,
+    ) -> SqlResult<Option<Box<dyn Pages>>> {
         let (Some((start, _)), Some((_, end))) = (ranges.first().cloned(), ranges.last().cloned()) else {
             return Ok(None);
         };
         if self.locking.locks_writes {
             ranges.iter().for_each(|range| self.watch(range.clone()));
-        } else if ranges.len() == 1 {
+        } else if ranges.len() == 1 && view.is_none() {
             let scan = Scan {
                 start,
                 end,
@@ -218,12 +289,10 @@ impl Run {
                 ..Scan::default()
             };
             return self.txn.scan(scan).await.map(Some);
-        } else if self.transaction.locks.admit_parents(ranges.len()) {
-            self.txn.check_ranges(ranges.clone()).await?;
         } else {
-            self.txn.check_range(start, end).await?;
+            self.check_ranges(&ranges).await?;
         }
-        self.txn.scan_ranges(ranges).await.map(Some)
+        view.unwrap_or(&*self.txn).scan_ranges(ranges).await.map(Some)
     }
 
     /// Lets the commit check these rows, or all of the table if they are too many. Returns whether

@@ -14,6 +14,8 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::{key, row};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
+use crate::large::LARGE_BYTES;
+
 /// An entry of an index.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -82,7 +84,7 @@ pub(crate) fn missing_row(table: &Table) -> SqlError {
     SqlError::internal(format!("an index of {} names a row that is missing", table.name))
 }
 
-/// All entries for a row.
+/// All entries for a row. The first one still has its large values.
 pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> SqlResult<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
     let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
@@ -92,13 +94,17 @@ pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> Sq
         index: 0,
         key,
         value: encode(table, values),
-        // A hidden key is new each time.
-        is_unique: !table.columns.iter().any(|column| column.is_hidden),
+        is_unique: !has_hidden_key(table),
     });
     for position in 1..table.indexes.len() {
         entries.extend(entry(table, rules, position, &rest, values, env)?);
     }
     Ok(entries)
+}
+
+/// Whether a table has no primary key of its own. A hidden one is new each time.
+pub(crate) fn has_hidden_key(table: &Table) -> bool {
+    table.columns.iter().any(|column| column.is_hidden)
 }
 
 /// The part of a row's key that entries of other indexes hold.
@@ -166,7 +172,16 @@ pub(crate) fn encode(table: &Table, values: &[Datum]) -> Bytes {
         .then_some((0, &next));
     let columns = table.columns.iter().map(|column| column.id).zip(values);
     let columns: Vec<(u32, &Datum)> = known.into_iter().chain(columns).collect();
-    let mut out = Vec::new();
+    // Growing by doubling would take twice the memory of a large value.
+    let lengths = values.iter().map(|value| match value {
+        Datum::Text(text) | Datum::Json(text) => text.len(),
+        Datum::Bytea(bytes) => bytes.len(),
+        _ => 0,
+    });
+    let mut out = match lengths.sum() {
+        bytes @ LARGE_BYTES.. => Vec::with_capacity(bytes + 32 * columns.len()),
+        _ => Vec::new(),
+    };
     row::encode(&columns, &mut out);
     out.into()
 }

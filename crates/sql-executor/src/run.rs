@@ -1,7 +1,7 @@
 //! The state of a running statement, divided by how long each part lives.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_sql_ir::catalog::{Catalog, Column, Table};
@@ -15,14 +15,15 @@ use meridian_types::Addition;
 
 use crate::advisory::{AdvisoryCall, AdvisoryCalls};
 use crate::cache::ResultCache;
+use crate::checks::PostponedChecks;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
 use crate::prefetch::Prefetched;
 use crate::snapshot::Snapshot;
 use crate::spill::{Spill, TempSpace};
 use crate::{
-    HeldLocks, Locking, Locks, Measures, PendingCheck, PendingSequences, PostponedChecks, SequenceCall,
-    SequenceCalls, SequenceState, Sequences, SessionLocks,
+    Checks, HeldLocks, Locking, Locks, Measures, PendingSequences, SequenceCall, SequenceCalls,
+    SequenceState, Sequences, SessionLocks, Written,
 };
 
 /// Binds the stored definitions of tables that a statement reaches only while it runs, through the
@@ -58,7 +59,7 @@ pub struct TransactionScope {
     /// The sequences that it has created, restarted or altered.
     pub pending_sequences: PendingSequences,
     /// The checks of foreign keys that wait for its end.
-    pub deferred: Mutex<Vec<PendingCheck>>,
+    pub deferred: Mutex<Checks>,
     /// What SET CONSTRAINTS has said about which checks wait.
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The tables that it has written.
@@ -73,9 +74,15 @@ pub struct TransactionScope {
     pub held: Arc<HeldLocks>,
     /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
     /// so the commit repeats the checks instead of refusing every such write.
-    pub rechecks: Mutex<Vec<PendingCheck>>,
+    pub rechecks: Mutex<Checks>,
     /// Its updates that only add to a number.
     pub additions: Mutex<Vec<Addition>>,
+    /// What it has written, for the limits.
+    pub written: Written,
+    /// READ COMMITTED: how many rows of each table it has changed under locks of their own.
+    pub(crate) locked_changes: Mutex<BTreeMap<u32, usize>>,
+    /// The file of checks, which may outlive their statements.
+    pub(crate) spill: OnceLock<Arc<Spill>>,
 }
 
 impl TransactionScope {
@@ -92,6 +99,9 @@ impl TransactionScope {
             held,
             rechecks: Mutex::default(),
             additions: Mutex::default(),
+            written: Written::default(),
+            locked_changes: Mutex::default(),
+            spill: OnceLock::new(),
         }
     }
 
@@ -162,6 +172,9 @@ pub struct Run {
     /// The checks of foreign keys at the end of COPY, while one runs.
     pub(crate) postponed: Mutex<Option<PostponedChecks>>,
     pub(crate) snapshot: Snapshot,
+    /// What scans read instead of `txn`, once they must not see further writes.
+    pub(crate) frozen: OnceLock<Arc<dyn Transaction>>,
+    pub(crate) has_met_large: AtomicBool,
     pub(crate) ctes: Ctes,
     pub(crate) results: ResultCache,
     pub(crate) prefetched: Prefetched,
@@ -230,6 +243,8 @@ impl Run {
             affected: AtomicU64::new(0),
             postponed: Mutex::default(),
             snapshot: Snapshot::default(),
+            frozen: OnceLock::new(),
+            has_met_large: AtomicBool::new(false),
             ctes: Ctes::default(),
             results: ResultCache::default(),
             prefetched: Prefetched::default(),

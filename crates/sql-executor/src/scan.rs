@@ -111,6 +111,7 @@ impl Run {
             };
             let bounded = evaluated.as_deref().unwrap_or(scan);
             let mut reader = Reader::new(self, scan, for_update, first_page(scan, &env)?, out);
+            reader.env = Some(&env);
             if let Some(offset) = &scan.offset {
                 reader.skipped = self.offset(Some(offset), &env).await?;
             }
@@ -129,13 +130,17 @@ impl Run {
     }
 
     /// The same for ascending spans of its index, in the order of the keys.
-    pub(crate) fn read_spans<'a>(&'a self, scan: &'a TableScan, spans: Vec<Span>) -> Rows<'a, KeyValue> {
+    pub(crate) fn read_spans<'a>(
+        &'a self,
+        scan: &'a TableScan,
+        spans: Vec<Span>,
+        env: &'a Env,
+    ) -> Rows<'a, KeyValue> {
         self.transaction.locks.note_read(scan.table.storage);
         produce(move |out| async move {
-            Reader::new(self, scan, false, 0, out)
-                .ascending()
-                .read(spans)
-                .await
+            let mut reader = Reader::new(self, scan, false, 0, out).ascending();
+            reader.env = Some(env);
+            reader.read(spans).await
         })
     }
 

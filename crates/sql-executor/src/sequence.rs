@@ -38,9 +38,20 @@ pub struct SequenceState {
     last: Option<Oid>,
 }
 
-/// A call of `nextval` or `setval`, with its result.
+/// A statement remembers so many series of calls of `nextval`. For further calls, its next run
+/// takes new values.
+const MAX_SERIES: usize = 4_096;
+/// A call may continue one of so many last series, because a row can use several sequences.
+const OPEN_SERIES: usize = 16;
+
+/// Calls of `nextval` or `setval` whose results follow each other in equal steps.
 #[derive(Clone, Copy, Debug)]
-pub struct SequenceCall(Callee, i64);
+pub struct SequenceCall {
+    callee: Callee,
+    first: i64,
+    last: i64,
+    step: i64,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Callee {
@@ -54,7 +65,7 @@ struct Callee {
 pub struct SequenceCalls {
     /// The results of an earlier run of the statement. They count as long as the sequence has the
     /// same generation: after a restart, it would hand them out again.
-    earlier: BTreeMap<Callee, VecDeque<i64>>,
+    earlier: BTreeMap<Callee, VecDeque<SequenceCall>>,
     /// The calls of this run.
     pub made: Vec<SequenceCall>,
     versions: BTreeMap<Oid, Version>,
@@ -67,14 +78,36 @@ impl SequenceCalls {
     /// For a statement that has made these calls in an earlier run.
     pub fn after(earlier: Vec<SequenceCall>) -> Self {
         let mut calls = Self::default();
-        for SequenceCall(callee, value) in earlier {
-            calls.earlier.entry(callee).or_default().push_back(value);
+        for call in earlier {
+            calls.earlier.entry(call.callee).or_default().push_back(call);
         }
         calls
     }
 
     fn repeat(&mut self, callee: Callee) -> Option<i64> {
-        self.earlier.get_mut(&callee)?.pop_front()
+        let earlier = self.earlier.get_mut(&callee)?;
+        let series = earlier.front_mut()?;
+        let value = series.first;
+        match value == series.last {
+            true => drop(earlier.pop_front()),
+            false => series.first += series.step,
+        }
+        Some(value)
+    }
+
+    fn record(&mut self, callee: Callee, value: i64, step: i64) {
+        let is_full = self.made.len() >= MAX_SERIES && !callee.is_setval;
+        let mut open = self.made.iter_mut().rev().take(OPEN_SERIES);
+        match open.find(|series| series.callee == callee) {
+            _ if is_full => {}
+            Some(series) if series.last.checked_add(series.step) == Some(value) => series.last = value,
+            _ => self.made.push(SequenceCall {
+                callee,
+                first: value,
+                last: value,
+                step,
+            }),
+        }
     }
 }
 
@@ -161,7 +194,7 @@ impl Run {
                 value
             }
         };
-        self.sequence_calls().made.push(SequenceCall(callee, value));
+        self.sequence_calls().record(callee, value, sequence.increment);
         Ok(value)
     }
 
@@ -180,8 +213,7 @@ impl Run {
                 .await?;
         }
         self.sequence_calls()
-            .made
-            .push(SequenceCall(callee, position.value));
+            .record(callee, position.value, sequence.increment);
         Ok(())
     }
 

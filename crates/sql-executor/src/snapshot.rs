@@ -1,22 +1,21 @@
 //! Hides the writes of a statement from its own scans.
 //!
-//! All parts of a statement see the tables as they were before it, but the store shows a
-//! transaction its writes at once. So a statement that may read after writing, through a
-//! data-modifying WITH query or a subquery in RETURNING, keeps the before-image of each key that it
-//! writes, and its scans lay these over what they read.
+//! All parts of a statement see the tables as they were before it, but a transaction shows its
+//! writes at once. So the scans of a statement that reads after writing use a frozen view of the
+//! transaction. One with a data-modifying WITH query or a subquery in RETURNING also remembers the
+//! rows that it has written, because only one of its parts may change each.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
-use meridian_sql_ir::store::KeyValue;
-use meridian_sql_types::SqlResult;
-use meridian_sql_types::memory::{Held, size};
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::{SqlError, SqlResult};
 
+use crate::modify::activity;
 use crate::run::lock;
+use crate::spill::{KeySet, Probe};
 use crate::write::{Unfinished, Writer};
 use crate::{Rows, Run, produce};
 
@@ -25,10 +24,10 @@ use crate::{Rows, Run, produce};
 pub(crate) struct Snapshot(Mutex<Option<Box<State>>>);
 
 struct State {
-    /// `None`: the key did not exist.
-    before_images: BTreeMap<Bytes, Option<Bytes>>,
+    /// The keys of rows.
+    written: KeySet,
+    writes: u64,
     unfinished: Vec<Unfinished>,
-    held: Held,
 }
 
 impl Snapshot {
@@ -36,52 +35,24 @@ impl Snapshot {
         lock(&self.0).is_some()
     }
 
-    /// Notes the value of a key that is about to be written.
-    pub(crate) fn record(&self, key: &Bytes, before: Option<&Bytes>) -> SqlResult<()> {
-        if let Some(state) = &mut *lock(&self.0)
-            && let Entry::Vacant(entry) = state.before_images.entry(key.clone())
-        {
-            state
-                .held
-                .add(size::slot::<KeyValue>() + key.len() + before.map_or(0, Bytes::len))?;
-            entry.insert(before.cloned());
-        }
-        Ok(())
-    }
-
-    /// Whether the statement has written this key.
-    pub(crate) fn has_written(&self, key: &Bytes) -> bool {
-        lock(&self.0)
-            .as_ref()
-            .is_some_and(|state| state.before_images.contains_key(key))
-    }
-
-    /// Replaces the current values of keys by those from before the statement.
-    pub(crate) fn restore_values(&self, keys: &[Bytes], values: &mut [Option<Bytes>]) {
-        let Some(state) = &*lock(&self.0) else { return };
-        for (key, value) in keys.iter().zip(values) {
-            if let Some(before) = state.before_images.get(key) {
-                value.clone_from(before);
-            }
-        }
-    }
-
-    /// The same for a page that has all current keys from `start` up to `end`.
-    pub(crate) fn restore_page(
-        &self,
-        page: &mut Vec<KeyValue>,
-        start: &Bytes,
-        end: &Bytes,
-        is_reverse: bool,
-    ) {
-        let state = lock(&self.0);
-        let Some(state) = state.as_ref().filter(|_| start < end) else {
-            return;
+    /// Notes that the row with this key is written.
+    pub(crate) fn record(&self, key: &Bytes) -> SqlResult<()> {
+        let Some(state) = &mut *lock(&self.0) else {
+            return Ok(());
         };
-        page.retain(|(key, _)| !state.before_images.contains_key(key));
-        let written = state.before_images.range::<Bytes, _>(start..end);
-        page.extend(written.filter_map(|(key, before)| Some((key.clone(), before.clone()?))));
-        page.sort_by(|(a, _), (b, _)| if is_reverse { b.cmp(a) } else { a.cmp(b) });
+        state.writes += 1;
+        state.written.add(key)
+    }
+
+    /// How many rows the statement has written.
+    pub(crate) fn writes(&self) -> u64 {
+        lock(&self.0).as_ref().map_or(0, |state| state.writes)
+    }
+
+    /// Whether the statement has written the row with this key.
+    pub(crate) async fn has_written(&self, key: &Bytes) -> SqlResult<bool> {
+        let probe = lock(&self.0).as_ref().map(|state| state.written.probe(key));
+        probe.unwrap_or(Probe::Known(false)).finds(key).await
     }
 
     /// Keeps the foreign keys of a writer for the end of the statement, or hands it back.
@@ -95,12 +66,34 @@ impl Snapshot {
 }
 
 impl Run {
+    /// What scans read.
+    pub(crate) fn reader(&self) -> &dyn Transaction {
+        &**self.frozen.get().unwrap_or(&self.txn)
+    }
+
+    /// From now on, its scans see no further writes of the transaction.
+    pub fn freeze(&self) -> SqlResult<()> {
+        if self.frozen.get().is_none() {
+            let view = self.frozen_view()?;
+            self.frozen.get_or_init(|| view);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn frozen_view(&self) -> SqlResult<Arc<dyn Transaction>> {
+        let view = self.txn.frozen();
+        view.ok_or_else(|| SqlError::internal("the transaction cannot hide writes from a statement"))
+    }
+
     pub(crate) fn in_snapshot<'a>(&'a self, input: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
+            let first = first_modify(input).map(|modify| activity(modify, &env));
+            let _shown = first.and_then(|first| env.context.progress.begin(first));
+            self.freeze()?;
             let state = State {
-                before_images: BTreeMap::new(),
+                written: KeySet::new(self, &env),
+                writes: 0,
                 unfinished: Vec::new(),
-                held: self.memory.hold(),
             };
             *lock(&self.snapshot.0) = Some(Box::new(state));
             out.forward(self.rows(input, env.clone())).await?;
@@ -112,4 +105,13 @@ impl Run {
             Ok(())
         })
     }
+}
+
+/// The statement itself if it writes, and otherwise the first WITH query that does.
+fn first_modify(plan: &Plan) -> Option<&meridian_sql_ir::plan::Modify> {
+    let mut found = plan.main_modify();
+    if found.is_none() {
+        plan.for_each_input(&mut |input| found = found.or_else(|| first_modify(input)));
+    }
+    found
 }

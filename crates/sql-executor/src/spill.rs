@@ -10,6 +10,8 @@
 //! batches.
 
 mod codec;
+mod key_set;
+mod spool;
 mod tape;
 
 use std::collections::BTreeMap;
@@ -23,6 +25,9 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::{SqlError, SqlResult};
 
+pub use self::key_set::KeySet;
+pub(crate) use self::key_set::Probe;
+pub(crate) use self::spool::Spool;
 pub(crate) use self::tape::{Partitions, Tape, TapeWriter};
 use crate::Run;
 use crate::batches::Batch;
@@ -31,6 +36,8 @@ use crate::run::lock;
 const BLOCK_BYTES: usize = 64 << 10;
 /// When memory is scarce, operators keep this much. Spilling less would free nothing.
 const MIN_KEPT_BYTES: usize = 1 << 20;
+/// Queues keep no more than this in memory. Reading them from a file costs little.
+const MAX_QUEUE_BYTES: usize = 16 << 20;
 
 /// When the operators of a statement spill, and where to.
 pub(crate) struct Spill {
@@ -63,42 +70,51 @@ struct Blocks {
 
 impl Run {
     pub(crate) fn spill(&self, env: &Env) -> &Arc<Spill> {
-        self.statement.spill.get_or_init(|| {
-            let settings = &env.context.settings;
-            let number = |name| usize::try_from(settings.integer(name)).unwrap_or(0);
-            let sort_bytes = number("work_mem").saturating_mul(1 << 10);
-            let multiplier: f64 = settings.text("hash_mem_multiplier").parse().unwrap_or(1.0);
-            let max_file_kib = u64::try_from(settings.integer("temp_file_limit")).ok();
-            Arc::new(Spill {
-                space: self.session.temp_space.clone(),
-                memory: self.memory.clone(),
-                batch_rows: self.batch_rows(),
-                sort_bytes,
-                hash_bytes: (sort_bytes as f64 * multiplier) as usize,
-                max_rows: match number("meridian.spill_rows") {
-                    0 => usize::MAX,
-                    rows => rows,
-                },
-                max_file_bytes: max_file_kib.map(|kib| kib << 10),
-                blocks: Mutex::new(Blocks {
-                    file: None,
-                    bytes: 0,
-                    used: 0,
-                    free: Vec::new(),
-                    queued: BTreeMap::new(),
-                    writing: BTreeMap::new(),
-                    held: self.memory.hold(),
-                }),
-            })
+        self.statement.spill.get_or_init(|| self.new_spill(env))
+    }
+
+    /// The same for what outlives the statement.
+    pub(crate) fn transaction_spill(&self, env: &Env) -> &Arc<Spill> {
+        self.transaction.spill.get_or_init(|| self.new_spill(env))
+    }
+
+    fn new_spill(&self, env: &Env) -> Arc<Spill> {
+        let settings = &env.context.settings;
+        let number = |name| usize::try_from(settings.integer(name)).unwrap_or(0);
+        let sort_bytes = number("work_mem").saturating_mul(1 << 10);
+        let multiplier: f64 = settings.text("hash_mem_multiplier").parse().unwrap_or(1.0);
+        let max_file_kib = u64::try_from(settings.integer("temp_file_limit")).ok();
+        Arc::new(Spill {
+            space: self.session.temp_space.clone(),
+            memory: self.memory.clone(),
+            batch_rows: self.batch_rows(),
+            sort_bytes,
+            hash_bytes: (sort_bytes as f64 * multiplier) as usize,
+            max_rows: match number("meridian.spill_rows") {
+                0 => usize::MAX,
+                rows => rows,
+            },
+            max_file_bytes: max_file_kib.map(|kib| kib << 10),
+            blocks: Mutex::new(Blocks {
+                file: None,
+                bytes: 0,
+                used: 0,
+                free: Vec::new(),
+                queued: BTreeMap::new(),
+                writing: BTreeMap::new(),
+                held: self.memory.hold(),
+            }),
         })
     }
 
     /// Writes what operators have spilled while they could not wait.
     pub(crate) async fn flush_spilled(&self) -> SqlResult<()> {
-        match self.statement.spill.get() {
-            Some(spill) => spill.flush().await,
-            None => Ok(()),
+        for spill in [&self.statement.spill, &self.transaction.spill] {
+            if let Some(spill) = spill.get() {
+                spill.flush().await?;
+            }
         }
+        Ok(())
     }
 }
 
@@ -121,6 +137,11 @@ impl Spill {
     #[inline]
     pub(crate) fn is_table_full(&self, rows: usize, held: &Held) -> bool {
         self.is_full(rows, held, self.hash_bytes)
+    }
+
+    /// The same for rows or keys that are only kept for later.
+    pub(crate) fn is_queue_full(&self, rows: usize, held: &Held) -> bool {
+        self.is_full(rows, held, self.sort_bytes.min(MAX_QUEUE_BYTES))
     }
 
     #[inline]

@@ -1,8 +1,8 @@
 //! Writes the rows of a table: checks them, and maintains its indexes.
 
+mod change;
 mod insert;
 
-use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,14 +10,13 @@ use bytes::Bytes;
 use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::Run;
 use super::access::{failing_row, may_read};
-use super::claims::Claims;
 use super::duplicates::key_text;
-use super::foreign_keys::PendingCheck;
-use super::referential_actions::PendingAction;
-use super::rows::{Entry, entries};
+use super::referential_actions::Actions;
+use super::rows::Entry;
 use super::run::lock;
+use super::spill::{KeySet, Spool};
+use super::{Checks, Run, check_entry};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
@@ -31,21 +30,23 @@ pub struct Writer<'r> {
     pub(crate) table: Arc<Table>,
     pub(crate) rules: Arc<TableRules>,
     /// Checks of foreign keys at the end of the statement.
-    pub(crate) checks: Vec<PendingCheck>,
+    pub(crate) checks: Checks,
     /// How many checks its inserted rows have needed.
     pub(crate) queued: usize,
     /// Referential actions, which run before the checks.
-    pub(crate) actions: Vec<PendingAction>,
+    pub(crate) actions: Actions,
     /// The keys of the rows that ON CONFLICT DO UPDATE has inserted or updated.
-    upserted: HashSet<Bytes>,
+    upserted: Option<Box<KeySet>>,
+    /// Updated rows whose new keys were not free yet.
+    waiting: Option<Box<Spool>>,
 }
 
 /// A writer that has only its foreign keys left to do.
 pub(crate) struct Unfinished {
     table: Arc<Table>,
     rules: Arc<TableRules>,
-    checks: Vec<PendingCheck>,
-    actions: Vec<PendingAction>,
+    checks: Checks,
+    actions: Actions,
 }
 
 impl Unfinished {
@@ -64,7 +65,8 @@ impl Unfinished {
             checks,
             actions,
             queued: 0,
-            upserted: HashSet::new(),
+            upserted: None,
+            waiting: None,
         }
     }
 }
@@ -85,10 +87,11 @@ impl<'r> Writer<'r> {
             env,
             table,
             rules,
-            checks: Vec::new(),
-            actions: Vec::new(),
+            checks: Checks::default(),
+            actions: Actions::default(),
             queued: 0,
-            upserted: HashSet::new(),
+            upserted: None,
+            waiting: None,
         })
     }
 
@@ -101,22 +104,41 @@ impl<'r> Writer<'r> {
         }
     }
 
-    /// Writes an entry whose key had the value `before`.
-    async fn put(&self, entry: Entry, before: Option<&Bytes>) -> SqlResult<()> {
+    /// Writes an entry. `is_new`: its row did not have this key.
+    async fn put(&self, entry: Entry, is_new: bool) -> SqlResult<()> {
+        check_entry(&self.table, &entry)?;
         // A row that keeps its key is locked together with its other changes.
-        if entry.is_unique && (entry.index > 0 || before.is_none()) {
+        if entry.is_unique && (entry.index > 0 || is_new) {
             self.run.want_lock(&entry.key, LockMode::ForUpdate);
         }
-        self.note_write(&entry, before)?;
+        self.note_write(&entry, entry.value.len())?;
         self.run.txn.put(entry.key, entry.value).await
     }
 
-    async fn remove(&self, entry: &Entry) -> SqlResult<()> {
+    async fn remove(&self, entry: Entry) -> SqlResult<()> {
         if entry.is_unique && entry.index > 0 {
             self.run.want_lock(&entry.key, LockMode::ForUpdate);
         }
-        self.note_write(entry, Some(&entry.value))?;
-        self.run.txn.delete(entry.key.clone()).await
+        self.note_write(&entry, 0)?;
+        self.run.txn.delete(entry.key).await
+    }
+
+    /// Counts rows that are about to change. `sign`: 1 for inserted ones, -1 for deleted ones.
+    fn count_rows(&self, rows: usize, sign: i64) {
+        self.run.transaction.count_rows(&self.table, rows, sign);
+        self.run.transaction.written.add_rows(rows);
+        self.env.context.progress.advance(rows);
+    }
+
+    /// Applies the limits, and spills what is kept for later.
+    async fn end_chunk(&mut self) -> SqlResult<()> {
+        let (run, env) = (self.run, &self.env);
+        run.transaction.written.check(&env.context)?;
+        self.checks.limit(run, env)?;
+        if run.locking.locks_writes {
+            lock(&run.transaction.rechecks).limit(run, env)?;
+        }
+        run.flush_spilled().await
     }
 
     /// Whether foreign keys refer to the table.
@@ -135,11 +157,16 @@ impl<'r> Writer<'r> {
         }
     }
 
-    fn note_write(&self, entry: &Entry, before: Option<&Bytes>) -> SqlResult<()> {
-        if entry.index == 0 {
-            self.run.transaction.locks.note_written(&entry.key);
+    fn note_write(&self, entry: &Entry, value_bytes: usize) -> SqlResult<()> {
+        self.run
+            .transaction
+            .written
+            .add_bytes(entry.key.len() + value_bytes);
+        if entry.index > 0 {
+            return Ok(());
         }
-        self.run.snapshot.record(&entry.key, before)
+        self.run.transaction.locks.note_written(&entry.key);
+        self.run.snapshot.record(&entry.key)
     }
 
     /// The complete new row for SET. `row` begins with the old one.
@@ -229,130 +256,6 @@ impl<'r> Writer<'r> {
         entry.is_unique && index.is_some_and(|index| index.is_building)
     }
 
-    /// Writes the entries of unique indexes that are being built. `rows`: the changed rows.
-    async fn claim(&self, claims: Claims, rows: &[(Row, Row)]) -> SqlResult<()> {
-        let keys = claims.keys();
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let found = self.run.txn.get(keys.clone(), false).await?;
-        let holders = keys.into_iter().zip(found);
-        let holders = holders.filter_map(|(key, row)| Some((key, row?))).collect();
-        let writes = claims
-            .decide(&holders)
-            .map_err(|(entry, position)| match rows.get(position) {
-                Some((_, row)) => self.duplicate(&entry, row),
-                None => SqlError::internal("an entry of a row that was not changed"),
-            })?;
-        for (key, row) in writes {
-            self.run.want_lock(&key, LockMode::ForUpdate);
-            match row {
-                Some(row) => self.run.txn.put(key, row).await?,
-                None => self.run.txn.delete(key).await?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Replaces rows. The new ones are complete.
-    pub(crate) async fn update(&mut self, changes: Vec<(Row, Row)>) -> SqlResult<()> {
-        let (mut removed, mut added) = (BTreeMap::new(), Vec::new());
-        let mut claims = Claims::default();
-        let mut is_referenced = None;
-        for (position, (old, new)) in changes.iter().enumerate() {
-            let before = entries(&self.table, &self.rules, old, &self.env)?;
-            let after = entries(&self.table, &self.rules, new, &self.env)?;
-            if let Some(row) = before.first() {
-                match unique_keys(&before).eq(unique_keys(&after)) {
-                    true => self.run.change_row(&row.key, LockMode::ForNoKeyUpdate),
-                    false => {
-                        self.lose_key(
-                            &row.key,
-                            *is_referenced.get_or_insert_with(|| self.is_referenced()),
-                        );
-                    }
-                }
-            }
-            for entry in before {
-                if self.is_claim(&entry) {
-                    claims.leave(entry);
-                } else {
-                    removed.insert(entry.key.clone(), entry);
-                }
-            }
-            for entry in after {
-                if self.is_claim(&entry) {
-                    claims.come(entry, position);
-                } else {
-                    added.push((entry, new));
-                }
-            }
-        }
-        self.claim(claims, &changes).await?;
-        // A unique key must be free, or become free with this statement.
-        let mut taken = HashSet::new();
-        let fresh = added
-            .iter()
-            .filter(|(entry, _)| entry.is_unique && !removed.contains_key(&entry.key));
-        let keys: Vec<Bytes> = fresh.map(|(entry, _)| entry.key.clone()).collect();
-        if !keys.is_empty() {
-            let found = self.run.txn.get(keys.clone(), false).await?;
-            taken.extend(
-                keys.into_iter()
-                    .zip(found)
-                    .filter(|(_, found)| found.is_some())
-                    .map(|(key, _)| key),
-            );
-        }
-        for (entry, new) in &added {
-            if entry.is_unique && !taken.insert(entry.key.clone()) {
-                return Err(self.duplicate(entry, new));
-            }
-        }
-        let kept: HashSet<Bytes> = added.iter().map(|(entry, _)| entry.key.clone()).collect();
-        for (key, entry) in &removed {
-            if !kept.contains(key) {
-                self.remove(entry).await?;
-            }
-        }
-        for (entry, _) in added {
-            // Entries of other indexes are often unchanged. The row itself is always written, so
-            // that two transactions that change it conflict.
-            let before = removed.get(&entry.key).map(|old| &old.value);
-            if entry.index == 0 || before != Some(&entry.value) {
-                self.put(entry, before).await?;
-            }
-        }
-        for (old, new) in &changes {
-            self.check_parents(Some(old), new);
-        }
-        self.run.transaction.count_rows(&self.table, changes.len(), 0);
-        self.children_of_updated(&changes);
-        Ok(())
-    }
-
-    /// Deletes rows.
-    pub(crate) async fn delete(&mut self, rows: Vec<Row>) -> SqlResult<()> {
-        let mut claims = Claims::default();
-        let is_referenced = self.is_referenced();
-        for row in &rows {
-            for entry in entries(&self.table, &self.rules, row, &self.env)? {
-                if entry.index == 0 {
-                    self.lose_key(&entry.key, is_referenced);
-                }
-                if self.is_claim(&entry) {
-                    claims.leave(entry);
-                } else {
-                    self.remove(&entry).await?;
-                }
-            }
-        }
-        self.claim(claims, &[]).await?;
-        self.run.transaction.count_rows(&self.table, rows.len(), -1);
-        self.children_of_deleted(&rows);
-        Ok(())
-    }
-
     /// The error for a key that exists already.
     fn duplicate(&self, entry: &Entry, row: &Row) -> SqlError {
         let Some(index) = self.table.indexes.get(entry.index) else {
@@ -369,13 +272,6 @@ impl<'r> Writer<'r> {
         let key = key_text(&self.table, &self.rules, entry.index, row, &self.env);
         error.detail(format!("Key {key} already exists."))
     }
-}
-
-fn unique_keys(entries: &[Entry]) -> impl Iterator<Item = &Bytes> {
-    entries
-        .iter()
-        .filter(|entry| entry.is_unique)
-        .map(|entry| &entry.key)
 }
 
 impl Run {

@@ -241,6 +241,25 @@ async fn entries_get_included_columns_only_with_the_cluster_version_and_a_reinde
     check_including(&raised).await;
 }
 
+#[tokio::test]
+async fn large_values_are_read_from_their_chunks() {
+    // Two chunks, and a row that has only small values.
+    let body = "repeat('ab', 131072) || 'end'";
+    if is_to_be_written("large") {
+        let cluster = FakeCluster::new();
+        let create = "CREATE TABLE t (id int PRIMARY KEY, body text, n int)";
+        rows(
+            &cluster,
+            &format!("{create}; INSERT INTO t VALUES (1, {body}, 7), (2, 'small', 8)"),
+        )
+        .await;
+        write_fixture("large", &cluster, Vec::new()).await;
+    }
+    let (cluster, _) = load("large").await;
+    let text = format!("UPDATE t SET n = n + 1; SELECT id, body = {body}, n FROM t ORDER BY id");
+    assert_eq!(rows(&cluster, &text).await, ["1|t|8", "2|f|9"]);
+}
+
 /// The rows of all views, for a session that reads dates otherwise than their author did.
 async fn view_rows(cluster: &FakeCluster) -> Vec<String> {
     let mut found = Vec::new();

@@ -74,6 +74,8 @@ pub struct Catalog {
     pub role_settings: Vec<role_settings::RoleSettings>,
     /// The statistics of the tables, likewise.
     pub statistics: BTreeMap<Oid, Arc<crate::statistics::TableStatistics>>,
+    /// What the sessions of the database are doing, likewise.
+    pub progress: Vec<meridian_sql_types::progress::Report>,
     /// The groups of objects of which the open transaction has changed all.
     pub surveys: BTreeSet<Survey>,
     objects: BTreeMap<Oid, Arc<Object>>,

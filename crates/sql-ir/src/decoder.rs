@@ -164,7 +164,10 @@ impl RowDecoder {
     }
 
     #[inline]
-    fn decode_stored(&self, bytes: &[u8], row: &mut Row) -> SqlResult<()> {
+    fn decode_stored(&self, mut bytes: &[u8], row: &mut Row) -> SqlResult<()> {
+        if row::large::has_references(bytes) {
+            bytes = row::large::small_values(bytes, |id| self.stored.iter().any(|column| column.id == id))?;
+        }
         let mut reader = row::Reader::new(bytes)?;
         let known = match reader.column() {
             Some(0) => reader.take()?.as_int().unwrap_or(0),

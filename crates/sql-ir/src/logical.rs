@@ -9,6 +9,7 @@
 //! query, or from the left input of an enclosing join. Nothing else marks correlation or LATERAL.
 
 mod modify;
+mod rules;
 mod subquery;
 mod walk;
 mod window;

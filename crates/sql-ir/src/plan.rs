@@ -161,6 +161,9 @@ pub struct TableScan {
     pub offset: Option<Expr>,
     /// For each column whether it is decoded; the others are NULL. `None`: all are.
     pub projection: Option<Box<[bool]>>,
+    /// The positions of decoded columns of which only matters whether they are NULL. Their large
+    /// values are not read.
+    pub unread: Vec<usize>,
     /// Whether the entries of a secondary index have all decoded columns, so that no row is read.
     pub is_index_only: bool,
     /// What storage nodes do for it.
@@ -186,11 +189,28 @@ impl TableScan {
             limit: Vec::new(),
             offset: None,
             projection: None,
+            unread: Vec::new(),
             is_index_only: false,
             pushdown: None,
             entries: 0.0,
             estimate: Estimate::default(),
         }
+    }
+
+    /// The same for a reader that uses the values of the columns at these positions only.
+    pub fn using(table: Arc<Table>, used: &[usize]) -> Self {
+        let unread = (0..table.columns.len()).filter(|position| !used.contains(position));
+        Self {
+            unread: unread.collect(),
+            ..Self::all(table)
+        }
+    }
+
+    /// Whether it reads the large values of the column at this position.
+    pub fn reads_large(&self, position: usize) -> bool {
+        let projection = self.projection.as_deref();
+        projection.is_none_or(|decoded| decoded.get(position) == Some(&true))
+            && !self.unread.contains(&position)
     }
 
     /// Whether it reads only a part of the index.

@@ -54,6 +54,8 @@ pub enum Needs {
     LastValues,
     /// The rows are the locks of the cluster.
     Locks,
+    /// `Catalog::progress` is filled in.
+    Progress,
 }
 
 impl Relation {

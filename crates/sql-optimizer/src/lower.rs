@@ -47,6 +47,8 @@ struct Lowering<'a> {
     /// The innermost enclosing row that each WITH query and working table depends on.
     ctes: BTreeMap<CteId, Option<usize>>,
     is_in_cte: bool,
+    /// The columns of rows to change whose values nothing uses.
+    unread: Vec<ColumnId>,
     /// Of how many trees of joins the current operator is a part.
     join_depth: usize,
 }
@@ -65,6 +67,7 @@ impl<'a> Lowering<'a> {
             live: Vec::new(),
             ctes: BTreeMap::new(),
             is_in_cte: false,
+            unread: Vec::new(),
             join_depth: 0,
         }
     }

@@ -86,8 +86,7 @@ impl Pass {
                 self.plan(second);
             }
             Plan::Modify(modify) => self.plan(&mut modify.input),
-            // Under a snapshot, the executor lays the replaced rows over those that it reads.
-            Plan::Snapshot(_) => {}
+            Plan::Snapshot(input) => self.plan(input),
             Plan::System(_) | Plan::Input | Plan::Cte(..) | Plan::Function(_) | Plan::PartialAggregate(_) => {
             }
         }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use jiff::tz::TimeZone;
 
 use crate::memory::Budget;
+use crate::progress::Progress;
 use crate::random::Random;
 use crate::roles::{Roles, SharedDirectory};
 use crate::session::SessionObjects;
@@ -83,6 +84,8 @@ pub struct Context {
     pub requests: Arc<Mutex<Vec<SettingRequest>>>,
     /// The memory of the process, for large values.
     pub memory: Arc<Budget>,
+    /// Where long statements show how far they have come.
+    pub progress: Arc<Progress>,
 }
 
 impl Context {
@@ -133,6 +136,7 @@ impl Default for Context {
             objects: Arc::default(),
             requests: Arc::default(),
             memory: Arc::default(),
+            progress: Arc::default(),
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod error;
 pub mod keywords;
 pub mod memory;
 pub mod missing;
+pub mod progress;
 pub mod random;
 pub mod roles;
 pub mod session;

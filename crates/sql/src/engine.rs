@@ -23,6 +23,7 @@
 //! | `limits` | the limits of Aurora DSQL, for tests |
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
+//! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
 //! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
@@ -55,6 +56,7 @@ mod modes;
 mod plans;
 mod point_query;
 mod portal;
+mod presence;
 mod removals;
 mod replay;
 mod retained;
@@ -150,6 +152,7 @@ pub struct Engine {
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
     admission: admission::Admission,
+    presence: presence::Presence,
     /// The jobs that were running when they were last looked at.
     jobs: Mutex<BTreeMap<Oid, Job>>,
     /// The advisory locks of all sessions.
@@ -229,6 +232,7 @@ impl Engine {
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
+            presence: presence::Presence::default(),
             jobs: Mutex::default(),
             locks: Mutex::default(),
             left_locks: Arc::default(),
@@ -283,8 +287,8 @@ impl Engine {
         locks
     }
 
-    /// Keeps the advisory locks and the leases of open sessions, and releases those of others. Must
-    /// be called every second.
+    /// Keeps the advisory locks and the leases of open sessions, releases those of others, and shows
+    /// other processes what its sessions do. Must be called every second.
     pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut result = release_left(&*self.store, &self.left_locks).await;
@@ -298,6 +302,7 @@ impl Engine {
                 result = result.and(prolonged);
             }
             result = result.and(self.transactions.keep_leases().await);
+            result = result.and(self.show_presence().await);
             result.and(self.publish_sessions().await)
         })
     }

@@ -29,6 +29,7 @@ mod keys;
 pub(crate) mod names;
 mod operators;
 mod procedures;
+mod progress;
 mod roles;
 mod sequences;
 mod session;
@@ -68,6 +69,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         jobs::RELATIONS,
         operators::RELATIONS,
         procedures::RELATIONS,
+        progress::RELATIONS,
         roles::RELATIONS,
         sequences::RELATIONS,
         session::RELATIONS,

@@ -200,7 +200,7 @@ impl Connection {
             })
         };
         if is_commit(&prepared.statement) {
-            running.await
+            self.interrupts.guard_commit(running).await
         } else {
             self.interrupts.guard(timeout_ms, running).await
         }

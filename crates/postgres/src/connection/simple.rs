@@ -26,7 +26,7 @@ impl Connection {
             }
             last = Some(self.run_statement(statement).await?);
         }
-        self.channel.session.sync().await?;
+        self.end_transaction().await?;
         Ok(last.unwrap_or_default())
     }
 
@@ -41,7 +41,7 @@ impl Connection {
         let timeout_ms = self.statement_timeout_ms();
         let running = self.channel.run(statement);
         let tag = if is_commit(statement) {
-            running.await?
+            self.interrupts.guard_commit(running).await?
         } else {
             self.interrupts.guard(timeout_ms, running).await?
         };

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::role_settings::RoleSettings;
-use meridian_sql_ir::catalog::{Database, Job};
+use meridian_sql_ir::catalog::{Database, Job, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::SystemScan;
 use meridian_sql_ir::privileges::inquiry::{Inquiry, SIGNATURES};
 use meridian_sql_ir::privileges::{Class, Protected};
+use meridian_sql_ir::store::{Begin, read_range};
 use meridian_sql_ir::system::{Needs, Relation, Scope};
+use meridian_sql_types::progress::{self, Report};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::wanted::wanted;
@@ -59,6 +61,7 @@ impl Run {
         match relation.needs {
             Needs::Nothing | Needs::LastValues => {}
             Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,
+            Needs::Progress => Arc::make_mut(&mut env.catalog).progress = self.reports(&env).await?,
             Needs::Jobs => {
                 let mut jobs = Job::load_all(&*self.txn).await?;
                 jobs.retain(|job| job.is_visible(&env.catalog, &env.context));
@@ -82,6 +85,24 @@ impl Run {
             }
         }
         Ok(rows)
+    }
+
+    /// What the sessions of this process are doing, and what other processes have stored lately.
+    async fn reports(&self, env: &Env) -> SqlResult<Vec<Report>> {
+        let begin = Begin {
+            read_only: true,
+            ..Begin::default()
+        };
+        // The snapshot of the statement may be old.
+        let (txn, start) = (self.session.store.begin(begin).await?, keys::progress());
+        let stored = read_range(&*txn, (start.clone().into(), keys::prefix_end(&start))).await;
+        txn.rollback().await;
+        let sessions = env.context.progress.sessions();
+        let others = stored?
+            .into_iter()
+            .filter(|(key, _)| !key.ends_with(&sessions.id()));
+        let others = others.filter_map(|(_, value)| progress::decode(&value, self.now()));
+        Ok(sessions.reports().into_iter().chain(others.flatten()).collect())
     }
 
     async fn databases(&self, env: &Env) -> SqlResult<Vec<Database>> {

@@ -129,8 +129,10 @@ impl Locks {
     /// write the row, so it must check their markers. Returns the range of these, if it is new.
     pub(crate) fn exclude_sharers(&self, row: &[u8], mode: LockMode, since: u64) -> Option<(Bytes, Bytes)> {
         let markers = &mut self.state().markers;
+        let mut of_tables = markers.iter().skip(MAX_MARKED_ROWS);
+        let is_covered = of_tables.any(|((start, _), _)| keys::storage(start) == keys::storage(row));
         let span = match markers.len() < MAX_MARKED_ROWS {
-            _ if mode < LockMode::ForNoKeyUpdate => return None,
+            _ if mode < LockMode::ForNoKeyUpdate || is_covered => return None,
             true => keys::share_markers(row, mode == LockMode::ForUpdate),
             false => keys::all_share_markers(keys::storage(row)?),
         };

@@ -95,7 +95,11 @@ impl HeldLocks {
         lock(&self.state).held.contains_key(wanted)
     }
 
-    /// The same, for a statement that uses the lock.
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.state).held.len()
+    }
+
+    /// Whether it holds a lock that a statement uses.
     pub(crate) fn claim(&self, wanted: &Lock) -> bool {
         lock(&self.state).claim(wanted)
     }

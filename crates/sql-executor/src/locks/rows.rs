@@ -57,6 +57,15 @@ impl<'a> Clause<'a> {
         [lock_on(key.clone(), self.lock.mode)].into_iter().chain(guard)
     }
 
+    fn escalated(&self) -> Lock {
+        table_lock(self.lock.table.storage, LockMode::Exclusive)
+    }
+
+    /// Whether the transaction has the whole table, so that all rows are free for it.
+    fn is_escalated(&self, run: &Run) -> bool {
+        run.transaction.held.claim(&self.escalated())
+    }
+
     fn intention(&self) -> Lock {
         table_lock(self.lock.table.storage, LockMode::RowShare)
     }
@@ -107,7 +116,7 @@ impl Run {
                         .map(span),
                 );
             } else if !std::mem::replace(&mut is_escalated, true) {
-                locks.push(table_lock(table.storage, LockMode::Exclusive));
+                locks.push(clause.escalated());
                 watched.push(span(keys::table_contents(table.storage)));
             }
         }
@@ -196,7 +205,10 @@ impl Run {
         let mut offered: Vec<Vec<Lock>> = Vec::new();
         for row in candidates.iter().take(wanted + SPARE_CANDIDATES) {
             let mut locks = Vec::new();
-            for clause in clauses.iter().filter(|clause| !clause.is_private) {
+            for clause in clauses
+                .iter()
+                .filter(|clause| !clause.is_private && !clause.is_escalated(self))
+            {
                 locks.extend(clause.key(row, env)?.iter().flat_map(|key| clause.locks(key)));
             }
             if locks.is_empty() && !offered.is_empty() {
@@ -255,15 +267,21 @@ impl Run {
             .collect();
         for clause in clauses.iter().filter(|_| !free.is_empty()) {
             self.keep_definition(&clause.lock.table).await?;
+            let mut fits = true;
             for row in &free {
                 if let Some(key) = clause.key(row, env)? {
                     self.transaction
                         .locks
                         .exclude_sharers(&key, clause.lock.mode, self.since());
-                    self.transaction
+                    fits &= self
+                        .transaction
                         .locks
                         .lock_row(key, clause.lock.mode, self.since());
                 }
+            }
+            if !fits && !clause.is_private {
+                let watched = vec![span(keys::table_contents(clause.lock.table.storage))];
+                self.wait_for(vec![clause.escalated()], watched, env).await?;
             }
         }
         Ok((free, newest))

@@ -11,7 +11,7 @@ use super::Search;
 use crate::foreign_keys::positions;
 use crate::rows::as_stored;
 
-pub(super) type Range = (Bytes, Bytes);
+pub(crate) type Range = (Bytes, Bytes);
 
 /// An index, and how much of it a search can use.
 pub(super) struct Access {

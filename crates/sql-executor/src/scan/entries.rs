@@ -10,6 +10,7 @@ use meridian_sql_types::memory::{Held, size};
 
 use super::spans::{Span, merged, spans};
 use crate::batches::Fetch;
+use crate::large::has_large_rows;
 use crate::rows::{missing_row, row_keys_of};
 use crate::{Output, Run};
 
@@ -25,6 +26,8 @@ const SECOND_PAGE: u64 = 32;
 pub(super) struct Reader<'a> {
     run: &'a Run,
     scan: &'a TableScan,
+    /// For the large values of rows. `None`: rows are sent as they are stored.
+    pub(super) env: Option<&'a Env>,
     for_update: bool,
     fetches_rows: bool,
     is_reverse: bool,
@@ -48,6 +51,7 @@ impl<'a> Reader<'a> {
         Self {
             run,
             scan,
+            env: None,
             for_update,
             fetches_rows: scan.fetches_rows(),
             is_reverse: scan.is_reverse,
@@ -84,7 +88,7 @@ impl<'a> Reader<'a> {
             }
         }
         self.keys(&keys).await?;
-        let is_plain = self.limit == 0 && !self.for_update && !self.run.snapshot.is_active();
+        let is_plain = self.limit == 0 && !self.for_update;
         if ranges.len() > 1 && is_plain && !self.is_reverse && ranges.is_sorted() {
             return self.ranges(&ranges).await;
         }
@@ -134,9 +138,7 @@ impl<'a> Reader<'a> {
     }
 
     async fn get(&mut self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
-        let mut values = self.run.txn.get(keys.to_vec(), self.for_update).await?;
-        self.run.snapshot.restore_values(keys, &mut values);
-        Ok(values)
+        self.run.reader().get(keys.to_vec(), self.for_update).await
     }
 
     async fn keys(&mut self, mut rest: &[Bytes]) -> SqlResult<()> {
@@ -160,7 +162,7 @@ impl<'a> Reader<'a> {
 
     async fn ranges(&mut self, ranges: &[(Bytes, Bytes)]) -> SqlResult<()> {
         for ranges in ranges.chunks(MAX_RANGES) {
-            let mut pages = self.run.txn.scan_ranges(ranges.to_vec()).await?;
+            let mut pages = self.run.reader().scan_ranges(ranges.to_vec()).await?;
             loop {
                 let page = pages.next().await?;
                 if page.is_empty() {
@@ -183,31 +185,20 @@ impl<'a> Reader<'a> {
                 reverse: is_reverse,
                 for_update: self.for_update,
             };
-            let mut pages = self.run.txn.scan(request).await?;
+            let mut pages = self.run.reader().scan(request).await?;
             let mut read = 0;
             loop {
-                let mut page = pages.next().await?;
-                let is_last = page.is_empty();
-                if is_last && self.limit > 0 && read >= self.limit {
-                    break;
+                let page = pages.next().await?;
+                match page.last() {
+                    None if self.limit > 0 && read >= self.limit => break,
+                    None => return Ok(()),
+                    // Only a request with a limit is followed by another.
+                    Some(_) if self.limit == 0 => {}
+                    Some((last, _)) if is_reverse => end = last.clone(),
+                    Some((last, _)) => start = [&last[..], &[0]].concat().into(),
                 }
                 read += u64::try_from(page.len()).unwrap_or_default();
-                // The page covers `from..to`, and `start..end` is left.
-                let (from, to) = match page.last() {
-                    None => (start.clone(), end.clone()),
-                    Some((last, _)) if is_reverse => {
-                        (last.clone(), std::mem::replace(&mut end, last.clone()))
-                    }
-                    Some((last, _)) => (
-                        std::mem::replace(&mut start, [&last[..], &[0]].concat().into()),
-                        start.clone(),
-                    ),
-                };
-                self.run.snapshot.restore_page(&mut page, &from, &to, is_reverse);
                 self.emit(page).await?;
-                if is_last {
-                    return Ok(());
-                }
             }
             self.limit = self.limit.saturating_mul(4).max(SECOND_PAGE);
         }
@@ -236,7 +227,15 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) async fn send(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
-        if !entries.is_empty() {
+        let are_rows = self.scan.index == 0 || self.fetches_rows;
+        if let Some(env) = self.env.filter(|_| are_rows && has_large_rows(&entries)) {
+            let mut stored = entries.into_iter();
+            while stored.len() > 0 {
+                let batch =
+                    Box::pin(self.run.load_batch(self.scan, &mut stored, env, &mut self.held)).await?;
+                self.out.send(batch).await;
+            }
+        } else if !entries.is_empty() {
             self.held
                 .set(entries.iter().map(|(_, value)| value.len()).sum())?;
             self.out.send(entries).await;

@@ -112,12 +112,17 @@ impl TapeWriter {
         Ok(true)
     }
 
-    pub(crate) async fn finish(mut self) -> SqlResult<Arc<Tape>> {
+    /// Ends the tape. [`Spill::flush`] must follow soon.
+    pub(crate) fn close(mut self) -> SqlResult<Arc<Tape>> {
         if !self.buffer.is_empty() {
             self.tape.append(self.buffer.into())?;
         }
-        self.tape.spill.flush().await?;
         Ok(Arc::new(self.tape))
+    }
+
+    pub(crate) async fn finish(self) -> SqlResult<Arc<Tape>> {
+        let tape = self.close()?;
+        tape.spill.flush().await.map(|()| tape)
     }
 }
 

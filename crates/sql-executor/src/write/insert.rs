@@ -7,11 +7,16 @@ use futures::future::try_join;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict};
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::size;
+use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::limits::MAX_KEY_BYTES;
 
 use super::Writer;
-use crate::rows::{Entry, decode, entries, missing_row, row_key_of};
+use crate::batches::Fetch;
+use crate::check_entry;
+use crate::chunks::CHUNK_BYTES;
+use crate::rows::{Entry, entries, missing_row, row_key_of};
+use crate::spill::{KeySet, Probe};
 
 /// What the unique keys of the rows to insert hold, including the writes so far.
 type Holders = HashMap<Bytes, Option<Bytes>>;
@@ -30,8 +35,13 @@ impl Writer<'_> {
             if invalid.is_err() {
                 break;
             }
-            held.add(size::written_row(row))?;
+            held.add(size::stored_row(row))?;
             let entries = entries(&self.table, &self.rules, row, &self.env)?;
+            // The row itself has not lost its large values yet.
+            let mut checked = entries
+                .iter()
+                .filter(|entry| entry.index > 0 || entry.key.len() > MAX_KEY_BYTES);
+            checked.try_for_each(|entry| check_entry(&self.table, entry))?;
             keys.extend(
                 entries
                     .iter()
@@ -54,45 +64,90 @@ impl Writer<'_> {
             self.checks.extend(unmet);
         }
         let update = conflict.and_then(|conflict| conflict.update.as_ref());
-        let mut written = Vec::new();
+        if update.is_some() && rows.len() > 1 {
+            Box::pin(self.read_conflicting(&rows, &prepared, conflict, &mut holders, &mut held)).await?;
+        }
+        let (mut written, mut inserted, mut is_stale) = (Vec::with_capacity(rows.len()), 0, false);
         for (row, entries) in rows.into_iter().zip(prepared) {
-            if update.is_some() {
-                // A subquery of DO UPDATE may have started a WITH query that writes these keys.
-                let stale = entries
-                    .iter()
-                    .map(|entry| &entry.key)
-                    .filter(|key| self.run.snapshot.has_written(key))
-                    .cloned()
-                    .collect();
-                self.read_holders(stale, &mut holders).await?;
+            if is_stale {
+                holders.clear();
+                let unique = entries.iter().filter(|entry| entry.is_unique);
+                self.read_holders(unique.map(|entry| entry.key.clone()).collect(), &mut holders)
+                    .await?;
             }
             match (self.conflicting_row(&row, &entries, conflict, &holders)?, update) {
                 (None, _) => {
-                    for entry in entries {
-                        if entry.is_unique {
-                            holders.insert(entry.key.clone(), Some(entry.value.clone()));
-                        }
-                        if entry.index == 0 && update.is_some() {
-                            self.upserted.insert(entry.key.clone());
-                        }
-                        self.put(entry, None).await?;
-                    }
-                    self.run.transaction.count_rows(&self.table, 1, 1);
+                    self.add_row(entries, update.is_some(), &mut holders).await?;
+                    inserted += 1;
                     if conflict.is_some() {
                         self.check_parents(None, &row);
                     }
                     written.push(row);
                 }
                 (Some(key), Some(update)) => {
-                    if let Some(new) = Box::pin(self.update_existing(key, row, update, &mut holders)).await? {
-                        held.add(size::written_row(&new))?;
+                    let existing = self.update_existing(key, row, update, &mut holders, &mut is_stale);
+                    if let Some(new) = Box::pin(existing).await? {
+                        held.add(size::owned_row(&new))?;
                         written.push(new);
                     }
                 }
                 (Some(_), None) => {}
             }
         }
+        self.count_rows(inserted, 1);
+        self.end_chunk().await?;
         invalid.map(|()| written)
+    }
+
+    /// Writes the entries of a new row.
+    async fn add_row(
+        &mut self,
+        entries: Vec<Entry>,
+        is_upsert: bool,
+        holders: &mut Holders,
+    ) -> SqlResult<()> {
+        for mut entry in entries {
+            if entry.index == 0 {
+                entry.value = self.run.store_row(&self.table, entry.value, &self.env).await?;
+                if is_upsert {
+                    self.note_upserted(&entry.key)?;
+                }
+            }
+            if entry.is_unique {
+                holders.insert(entry.key.clone(), Some(entry.value.clone()));
+            }
+            self.put(entry, true).await?;
+        }
+        Ok(())
+    }
+
+    fn note_upserted(&mut self, key: &Bytes) -> SqlResult<()> {
+        let new = || Box::new(KeySet::new(self.run, &self.env));
+        self.upserted.get_or_insert_with(new).add(key)
+    }
+
+    /// Reads the rows that DO UPDATE finds through secondary indexes, many at once.
+    async fn read_conflicting(
+        &self,
+        rows: &[Row],
+        prepared: &[Vec<Entry>],
+        conflict: Option<&OnConflict>,
+        holders: &mut Holders,
+        held: &mut Held,
+    ) -> SqlResult<()> {
+        // An error is raised when its row has its turn.
+        let found = rows.iter().zip(prepared);
+        let found =
+            found.filter_map(|(row, entries)| self.conflicting_row(row, entries, conflict, holders).ok()?);
+        let keys: Vec<Bytes> = found.filter(|key| !holders.contains_key(key)).collect();
+        let (mut rest, mut fetch, limit) = (keys.as_slice(), Fetch::new(), held.bytes() + 4 * CHUNK_BYTES);
+        while let Some(keys) = fetch.next(&mut rest).filter(|_| held.bytes() < limit) {
+            let found = self.run.txn.get(keys.to_vec(), false).await?;
+            fetch.learn(found.iter().flatten());
+            held.add(found.iter().flatten().map(Bytes::len).sum())?;
+            holders.extend(keys.iter().cloned().zip(found));
+        }
+        Ok(())
     }
 
     async fn read_holders(&self, keys: Vec<Bytes>, holders: &mut Holders) -> SqlResult<()> {
@@ -130,16 +185,22 @@ impl Writer<'_> {
         }
     }
 
-    /// DO UPDATE for one row.
+    /// DO UPDATE for one row. Sets `is_stale` if a subquery has started a WITH query, which may
+    /// have written the keys of `holders`.
     async fn update_existing(
         &mut self,
         key: Bytes,
         excluded: Row,
         update: &ConflictUpdate,
         holders: &mut Holders,
+        is_stale: &mut bool,
     ) -> SqlResult<Option<Row>> {
         let run = self.run;
-        if self.upserted.contains(&key) || run.snapshot.has_written(&key) {
+        let upserted = self
+            .upserted
+            .as_ref()
+            .map_or(Probe::Known(false), |keys| keys.probe(&key));
+        if upserted.finds(&key).await? || run.snapshot.has_written(&key).await? {
             let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
             return Err(SqlError::new(state::CARDINALITY_VIOLATION, message)
                 .hint("Insert at most one row for each value of the unique key."));
@@ -147,36 +208,58 @@ impl Writer<'_> {
         // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
         let mode = meridian_types::LockMode::ForNoKeyUpdate;
         run.transaction.locks.lock_row(key.clone(), mode, run.since());
-        run.change_row(&key, mode);
-        let stored = run.txn.get(vec![key.clone()], false).await?.pop().flatten();
-        let old = decode(
-            &self.table,
-            &stored.ok_or_else(|| missing_row(&self.table))?,
-            &self.env.catalog,
-        )?;
+        let stored = match holders.get(&key) {
+            Some(Some(stored)) => stored.clone(),
+            _ => {
+                let found = run.txn.get(vec![key.clone()], false).await?.pop().flatten();
+                found.ok_or_else(|| missing_row(&self.table))?
+            }
+        };
+        let is_needed = |position| !update.unread.contains(&position);
+        let old = run
+            .read_row(&*run.txn, &self.table, stored, &is_needed, &self.env)
+            .await?;
+        let writes = run.snapshot.writes();
+        let new = self.updated(&old, excluded, update).await?;
+        *is_stale |= run.snapshot.writes() != writes;
+        let Some(new) = new else {
+            run.change_row(&key, mode);
+            return Ok(None);
+        };
+        // A WITH query that these expressions have started was first.
+        if run.snapshot.has_written(&key).await? {
+            return Ok(None);
+        }
+        let assigned: Vec<usize> = update.set.iter().map(|(position, _)| *position).collect();
+        let (new_key, indexes, mut claimed) = (self.key(&new)?, self.changed_indexes(&assigned), Vec::new());
+        for (row, key, is_new) in [(&old, &key, false), (&new, &new_key, true)] {
+            // No row is updated twice, so its value does not matter.
+            holders.insert(key.clone(), is_new.then(Bytes::new));
+            for index in &indexes {
+                if let Some(entry) = self.entry(*index, key, row)? {
+                    claimed.extend(self.is_claim(&entry).then(|| entry.key.clone()));
+                    holders.insert(entry.key, is_new.then_some(entry.value));
+                }
+            }
+        }
+        self.note_upserted(&new_key)?;
+        let change = [(old, new)];
+        self.update(&change, &assigned, false).await?;
+        self.read_holders(claimed, holders).await?;
+        let [(_, new)] = change;
+        Ok(Some(new))
+    }
+
+    /// The row that DO UPDATE makes of an existing one. `None`: its condition does not hold.
+    async fn updated(&self, old: &Row, excluded: Row, update: &ConflictUpdate) -> SqlResult<Option<Row>> {
         let mut both: Row = old.iter().cloned().chain(excluded).collect();
         if let Some(filter) = &update.filter
-            && !run.holds(filter, &both, &self.env).await?
+            && !self.run.holds(filter, &both, &self.env).await?
         {
             return Ok(None);
         }
-        let shared = run.eval_all(&update.shared, &both, &self.env).await?;
+        let shared = self.run.eval_all(&update.shared, &both, &self.env).await?;
         both.extend(shared);
-        let new = self.assigned(&both, &update.set).await?;
-        // A WITH query that these expressions have started was first.
-        if run.snapshot.has_written(&key) {
-            return Ok(None);
-        }
-        let mut claimed = Vec::new();
-        for (row, is_new) in [(&old, false), (&new, true)] {
-            for entry in entries(&self.table, &self.rules, row, &self.env)? {
-                claimed.extend(self.is_claim(&entry).then(|| entry.key.clone()));
-                holders.insert(entry.key, is_new.then_some(entry.value));
-            }
-        }
-        self.upserted.insert(self.key(&new)?);
-        self.update(vec![(old, new.clone())]).await?;
-        self.read_holders(claimed, holders).await?;
-        Ok(Some(new))
+        self.assigned(&both, &update.set).await.map(Some)
     }
 }

@@ -51,6 +51,29 @@ async fn errors_show_a_writer_only_the_values_that_it_gave() {
 }
 
 #[tokio::test]
+async fn the_details_of_progress_are_for_the_same_user() {
+    let cluster = Cluster::new();
+    let (node, owner) = with_table(&cluster).await;
+    let (writer, admin) = (open(&node, "writer").await, open(&node, "admin").await);
+    let shown = "select usename, command, relname from sys.progress";
+    let watch = async {
+        while !admin.run(shown).await.contains("INSERT") {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let seen = owner.run(shown).await;
+        assert!(
+            seen.contains("writer") && !seen.contains("INSERT") && !seen.contains("pay"),
+            "{seen}"
+        );
+        assert!(open(&node, "writer").await.run(shown).await.contains("pay"));
+    };
+    tokio::select! {
+        ended = writer.run("insert into pay select 1, 1, pg_sleep(600)::text") => panic!("{ended}"),
+        () = watch => {}
+    }
+}
+
+#[tokio::test]
 async fn jobs_are_for_the_owner_of_their_table() {
     let cluster = Cluster::new();
     let (node, owner) = with_table(&cluster).await;

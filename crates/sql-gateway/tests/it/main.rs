@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod blocks;
+mod chunks;
 mod commits;
 mod concurrent_ddl;
 mod copy;
@@ -11,12 +12,14 @@ mod dialects;
 mod drivers;
 mod dsql;
 mod explain;
+mod large_values;
 mod limits;
 mod locks;
 mod migrations;
 mod nodes;
 mod ordered_sequences;
 mod orphans;
+mod progress;
 mod round_trips;
 mod row_locks;
 mod sequences;

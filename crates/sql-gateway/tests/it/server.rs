@@ -1,9 +1,12 @@
 //! A server over a store in memory, and clients of it.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
@@ -45,6 +48,13 @@ impl Server {
             cluster,
             shutdown,
         }
+    }
+
+    /// Fails unless indexes and chunks match their rows.
+    pub async fn verify(&self) {
+        let store = ClientStore::new(self.cluster.client_with(Builder::default().changes_tables()));
+        let engine = Engine::new(Arc::new(store), Arc::new(|| 0), Options::default());
+        assert_eq!(engine.verify().await.unwrap(), [""; 0]);
     }
 
     pub async fn connect(&self) -> Client {

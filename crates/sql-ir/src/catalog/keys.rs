@@ -28,12 +28,15 @@
 //! PREFIX 'l' kind number 'u'              until when 'h' holds it, unless that is prolonged
 //! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
 //! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
+//! PREFIX 'l' 3 process                    the progress of its long statements
+//! PREFIX 'l' 4 schema                     changes while the session with this temporary schema lives
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
 //! PREFIX 't' storage 0 'g' row            a guard key: deleted with the row, or when its key columns change
 //! PREFIX 't' storage 0 's' row kind marker  deleted by holders of shared row locks, so that exclusive ones notice them
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
+//! PREFIX 't' storage 0xfffffffe id number a chunk of a large value, whose id has 16 bytes
 //! PREFIX 't' storage 0xffffffff 'd'       statistics: the distributions of values in a sample
 //! PREFIX 't' storage 0xffffffff 's'       statistics: the size of the table then, and the changes since
 //! ```
@@ -262,6 +265,21 @@ pub fn sessions() -> Vec<u8> {
     [PREFIX, b"l\x02"].concat()
 }
 
+/// The beginning of the keys under which processes show their progress.
+pub fn progress() -> Vec<u8> {
+    [PREFIX, b"l\x03"].concat()
+}
+
+/// The beginning of the heartbeats of sessions with temporary tables.
+pub fn heartbeats() -> Vec<u8> {
+    [PREFIX, b"l\x04"].concat()
+}
+
+/// The heartbeat of the session with this temporary schema.
+pub fn heartbeat(schema: Oid) -> Bytes {
+    [&heartbeats()[..], &schema.0.to_be_bytes()].concat().into()
+}
+
 /// Whether the key belongs to an advisory lock.
 pub fn is_advisory(key: &[u8]) -> bool {
     key.strip_prefix(PREFIX)
@@ -344,6 +362,17 @@ pub fn entries(storage: u32, index: u32) -> (Bytes, Bytes) {
     let start = self::index(storage, index);
     let end = prefix_end(&start);
     (start.into(), end)
+}
+
+/// The place of large values among the indexes of a table. No index gets this number.
+pub const LARGE_VALUES: u32 = u32::MAX - 1;
+
+/// A chunk of a large value.
+pub fn chunk(storage: u32, id: &[u8; 16], number: u32) -> Bytes {
+    let mut key = index(storage, LARGE_VALUES);
+    key.put_slice(id);
+    key.put_u32(number);
+    key.into()
 }
 
 /// A key that holders of a weak lock on the table delete. No index has the number 0.

@@ -56,4 +56,6 @@ pub struct ConflictUpdate {
     pub shared: Vec<Expr>,
     /// The positions of the changed columns, with their values.
     pub set: Vec<(usize, Expr)>,
+    /// The positions of the existing row's columns whose large values are not needed.
+    pub unread: Vec<usize>,
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::memory::Budget;
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::groups::Groups;
 use super::node::{MAX_NESTING, Reader, is_combinable, is_long_number};
@@ -164,6 +164,9 @@ fn read_call(call: Aggregate, reader: &mut Reader) -> Option<AggregateCall> {
 impl Projection {
     #[inline]
     fn append(&self, key: &[u8], value: &[u8], out: &mut Vec<u8>) -> SqlResult<()> {
+        if matches!(self, Self::Row) && row::large::has_references(value) {
+            return Err(SqlError::internal("only the executor reads large values"));
+        }
         let key = if matches!(self, Self::Entry) { key } else { &[] };
         append_entry(out, key, |out| match self {
             Self::Columns(ids) => row::copy_columns(value, ids, out),

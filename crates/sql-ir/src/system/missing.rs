@@ -6,7 +6,7 @@ const IN_PG_CATALOG: &str = "\
     pg_backend_memory_contexts pg_config pg_file_settings pg_hba_file_rules pg_ident_file_mappings \
     pg_replication_origin pg_replication_origin_status pg_shmem_allocations pg_stat_archiver \
     pg_stat_bgwriter pg_stat_database_conflicts pg_stat_gssapi pg_stat_progress_analyze \
-    pg_stat_progress_basebackup pg_stat_progress_cluster pg_stat_progress_copy \
+    pg_stat_progress_basebackup pg_stat_progress_cluster \
     pg_stat_progress_vacuum pg_stat_recovery_prefetch pg_stat_replication_slots pg_stat_slru \
     pg_stat_ssl pg_stat_subscription pg_stat_subscription_stats pg_stat_sys_indexes \
     pg_stat_sys_tables pg_stat_user_functions pg_stat_wal pg_stat_wal_receiver \

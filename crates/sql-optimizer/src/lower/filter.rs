@@ -136,6 +136,8 @@ impl Lowering<'_> {
         let tested: Vec<ColumnId> = conditions.iter().flat_map(free_columns).collect();
         let is_read = |id| needed.contains(id) || tested.contains(id);
         scan.projection = (!columns.iter().all(is_read)).then(|| columns.iter().map(is_read).collect());
+        let unread = (0..).zip(columns).filter(|(_, id)| self.unread.contains(id));
+        scan.unread = unread.map(|(position, _)| position).collect();
         Ok((scan, conditions))
     }
 }
@@ -209,6 +211,7 @@ fn index_or_hash(scan: TableScan, table_rows: impl FnOnce() -> f64) -> Plan {
     };
     let mut whole = TableScan::all(scan.table.clone());
     whole.entries = table_rows();
+    whole.unread.clone_from(&scan.unread);
     whole.estimate = Estimate {
         rows: whole.entries,
         cost: cost::ROUND_TRIP + whole.entries * cost::ENTRY,

@@ -1,5 +1,6 @@
 //! Lowers INSERT, UPDATE and DELETE.
 
+use meridian_sql_ir::expr::Kind;
 use meridian_sql_ir::logical::{self, ColumnId, Plan as Logical};
 use meridian_sql_ir::plan::{ConflictUpdate, Modify, OnConflict, Operation, Plan};
 use meridian_sql_types::SqlResult;
@@ -9,7 +10,8 @@ use super::{Lowered, Lowering};
 use crate::properties::{contains, has_subquery};
 
 impl Lowering<'_> {
-    pub(super) fn modify(&mut self, modify: logical::Modify, above: usize) -> SqlResult<Lowered> {
+    pub(super) fn modify(&mut self, mut modify: logical::Modify, above: usize) -> SqlResult<Lowered> {
+        let unread = self.unread_columns(&mut modify);
         let logical::Modify {
             table,
             rules,
@@ -27,21 +29,25 @@ impl Lowering<'_> {
             logical::Operation::Insert { mut values, conflict } => {
                 let input = self.plan(input)?;
                 self.exprs(&mut values, &input.columns)?;
-                let conflict = conflict.map(|conflict| self.on_conflict(conflict)).transpose()?;
+                let conflict = conflict
+                    .map(|conflict| self.on_conflict(conflict, unread))
+                    .transpose()?;
                 (
                     projection(input.plan, input.columns.len(), values),
                     Operation::Insert(conflict),
                 )
             }
             logical::Operation::Update { old, mut set } => {
+                self.unread.extend(unread.iter().filter_map(|at| old.get(*at)));
                 let input = self.old_rows(input, old, above, &mut columns)?;
                 self.exprs(set.iter_mut().map(|(_, value)| value), &input.columns)?;
                 (input.plan, Operation::Update(set))
             }
-            logical::Operation::Delete { old } => (
-                self.old_rows(input, old, above, &mut columns)?.plan,
-                Operation::Delete,
-            ),
+            logical::Operation::Delete { old } => {
+                self.unread.extend(unread.iter().filter_map(|at| old.get(*at)));
+                let input = self.old_rows(input, old, above, &mut columns)?;
+                (input.plan, Operation::Delete)
+            }
         };
         let others = columns.len().saturating_sub(table.columns.len());
         let modify = Modify {
@@ -55,6 +61,41 @@ impl Lowering<'_> {
             sets_tag: !self.is_in_cte,
         };
         Ok(Lowered::new(Plan::Modify(Box::new(modify)), columns))
+    }
+
+    /// The positions of the columns of a changed row that neither the statement nor a rule of the
+    /// table uses.
+    fn unread_columns(&self, modify: &mut logical::Modify) -> Vec<usize> {
+        let (old, set) = match &modify.operation {
+            logical::Operation::Update { old, set } => (old, Some(set)),
+            logical::Operation::Delete { old } => (old, None),
+            logical::Operation::Insert { conflict, .. } => {
+                match conflict.as_ref().and_then(|conflict| conflict.update.as_ref()) {
+                    Some(update) => (&update.existing, Some(&update.set)),
+                    None => return Vec::new(),
+                }
+            }
+        };
+        let assigned: Option<Vec<usize>> = set.map(|set| set.iter().map(|(at, _)| *at).collect());
+        let needed = modify.rules.needed_columns(&modify.table, assigned.as_deref());
+        // The expressions of this operator and of those above it are live already.
+        let mut used = self.live.clone();
+        modify.input.visit_exprs(&mut |node| {
+            if let Kind::Var(id) = node.kind {
+                used.push(id);
+            }
+        });
+        modify
+            .input
+            .transform(&mut |plan| plan.listed_mut(&mut |id| used.push(*id)));
+        let is_returned = |at: usize| {
+            let is_replaced = assigned.as_ref().is_some_and(|assigned| assigned.contains(&at));
+            !is_replaced && modify.columns.get(at).is_some_and(|id| used.contains(id))
+        };
+        let unread = (0..).zip(old);
+        let unread =
+            unread.filter(|(at, id)| !(needed.contains(at) || used.contains(id) || is_returned(*at)));
+        unread.map(|(at, _)| at).collect()
     }
 
     /// The input of UPDATE or DELETE: the old row, what RETURNING uses, and what SET uses. The
@@ -82,7 +123,7 @@ impl Lowering<'_> {
         Ok(Lowered::new(input.arrange(&columns)?, columns))
     }
 
-    fn on_conflict(&mut self, conflict: logical::OnConflict) -> SqlResult<OnConflict> {
+    fn on_conflict(&mut self, conflict: logical::OnConflict, unread: Vec<usize>) -> SqlResult<OnConflict> {
         let logical::OnConflict { indexes, update } = conflict;
         let Some(update) = update else {
             return Ok(OnConflict {
@@ -105,13 +146,18 @@ impl Lowering<'_> {
         )?;
         Ok(OnConflict {
             indexes,
-            update: Some(ConflictUpdate { filter, shared, set }),
+            update: Some(ConflictUpdate {
+                filter,
+                shared,
+                set,
+                unread,
+            }),
         })
     }
 }
 
-/// Whether a statement may read a table after it has begun to write. A plain one does not: it
-/// reads its whole input, and evaluates SET, first.
+/// Whether a statement may read a table after it has begun to write. A plain one does only if
+/// it is large, which the executor finds out.
 pub(super) fn reads_after_writing(plan: &Logical) -> bool {
     let is_modify = |plan: &Logical| matches!(plan, Logical::Modify(_));
     let (mut plan, mut reads_later) = (plan, false);

@@ -25,6 +25,7 @@
 //! | 24 | record | length; elements |
 //! | 25 | inet, cidr | length; the length of the mask, the bytes of the address |
 //! | 26 | opaque types | length; unsigned type, the bytes |
+//! | 27 | the row's [`large`] values, only at its beginning | length; see there |
 //!
 //! Unsigned integers, lengths among them, have seven bits in each byte, the lowest first, and the
 //! highest bit marks that another one follows. Signed ones are mapped to them: 0, -1, 1, -2, … An
@@ -35,6 +36,7 @@
 
 mod integer;
 mod json;
+pub mod large;
 
 use std::sync::Arc;
 
@@ -87,7 +89,10 @@ pub fn decode_columns(bytes: &[u8], is_wanted: impl Fn(u32) -> bool) -> SqlResul
 
 /// Appends a row with only the columns that have these ascending ids, without decoding them.
 #[inline]
-pub fn copy_columns(bytes: &[u8], ids: &[u32], out: &mut Vec<u8>) -> SqlResult<()> {
+pub fn copy_columns(mut bytes: &[u8], ids: &[u32], out: &mut Vec<u8>) -> SqlResult<()> {
+    if large::has_references(bytes) {
+        bytes = large::small_values(bytes, |id| ids.contains(&id))?;
+    }
     let (mut reader, mut previous) = (Reader::new(bytes)?, 0u32);
     for id in ids {
         reader.skip_to(*id)?;

@@ -107,6 +107,16 @@ pub fn written_row(row: &[Datum]) -> usize {
         .fold(0, usize::saturating_add)
 }
 
+/// About the most that a row takes in a table, where binary values are not longer than in memory.
+pub fn stored_row(row: &[Datum]) -> usize {
+    let stored = |value: &Datum| match value {
+        Datum::Bytea(bytes) => bytes.len(),
+        Datum::Jsonb(_) | Datum::Array(_) => heap(value),
+        value => written(value, 0),
+    };
+    row.iter().map(stored).fold(0, usize::saturating_add)
+}
+
 /// What a function with a result of this type may allocate for an argument. Functions whose results
 /// can be much larger than their arguments, such as `repeat`, count more themselves.
 #[inline]

@@ -45,6 +45,7 @@ pub(super) struct Mark {
     /// How many checks waited. While a savepoint is open, none is removed.
     deferred: usize,
     rechecks: usize,
+    written: [u64; 2],
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
     samples: super::statistics::OwnSamples,
@@ -59,6 +60,7 @@ impl TransactionState {
             locks: self.scope.locks.mark(),
             deferred: lock(&self.scope.deferred).len(),
             rechecks: lock(&self.scope.rechecks).len(),
+            written: self.scope.written.mark(),
             dropped_on_commit: self.dropped_on_commit.len(),
             samples: self.statistics.own_samples(),
         })
@@ -85,6 +87,7 @@ impl TransactionState {
         self.dropped_on_commit.truncate(mark.dropped_on_commit);
         lock(&self.scope.deferred).truncate(mark.deferred);
         lock(&self.scope.rechecks).truncate(mark.rechecks);
+        self.scope.written.return_to(mark.written);
         // Their checks may be undone, so the next statement adds them again.
         lock(&self.scope.kept_tables).clear();
         lock(&self.scope.additions).clear();

@@ -83,6 +83,8 @@ pub struct EngineSession {
     pub(super) lost: Option<Lost>,
     /// See [`Session::commit_flag`].
     pub(super) is_committing: Arc<AtomicBool>,
+    /// A commit has begun. If it is cancelled, the transaction is rolled back.
+    is_ending: bool,
     /// The indexes that the running statement builds.
     pub(super) building: Vec<Oid>,
     pub(super) locks: Arc<SessionLocks>,
@@ -135,6 +137,7 @@ impl EngineSession {
             sequences: Arc::default(),
             lost: None,
             is_committing: Arc::default(),
+            is_ending: false,
             building: Vec::new(),
             plans: HashMap::new(),
             is_alone: false,
@@ -276,7 +279,7 @@ impl EngineSession {
         if let Some(portal) = self.reading.take() {
             self.portals.remove(&portal.0);
         }
-        if self.status == TransactionStatus::Idle {
+        if self.status == TransactionStatus::Idle || self.is_ending {
             return self.abandon();
         }
         self.status = TransactionStatus::Failed;
@@ -314,7 +317,7 @@ impl EngineSession {
         self.context.take_requests();
         self.pending_locks.clear();
         self.held = None;
-        self.is_autocommit = false;
+        (self.is_autocommit, self.is_ending) = (false, false);
         self.reset_modes();
         self.has_begun = false;
         self.has_snapshot = false;
@@ -325,6 +328,7 @@ impl EngineSession {
 
     /// Commits.
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
+        self.is_ending = true;
         let committed = async {
             self.before_commit().await?;
             match self.open.is_some() {
@@ -344,6 +348,7 @@ impl EngineSession {
 
     /// Does what must precede the first attempt to commit.
     pub(super) async fn before_commit(&mut self) -> SqlResult<()> {
+        self.check_age()?;
         // Rows that were not read to their end cannot be compared later.
         let has_unread = self.portals.values().any(|portal| portal.step.is_some());
         self.portals.clear();

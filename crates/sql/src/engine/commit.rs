@@ -204,6 +204,7 @@ impl EngineSession {
             return Ok(None);
         };
         open.savepoints.clear();
+        let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let waiting = Waiting::of(&self.context);
         open.workspace.begin_commit(CommitSettings {
             catalog: Some(open.before.clone()),

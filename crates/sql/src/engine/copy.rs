@@ -17,8 +17,9 @@ use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::error::state;
+use meridian_sql_types::progress::{Activity, Shown};
 use meridian_sql_types::session::{CopyFormat, Execution, Portal, Prepared};
-use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use self::format::{Columns, Format, FormatKind};
 pub(super) use self::input::CopyIn;
@@ -95,6 +96,17 @@ fn table_query(
     ))
 }
 
+/// Shows a COPY to other sessions.
+fn show(frame: &Frame, command: &'static str, table: Oid, phase: &'static str) -> Option<Shown> {
+    frame.env.context.progress.begin(Activity {
+        command: command.into(),
+        table,
+        phase: phase.into(),
+        began: frame.env.context.statement_time,
+        ..Activity::default()
+    })
+}
+
 fn has_into(query: &ast::Query) -> bool {
     matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some())
 }
@@ -161,13 +173,17 @@ impl EngineSession {
             }
             CopySource::Table { name, columns } => {
                 let (query, known) = table_query(&frame, name, columns)?;
-                self.copy_to(&frame, Plannable::Query(&query), &known, options)
+                let table = frame.binder("").table(name).map_or(Oid(0), |table| table.oid);
+                self.copy_to(&frame, Plannable::Query(&query), (table, &known), options)
                     .await
             }
             CopySource::Query(ast::Dml::Query(query)) if has_into(query) => {
                 Err(SqlError::unsupported("COPY (SELECT INTO)"))
             }
-            CopySource::Query(dml) => self.copy_to(&frame, Plannable::Dml(dml), &[], options).await,
+            CopySource::Query(dml) => {
+                self.copy_to(&frame, Plannable::Dml(dml), (Oid(0), &[]), options)
+                    .await
+            }
         }
     }
 
@@ -186,12 +202,12 @@ impl EngineSession {
         self.restarts(start).await
     }
 
-    /// `known`: all columns of the table.
+    /// `known`: all columns of the table, which is 0 for a query.
     async fn copy_to(
         &mut self,
         frame: &Frame,
         body: Plannable<'_>,
-        known: &[String],
+        (table, known): (Oid, &[String]),
         options: &[ast::Parameter],
     ) -> SqlResult<Execution> {
         let is_binary = options
@@ -233,6 +249,7 @@ impl EngineSession {
                 rows,
                 count: 0,
                 has_begun: false,
+                _shown: show(frame, "COPY TO", table, "sending"),
             },
         );
         Ok(Execution::CopyOut(
@@ -276,6 +293,7 @@ impl EngineSession {
         let open = self.transaction().await?;
         let refusal = check_freeze(open, &table).err().filter(|_| format.freeze);
         let was_replayable = std::mem::replace(&mut open.is_replayable, false);
+        let shown = show(&frame, "COPY FROM", table.oid, "writing");
         let target = CopyTable {
             table,
             positions,
@@ -298,6 +316,8 @@ impl EngineSession {
             has_begun: false,
             has_ended: false,
             refusal,
+            has_filter: filter.is_some(),
+            _shown: shown,
             plan: target.plan(&frame)?,
             target: Some(target),
             bulk_load: None,
@@ -373,10 +393,7 @@ impl EngineSession {
         };
         let copy = self.copy.take().ok_or_else(no_copy)?;
         read?;
-        copy.frame
-            .run
-            .check(copy.frame.run.end_postponing(), &copy.frame.env)
-            .await?;
+        copy.frame.run.end_postponing(&copy.frame.env).await?;
         self.lock_writes(&copy.frame).await?;
         self.keep_loaded(&copy).await?;
         self.apply_requested_settings()?;

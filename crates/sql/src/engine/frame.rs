@@ -240,7 +240,7 @@ impl Frame {
         // All rows are written and locked before the first one is returned, however many the client
         // reads. The statement can run again until then.
         let rows = if properties.writes || properties.locks && self.run.locking.snapshot.is_some() {
-            self.run.buffered(rows).await?
+            self.run.buffered(rows, &self.env).await?
         } else {
             rows
         };

@@ -55,17 +55,29 @@ impl EngineSession {
             return Ok(());
         }
         check(tree)?;
-        self.admit(Done::by(tree))
+        // A transaction that is too old can still end.
+        if !matches!(
+            tree,
+            Tree::Transaction(Transaction::Commit { .. } | Transaction::Rollback { .. })
+        ) {
+            self.check_age()?;
+        }
+        self.done = follow(self.done, Done::by(tree))?;
+        Ok(())
     }
 
-    /// Adds a statement to the transaction, if DSQL allows it there.
-    fn admit(&mut self, next: Done) -> SqlResult<()> {
-        if self.open.is_some() && self.context.statement_time - self.context.transaction_time > AGE_MICROS {
-            let what = "the transaction is older than 300 s, the limit of Aurora DSQL";
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
+    /// Refuses a statement or the commit of a transaction that is too old for DSQL.
+    pub(super) fn check_age(&self) -> SqlResult<()> {
+        if self.open.is_none()
+            || !self.has_limits()
+            || (self.engine.clock)() - self.context.transaction_time <= AGE_MICROS
+        {
+            return Ok(());
         }
-        self.done = follow(self.done, next)?;
-        Ok(())
+        let what = "the transaction is older than 300 s, the limit of Aurora DSQL";
+        Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint(
+            "Divide its work among several transactions. SET meridian.limits = 'default' lifts the limit.",
+        ))
     }
 }
 

@@ -88,7 +88,7 @@ impl EngineSession {
         let Some(mut found) = self.engine.store.read(wanted).await? else {
             return Ok(None);
         };
-        if !is_current(&env.catalog, found.pop().flatten().as_ref()) {
+        if !is_current(&env.catalog, found.pop().flatten().as_ref()) || point::needs_large(&plan, &found) {
             return Ok(None);
         }
         let wanted = || point::keys(&plan, &env).ok().flatten().unwrap_or_default();

@@ -11,6 +11,7 @@ use meridian_sql_types::session::{Batch, Execution, Portal};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
+use super::frame::Frame;
 use super::replay::Checksum;
 use super::statement::Command;
 
@@ -96,17 +97,12 @@ fn sending_bytes(rows: &[Vec<Datum>]) -> usize {
 
 /// The same rows, once it is known that there is memory to send each. A statement that is committed
 /// must not fail afterwards.
-pub(super) async fn sendable(mut rows: Rows<'static>, run: &Run) -> SqlResult<Rows<'static>> {
-    let (mut all, mut held) = (Vec::new(), run.memory.hold());
-    while let Some(batch) = rows.try_next().await? {
-        held.add_rows(&batch)?;
-        run.memory.hold().set(sending_bytes(&batch))?;
-        all.extend(batch);
-    }
-    Ok(produce(move |mut out| async move {
-        out.send_held(all, &mut held).await;
-        Ok(())
-    }))
+pub(super) async fn sendable(rows: Rows<'static>, frame: &Frame) -> SqlResult<Rows<'static>> {
+    let checked = rows.map(|batch| {
+        let batch = batch?;
+        frame.run.memory.hold().set(sending_bytes(&batch)).map(|()| batch)
+    });
+    frame.run.buffered(checked.boxed(), &frame.env).await
 }
 
 impl EngineSession {
@@ -133,7 +129,7 @@ impl EngineSession {
 
     /// Reads what clients have not asked for yet, because the transaction is about to change
     /// something: the rows are those before the change. The part of a result that does not fit into
-    /// memory is read later.
+    /// memory is read later, from a frozen view.
     pub(super) async fn read_ahead(&mut self) {
         let limit = READ_AHEAD_BYTES.min(self.engine.options.memory / 4 * 3);
         let held = self.portals.values().filter_map(|open| open.held.as_ref());
@@ -159,6 +155,9 @@ impl EngineSession {
                     // It belongs to the rows that are asked for later.
                     Err(error) => open.failure = Some(error),
                 }
+            }
+            if let Some(run) = open.run.as_ref().filter(|_| open.is_reading()) {
+                open.failure = run.freeze().err();
             }
         }
         self.reading = None;

@@ -8,6 +8,7 @@ use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
+use meridian_sql_types::progress::Activity;
 use meridian_sql_types::session::{Execution, Prepared, TransactionStatus};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -169,8 +170,9 @@ impl EngineSession {
             .find_map(|(oid, _)| Some(open.catalog.object(*oid)?.schema()));
         open.dropped_on_commit
             .extend(tables.iter().filter(|(_, ends)| *ends).map(|(oid, _)| *oid));
-        if schema.is_some() {
-            Arc::make_mut(&mut self.context).temporary_schema = schema;
+        if let Some(schema) = schema {
+            self.engine.keep_temporary(&self.context.progress, schema);
+            Arc::make_mut(&mut self.context).temporary_schema = Some(schema);
         }
     }
 
@@ -197,6 +199,12 @@ impl TransactionState {
         let Some(ast::Statement::Ddl(tree)) = syntax::tree(statement) else {
             return Err(SqlError::internal("the statement is not DDL"));
         };
+        let _shown = frame.env.context.progress.begin(Activity {
+            command: command_name(tree).into(),
+            phase: "changing the schema".into(),
+            began: frame.env.context.statement_time,
+            ..Activity::default()
+        });
         let mut done = Box::pin(Ddl::run(frame, &self.numbers, statement, tree, may_build)).await?;
         if done.has_changed {
             self.changes.push(syntax::redacted(statement));
@@ -216,10 +224,11 @@ impl TransactionState {
             if !table.deletes_rows_on_commit || !written.contains(&table.storage) {
                 continue;
             }
-            for index in &table.indexes {
+            let indexes = table.indexes.iter().map(|index| index.id);
+            for index in indexes.chain([keys::LARGE_VALUES]) {
                 let mut pages = (self
                     .workspace
-                    .scan_ranges(vec![keys::entries(table.storage, index.id)]))
+                    .scan_ranges(vec![keys::entries(table.storage, index)]))
                 .await?;
                 while let Some(page) = Some(pages.next().await?).filter(|page| !page.is_empty()) {
                     for (key, _) in page {

@@ -63,8 +63,10 @@ pub(super) fn initial_context(
     given: &Startup<'_>,
 ) -> SqlResult<(Context, Vec<Notice>)> {
     let now = (engine.clock)();
+    let session_id = random::identifier().max(1);
     let mut context = Context {
-        session_id: random::identifier().max(1),
+        session_id,
+        progress: engine.presence.sessions.add(session_id, user),
         user: user.to_owned(),
         client_address: address.to_owned(),
         directory: engine.directory.clone(),

@@ -264,7 +264,7 @@ impl EngineSession {
             return Ok(Some((plan, execution)));
         }
         let outcome = match outcome {
-            Outcome::Rows(rows, command) => Outcome::Rows(sendable(rows, &frame.run).await?, command),
+            Outcome::Rows(rows, command) => Outcome::Rows(sendable(rows, &frame).await?, command),
             done => done,
         };
         if !self.commit_statement(contender, is_load).await? {

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use meridian_sql_executor::{
-    ConstraintModes, Effects, HeldLocks, Locking, PendingCheck, Run, SequenceState, SessionLock,
-    SessionLocks, SessionScope, TransactionScope,
+    ConstraintModes, Effects, HeldLocks, Locking, Run, SequenceState, SessionLock, SessionLocks,
+    SessionScope, TransactionScope,
 };
 use meridian_sql_ir::catalog::{self, Catalog};
 use meridian_sql_ir::expr::Env;
@@ -209,19 +209,7 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
-        let mut checks: Vec<PendingCheck> = {
-            let mut waiting = lock(&open.scope.deferred);
-            let is_due = |check: &PendingCheck| modes.is_none_or(|modes| !modes.defers(check, &open.catalog));
-            match open.savepoints.is_empty() && modes.is_some() {
-                true => waiting.extract_if(.., |check| is_due(check)).collect(),
-                // A rollback may undo what satisfies them now, and a commit may be redone.
-                false => waiting.iter().filter(|check| is_due(check)).cloned().collect(),
-            }
-        };
-        if modes.is_none() {
-            checks.extend_from_slice(&lock(&open.scope.rechecks));
-        }
-        if checks.is_empty() {
+        if lock(&open.scope.deferred).is_empty() && lock(&open.scope.rechecks).is_empty() {
             return Ok(());
         }
         let env = Arc::new(Env {
@@ -233,6 +221,6 @@ impl Engine {
         let mut run = self.new_run(open, sequences, Effects::default());
         // The commit follows at once, and validates what they read.
         run.locking.locks_writes &= modes.is_some();
-        run.check(checks, &env).await
+        Box::pin(run.check_deferred(modes, !open.savepoints.is_empty(), &env)).await
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_executor::{decode, entries};
+use meridian_sql_executor::{chunks_of, decode, entries, load_row};
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
@@ -28,12 +28,34 @@ impl Engine {
             let mut wrong = Vec::new();
             for table in catalog.tables() {
                 let stored = read_range(&*txn, keys::table(table.storage)).await?;
-                let stored = stored.into_iter().collect();
+                let mut stored = stored.into_iter().collect();
+                wrong.extend(self.load_rows(&*txn, table, &mut stored).await?);
                 wrong.extend(compare(&catalog, table, &stored)?);
             }
             txn.rollback().await;
             Ok(wrong)
         })
+    }
+
+    /// Puts large values into their rows, and describes the chunks that no row refers to.
+    async fn load_rows(
+        &self,
+        txn: &dyn Transaction,
+        table: &Table,
+        stored: &mut BTreeMap<Bytes, Bytes>,
+    ) -> SqlResult<Vec<String>> {
+        let (mut referenced, (start, end)) = (BTreeSet::new(), super::locks::rows_of(table));
+        for (_, row) in stored.range_mut(start..end) {
+            referenced.extend(chunks_of(table, row)?);
+            *row = load_row(txn, table, row.clone(), &|_| true, &mut self.memory().hold()).await?;
+        }
+        let (start, end) = keys::entries(table.storage, keys::LARGE_VALUES);
+        let strays = stored
+            .range(start..end)
+            .filter(|(key, _)| !referenced.contains(*key));
+        let described =
+            strays.map(|(key, _)| format!("{}: the chunk {} has no row", table.name, key.escape_ascii()));
+        Ok(described.collect())
     }
 }
 

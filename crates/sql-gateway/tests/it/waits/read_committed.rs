@@ -272,3 +272,15 @@ async fn a_key_is_taken_until_its_deletion_is_committed() {
         b: ROLLBACK TO s; INSERT INTO t VALUES (1); COMMIT";
     Sessions::by_default().await.run(script).await;
 }
+
+#[tokio::test]
+async fn a_change_of_many_rows_locks_their_table_and_a_load_does_not() {
+    let script = "
+        a: BEGIN; INSERT INTO child SELECT generate_series(1, 4100)
+        b: BEGIN; INSERT INTO child VALUES (0); COMMIT
+        a: COMMIT; BEGIN; DELETE FROM child WHERE id > 0
+        b: BEGIN; UPDATE child SET parent = 1 WHERE id IN (0, 4100) RETURNING id => waits
+        a: COMMIT
+        b resumes => 0";
+    read_committed(script).await;
+}

@@ -145,3 +145,19 @@ async fn the_locks_of_a_dead_node_end_and_those_of_an_idle_session_stay() {
     eventually(sessions.client("b"), row, "1").await;
     sessions.run("b: SELECT pg_try_advisory_lock(2) => f").await;
 }
+
+#[tokio::test]
+async fn a_cancelled_commit_rolls_back() {
+    let mut sessions = Sessions::by_default().await;
+    let script = "
+        a: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
+        b: SET lock_timeout = '10min'
+        b: BEGIN; UPDATE t SET n = 0
+        b: COMMIT => waits";
+    sessions.run(script).await;
+    sessions.cancel("b").await;
+    let script = "
+        b resumes => error 57014
+        b: SELECT sum(n) FROM t => 100";
+    sessions.run(script).await;
+}

@@ -1,13 +1,16 @@
 //! Brings the rows and index entries of a table in line with its new descriptor.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use meridian_sql_executor::{Run, Writer, deferrable_prefix, entries, not_unique};
+use meridian_sql_executor::{
+    Entry, KeySet, Run, Writer, check_entry, deferrable_prefix, entries, entry, not_unique, rest_of_key,
+    row_key,
+};
 use meridian_sql_ir::catalog::{Job, Table, keys};
-use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{TableRules, TableScan};
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlResult};
@@ -28,20 +31,42 @@ struct IndexLoader<'t> {
     env: Arc<Env>,
     /// The position of the first new index.
     first: usize,
-    unique_keys: HashSet<Bytes>,
+    unique_keys: KeySet,
 }
 
 impl IndexLoader<'_> {
+    /// A scan for the values from which the entries are made.
+    fn scan(&self) -> TableScan {
+        let indexes = [0].into_iter().chain(self.first..self.table.indexes.len());
+        let used: Vec<usize> = indexes
+            .flat_map(|index| self.rules.entry_columns(self.table, index))
+            .collect();
+        TableScan::using(Arc::new(self.table.clone()), &used)
+    }
+
+    fn entries(&self, row: &Row) -> SqlResult<Vec<Entry>> {
+        let (table, rules, env) = (self.table, &self.rules, &self.env);
+        let Some((primary, _)) = rules.indexes.first().filter(|_| self.first > 0) else {
+            return entries(table, rules, row, env);
+        };
+        let rest = rest_of_key(&row_key(table, &eval_all(primary, row, env)?));
+        let new = (self.first..table.indexes.len()).map(|index| entry(table, rules, index, &rest, row, env));
+        new.filter_map(Result::transpose).collect()
+    }
+
     async fn add(&mut self, run: &Run, row: &Row) -> SqlResult<()> {
-        for entry in entries(self.table, &self.rules, row, &self.env)? {
-            if entry.index < self.first {
-                continue;
+        for mut entry in self.entries(row)? {
+            if entry.index == 0 {
+                entry.value = run.store_row(self.table, entry.value, &self.env).await?;
             }
+            check_entry(self.table, &entry)?;
             let unique_key = match entry.is_unique {
                 true => Some(entry.key.clone()),
                 false => deferrable_prefix(self.table, entry.index, row),
             };
-            if unique_key.is_some_and(|key| !self.unique_keys.insert(key)) {
+            if let Some(key) = unique_key
+                && !self.unique_keys.insert(&key).await?
+            {
                 return Err(not_unique(self.table, &self.rules, entry.index, row, &self.env));
             }
             run.txn.put(entry.key, entry.value).await?;
@@ -51,6 +76,14 @@ impl IndexLoader<'_> {
 }
 
 impl Ddl<'_> {
+    /// Shows other sessions what the statement begins to do with the rows of a table.
+    pub(super) fn show_phase(&self, table: &Table, phase: &'static str) {
+        self.context.progress.update(|shown| {
+            shown.table = table.oid;
+            shown.enter(phase, None);
+        });
+    }
+
     /// The last phase of ALTER TABLE. `retyped`: the columns that were given a type.
     pub(super) async fn backfill(
         &mut self,
@@ -82,7 +115,7 @@ impl Ddl<'_> {
     /// Fills the indexes from `first` on. For a large table, a job does that later if it may.
     /// Otherwise the commit fails if others write the table meanwhile.
     pub(super) async fn fill_indexes(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
-        if !self.is_large(table, first).await? {
+        if !self.may_build && self.run.may_write_large() || !self.is_large(table, first).await? {
             self.add_entries(table, first).await
         } else if self.may_build {
             self.schedule_builds(table, first).await
@@ -112,19 +145,16 @@ impl Ddl<'_> {
 
     /// Whether the entries of the indexes from `first` on are too many for the transaction.
     async fn is_large(&self, table: &Table, first: usize) -> SqlResult<bool> {
-        let env = self.env();
-        let rules = self.binder().rules(table)?;
-        let scan = TableScan::all(Arc::new(table.clone()));
-        let mut rows = self.run.scan_online(&scan, env.clone());
+        let loader = self.index_loader(table, first)?;
+        let scan = loader.scan();
+        let mut rows = self.run.scan_online(&scan, self.env());
         let (mut read, mut count, mut bytes) = (0, 0, 0);
         while let Some(batch) = rows.try_next().await? {
             read += batch.len();
             for row in batch {
-                for entry in entries(table, &rules, &row, &env)? {
-                    if entry.index >= first {
-                        count += 1;
-                        bytes += entry.key.len() + entry.value.len();
-                    }
+                for entry in loader.entries(&row)? {
+                    count += 1;
+                    bytes += entry.key.len() + entry.value.len();
                 }
             }
             if read > MANY_ROWS || self.run.txn.may_overflow(count, bytes) {
@@ -140,15 +170,17 @@ impl Ddl<'_> {
             rules: self.binder().rules(table)?,
             env: self.env(),
             first,
-            unique_keys: HashSet::new(),
+            unique_keys: KeySet::new(self.run, &self.env()),
         })
     }
 
     async fn add_entries(&self, table: &Table, first: usize) -> SqlResult<()> {
         let mut loader = self.index_loader(table, first)?;
-        let scan = TableScan::all(Arc::new(table.clone()));
+        let scan = loader.scan();
         let mut rows = self.run.scan(&scan, loader.env.clone(), true);
+        self.show_phase(table, "building index");
         while let Some(batch) = rows.try_next().await? {
+            self.context.progress.advance(batch.len());
             for row in batch {
                 loader.add(self.run, &row).await?;
             }
@@ -203,7 +235,9 @@ impl Ddl<'_> {
         let (mut changed, mut null_error) = (BTreeSet::new(), None);
         let scan = TableScan::all(Arc::new(old));
         let mut rows = self.run.scan(&scan, env.clone(), true);
+        self.show_phase(new, "rewriting table");
         while let Some(batch) = rows.try_next().await? {
+            self.context.progress.advance(batch.len());
             for row in batch {
                 let mut copy = Row::with_capacity(sources.len());
                 for (id, position) in &sources {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Checks;
-use meridian_sql_executor::{Writer, next_chunk};
+use meridian_sql_executor::{Writer, pause};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Ident, TableSource};
@@ -97,18 +97,20 @@ impl Ddl<'_> {
             table.storage = number;
         }
         self.put_table(table.clone());
+        self.show_phase(&table, "writing");
         let rules = Arc::new(self.binder().rules(&table)?);
         let mut writer = Writer::new(self.run, self.env(), Arc::new(table), rules).await?;
-        let mut rows = query.frame.run.rows(&query.plan, query.frame.env.clone());
+        let rows = query.frame.run.rows(&query.plan, query.frame.env.clone());
+        let mut chunks = self.run.chunks(rows, &query.frame.env);
         let (mut count, mut is_last) = (0, false);
         while !is_last {
-            let mut held = self.run.memory.hold();
             let mut chunk;
-            (chunk, is_last) = next_chunk(&mut rows, &mut held).await?;
+            (chunk, is_last) = chunks.next().await?;
             count += u64::try_from(chunk.len()).unwrap_or_default();
             // The writer fills in the hidden key.
             chunk.iter_mut().for_each(|row| row.push(Datum::Null));
             writer.insert(chunk, None).await?;
+            pause().await;
         }
         self.run.affected.store(count, Ordering::Relaxed);
         Ok(())

@@ -59,7 +59,7 @@ impl Ddl<'_> {
             .unwrap_or_else(PoisonError::into_inner);
         // PostgreSQL has no trigger event for a unique key unless it has found a duplicate.
         let mut pending = pending
-            .iter()
+            .examples()
             .filter(|check| !matches!(check, PendingCheck::Unique { .. }));
         if pending.all(|check| check.changed_table(&self.catalog) != Some(table.oid)) {
             return Ok(());

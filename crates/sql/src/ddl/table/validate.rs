@@ -19,6 +19,9 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::column_error;
 use crate::ddl::Ddl;
 
+/// So many values are remembered whose referenced rows were found.
+const MAX_SEEN: usize = 16_384;
+
 /// What ALTER COLUMN … TYPE has done to a table.
 pub(super) struct Retyped {
     pub(super) columns: BTreeSet<u32>,
@@ -134,8 +137,8 @@ impl Ddl<'_> {
             return Ok(());
         }
         let env = self.env();
-        let scan = TableScan::all(Arc::new(table.clone()));
-        let mut rows = self.run.scan(&scan, env.clone(), true);
+        let scan = TableScan::using(Arc::new(table.clone()), &[]);
+        let mut rows = self.rows_to_check(&scan, &env, true);
         while let Some(batch) = rows.try_next().await? {
             if let Some(error) = batch.iter().find_map(|row| null_violation(table, row, &env)) {
                 return Err(error);
@@ -161,10 +164,12 @@ impl Ddl<'_> {
     }
 
     fn rows_to_check<'s>(&'s self, scan: &'s TableScan, env: &Arc<Env>, for_update: bool) -> Rows<'s> {
-        match for_update {
+        self.show_phase(&scan.table, "checking constraints");
+        let rows = match for_update {
             true => self.run.scan(scan, env.clone(), true),
             false => self.run.scan_online(scan, env.clone()),
-        }
+        };
+        Box::pin(rows.inspect_ok(|batch| self.context.progress.advance(batch.len())))
     }
 
     async fn validate_check(&self, table: &Table, check: &Check, for_update: bool) -> SqlResult<()> {
@@ -173,7 +178,7 @@ impl Ddl<'_> {
             return Ok(());
         };
         let env = self.env();
-        let scan = TableScan::all(Arc::new(table.clone()));
+        let scan = TableScan::using(Arc::new(table.clone()), &condition.columns());
         let mut rows = self.rows_to_check(&scan, &env, for_update);
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
@@ -196,11 +201,20 @@ impl Ddl<'_> {
         };
         let primary = table.primary().map(Index::column_ids).unwrap_or_default();
         let env = self.env();
-        let scan = TableScan::all(Arc::new(table.clone()));
+        let used: Vec<usize> = key
+            .columns
+            .iter()
+            .chain(&primary)
+            .filter_map(|id| table.position(*id))
+            .collect();
+        let scan = TableScan::using(Arc::new(table.clone()), &used);
         let mut rows = self.rows_to_check(&scan, &env, for_update);
         let mut seen: HashSet<Vec<Vec<u8>>> = HashSet::new();
         let mut locks_rows = for_update;
         while let Some(batch) = rows.try_next().await? {
+            if seen.len() > MAX_SEEN {
+                seen.clear();
+            }
             let (mut wanted, mut referring) = (Vec::new(), Vec::new());
             for row in &batch {
                 let values = project(table, row, &key.columns);

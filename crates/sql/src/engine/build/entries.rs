@@ -4,18 +4,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Entry, decode, entry, not_unique, rest_of_key};
+use meridian_sql_executor::{Entry, check_entry, decode, entry, load_row, not_unique, rest_of_key};
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{KeyValue, Scan, Transaction};
+use meridian_sql_types::encoding::row::large;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::super::Engine;
 use super::super::transaction::TransactionState;
 
-/// Reading ends with the page that brings the rows to so many bytes.
+/// Reading ends with the row that brings the rows to so many bytes.
 const MAX_BYTES: usize = 4 << 20;
 
 impl Engine {
@@ -40,11 +40,27 @@ impl Engine {
         let position = table.indexes.iter().position(|known| known.oid == index);
         let position = position.unwrap_or(table.indexes.len());
         let rules = crate::binder(&env.catalog, &env.context, &[], "", Vec::new()).rules(table);
-        let computed = rules.and_then(|rules| Ok((entries_of(table, &rules, position, rows, &env)?, rules)));
-        let (wanted, rules) = match computed {
-            Ok(computed) => computed,
+        let rules = match rules {
+            Ok(rules) => rules,
             Err(error) => return Ok(Err(error)),
         };
+        let used = rules.entry_columns(table, position);
+        let needed: Vec<bool> = (0..table.columns.len()).map(|at| used.contains(&at)).collect();
+        let decoder = RowDecoder::of_index(table, 0, Some(&needed), &env.catalog);
+        let (mut loaded, is_used) = (self.memory().hold(), |at| used.contains(&at));
+        let (mut wanted, mut row) = (Vec::with_capacity(rows.len()), Row::new());
+        for (key, stored) in rows {
+            loaded.clear();
+            let plain = load_row(&*open.txn, table, stored.clone(), &is_used, &mut loaded).await?;
+            let found = decoder
+                .decode(key, &plain, &mut row)
+                .and_then(|()| entry(table, &rules, position, &rest_of_key(key), &row, &env))
+                .and_then(|found| found.map(|it| check_entry(table, &it).map(|()| it)).transpose());
+            match found {
+                Ok(found) => wanted.extend(found.map(|found| (found, stored))),
+                Err(error) => return Ok(Err(error)),
+            }
+        }
         let mut holders = holders(&*open.txn, &wanted).await?;
         let mut missing = Vec::with_capacity(wanted.len());
         for (entry, row) in wanted {
@@ -53,7 +69,8 @@ impl Engine {
                     // A writer has added it.
                     Some(holder) if *holder == entry.value => continue,
                     Some(_) => {
-                        let row = decode(table, row, &env.catalog)?;
+                        let plain = load_row(&*open.txn, table, row.clone(), &is_used, &mut loaded).await?;
+                        let row = decode(table, &plain, &env.catalog)?;
                         return Ok(Err(not_unique(table, &rules, position, &row, &env)));
                     }
                     None => holders.insert(entry.key.clone(), entry.value.clone()),
@@ -63,40 +80,6 @@ impl Engine {
         }
         Ok(Ok(missing))
     }
-}
-
-/// The entries of the index at this position, each with its stored row.
-fn entries_of<'r>(
-    table: &Table,
-    rules: &TableRules,
-    position: usize,
-    rows: &'r [KeyValue],
-    env: &Env,
-) -> SqlResult<Vec<(Entry, &'r Bytes)>> {
-    let needed = needed_columns(table, rules, position);
-    let decoder = RowDecoder::of_index(table, 0, Some(&needed), &env.catalog);
-    let (mut all, mut row) = (Vec::with_capacity(rows.len()), Row::new());
-    for (key, value) in rows {
-        decoder.decode(key, value, &mut row)?;
-        let found = entry(table, rules, position, &rest_of_key(key), &row, env)?;
-        all.extend(found.map(|found| (found, value)));
-    }
-    Ok(all)
-}
-
-/// For each column, whether the entries of the index at this position depend on it.
-fn needed_columns(table: &Table, rules: &TableRules, position: usize) -> Vec<bool> {
-    let exprs = rules.indexes.get(position).into_iter();
-    let exprs = exprs.flat_map(|(keys, predicate)| keys.iter().chain(predicate));
-    let read: Vec<usize> = exprs.flat_map(|expr| expr.columns()).collect();
-    let stored = table
-        .indexes
-        .get(position)
-        .map_or(&[][..], |index| index.stored_columns());
-    let columns = table.columns.iter().enumerate();
-    columns
-        .map(|(at, column)| read.contains(&at) || stored.contains(&column.id))
-        .collect()
 }
 
 /// The values that the unique keys among these entries have already.
@@ -148,11 +131,15 @@ pub(super) async fn next_rows(
         if page.is_empty() {
             break;
         }
-        bytes += page
-            .iter()
-            .map(|(key, value)| key.len() + value.len())
-            .sum::<usize>();
-        rows.extend(page);
+        for (key, row) in page {
+            // Entries may include large values.
+            let large: usize = large::split(&row)?.0.iter().map(|large| large.length).sum();
+            bytes += key.len() + row.len() + large;
+            rows.push((key, row));
+            if bytes >= MAX_BYTES {
+                break;
+            }
+        }
     }
     Ok(rows)
 }

@@ -12,6 +12,7 @@ use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::Expr;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
+use meridian_sql_types::progress::Shown;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
 use super::fields;
@@ -19,8 +20,10 @@ use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
 use super::lines::{Found, Lines};
 use crate::engine::Frame;
 
-/// The longest row.
-const MAX_ROW: usize = 64 << 20;
+/// The longest row, as in PostgreSQL.
+const MAX_ROW: usize = 1 << 30;
+/// A larger buffer is given back once its row is read.
+const KEPT_BYTES: usize = 1 << 20;
 
 /// A table whose rows are not committed ahead yet.
 pub(super) struct CopyTable {
@@ -58,6 +61,8 @@ pub(in crate::engine) struct CopyIn {
     pub(super) target: Option<CopyTable>,
     /// The table if its rows are committed ahead, and the transaction could run again before.
     pub(super) bulk_load: Option<Arc<Table>>,
+    pub(super) has_filter: bool,
+    pub(super) _shown: Option<Shown>,
     pub(super) frame: Frame,
     pub(super) plan: Arc<Plan>,
 }
@@ -80,9 +85,15 @@ impl CopyIn {
             return Ok(());
         }
         self.bytes = 0;
+        let given = rows.len() as u64;
         self.frame.run.set_input(rows);
         Run::drain(self.frame.run.rows(&self.plan, self.frame.env.clone())).await?;
-        self.count += self.frame.run.affected.load(Ordering::Relaxed);
+        let written = self.frame.run.affected.load(Ordering::Relaxed);
+        self.count += written;
+        self.frame.env.context.progress.update(|shown| {
+            shown.copied = self.count;
+            shown.excluded += given.saturating_sub(written);
+        });
         Ok(())
     }
 
@@ -101,12 +112,21 @@ impl CopyIn {
                 .map_err(|error| self.at(error))?,
         };
         self.bytes += used;
+        self.frame.env.context.progress.update(|shown| {
+            shown.bytes += data.len() as u64;
+            // WHERE has not seen the last rows yet.
+            shown.copied = self.count + u64::from(!self.has_filter) * self.rows.len() as u64;
+        });
         buffer.drain(..used.min(buffer.len()));
+        if used > 0 && buffer.capacity() > KEPT_BYTES {
+            buffer.shrink_to(KEPT_BYTES);
+        }
         if buffer.len() > MAX_ROW {
             return Err(SqlError::new(
                 state::PROGRAM_LIMIT_EXCEEDED,
                 format!("a row is longer than {} MiB", MAX_ROW >> 20),
-            ));
+            )
+            .hint("Look for an unclosed quote, or divide its values among several rows."));
         }
         self.buffer = buffer;
         Ok(())
@@ -173,6 +193,9 @@ impl CopyIn {
         if self.types.is_empty() && line.is_empty() {
             return Ok(Row::new());
         }
+        // Its fields, and the values that are made of them.
+        let mut scratch = self.frame.env.context.memory.scratch();
+        scratch.add(2 * line.len())?;
         let mut fields = fields::split(line, &self.format)?;
         if fields.len() > self.types.len() {
             return Err(malformed("extra data after last expected column"));
@@ -286,8 +309,9 @@ impl CopyIn {
                 self.types.len()
             )));
         }
-        let mut row = Vec::new();
-        for ty in &self.types {
+        // A long row arrives in many parts, so nothing is decoded before the last one.
+        let mut fields = Vec::with_capacity(self.types.len());
+        for _ in &self.types {
             let Some(length) = take(4)
                 .and_then(|bytes| bytes.try_into().ok())
                 .map(i32::from_be_bytes)
@@ -295,7 +319,7 @@ impl CopyIn {
                 return Ok(None);
             };
             if length == -1 {
-                row.push(Datum::Null);
+                fields.push(None);
                 continue;
             }
             let length = usize::try_from(length).ok().filter(|length| *length <= MAX_ROW);
@@ -303,8 +327,17 @@ impl CopyIn {
             let Some(bytes) = take(length) else {
                 return Ok(None);
             };
-            row.push(self.frame.env.catalog.read_binary(bytes, *ty)?);
+            fields.push(Some(bytes));
         }
+        let value = |(field, ty): (Option<&[u8]>, &Type)| match field {
+            Some(bytes) => self.frame.env.catalog.read_binary(bytes, *ty),
+            None => Ok(Datum::Null),
+        };
+        let row = fields
+            .into_iter()
+            .zip(&self.types)
+            .map(value)
+            .collect::<SqlResult<_>>()?;
         Ok(Some((Some(row), at)))
     }
 }

@@ -33,7 +33,10 @@ impl Lines {
             let at = self.searched;
             let rest = data.get(at..).unwrap_or_default();
             // The longest thing to recognize is `\.` with CR and LF.
-            let Some((&byte, after)) = rest.split_first().filter(|_| is_last || rest.len() >= 4) else {
+            let is_clear = |(byte, _): &(&u8, _)| {
+                is_last || rest.len() >= 4 || ![b'\r', b'\\', format.escape].contains(byte)
+            };
+            let Some((&byte, after)) = rest.split_first().filter(is_clear) else {
                 return Ok(if is_last {
                     Found::End(data.len())
                 } else {

@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes};
 use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
+use meridian_sql_types::progress::Shown;
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::{Context, Datum, SqlResult, Type};
 
@@ -16,6 +17,7 @@ pub(in crate::engine) struct CopyOut {
     pub(super) rows: Rows<'static>,
     pub(super) count: u64,
     pub(super) has_begun: bool,
+    pub(super) _shown: Option<Shown>,
 }
 
 impl CopyOut {
@@ -42,6 +44,10 @@ impl CopyOut {
                 self.text_row(&row, context)?
             });
         }
+        context.progress.update(|shown| {
+            (shown.done, shown.copied) = (self.count, self.count);
+            shown.bytes += out.iter().map(|data| data.len() as u64).sum::<u64>();
+        });
         Ok((out, None))
     }
 
@@ -74,7 +80,8 @@ impl CopyOut {
 
     /// A line with these fields.
     fn line(&self, fields: &[Option<String>], is_header: bool) -> SqlResult<Bytes> {
-        let mut line = Vec::new();
+        let mut line =
+            Vec::with_capacity(fields.iter().flatten().map(String::len).sum::<usize>() + 2 * fields.len());
         for (position, field) in fields.iter().enumerate() {
             if position > 0 {
                 line.push(self.format.delimiter);

@@ -39,7 +39,7 @@ impl Counted {
                 key.starts_with(&rows)
             })
         });
-        if !is_row {
+        if !is_row && keys::index_of(key) != Some(keys::LARGE_VALUES) {
             return Ok(());
         }
         let size = (key.len() + value) as u64;
@@ -47,7 +47,7 @@ impl Counted {
             let what = format!("the transaction changes more than {what}, the limit of Aurora DSQL");
             Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what))
         };
-        if self.rows.fetch_add(1, Ordering::Relaxed) >= ROWS {
+        if is_row && self.rows.fetch_add(1, Ordering::Relaxed) >= ROWS {
             return exceeded("3000 rows");
         }
         if self.bytes.fetch_add(size, Ordering::Relaxed) + size > BYTES {

@@ -7,6 +7,7 @@ use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
 use meridian_sql_ir::store::{Transaction, pause};
+use meridian_sql_types::encoding::row::large;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::{Context, Datum, SqlResult};
 
@@ -139,12 +140,17 @@ pub(super) async fn analyze(
     let mut columns: Vec<Values> = table.columns.iter().map(|_| Values::default()).collect();
     for batch in sample.rows.chunks(BATCH) {
         for drawn in batch {
-            let row = decode(table, &drawn.stored, catalog)?;
+            // Large values are not read. The expressions of indexes take them for NULL.
+            let (large, small) = large::split(&drawn.stored)?;
+            let row = decode(table, small, catalog)?;
             for index in &mut indexes {
                 index.add(&row, drawn.block, &env, &mut held)?;
             }
-            for (values, value) in columns.iter_mut().zip(row) {
-                held.add(values.add(value, drawn.block))?;
+            for ((values, value), column) in columns.iter_mut().zip(row).zip(&table.columns) {
+                match large.iter().find(|large| large.column == column.id) {
+                    Some(large) => values.add_large(large.length),
+                    None => held.add(values.add(value, drawn.block))?,
+                }
             }
         }
         pause().await;

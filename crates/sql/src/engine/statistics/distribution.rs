@@ -48,6 +48,12 @@ impl Values {
         heap
     }
 
+    /// Adds a value of which only the length is known.
+    pub(super) fn add_large(&mut self, length: usize) {
+        self.bytes += length;
+        self.others += 1;
+    }
+
     /// `rows`: of how many these are a sample. `target`: the most common values, and buckets.
     pub(super) fn distribution(mut self, rows: f64, target: usize) -> Option<ColumnStatistics> {
         let present = (self.ordered.len() + self.others) as f64;

@@ -1,0 +1,294 @@
+//! Queues of checks that wait for the end of a statement or transaction, however many they are.
+
+use std::collections::HashSet;
+use std::mem::discriminant;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::memory::size;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use crate::run::lock;
+use crate::sort::HashKey;
+use crate::spill::{Tape, TapeWriter};
+use crate::{BATCH_BYTES, ConstraintModes, PendingCheck, Run, pause};
+
+/// About so many checks run together, and so many stay in memory.
+pub(crate) const CHUNK_CHECKS: usize = 4_096;
+/// COPY remembers so many of the values for which it has queued a check.
+const MAX_SEEN: usize = 4 * CHUNK_CHECKS;
+
+/// Checks in the order of their arrival. Clones share what is spilled.
+#[derive(Clone, Default)]
+pub struct Checks {
+    spilled: Vec<Segment>,
+    pub(crate) recent: Vec<PendingCheck>,
+    /// At least what the values of `recent` have allocated.
+    recent_bytes: usize,
+}
+
+#[derive(Clone)]
+struct Segment {
+    tape: Arc<Tape>,
+    /// How many of its first checks count.
+    len: usize,
+    /// The first check of each kind and constraint, with its position.
+    firsts: Vec<(usize, PendingCheck)>,
+}
+
+impl PendingCheck {
+    fn parts(&self) -> (i32, &Row, &[Datum]) {
+        match self {
+            Self::Parent { values, row, .. } => (0, values, row),
+            Self::Children { values, .. } => (1, values, &[]),
+            Self::Restrict { values, .. } => (2, values, &[]),
+            Self::Unique { values, .. } => (3, values, &[]),
+        }
+    }
+
+    /// As a row: its kind, its table, its constraint, the number of its values, these, and the key.
+    fn write(&self, tape: &mut TapeWriter) -> SqlResult<()> {
+        let ((kind, values, row), (table, key)) = (self.parts(), self.key());
+        let count = Datum::Int8(values.len().try_into().unwrap_or_default());
+        let head = [Datum::Int4(kind), Datum::Oid(table), Datum::Oid(key), count];
+        tape.push(head.iter().chain(values).chain(row)).map(drop)
+    }
+
+    fn read(written: &[Datum]) -> Option<Self> {
+        let (
+            [
+                Datum::Int4(kind),
+                Datum::Oid(table),
+                Datum::Oid(key),
+                Datum::Int8(count),
+            ],
+            rest,
+        ) = written.split_first_chunk()?
+        else {
+            return None;
+        };
+        let (values, row) = rest.split_at_checked((*count).try_into().ok()?)?;
+        let (table, key, values, row) = (*table, *key, values.to_vec(), row.to_vec());
+        Some(match kind {
+            0 => Self::Parent {
+                table,
+                key,
+                values,
+                row,
+            },
+            1 => Self::Children { table, key, values },
+            2 => Self::Restrict { table, key, values },
+            _ => Self::Unique { table, key, values },
+        })
+    }
+}
+
+impl Extend<PendingCheck> for Checks {
+    fn extend<I: IntoIterator<Item = PendingCheck>>(&mut self, checks: I) {
+        checks.into_iter().for_each(|check| self.push(check));
+    }
+}
+
+impl Checks {
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.recent.len() + self.spilled.iter().map(|segment| segment.len).sum::<usize>()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.recent.is_empty() && self.spilled.is_empty()
+    }
+
+    /// Keeps only the first ones.
+    pub fn truncate(&mut self, mut len: usize) {
+        self.spilled.retain_mut(|segment| {
+            segment.len = segment.len.min(len);
+            len -= segment.len;
+            segment.len > 0
+        });
+        self.recent.truncate(len);
+    }
+
+    /// At least one of each kind and constraint.
+    pub fn examples(&self) -> impl Iterator<Item = &PendingCheck> {
+        let firsts = self.spilled.iter().flat_map(|segment| {
+            let counted = segment
+                .firsts
+                .iter()
+                .filter(|(position, _)| *position < segment.len);
+            counted.map(|(_, check)| check)
+        });
+        firsts.chain(&self.recent)
+    }
+
+    pub(crate) fn push(&mut self, check: PendingCheck) {
+        self.recent_bytes += check.parts().1.iter().map(size::heap).sum::<usize>();
+        self.recent.push(check);
+    }
+
+    /// Moves checks to the transaction's temporary file if there are many.
+    /// [`Run::flush_spilled`] must follow soon.
+    pub(crate) fn limit(&mut self, run: &Run, env: &Env) -> SqlResult<()> {
+        if self.recent.len() < 2 || run.session.temp_space.is_none() {
+            return Ok(());
+        }
+        let most = run.chunk_rows(CHUNK_CHECKS, env);
+        if self.recent.len() < most && self.recent_bytes < BATCH_BYTES {
+            return Ok(());
+        }
+        let mut segments = Vec::new();
+        for checks in self.recent.chunks(2 * most) {
+            let mut tape = TapeWriter::new(run.transaction_spill(env));
+            let mut firsts: Vec<(usize, PendingCheck)> = Vec::new();
+            for (position, check) in checks.iter().enumerate() {
+                check.write(&mut tape)?;
+                let kind = |check: &PendingCheck| (discriminant(check), check.key());
+                if firsts.iter().all(|(_, first)| kind(first) != kind(check)) {
+                    firsts.push((position, check.clone()));
+                }
+            }
+            let (tape, len) = (tape.close()?, checks.len());
+            segments.push(Segment { tape, len, firsts });
+        }
+        self.spilled.append(&mut segments);
+        (self.recent, self.recent_bytes) = (Vec::new(), 0);
+        Ok(())
+    }
+
+    /// Takes them chunk by chunk.
+    pub(crate) fn into_chunks(self) -> CheckChunks {
+        CheckChunks {
+            spilled: self.spilled.into_iter(),
+            recent: self.recent,
+        }
+    }
+}
+
+pub(crate) struct CheckChunks {
+    spilled: std::vec::IntoIter<Segment>,
+    recent: Vec<PendingCheck>,
+}
+
+impl CheckChunks {
+    pub(crate) async fn next(&mut self) -> SqlResult<Option<Vec<PendingCheck>>> {
+        let Some(Segment { tape, len, .. }) = self.spilled.next() else {
+            return Ok(Some(std::mem::take(&mut self.recent)).filter(|recent| !recent.is_empty()));
+        };
+        pause().await;
+        let (mut checks, mut rows) = (Vec::with_capacity(tape.len()), tape.rows());
+        while let Some(batch) = rows.try_next().await? {
+            for row in batch {
+                let check = PendingCheck::read(&row);
+                checks.push(check.ok_or_else(|| SqlError::internal("a spilled check is damaged"))?);
+            }
+        }
+        checks.truncate(len);
+        Ok(Some(checks))
+    }
+}
+
+/// The checks of a COPY. They wait for its end, because a row may refer to a later one.
+#[derive(Default)]
+pub(crate) struct PostponedChecks {
+    checks: Checks,
+    /// COPY changes no row that it has written, so one check for each value is enough.
+    seen: HashSet<(Oid, HashKey)>,
+}
+
+impl Run {
+    /// From now on, the checks of statements wait for [`Self::end_postponing`].
+    pub fn begin_postponing(&self) {
+        *lock(&self.postponed) = Some(PostponedChecks::default());
+    }
+
+    /// Runs the checks that were postponed.
+    pub async fn end_postponing(&self, env: &Arc<Env>) -> SqlResult<()> {
+        let postponed = lock(&self.postponed).take().unwrap_or_default();
+        self.check_all(postponed.checks, env).await
+    }
+
+    /// Returns the checks that are due now.
+    fn postpone(&self, checks: Vec<PendingCheck>, env: &Env) -> SqlResult<Vec<PendingCheck>> {
+        let Some(PostponedChecks { checks: kept, seen }) = &mut *lock(&self.postponed) else {
+            return Ok(checks);
+        };
+        if seen.len() > MAX_SEEN {
+            seen.clear();
+        }
+        kept.extend(checks.into_iter().filter(|check| match check {
+            PendingCheck::Parent { key, values, .. } => seen.insert((*key, HashKey(values.clone()))),
+            _ => true,
+        }));
+        kept.limit(self, env).map(|()| Vec::new())
+    }
+
+    /// Runs the checks of a statement, or leaves them for the end of COPY or of the transaction.
+    pub(crate) async fn check_or_defer(&self, checks: Checks, env: &Arc<Env>) -> SqlResult<()> {
+        let is_long = self.show_checking(&checks, env);
+        let mut chunks = checks.into_chunks();
+        while let Some(mut checks) = chunks.next().await? {
+            env.context.progress.advance(usize::from(is_long) * checks.len());
+            {
+                let (modes, mut deferred) = (
+                    lock(&self.transaction.constraints),
+                    lock(&self.transaction.deferred),
+                );
+                deferred.extend(checks.extract_if(.., |check| modes.defers(check, &env.catalog)));
+                deferred.limit(self, env)?;
+            }
+            self.check(self.postpone(checks, env)?, env).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the deferred checks: those that these modes no longer defer, or at the commit all.
+    /// `keeps_all`: they stay, because a rollback may undo what satisfies them now.
+    pub async fn check_deferred(
+        &self,
+        modes: Option<&ConstraintModes>,
+        keeps_all: bool,
+        env: &Arc<Env>,
+    ) -> SqlResult<()> {
+        let deferred = lock(&self.transaction.deferred).clone();
+        let Some(modes) = modes else {
+            self.check_all(deferred, env).await?;
+            let rechecks = lock(&self.transaction.rechecks).clone();
+            return self.check_all(rechecks, env).await;
+        };
+        let (mut chunks, mut waiting) = (deferred.into_chunks(), Checks::default());
+        while let Some(mut checks) = chunks.next().await? {
+            let later = checks.extract_if(.., |check| modes.defers(check, &env.catalog));
+            waiting.extend(later.filter(|_| !keeps_all));
+            waiting.limit(self, env)?;
+            self.check(checks, env).await?;
+        }
+        if !keeps_all {
+            *lock(&self.transaction.deferred) = waiting;
+        }
+        Ok(())
+    }
+
+    async fn check_all(&self, checks: Checks, env: &Arc<Env>) -> SqlResult<()> {
+        let is_long = self.show_checking(&checks, env);
+        let mut chunks = checks.into_chunks();
+        while let Some(checks) = chunks.next().await? {
+            env.context.progress.advance(usize::from(is_long) * checks.len());
+            self.check(checks, env).await?;
+        }
+        Ok(())
+    }
+
+    /// Shows many checks as a phase of their own, and returns whether they are so many.
+    fn show_checking(&self, checks: &Checks, env: &Env) -> bool {
+        let is_long = !checks.spilled.is_empty() && lock(&self.postponed).is_none();
+        if is_long {
+            let total = Some(checks.len() as u64);
+            env.context
+                .progress
+                .update(|shown| shown.enter("checking constraints", total));
+        }
+        is_long
+    }
+}

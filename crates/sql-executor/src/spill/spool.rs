@@ -1,0 +1,56 @@
+//! Rows that are kept for later in the order of their arrival, however many they are.
+
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::{Held, size};
+
+use super::TapeWriter;
+use crate::{Output, Rows, Run, produce};
+
+/// The first rows in memory, and the others on a tape.
+pub(crate) struct Spool {
+    first: Vec<Row>,
+    held: Held,
+    rest: Option<Box<TapeWriter>>,
+    len: usize,
+}
+
+impl Spool {
+    pub(crate) fn new(run: &Run) -> Self {
+        Self {
+            first: Vec::new(),
+            held: run.memory.hold(),
+            rest: None,
+            len: 0,
+        }
+    }
+
+    /// Appends a row. [`Run::flush_spilled`] must follow soon.
+    pub(crate) fn push(&mut self, row: Row, run: &Run, env: &Env) -> SqlResult<()> {
+        if self.rest.is_none() && self.len > 0 && run.spill(env).is_queue_full(self.len, &self.held) {
+            self.rest = Some(Box::new(TapeWriter::new(run.spill(env))));
+        }
+        self.len += 1;
+        match &mut self.rest {
+            Some(tape) => tape.push(row.iter()).map(drop),
+            None => {
+                self.held.add_row(&row, size::slot::<Row>())?;
+                self.first.push(row);
+                Ok(())
+            }
+        }
+    }
+
+    /// Hands on all rows.
+    pub(crate) async fn send(mut self, out: &mut Output) -> SqlResult<()> {
+        out.send_held(self.first, &mut self.held).await;
+        match self.rest {
+            Some(tape) => Box::pin(async { out.forward(tape.finish().await?.rows()).await }).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn rows(self) -> Rows<'static> {
+        produce(move |mut out| async move { self.send(&mut out).await })
+    }
+}

@@ -1,0 +1,368 @@
+//! Updates and deletes rows.
+//!
+//! A unique key must be free, or become free with the statement. While further chunks follow, a
+//! key that is taken may belong to a row that changes later. A row that needs such a key gives up
+//! its old keys at once, and *waits* for its new ones until the statement has changed all rows.
+//!
+//! Invariant: the old entries of a row stay untouched until that row changes. So the input, which
+//! shows the rows as they were before the statement, tells what to remove.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use meridian_sql_ir::expr::Row;
+use meridian_sql_types::encoding::row::large::Reference;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_types::LockMode;
+
+use super::Writer;
+use crate::claims::Claims;
+use crate::rows::{Entry, encode, entry, has_hidden_key, rest_of_key};
+use crate::spill::Spool;
+use crate::{check_entry, pause};
+
+/// What the change of some rows does to the keys of their table.
+#[derive(Default)]
+struct Difference {
+    removed: Vec<Entry>,
+    /// Under keys that their rows did not have, each with the position of its row.
+    added: Vec<(usize, Entry)>,
+    claims: Claims,
+}
+
+/// The rows that get the added entries.
+#[derive(Clone, Copy)]
+enum NewRows<'a> {
+    Changed(&'a [(Row, Row)]),
+    Waiting(&'a [Row]),
+}
+
+impl<'a> NewRows<'a> {
+    fn at(self, position: usize) -> SqlResult<&'a Row> {
+        let row = match self {
+            Self::Changed(changes) => changes.get(position).map(|(_, new)| new),
+            Self::Waiting(rows) => rows.get(position),
+        };
+        row.ok_or_else(|| SqlError::internal("an entry of a row that was not changed"))
+    }
+}
+
+impl Writer<'_> {
+    /// Replaces rows. The new ones are complete, and differ in the `assigned` columns and in
+    /// generated ones. `may_wait`: further rows follow, and then [`Self::add_waiting`].
+    pub(crate) async fn update(
+        &mut self,
+        changes: &[(Row, Row)],
+        assigned: &[usize],
+        may_wait: bool,
+    ) -> SqlResult<()> {
+        self.count_rows(changes.len(), 0);
+        let indexes = self.changed_indexes(assigned);
+        let moves = self.rules.changes_entry(&self.table, assigned, 0);
+        let mut kept = Vec::new().into_iter();
+        if self.run.has_met_large() {
+            kept = Box::pin(self.kept_values(changes, assigned)).await?.into_iter();
+        }
+        let (mut difference, mut is_referenced) = (Difference::default(), None);
+        for (position, (old, new)) in changes.iter().enumerate() {
+            let old_key = self.key(old)?;
+            let new_key = if moves { self.key(new)? } else { old_key.clone() };
+            let mut loses_key = old_key != new_key;
+            let row = self.row_entry(
+                new_key.clone(),
+                self.stored(new, kept.next().unwrap_or_default()).await?,
+            );
+            if loses_key {
+                difference
+                    .removed
+                    .push(self.row_entry(old_key.clone(), Bytes::new()));
+                difference.added.push((position, row));
+            } else {
+                // The row itself is always written, so that two transactions that change it
+                // conflict.
+                self.put(row, false).await?;
+            }
+            for index in &indexes {
+                let before = self.entry(*index, &old_key, old)?;
+                let after = self.entry(*index, &new_key, new)?;
+                loses_key |= self.compare(before, after, position, &mut difference).await?;
+            }
+            match loses_key {
+                true => self.lose_key(
+                    &old_key,
+                    *is_referenced.get_or_insert_with(|| self.is_referenced()),
+                ),
+                false => self.run.change_row(&old_key, LockMode::ForNoKeyUpdate),
+            }
+        }
+        self.apply(difference, NewRows::Changed(changes), may_wait)
+            .await?;
+        for (old, new) in changes {
+            self.check_parents(Some(old), new);
+        }
+        self.children_of_updated(changes)?;
+        self.end_chunk().await
+    }
+
+    /// The positions of the secondary indexes whose entries may change with these columns.
+    pub(super) fn changed_indexes(&self, assigned: &[usize]) -> Vec<usize> {
+        let all = 1..self.table.indexes.len();
+        all.filter(|index| self.rules.changes_entry(&self.table, assigned, *index))
+            .collect()
+    }
+
+    pub(super) fn entry(&self, index: usize, row_key: &Bytes, row: &Row) -> SqlResult<Option<Entry>> {
+        entry(
+            &self.table,
+            &self.rules,
+            index,
+            &rest_of_key(row_key),
+            row,
+            &self.env,
+        )
+    }
+
+    fn row_entry(&self, key: Bytes, value: Bytes) -> Entry {
+        Entry {
+            index: 0,
+            key,
+            value,
+            is_unique: !has_hidden_key(&self.table),
+        }
+    }
+
+    /// Deletes the large values that are replaced, and those of dropped columns. Returns the
+    /// others, row by row.
+    async fn kept_values(
+        &self,
+        changes: &[(Row, Row)],
+        assigned: &[usize],
+    ) -> SqlResult<Vec<Vec<Reference>>> {
+        let keys = changes
+            .iter()
+            .map(|(old, _)| self.key(old))
+            .collect::<SqlResult<_>>()?;
+        let is_kept = |id| {
+            let position = self.table.position(id);
+            position.is_some_and(|position| !self.rules.changes(assigned, position))
+        };
+        self.run.release_large(&self.table, keys, &is_kept).await
+    }
+
+    /// The stored form of a row that keeps these large values.
+    async fn stored(&self, row: &Row, kept: Vec<Reference>) -> SqlResult<Bytes> {
+        let (table, env) = (&self.table, &self.env);
+        if kept.is_empty() {
+            return self.run.store_row(table, encode(table, row), env).await;
+        }
+        let mut others = row.clone();
+        for position in kept.iter().filter_map(|large| table.position(large.column)) {
+            others.get_mut(position).map(std::mem::take);
+        }
+        Box::pin(self.run.store_large(table, encode(table, &others), kept, env)).await
+    }
+
+    /// Handles the entries of a row in one index. Returns whether its unique key changes.
+    async fn compare(
+        &self,
+        before: Option<Entry>,
+        after: Option<Entry>,
+        position: usize,
+        difference: &mut Difference,
+    ) -> SqlResult<bool> {
+        match (before, after) {
+            (Some(before), Some(after)) if before.key == after.key => {
+                if self.is_claim(&after) {
+                    difference.claims.leave(before);
+                    difference.claims.come(after, position);
+                } else if before.value != after.value {
+                    self.put(after, false).await?;
+                }
+                Ok(false)
+            }
+            (before, after) => {
+                let is_unique = before.iter().chain(&after).any(|entry| entry.is_unique);
+                difference.removed.extend(before);
+                difference.added.extend(after.map(|entry| (position, entry)));
+                Ok(is_unique)
+            }
+        }
+    }
+
+    /// Removes and adds entries, unless there are duplicates.
+    async fn apply(&mut self, difference: Difference, rows: NewRows<'_>, may_wait: bool) -> SqlResult<()> {
+        let Difference {
+            mut removed,
+            mut added,
+            mut claims,
+        } = difference;
+        let (keys, mut taken) = (self.fresh_keys(&removed, &added, may_wait)?, HashSet::new());
+        if !keys.is_empty() {
+            let found = self.run.txn.get(keys.clone(), false).await?;
+            taken.extend(
+                keys.into_iter()
+                    .zip(found)
+                    .filter_map(|(key, found)| found.map(|_| key)),
+            );
+        }
+        if may_wait && !taken.is_empty() {
+            let blocked = added.iter().filter(|(_, entry)| taken.contains(&entry.key));
+            let blocked: HashSet<usize> = blocked.map(|(position, _)| *position).collect();
+            let waiting: Vec<_> = added.extract_if(.., |(at, _)| blocked.contains(at)).collect();
+            for entries in waiting.chunk_by(|a, b| a.0 == b.0) {
+                let position = entries.first().map_or(0, |(position, _)| *position);
+                self.wait(rows.at(position)?, entries)?;
+            }
+        }
+        removed
+            .extract_if(.., |entry| self.is_claim(entry))
+            .for_each(|entry| claims.leave(entry));
+        for (position, entry) in added.extract_if(.., |(_, entry)| self.is_claim(entry)) {
+            claims.come(entry, position);
+        }
+        self.claim(claims, rows).await?;
+        for (position, entry) in &added {
+            if entry.is_unique && !taken.insert(entry.key.clone()) {
+                return Err(self.duplicate(entry, rows.at(*position)?));
+            }
+        }
+        for entry in removed {
+            // Another row may take the key over.
+            if !(entry.is_unique && taken.contains(&entry.key)) {
+                self.remove(entry).await?;
+            }
+        }
+        for (_, entry) in added {
+            self.put(entry, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Those of the added unique keys that no row gives up in this chunk.
+    fn fresh_keys(
+        &self,
+        removed: &[Entry],
+        added: &[(usize, Entry)],
+        with_claims: bool,
+    ) -> SqlResult<Vec<Bytes>> {
+        let unique = added.iter().map(|(_, entry)| entry);
+        let mut unique = unique
+            .filter(|entry| entry.is_unique && (with_claims || !self.is_claim(entry)))
+            .peekable();
+        if unique.peek().is_none() {
+            return Ok(Vec::new());
+        }
+        let freed = removed.iter().filter(|entry| entry.is_unique);
+        let freed: HashSet<&Bytes> = freed.map(|entry| &entry.key).collect();
+        let fresh = unique.filter(|entry| !freed.contains(&entry.key));
+        let keys = fresh.map(|entry| check_entry(&self.table, entry).map(|()| entry.key.clone()));
+        keys.collect()
+    }
+
+    /// Keeps a new row, followed by four values for each entry that it lacks.
+    fn wait(&mut self, row: &Row, entries: &[(usize, Entry)]) -> SqlResult<()> {
+        let fields = entries.iter().flat_map(|(_, entry)| {
+            [
+                Datum::Int8(entry.index.try_into().unwrap_or_default()),
+                Datum::Bool(entry.is_unique),
+                Datum::Bytea(entry.key.clone()),
+                Datum::Bytea(entry.value.clone()),
+            ]
+        });
+        let waiting = self.waiting.get_or_insert_with(|| Box::new(Spool::new(self.run)));
+        waiting.push(row.iter().cloned().chain(fields).collect(), self.run, &self.env)
+    }
+
+    /// Gives the waiting rows their keys, now that all others have changed.
+    pub(crate) async fn add_waiting(&mut self) -> SqlResult<()> {
+        match self.waiting.take() {
+            Some(waiting) => Box::pin(self.add_all(*waiting)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn add_all(&mut self, waiting: Spool) -> SqlResult<()> {
+        let (mut chunks, mut is_last) = (self.run.chunks(waiting.rows(), &self.env), false);
+        while !is_last {
+            let (rows, mut difference);
+            ((rows, is_last), difference) = (chunks.next().await?, Difference::default());
+            for (position, row) in rows.iter().enumerate() {
+                for fields in row.get(self.table.columns.len()..).unwrap_or_default().chunks(4) {
+                    let entry = waiting_entry(fields);
+                    let entry = entry.ok_or_else(|| SqlError::internal("a waiting entry is damaged"))?;
+                    difference.added.push((position, entry));
+                }
+            }
+            self.apply(difference, NewRows::Waiting(&rows), false).await?;
+            self.end_chunk().await?;
+            pause().await;
+        }
+        Ok(())
+    }
+
+    /// Deletes rows, which may have further columns.
+    pub(crate) async fn delete(&mut self, rows: &[Row]) -> SqlResult<()> {
+        self.count_rows(rows.len(), -1);
+        if self.run.has_met_large() {
+            let keys = rows.iter().map(|row| self.key(row)).collect::<SqlResult<_>>()?;
+            Box::pin(self.run.release_large(&self.table, keys, &|_| false)).await?;
+        }
+        let (mut claims, is_referenced) = (Claims::default(), self.is_referenced());
+        for row in rows {
+            let key = self.key(row)?;
+            self.lose_key(&key, is_referenced);
+            self.remove(self.row_entry(key.clone(), Bytes::new())).await?;
+            for index in 1..self.table.indexes.len() {
+                match self.entry(index, &key, row)? {
+                    Some(entry) if self.is_claim(&entry) => claims.leave(entry),
+                    Some(entry) => self.remove(entry).await?,
+                    None => {}
+                }
+            }
+        }
+        self.claim(claims, NewRows::Changed(&[])).await?;
+        self.children_of_deleted(rows)?;
+        self.end_chunk().await
+    }
+
+    /// Writes the entries of unique indexes that are being built.
+    async fn claim(&self, claims: Claims, rows: NewRows<'_>) -> SqlResult<()> {
+        let keys = claims.keys();
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let found = self.run.txn.get(keys.clone(), false).await?;
+        let holders = keys.into_iter().zip(found);
+        let holders = holders.filter_map(|(key, row)| Some((key, row?))).collect();
+        let writes = match claims.decide(&holders) {
+            Ok(writes) => writes,
+            Err((entry, position)) => return Err(self.duplicate(&entry, rows.at(position)?)),
+        };
+        for (key, row) in writes {
+            self.run.want_lock(&key, LockMode::ForUpdate);
+            match row {
+                Some(row) => self.run.txn.put(key, row).await?,
+                None => self.run.txn.delete(key).await?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn waiting_entry(fields: &[Datum]) -> Option<Entry> {
+    let [
+        Datum::Int8(index),
+        Datum::Bool(is_unique),
+        Datum::Bytea(key),
+        Datum::Bytea(value),
+    ] = fields
+    else {
+        return None;
+    };
+    Some(Entry {
+        index: (*index).try_into().ok()?,
+        key: key.clone(),
+        value: value.clone(),
+        is_unique: *is_unique,
+    })
+}

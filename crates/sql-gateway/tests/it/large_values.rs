@@ -1,0 +1,258 @@
+//! Values that are stored beside their rows, in chunks.
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures::{SinkExt, TryStreamExt};
+use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_sql::catalog::keys;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use crate::nodes::answer;
+use crate::server::{Server, error, rows};
+
+/// Two chunks for `body`, and one for `data`.
+const TABLE: &str = "
+    CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1), (2);
+    CREATE TABLE t (id int PRIMARY KEY, body text NOT NULL, p int REFERENCES p ON UPDATE CASCADE ON DELETE CASCADE,
+        data bytea, n int UNIQUE CHECK (n > 0));
+    INSERT INTO t VALUES (1, repeat('a', 300000), 1, repeat('b', 70000)::bytea, 1), (2, 'small', 2, NULL, 2)";
+
+async fn chunks(server: &Server) -> Vec<Key> {
+    let tables = KeyRange::prefix([keys::PREFIX, b"t"].concat().into());
+    let all = server.cluster.client().scan(tables, ScanOptions::default()).await;
+    let keys = all.unwrap().into_iter().map(|row| row.key);
+    keys.filter(|key| keys::index_of(&key.0) == Some(keys::LARGE_VALUES))
+        .collect()
+}
+
+async fn run(client: &Client, script: &str) {
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let (text, expected) = line.split_once(" => ").unwrap_or((line, ""));
+        assert_eq!(answer(client, text).await, expected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn every_kind_of_query_reads_them() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    let script = "
+        SELECT length(body), length(data), n FROM t ORDER BY id DESC => 5|NULL|2 300000|70000|1
+        SELECT length(body) FROM t WHERE n = 1 => 300000
+        SELECT length(body) FROM t WHERE n = 1 OR id = 2 ORDER BY 1 => 5 300000
+        SELECT length(data) FROM t WHERE body LIKE 'aa%' => 70000
+        SET enable_hashjoin = off; SELECT sum(length(body)) FROM p JOIN t USING (id) => 300005
+        SELECT (SELECT length(body) FROM t WHERE n = p.id) FROM p ORDER BY id => 300000 5
+        SELECT length(t::text) FROM t WHERE id = 1 => 440014
+        BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE; COMMIT; SELECT length(body) FROM t WHERE id = 1 => 1 300000
+        ANALYZE t; SELECT null_frac, avg_width > 100000 FROM pg_stats WHERE attname = 'body' => 0|t
+        CREATE UNIQUE INDEX ON t (md5(body)) INCLUDE (data)
+        BEGIN; CREATE INDEX ON t (length(data)) WHERE body > 'a'; COMMIT
+        SELECT length(data) FROM t WHERE md5(body) = md5(repeat('a', 300000)) => 70000
+        INSERT INTO t VALUES (3, repeat('a', 300000)) => error 23505
+        ALTER TABLE t ADD CHECK (length(body) < 100) => error 23514
+        CREATE INDEX ON t (body) => error 54000
+        WITH gone AS (DELETE FROM t RETURNING id) SELECT sum(length(body)) FROM gone JOIN t USING (id) => 300005";
+    for pushdown in ["off", "always"] {
+        rows(&client, &format!("SET meridian.pushdown = {pushdown}")).await;
+        let scans = "
+            SELECT count(*), sum(n), max(length(body)), count(data) FROM t => 2|3|300000|1
+            SELECT id, length(body) FROM t WHERE p > 0 ORDER BY p LIMIT 1 => 1|300000
+            SELECT id FROM t WHERE body <> 'small' => 1";
+        run(&client, scans).await;
+    }
+    // From its second run on, a point query begins without a transaction.
+    let point = client.prepare("SELECT body FROM t WHERE id = $1").await.unwrap();
+    for _ in 0..3 {
+        let body: String = client.query_one(&point, &[&1]).await.unwrap().get(0);
+        assert!(body == "a".repeat(300_000));
+    }
+    run(&client, script).await;
+    assert_eq!(chunks(&server).await, []);
+    server.verify().await;
+}
+
+#[tokio::test]
+async fn statements_that_do_not_use_one_neither_read_nor_write_it() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    let (store, before) = (
+        server.cluster.client_with(Builder::default().changes_tables()),
+        chunks(&server).await,
+    );
+    assert_eq!(before.len(), 3);
+    for key in &before {
+        store.put(key.clone(), "damaged").await.unwrap();
+    }
+    let script = "
+        SELECT id, n FROM t WHERE id = 1; SELECT count(*) FROM t WHERE p = 1 => 1|1 1
+        SELECT body FROM t WHERE p = 2 => small
+        SET meridian.pushdown = always; SELECT body FROM t WHERE p + 0 = 2; SELECT sum(n) FROM t => small 3
+        UPDATE t SET n = n + 2 WHERE id = 1 RETURNING n => 3
+        UPDATE t SET id = id + 10 FROM generate_series(1, 2); UPDATE p SET id = id + 5
+        INSERT INTO t VALUES (0, '', NULL, NULL, 3) ON CONFLICT (n) DO UPDATE SET n = 4 RETURNING id, p => 11|6
+        CREATE INDEX ON t (p); ALTER TABLE t ALTER n SET NOT NULL; ANALYZE t
+        SELECT length(body) FROM t => error XX001";
+    run(&client, script).await;
+    let failing = error(&client, "UPDATE t SET n = 0 WHERE id = 11").await;
+    assert_eq!(
+        failing.detail(),
+        Some("Failing row contains (11, ..., 6, ..., 0).")
+    );
+    assert_eq!(chunks(&server).await, before);
+    // As the error advises.
+    rows(&client, "UPDATE t SET body = 'new' WHERE id = 11").await;
+    assert_eq!(rows(&client, "SELECT body FROM t WHERE id = 11").await, ["new"]);
+    assert_eq!(chunks(&server).await.len(), 1);
+    rows(&client, "DELETE FROM t WHERE n = 4").await;
+    assert_eq!(chunks(&server).await, []);
+}
+
+#[tokio::test]
+async fn chunks_live_as_long_as_their_rows_refer_to_them() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    for (statement, count) in [
+        ("UPDATE t SET body = body || body WHERE id = 1", 4),
+        ("BEGIN; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; COMMIT", 4),
+        ("INSERT INTO t SELECT * FROM t ON CONFLICT DO NOTHING", 4),
+        (
+            "INSERT INTO t SELECT 2, data::text FROM t WHERE id = 1 ON CONFLICT (id) DO UPDATE SET body = excluded.body",
+            5,
+        ),
+        ("SET meridian.spill_rows = 1; UPDATE t SET id = 3 - id", 5),
+        ("ALTER TABLE t DROP data; UPDATE t SET n = n", 4),
+        ("DELETE FROM p WHERE id = 1", 1),
+        (
+            "ALTER TABLE t DROP body; CREATE INDEX ON t (p, n); SET enable_seqscan = off; DELETE FROM t WHERE p = 2",
+            0,
+        ),
+        ("CREATE TEMP TABLE e (v text) ON COMMIT DELETE ROWS", 0),
+        ("INSERT INTO e VALUES (repeat('e', 70000))", 0),
+    ] {
+        rows(&client, statement).await;
+        assert_eq!(chunks(&server).await.len(), count, "{statement}");
+        server.verify().await;
+    }
+}
+
+#[tokio::test]
+async fn values_of_all_long_types_outlive_a_rewrite() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let script = "
+        CREATE TYPE mood AS ENUM ('ok')
+        CREATE TABLE t AS SELECT 1 id, json_agg(g) j, jsonb_agg(g) b, array_agg(g) a, array_agg('ok'::mood) m FROM generate_series(1, 20000) g
+        ALTER TABLE t ADD late int DEFAULT 7; UPDATE t SET id = 2
+        ALTER TABLE t ALTER j TYPE jsonb, ALTER id TYPE bigint
+        SELECT id, j = b, b -> -1, a[20000], m[20000], late FROM t => 2|t|20000|20000|ok|7";
+    run(&client, script).await;
+    let columns = (0..20).map(|number| format!("repeat('w', 60000) c{number}"));
+    rows(
+        &client,
+        &format!(
+            "CREATE TABLE wide AS SELECT {}",
+            Vec::from_iter(columns).join(", ")
+        ),
+    )
+    .await;
+    assert_eq!(
+        answer(&client, "SELECT length(wide::text) FROM wide").await,
+        "1200021"
+    );
+    server.verify().await;
+}
+
+#[tokio::test]
+async fn parameters_and_copy_carry_them() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t (body text, data bytea)").await;
+    let (body, data) = (
+        "\"é\n".repeat(100_000),
+        Vec::from_iter((0..1_100_000_u32).map(|at| (at % 251) as u8)),
+    );
+    client
+        .execute("INSERT INTO t VALUES ($1, $2)", &[&body, &data])
+        .await
+        .unwrap();
+    for format in ["text", "csv", "binary"] {
+        let dumped = client
+            .copy_out(&format!("COPY t TO STDOUT (FORMAT {format})"))
+            .await
+            .unwrap();
+        let dumped = dumped.try_collect::<Vec<Bytes>>().await.unwrap().concat();
+        rows(&client, "DELETE FROM t").await;
+        let mut sink = pin!(
+            client
+                .copy_in(&format!("COPY t FROM STDIN (FORMAT {format})"))
+                .await
+                .unwrap()
+        );
+        for part in dumped.chunks(65_000) {
+            sink.send(Bytes::copy_from_slice(part)).await.unwrap();
+        }
+        assert_eq!(sink.finish().await.unwrap(), 1);
+    }
+    let row = client.query_one("SELECT * FROM t", &[]).await.unwrap();
+    assert!(row.get::<_, &str>(0) == body && row.get::<_, &[u8]>(1) == data);
+}
+
+#[tokio::test]
+async fn a_value_beyond_a_limit_fails_its_statement() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(
+        &client,
+        "CREATE TABLE t (a text, b text, c text); SET meridian.max_value_size = '100kB'",
+    )
+    .await;
+    let script = "
+        BEGIN; INSERT INTO t VALUES (repeat('x', 102400)); SAVEPOINT s
+        UPDATE t SET a = a || 'x' => error 54000
+        ROLLBACK TO s; UPDATE t SET b = 'x'; SET meridian.max_value_size = '256MB'; UPDATE t SET a = a || b; COMMIT
+        SET meridian.max_value_size = '257MB' => error 22023
+        SET meridian.limits = 'dsql'
+        INSERT INTO t VALUES (repeat('x', 1048576), repeat('y', 1000000))
+        INSERT INTO t VALUES (repeat('x', 1048577)) => error 54000
+        INSERT INTO t SELECT v, v, v FROM repeat('x', 1000000) v => error 54000
+        INSERT INTO t SELECT repeat('x', 1000000) FROM generate_series(1, 11) => error 54000
+        SELECT length(a) FROM t ORDER BY 1 => 102401 1048576";
+    run(&client, script).await;
+}
+
+#[tokio::test]
+async fn they_need_the_cluster_version() {
+    let server = Server::open().await;
+    server.cluster.disable_locks();
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    assert_eq!(chunks(&server).await, []);
+    let grow = "UPDATE t SET body = repeat(body, 4) WHERE id = 1";
+    let refused = error(&client, grow).await;
+    assert_eq!(*refused.code(), SqlState::PROGRAM_LIMIT_EXCEEDED);
+    assert!(refused.hint().unwrap().contains("raise the cluster version"));
+    let raised = Server::open().await;
+    let all = KeyRange::prefix(keys::PREFIX.to_vec().into());
+    for row in server
+        .cluster
+        .client()
+        .scan(all, ScanOptions::default())
+        .await
+        .unwrap()
+    {
+        raised.cluster.client().put(row.key, row.value).await.unwrap();
+    }
+    let client = raised.connect().await;
+    rows(&client, grow).await;
+    assert_eq!(
+        answer(&client, "SELECT length(body), length(data) FROM t WHERE id = 1").await,
+        "1200000|70000"
+    );
+    assert_eq!(chunks(&raised).await.len(), 6);
+}

@@ -1,0 +1,63 @@
+//! Which columns the change of a row depends on. Large values of the others need not be read.
+
+use super::TableRules;
+use crate::catalog::Table;
+use crate::expr::{Expr, Kind};
+
+impl TableRules {
+    /// Whether an UPDATE that assigns the columns at these positions gives this one a new value.
+    pub fn changes(&self, assigned: &[usize], position: usize) -> bool {
+        assigned.contains(&position) || self.generated.iter().any(|(at, _)| *at == position)
+    }
+
+    /// Whether it may change a row's entry in the index at this position.
+    pub fn changes_entry(&self, table: &Table, assigned: &[usize], index: usize) -> bool {
+        let mut is_changed =
+            |node: &Expr| matches!(node.kind, Kind::Column(at) if self.changes(assigned, at));
+        // Every entry has the primary key.
+        let mut exprs = self.index_exprs(0).chain(self.index_exprs(index));
+        exprs.any(|expr| expr.any(&mut is_changed))
+            || stored_positions(table, index).any(|at| self.changes(assigned, at))
+    }
+
+    /// The positions of the columns from which the entries of the index at this position are made.
+    pub fn entry_columns(&self, table: &Table, index: usize) -> Vec<usize> {
+        let keys = self.index_exprs(index).flat_map(Expr::columns);
+        keys.chain(stored_positions(table, index)).collect()
+    }
+
+    /// The positions of the old row's columns that are needed to maintain constraints and indexes.
+    /// `assigned`: those to which an UPDATE gives values; `None` for DELETE.
+    pub fn needed_columns(&self, table: &Table, assigned: Option<&[usize]>) -> Vec<usize> {
+        let mut needed = Vec::new();
+        for (position, index) in table.indexes.iter().enumerate() {
+            match assigned {
+                Some(assigned) if position > 0 && !self.changes_entry(table, assigned, position) => {}
+                None if !index.is_building => {
+                    needed.extend(self.index_exprs(position).flat_map(Expr::columns))
+                }
+                _ => needed.extend(self.entry_columns(table, position)),
+            }
+        }
+        if assigned.is_some() {
+            let generated = self.generated.iter().map(|(_, value)| value);
+            let checks = self.checks.iter().map(|(_, condition)| condition);
+            needed.extend(generated.chain(checks).flat_map(Expr::columns));
+            let referring = table.foreign_keys.iter().flat_map(|key| &key.columns);
+            needed.extend(referring.filter_map(|id| table.position(*id)));
+        }
+        needed
+    }
+
+    fn index_exprs(&self, index: usize) -> impl Iterator<Item = &Expr> {
+        let found = self.indexes.get(index).into_iter();
+        found.flat_map(|(keys, predicate)| keys.iter().chain(predicate))
+    }
+}
+
+fn stored_positions(table: &Table, index: usize) -> impl Iterator<Item = usize> {
+    let ids = table.indexes.get(index).map(|index| index.stored_columns());
+    ids.unwrap_or_default()
+        .iter()
+        .filter_map(|id| table.position(*id))
+}

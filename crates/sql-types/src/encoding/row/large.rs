@@ -1,0 +1,201 @@
+//! Rows whose large values are stored elsewhere, like those of PostgreSQL's TOAST.
+//!
+//! Such a row begins with a value of the kind 27 in the column 0, and goes on like any other row,
+//! without the large columns. So its first byte tells it from others, and releases that do not know
+//! the kind refuse it. That value is a length, and for each large column in ascending order:
+//!
+//! | field | bytes |
+//! |---|---|
+//! | the id of the column | unsigned |
+//! | the kind of its value | 1 |
+//! | the id of the value | 16 |
+//! | the length of what would follow the value's length in a row | unsigned |
+//! | the CRC-32C of that | 4 |
+
+use super::integer::{append_unsigned, take_unsigned};
+use super::{KINDS, Reader, after_value, append_bytes, append_part, damaged, take_fixed, take_part};
+use crate::{SqlError, SqlResult};
+
+const REFERENCES: u8 = 27;
+const TEXT: u8 = 10;
+/// Takes the place of a value that was not read. Only errors show it.
+const UNREAD: &[u8] = b"...";
+
+/// What a row holds of a large value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reference {
+    /// The id of its column.
+    pub column: u32,
+    /// Its kind, as in a row.
+    pub kind: u8,
+    /// Names its chunks. No other value has it.
+    pub id: [u8; 16],
+    /// Of all its chunks.
+    pub length: usize,
+    /// Their CRC-32C.
+    pub checksum: u32,
+}
+
+/// A value within a row, not decoded.
+#[derive(Clone, Copy, Debug)]
+pub struct Cell<'a> {
+    /// The id of its column.
+    pub column: u32,
+    /// Its kind.
+    pub kind: u8,
+    bytes: &'a [u8],
+}
+
+impl<'a> Cell<'a> {
+    /// What follows its length. `None`: its kind has no length, so it stays in the row.
+    pub fn content(&self) -> Option<&'a [u8]> {
+        let has_length = matches!(self.kind, 8 | 10 | 11 | 19 | 20 | 23..=26);
+        take_part(&mut { self.bytes }).ok().filter(|_| has_length)
+    }
+}
+
+/// Whether a row has large values.
+#[inline]
+pub fn has_references(row: &[u8]) -> bool {
+    row.first() == Some(&REFERENCES)
+}
+
+/// The large values of a row, and a row with its other ones.
+pub fn split(row: &[u8]) -> SqlResult<(Vec<Reference>, &[u8])> {
+    let Some(mut rest) = row.strip_prefix(&[REFERENCES]) else {
+        return Ok((Vec::new(), row));
+    };
+    let (mut part, mut references) = (take_part(&mut rest)?, Vec::new());
+    while !part.is_empty() {
+        references.push(Reference {
+            column: take_unsigned(&mut part)?.try_into().map_err(|_| damaged())?,
+            kind: u8::from_le_bytes(take_fixed(&mut part)?),
+            id: take_fixed(&mut part)?,
+            length: take_unsigned(&mut part)?.try_into().map_err(|_| damaged())?,
+            checksum: u32::from_le_bytes(take_fixed(&mut part)?),
+        });
+    }
+    Ok((references, rest))
+}
+
+/// A row without its large values. Fails if one of these is needed.
+#[cold]
+pub fn small_values(row: &[u8], is_needed: impl Fn(u32) -> bool) -> SqlResult<&[u8]> {
+    let (references, rest) = split(row)?;
+    match references.iter().any(|large| is_needed(large.column)) {
+        true => Err(SqlError::internal("a large value is used without being read")),
+        false => Ok(rest),
+    }
+}
+
+/// The values of a row that has no large ones.
+pub fn cells(row: &[u8]) -> SqlResult<Vec<Cell<'_>>> {
+    let (mut reader, mut cells) = (Reader::new(row)?, Vec::new());
+    while let Some((column, kind)) = reader.next {
+        let rest = after_value(kind, reader.bytes).ok_or_else(damaged)?;
+        let (bytes, _) = reader.bytes.split_at(reader.bytes.len() - rest.len());
+        cells.push(Cell { column, kind, bytes });
+        reader.skip()?;
+    }
+    Ok(cells)
+}
+
+/// Writes a row from values in ascending order of their columns.
+pub struct Builder {
+    row: Vec<u8>,
+    previous: u32,
+}
+
+impl Builder {
+    /// For a row with these large values, and with about so many bytes of others.
+    pub fn new(references: &[Reference], capacity: usize) -> Self {
+        let mut row = Vec::with_capacity(capacity);
+        if !references.is_empty() {
+            row.push(REFERENCES);
+            append_part(&mut row, |out| {
+                for large in references {
+                    append_unsigned(large.column.into(), out);
+                    out.push(large.kind);
+                    out.extend(large.id);
+                    append_unsigned(large.length as u64, out);
+                    out.extend(large.checksum.to_le_bytes());
+                }
+            });
+        }
+        Self { row, previous: 0 }
+    }
+
+    fn header(&mut self, column: u32, kind: u8) {
+        let distance = column.wrapping_sub(std::mem::replace(&mut self.previous, column));
+        append_unsigned(u64::from(distance) * KINDS + u64::from(kind), &mut self.row);
+    }
+
+    /// Adds a value of another row.
+    pub fn add(&mut self, cell: &Cell<'_>) {
+        self.header(cell.column, cell.kind);
+        self.row.extend_from_slice(cell.bytes);
+    }
+
+    /// Begins a large value, whose chunks must be appended to the result.
+    pub fn add_large(&mut self, large: &Reference) -> &mut Vec<u8> {
+        self.header(large.column, large.kind);
+        append_unsigned(large.length as u64, &mut self.row);
+        &mut self.row
+    }
+
+    /// Adds a short text for a large value of which only the presence matters.
+    pub fn add_unread(&mut self, large: &Reference) {
+        self.header(large.column, TEXT);
+        append_bytes(UNREAD, &mut self.row);
+    }
+
+    /// The row.
+    pub fn finish(self) -> Vec<u8> {
+        self.row
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{copy_columns, decode, encode};
+    use super::*;
+    use crate::Datum;
+
+    #[test]
+    fn a_value_leaves_its_row_and_returns() {
+        let (mut whole, body) = (Vec::new(), Datum::text("x".repeat(300)));
+        encode(
+            &[(1, &Datum::Int4(7)), (5, &body), (9, &Datum::Bool(true))],
+            &mut whole,
+        );
+        let [first, moved, last] = cells(&whole).unwrap()[..] else {
+            panic!("three cells");
+        };
+        assert_eq!(first.content(), None);
+        let large = Reference {
+            column: 5,
+            kind: moved.kind,
+            id: [3; 16],
+            length: 300,
+            checksum: 0xfeed,
+        };
+        let mut builder = Builder::new(&[large], 0);
+        [first, last].iter().for_each(|cell| builder.add(cell));
+        let stored = builder.finish();
+        assert!(has_references(&stored) && !has_references(&whole));
+        assert_eq!(split(&stored).unwrap().0, [large]);
+
+        // No reader takes the value for NULL.
+        assert!(decode(&stored).is_err());
+        assert!(copy_columns(&stored, &[0, 5], &mut Vec::new()).is_err());
+        let mut others = Vec::new();
+        copy_columns(&stored, &[0, 1, 9], &mut others).unwrap();
+        assert_eq!(others, split(&stored).unwrap().1);
+
+        let mut builder = Builder::new(&[], 0);
+        builder.add(&first);
+        builder.add_large(&large).extend(moved.content().unwrap());
+        builder.add(&last);
+        assert_eq!(builder.finish(), whole);
+    }
+}

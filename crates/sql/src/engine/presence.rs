@@ -1,0 +1,225 @@
+//! What a process stores about its sessions for the other processes, and its removal after the
+//! process has died.
+//!
+//! - The progress of its long statements, with the time until which that counts.
+//! - A heartbeat for each schema of temporary tables. Another process drops a schema whose
+//!   heartbeat has stood still for minutes. It goes by its own clock, and must have looked several
+//!   times, so that after an outage of the cluster the owner has time to go on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, Weak};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::{self, keys};
+use meridian_sql_ir::store::{Begin, KeyValue, Transaction, read_range};
+use meridian_sql_transaction::{CommitPhase, Workspace};
+use meridian_sql_types::error::state;
+use meridian_sql_types::progress::{self, Activity, Progress, Sessions, Shown, Source};
+use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_types::ClusterVersion;
+
+use super::{Engine, lock};
+
+/// Statements that have run for so long are shown to other processes.
+const LONG_MICROS: i64 = 1_000_000;
+/// How long a stored report counts. It is stored anew every second.
+const REPORT_MICROS: i64 = 5_000_000;
+const BEAT_MICROS: i64 = 20_000_000;
+/// A schema is abandoned if so many looks, over so long, have found the same heartbeat.
+const SILENT_LOOKS: usize = 3;
+const SILENT_MICROS: i64 = 100_000_000;
+/// How many keys one transaction writes.
+const CHUNK: usize = 1_000;
+
+/// What a process knows of its own sessions, and of those of others.
+#[derive(Default)]
+pub(super) struct Presence {
+    pub(super) sessions: Arc<Sessions>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    has_stored_reports: bool,
+    /// The temporary schemas of its sessions. Some may be dropped, or not committed.
+    schemas: Vec<(Weak<Progress>, Oid)>,
+    last_beat: i64,
+    /// The temporary schemas of other processes.
+    watched: BTreeMap<Oid, Silence>,
+}
+
+/// How long a heartbeat has not changed.
+struct Silence {
+    heartbeat: Option<Bytes>,
+    since: i64,
+    looks: usize,
+}
+
+impl State {
+    fn own_schemas(&mut self) -> BTreeSet<Oid> {
+        self.schemas.retain(|(session, _)| session.strong_count() > 0);
+        self.schemas.iter().map(|(_, schema)| *schema).collect()
+    }
+
+    /// Notes the heartbeats of all temporary schemas, and returns the abandoned ones.
+    fn look(&mut self, heartbeats: impl Iterator<Item = (Oid, Option<Bytes>)>, now: i64) -> Vec<Oid> {
+        let (own, mut before) = (self.own_schemas(), std::mem::take(&mut self.watched));
+        for (schema, heartbeat) in heartbeats.filter(|(schema, _)| !own.contains(schema)) {
+            let known = before
+                .remove(&schema)
+                .filter(|known| known.heartbeat == heartbeat);
+            let (since, looks) = known.map_or((now, 1), |known| (known.since, known.looks + 1));
+            self.watched.insert(
+                schema,
+                Silence {
+                    heartbeat,
+                    since,
+                    looks,
+                },
+            );
+        }
+        let is_long =
+            |silence: &Silence| silence.looks >= SILENT_LOOKS && now - silence.since >= SILENT_MICROS;
+        let abandoned = self.watched.iter().filter(|(_, silence)| is_long(silence));
+        abandoned.map(|(schema, _)| *schema).collect()
+    }
+}
+
+/// The commit of a large transaction.
+#[derive(Debug)]
+struct LargeCommit(Weak<Workspace>);
+
+impl Source for LargeCommit {
+    fn describe(&self, activity: &mut Activity) {
+        let Some(progress) = self.0.upgrade().and_then(|workspace| workspace.progress()) else {
+            return;
+        };
+        let phase = match progress.phase {
+            CommitPhase::Staging => "staging",
+            CommitPhase::Waiting => "waiting",
+            CommitPhase::Validating => "validating",
+            CommitPhase::Folding => "folding",
+        };
+        activity.enter(phase, Some(progress.total));
+        activity.done = progress.done;
+    }
+}
+
+/// Shows other sessions a commit, until the result is dropped.
+pub(super) fn show_commit(workspace: &Arc<Workspace>, context: &Context) -> Option<Shown> {
+    let shown = context.progress.begin(Activity {
+        command: "COMMIT".into(),
+        phase: "committing".into(),
+        began: context.statement_time,
+        ..Activity::default()
+    })?;
+    if workspace.is_large() {
+        shown.follow(LargeCommit(Arc::downgrade(workspace)));
+    }
+    Some(shown)
+}
+
+async fn read_prefix(txn: &dyn Transaction, prefix: Vec<u8>) -> SqlResult<Vec<KeyValue>> {
+    let end = keys::prefix_end(&prefix);
+    read_range(txn, (prefix.into(), end)).await
+}
+
+impl Engine {
+    /// Keeps a temporary schema from being dropped as long as its session lives.
+    pub(super) fn keep_temporary(&self, session: &Arc<Progress>, schema: Oid) {
+        let (catalog, session) = (self.known_catalog(), Arc::downgrade(session));
+        let state = &mut *lock(&self.presence.state);
+        if state.schemas.is_empty() {
+            state.last_beat = (self.clock)();
+        }
+        // A rollback can bring back only a schema that is committed.
+        let is_gone = |known: Oid| known == schema || catalog.object(known).is_none();
+        state
+            .schemas
+            .retain(|(owner, known)| !(owner.ptr_eq(&session) && is_gone(*known)));
+        state.schemas.push((session, schema));
+    }
+
+    /// Stores the progress of long statements, and the heartbeats that are due.
+    pub(super) async fn show_presence(&self) -> SqlResult<()> {
+        let (now, sessions) = ((self.clock)(), &self.presence.sessions);
+        let mut reports = sessions.reports();
+        reports.retain(|report| now - report.activity.began >= LONG_MICROS);
+        let (mut writes, is_due) = (Vec::new(), {
+            let state = lock(&self.presence.state);
+            now - state.last_beat >= BEAT_MICROS
+        });
+        if !reports.is_empty() || lock(&self.presence.state).has_stored_reports {
+            let value = (!reports.is_empty()).then(|| progress::encode(now + REPORT_MICROS, &reports).into());
+            writes.push(([&keys::progress()[..], &sessions.id()].concat().into(), value));
+        }
+        if is_due {
+            let (schemas, beat) = (
+                lock(&self.presence.state).own_schemas(),
+                Bytes::from(now.to_be_bytes().to_vec()),
+            );
+            writes.extend(
+                schemas
+                    .into_iter()
+                    .map(|schema| (keys::heartbeat(schema), Some(beat.clone()))),
+            );
+        }
+        if self.write_presence(&writes).await? {
+            let state = &mut *lock(&self.presence.state);
+            state.has_stored_reports = !reports.is_empty();
+            state.last_beat = if is_due { now } else { state.last_beat };
+        }
+        Ok(())
+    }
+
+    /// Returns `false` after a conflict with a process that cleans up.
+    async fn write_presence(&self, writes: &[(Bytes, Option<Bytes>)]) -> SqlResult<bool> {
+        for chunk in writes.chunks(CHUNK) {
+            let txn = self.store.begin(Begin::default()).await?;
+            for (key, value) in chunk.iter().cloned() {
+                match value {
+                    Some(value) => txn.put(key, value).await?,
+                    None => txn.delete(key).await?,
+                }
+            }
+            match txn.commit().await {
+                Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(false),
+                result => result?,
+            }
+        }
+        Ok(true)
+    }
+
+    /// Finds the temporary tables of processes that have died, for [`Self::collect_garbage`], and
+    /// deletes their records. Must be called every minute.
+    pub fn find_abandoned(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let begin = Begin {
+                read_only: true,
+                ..Begin::default()
+            };
+            let txn = self.store.begin(begin).await?;
+            let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
+            self.learn(&catalog);
+            let reports = read_prefix(&*txn, keys::progress()).await?;
+            let mut heartbeats = BTreeMap::from_iter(read_prefix(&*txn, keys::heartbeats()).await?);
+            // Older releases have no heartbeats.
+            let cluster = txn.validation().map(|cluster| cluster.cluster_version());
+            let all_beat = cluster.is_none_or(|version| version >= ClusterVersion::LARGE_TRANSACTIONS);
+            txn.rollback().await;
+            let (now, objects) = ((self.clock)(), catalog.objects().map(|object| object.oid()));
+            let schemas = objects.filter(|oid| catalog.is_temporary_schema(*oid));
+            let found = schemas.map(|schema| (schema, heartbeats.remove(&keys::heartbeat(schema))));
+            let abandoned = lock(&self.presence.state).look(found, now);
+            for schema in abandoned.into_iter().filter(|_| all_beat) {
+                self.end_temporary(schema);
+            }
+            let ended = reports
+                .into_iter()
+                .filter(|(_, value)| progress::decode(value, now).is_none());
+            let useless: Vec<_> = ended.chain(heartbeats).map(|(key, _)| (key, None)).collect();
+            self.write_presence(&useless).await.map(drop)
+        })
+    }
+}

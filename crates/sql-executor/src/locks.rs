@@ -14,6 +14,8 @@ mod rows;
 pub(crate) mod view;
 mod writes;
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
@@ -121,12 +123,20 @@ impl Run {
     async fn take(
         &self,
         locks: Vec<Lock>,
-        watched: Vec<KeyRange>,
+        mut watched: Vec<KeyRange>,
         waiting: Waiting,
     ) -> SqlResult<Option<Grant>> {
         let Some(snapshot) = self.locking.snapshot else {
             return Ok(None);
         };
+        // A layer changes a row before its fold writes the key.
+        let rows = locks.iter().filter(|lock| keys::index_of(&lock.key.0).is_some());
+        let tables: BTreeSet<u32> = rows.filter_map(|lock| keys::storage(&lock.key.0)).collect();
+        watched.extend(
+            tables
+                .into_iter()
+                .map(|storage| KeyRange::point(Key(keys::fence(storage)))),
+        );
         let held = &self.transaction.held;
         let grant = held.take(locks, watched, waiting).await?;
         if let Some(grant) = grant.as_ref().filter(|grant| grant.newest.0 > snapshot) {

@@ -189,7 +189,7 @@ impl<'a> Commit<'a> {
                 }
                 _ => return Err(error),
             }
-            must_move = true;
+            (must_move, self.waits.was_refused) = (true, true);
         }
     }
 
@@ -250,10 +250,18 @@ impl<'a> Commit<'a> {
             self.read_marks_and_fences().await?;
             // With a token it has one attempt, which must not fail for a coarse check.
             self.needs_storage |= self.is_old() || self.has_token && self.divided.staged.is_some();
-            if self.needs_storage && self.snapshot.has_layers {
+            if std::mem::take(&mut self.needs_storage) && self.snapshot.has_layers {
                 self.validate().await?;
+                if self.snapshot.is_suspended() && !self.has_token {
+                    // The owners check the time that the validation has taken.
+                    continue;
+                }
             }
             if !self.wait_for_row_locks().await? {
+                if self.has_token && self.divided.staged.is_none() {
+                    // Its only attempt must be able to wait for locks.
+                    self.waits.unlock_fences().await;
+                }
                 return Ok(());
             }
         }
@@ -361,7 +369,7 @@ impl<'a> Commit<'a> {
         CommitOptions {
             locker: self.options.locker.clone().or_else(|| self.waits.locker.clone()),
             // The holder of that lock may be waiting for its fences.
-            fails_if_locked: self.options.fails_if_locked || self.divided.staged.is_some(),
+            fails_if_locked: self.options.fails_if_locked || self.waits.has_fences(),
             ignores_locks: self.options.ignores_locks,
             additions,
             addition_reads,

@@ -57,6 +57,11 @@ impl Writes {
         }
     }
 
+    /// Skips the keys before this one. Only forward.
+    pub(crate) fn seek(&mut self, start: &Bytes) {
+        self.merge.seek(start);
+    }
+
     pub(crate) async fn next(&mut self) -> SqlResult<Option<(Bytes, Version)>> {
         loop {
             self.passed += 1;

@@ -390,10 +390,16 @@ impl Workspace {
                 && state.load_of(key).is_none()
         });
         let is_added = |key: &Bytes| additions.iter().any(|addition| addition.key.0 == *key);
-        match additions.is_empty() {
-            true => Vec::new(),
-            false => state.reads.iter().filter(|key| !is_added(key)).cloned().collect(),
+        if additions.is_empty() {
+            return Vec::new();
         }
+        let reads = state.reads.iter().filter(|key| !is_added(key));
+        // A layer changes a key before its fold writes it.
+        let tables: BTreeSet<u32> = reads.clone().filter_map(|key| keys::storage(key)).collect();
+        reads
+            .cloned()
+            .chain(tables.into_iter().map(keys::fence))
+            .collect()
     }
 
     /// Frees what an ended transaction holds, and lets the rows that it has not published be

@@ -20,12 +20,18 @@ const NEXT_DATABASE: &[u8] = b"\xffSb";
 const BATCH: usize = 5_000;
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Whether a key is written last: the catalogue, the records of databases, the marks for garbage
-/// collection, and the jobs that build indexes.
+/// Whether a key is written last: the catalogue, the list of layers, the records of databases, the
+/// marks for garbage collection, and the jobs that build indexes.
 pub(super) fn is_written_last(key: &[u8]) -> bool {
     matches!(
         key.strip_prefix(TABLES_PREFIX),
-        Some([b'c'] | [b'b', ..] | [b'c' | b'g' | b'j', _, _, _, _] | [b'i', _, _, _, _, _, _, _, _])
+        Some(
+            [b'c']
+                | [b'c', 0, 0]
+                | [b'b', ..]
+                | [b'c' | b'g' | b'j', _, _, _, _]
+                | [b'i', _, _, _, _, _, _, _, _]
+        )
     )
 }
 

@@ -217,7 +217,7 @@ async fn cross_joins_of_large_tables() {
 }
 
 /// Lets everyone use an engine that the test knows, too.
-struct OpenGate(Arc<Engine>);
+pub struct OpenGate(pub Arc<Engine>);
 
 impl Gate for OpenGate {
     fn verifier(&self, _: &str) -> Option<String> {

@@ -25,7 +25,7 @@ pub struct CommitProgress {
     pub phase: CommitPhase,
     /// The keys that the step has dealt with.
     pub done: u64,
-    /// All of them. While it is staging, an upper bound.
+    /// All of them, or an upper bound.
     pub total: u64,
 }
 

@@ -231,7 +231,11 @@ impl Commit<'_> {
     /// Whether the owners have probably forgotten one of its snapshots, or cannot be sent all keys
     /// of the earlier ones.
     pub(super) fn is_old(&self) -> bool {
-        let Some(now) = self.snapshot.timestamp.filter(|_| self.snapshot.has_layers) else {
+        let Some(now) = self
+            .snapshot
+            .timestamp
+            .filter(|_| self.snapshot.has_layers && self.horizon.validated == 0)
+        else {
             return false;
         };
         let writes = self
@@ -283,9 +287,14 @@ impl Commit<'_> {
         while let Some((key, version)) = writes.next().await? {
             if is_row_key(&key) && keys::storage(&key).is_some_and(|storage| staged.layer.covers(storage)) {
                 if let Some(since) = self.horizon.of_write(&key, version.since, now) {
-                    batch.add(storage, (key, None), since).await?;
+                    batch.add(storage, (key.clone(), None), since).await?;
                 }
                 done.fetch_add(1, Relaxed);
+                if let Some((storage, index)) = keys::storage(&key).zip(keys::index_of(&key))
+                    && self.horizon.is_derived(&key)
+                {
+                    writes.seek(&keys::entries(storage, index).1);
+                }
             }
         }
         batch.ask(storage).await

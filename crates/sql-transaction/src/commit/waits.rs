@@ -31,13 +31,19 @@ pub(super) struct Waits {
     /// It was refused because of a fence, so it queues for them.
     pub(super) needs_fences: bool,
     fences: Vec<Lock>,
+    /// An attempt has failed since it locked them.
+    pub(super) was_refused: bool,
     /// The newest write of the keys that it has locked.
     pub(super) newest: u64,
     row_lock_rounds: usize,
 }
 
 impl Waits {
-    async fn unlock_fences(&mut self) {
+    pub(super) fn has_fences(&self) -> bool {
+        !self.fences.is_empty()
+    }
+
+    pub(super) async fn unlock_fences(&mut self) {
         let fences = std::mem::take(&mut self.fences);
         if let Some(locker) = self.locker.as_ref().filter(|_| !fences.is_empty()) {
             locker.unlock(fences).await;
@@ -109,6 +115,9 @@ impl Commit<'_> {
         if own.is_none() && !self.waits.needs_fences {
             return Ok(());
         }
+        if !std::mem::take(&mut self.waits.was_refused) && self.waits.has_fences() {
+            return Ok(());
+        }
         let tables: BTreeSet<u32> = (self.footprint.tables().iter())
             .chain(own.iter().flat_map(|layer| &layer.tables))
             .copied()
@@ -121,10 +130,8 @@ impl Commit<'_> {
             },
         };
         let fences: Vec<Lock> = tables.into_iter().map(fence).collect();
-        if !self.waits.fences.is_empty() {
-            // A refused commit may have lost some, and must not wait for these while it has others.
-            self.waits.unlock_fences().await;
-        }
+        // A refused commit may have lost some, and must not wait for these while it has others.
+        self.waits.unlock_fences().await;
         self.waits.fences.clone_from(&fences);
         match fences.is_empty() {
             true => Ok(()),

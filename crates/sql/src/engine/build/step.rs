@@ -19,8 +19,8 @@ use super::entries::{next_rows, put_all};
 
 /// How many conflicts a step bears before it gives up the lock of the table.
 const LOCKED_CONFLICTS: usize = 20;
-/// After an hour, no transaction is open that began before.
-const WRITERS_MICROS: i64 = 3_600_000_000;
+/// After 25 hours, the snapshot of every transaction that began before has lost its pin.
+const WRITERS_MICROS: i64 = 90_000_000_000;
 
 /// What a step has done.
 pub(super) enum Step {

@@ -164,7 +164,8 @@ impl Transaction for DatabaseTransaction {
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            if key == keys::catalog_version() || key == keys::next_oid() {
+            let is_counter = key == keys::next_oid() || key == keys::next_ahead();
+            if is_counter || key == keys::catalog_version() || keys::garbage_storage(&key).is_some() {
                 self.check_exists().await?;
             }
             let put = self.inner.put(self.outer(&key), value);

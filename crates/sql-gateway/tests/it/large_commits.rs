@@ -1,0 +1,309 @@
+//! Transactions that commit as layers, on two nodes whose ordinary commits take 20 keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::SinkExt;
+use futures::future::join;
+use meridian_client::fake::FakeCluster;
+use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_sql::catalog::{FIRST_AHEAD, keys};
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql::execute::TempSpace;
+use meridian_sql::transaction::Thresholds;
+use meridian_sql_gateway::ClientStore;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+use tokio_util::sync::CancellationToken;
+
+use crate::limits::OpenGate;
+use crate::server::{Server, code, error, rows};
+
+const SUMS: &str = "SELECT count(*), sum(n) FROM t";
+
+struct Cluster {
+    engine: Arc<Engine>,
+    servers: Vec<Server>,
+}
+
+impl Cluster {
+    /// With a table of 200 rows, and a session on each node.
+    async fn open(parameters: &str) -> (Self, Client, Client) {
+        let (cluster, mut engines, mut servers) = (FakeCluster::new(), Vec::new(), Vec::new());
+        for _ in 0..2 {
+            let options = Options {
+                temp_space: Some(TempSpace::in_memory(256 << 10)),
+                transactions: Thresholds {
+                    buffer_bytes: 4 << 10,
+                    commit_keys: 20,
+                    ..Thresholds::default()
+                },
+                load_rows: 10,
+                ..Options::default()
+            };
+            let store = ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+            let engine = Engine::new(Arc::new(store), Arc::new(|| 1), options);
+            let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
+            tokio::spawn(meridian_postgres::serve(
+                socket,
+                Arc::new(OpenGate(engine.clone())),
+                None,
+                stop.clone(),
+            ));
+            servers.push(Server::at(address, cluster.clone(), stop));
+            engines.push(engine);
+        }
+        let (a, b) = (
+            servers[0].connect_with(parameters).await,
+            servers[1].connect_with(parameters).await,
+        );
+        let schema = "CREATE TABLE t (id int PRIMARY KEY, code int UNIQUE, n int); CREATE INDEX ON t (n)";
+        rows(&a, schema).await;
+        rows(&a, "INSERT INTO t SELECT g, g, 1 FROM generate_series(1, 200) g").await;
+        let engine = engines.remove(0);
+        (Self { engine, servers }, a, b)
+    }
+
+    /// Indexes match their tables, and no block or abandoned row is left.
+    async fn assert_clean(&self) {
+        assert_eq!(self.engine.verify().await.unwrap(), [""; 0]);
+        self.engine.collect_garbage().await.unwrap();
+        let leased = KeyRange::new(Key(keys::table(FIRST_AHEAD).0), Key(keys::table(u32::MAX).0));
+        let client = self.servers[0].cluster.client();
+        assert!(
+            client
+                .scan(leased, ScanOptions::default())
+                .await
+                .unwrap()
+                .is_empty()
+        );
+    }
+}
+
+const READ_COMMITTED: &str = "options='-c meridian.read_committed=on'";
+
+async fn copy(client: &Client, table: &str, ids: std::ops::Range<i32>) -> u64 {
+    let sink = client
+        .copy_in(&format!("COPY {table} (id) FROM STDIN"))
+        .await
+        .unwrap();
+    let mut sink = std::pin::pin!(sink);
+    let data: String = ids.map(|id| format!("{id}\n")).collect();
+    sink.send(Bytes::from(data)).await.unwrap();
+    sink.finish().await.unwrap()
+}
+
+#[tokio::test]
+async fn a_large_transaction_reads_its_writes_and_shows_them_at_its_commit() {
+    let (cluster, a, b) = Cluster::open("").await;
+    rows(
+        &a,
+        "BEGIN; UPDATE t SET n = 2, code = -code; SAVEPOINT s; DELETE FROM t WHERE id > 10",
+    )
+    .await;
+    assert_eq!(rows(&a, SUMS).await, ["10|20"]);
+    rows(&a, "ROLLBACK TO s").await;
+    assert_eq!(
+        code(
+            &a,
+            "INSERT INTO t SELECT g, 900 - 2 * g FROM generate_series(201, 500) g"
+        )
+        .await,
+        SqlState::UNIQUE_VIOLATION
+    );
+    rows(&a, "ROLLBACK TO s; DELETE FROM t WHERE code < -150").await;
+    assert_eq!(
+        rows(&a, "SELECT min(code), max(id) FROM t WHERE n = 2").await,
+        ["-150|150"]
+    );
+    rows(&b, &format!("BEGIN; {SUMS}")).await;
+    rows(&a, "COMMIT").await;
+    assert_eq!(
+        rows(&b, &format!("{SUMS}; COMMIT; {SUMS}")).await,
+        ["200|200", "150|300"]
+    );
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn writers_of_other_rows_need_no_replay() {
+    let (cluster, a, b) = Cluster::open("").await;
+    // A rollback to a savepoint rules a replay out.
+    let begin = "BEGIN; SAVEPOINT s; ROLLBACK TO s";
+    for (first, second) in [(&a, &b), (&b, &a)] {
+        rows(&a, &format!("{begin}; UPDATE t SET n = n + 1 WHERE id <= 100")).await;
+        rows(&b, &format!("{begin}; UPDATE t SET n = n + 10 WHERE id = 150")).await;
+        rows(first, "COMMIT").await;
+        rows(second, "COMMIT").await;
+    }
+    assert_eq!(rows(&a, SUMS).await, ["200|420"]);
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn a_conflict_names_the_row_and_leaves_nothing() {
+    let (cluster, a, b) = Cluster::open("").await;
+    rows(&a, &format!("BEGIN; UPDATE t SET n = n + 1; {SUMS}")).await;
+    rows(&b, "UPDATE t SET n = 11 WHERE id = 77").await;
+    let refused = error(&a, "COMMIT").await;
+    assert!(refused.detail().unwrap().contains("(id)=(77)"), "{refused:?}");
+    assert_eq!(rows(&a, SUMS).await, ["200|210"]);
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn large_statements_get_through_on_a_busy_table() {
+    for parameters in ["", READ_COMMITTED] {
+        let (cluster, a, b) = Cluster::open(parameters).await;
+        let large = async {
+            for _ in 0..3 {
+                rows(&a, "UPDATE t SET n = n + 1").await;
+            }
+        };
+        let small = async {
+            for id in 1..=60 {
+                rows(
+                    &b,
+                    &format!("BEGIN; UPDATE t SET n = n + 1 WHERE id = {id}; COMMIT"),
+                )
+                .await;
+            }
+        };
+        join(large, small).await;
+        assert_eq!(rows(&b, SUMS).await, ["200|860"]);
+        cluster.assert_clean().await;
+    }
+}
+
+#[tokio::test]
+async fn a_large_commit_waits_for_the_holder_of_one_of_its_rows() {
+    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    rows(&b, "BEGIN; SELECT n FROM t WHERE id = 7 FOR UPDATE").await;
+    rows(&a, "SET lock_timeout = 50").await;
+    assert_eq!(
+        code(&a, "UPDATE t SET n = n * 2").await,
+        SqlState::LOCK_NOT_AVAILABLE
+    );
+    let holder = async {
+        while rows(&b, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == ["0"] {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        rows(&b, "UPDATE t SET n = 5 WHERE id = 7; COMMIT").await
+    };
+    rows(&a, "RESET lock_timeout").await;
+    join(rows(&a, "UPDATE t SET n = n * 2"), holder).await;
+    assert_eq!(
+        rows(&b, "SELECT n FROM t WHERE id IN (7, 8) ORDER BY id").await,
+        ["10", "2"]
+    );
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn a_lock_that_a_large_commit_has_held_up_returns_the_new_row() {
+    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    rows(&a, "BEGIN; UPDATE t SET n = 2").await;
+    let holder = async {
+        while rows(&a, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == ["0"] {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        rows(&a, "COMMIT").await
+    };
+    // The fold comes to this row last.
+    let (locked, _) = join(
+        rows(&b, "BEGIN; SELECT n FROM t WHERE id = 200 FOR UPDATE"),
+        holder,
+    )
+    .await;
+    assert_eq!(locked, ["2"]);
+    rows(&b, "UPDATE t SET n = 3 WHERE id = 200; COMMIT").await;
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn two_sessions_load_one_empty_table_at_once() {
+    for parameters in ["", READ_COMMITTED] {
+        let (cluster, a, b) = Cluster::open(parameters).await;
+        rows(&a, "CREATE TABLE e (id int PRIMARY KEY, number serial UNIQUE)").await;
+        for (client, ids) in [(&a, 0..100), (&b, 200..300)] {
+            rows(client, "BEGIN").await;
+            assert_eq!(copy(client, "e", ids).await, 100);
+        }
+        join(rows(&a, "COMMIT"), rows(&b, "COMMIT")).await;
+        assert_eq!(rows(&a, "SELECT count(DISTINCT number) FROM e").await, ["200"]);
+        cluster.assert_clean().await;
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_key_holds_between_large_transactions() {
+    for is_child_first in [true, false] {
+        let (cluster, a, b) = Cluster::open("").await;
+        rows(&a, "CREATE TABLE child (id int PRIMARY KEY REFERENCES t)").await;
+        rows(&a, "BEGIN; INSERT INTO child SELECT generate_series(1, 101)").await;
+        rows(&b, "BEGIN; DELETE FROM t WHERE id > 100").await;
+        let (first, second) = if is_child_first { (&a, &b) } else { (&b, &a) };
+        rows(first, "COMMIT").await;
+        assert_eq!(code(second, "COMMIT").await, SqlState::T_R_SERIALIZATION_FAILURE);
+        cluster.assert_clean().await;
+    }
+}
+
+#[tokio::test]
+async fn a_savepoint_undoes_changes_of_rows_that_were_loaded_in_bulk() {
+    let (cluster, a, b) = Cluster::open("").await;
+    rows(&a, "BEGIN; CREATE TABLE e (id int PRIMARY KEY)").await;
+    copy(&a, "e", 0..100).await;
+    rows(
+        &a,
+        "SAVEPOINT s; DELETE FROM e WHERE id < 90; TRUNCATE e; ROLLBACK TO s; DELETE FROM e WHERE id < 40",
+    )
+    .await;
+    copy(&a, "e", 100..150).await;
+    rows(&a, "COMMIT").await;
+    cluster.engine.collect_garbage().await.unwrap();
+    assert_eq!(
+        rows(&b, "SELECT count(*), min(id) FROM e; DROP TABLE e").await,
+        ["110|40"]
+    );
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn the_token_of_a_large_transaction_tells_its_outcome() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let token = rows(
+        &a,
+        "BEGIN; UPDATE t SET n = 2 WHERE id <= 100; SHOW meridian.commit_token",
+    )
+    .await;
+    rows(&b, "DELETE FROM t WHERE id = 200").await;
+    rows(&a, "COMMIT").await;
+    let outcome = format!("SELECT meridian.outcome('{}'); {SUMS}", token[0]);
+    assert_eq!(rows(&b, &outcome).await, ["committed", "199|299"]);
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn writes_beyond_the_temporary_space_fail_their_statement_with_advice_that_helps() {
+    let (_cluster, a, _) = Cluster::open("").await;
+    rows(&a, "CREATE TABLE e (id int PRIMARY KEY, pad text DEFAULT (gen_random_uuid()::text || gen_random_uuid()) UNIQUE)").await;
+    rows(&a, "BEGIN; UPDATE t SET n = 2; SAVEPOINT s").await;
+    let refused = error(&a, "INSERT INTO e SELECT generate_series(1, 1000000)").await;
+    assert_eq!(*refused.code(), SqlState::CONFIGURATION_LIMIT_EXCEEDED);
+    assert!(
+        refused.hint().unwrap().starts_with("Write fewer rows"),
+        "{refused:?}"
+    );
+    rows(
+        &a,
+        "ROLLBACK TO s; INSERT INTO e SELECT generate_series(1, 100); COMMIT",
+    )
+    .await;
+    assert_eq!(
+        rows(&a, &format!("{SUMS}; SELECT count(*) FROM e")).await,
+        ["200|400", "100"]
+    );
+}

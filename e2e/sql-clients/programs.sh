@@ -72,6 +72,10 @@ use_dumps() {
     sql --file "$dir/first.sql" >/dev/null
     dump --clean --if-exists >"$dir/second.sql"
     same "a dump that was loaded with psql" "$dir/first.sql" "$dir/second.sql"
+    rm -rf "$dir/parallel"
+    pg_dump --format=directory --jobs=4 --file="$dir/parallel" "$url"
+    pg_restore --clean --if-exists --file=- "$dir/parallel" | grep --invert-match '^\\\(un\)\?restrict ' >"$dir/second.sql"
+    same "a dump with pg_dump --jobs=4" "$dir/first.sql" "$dir/second.sql"
     local jobs
     for jobs in 1 4; do
         pg_restore --jobs=$jobs --clean --if-exists --exit-on-error --dbname="$url" "$dir/first.dump"

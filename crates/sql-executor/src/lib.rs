@@ -88,6 +88,7 @@ pub use duplicates::{not_unique, shown};
 pub use foreign_keys::PendingCheck;
 pub use large::{chunks_of, load_row};
 pub use limits::{Written, check_entry};
+pub use locks::exports::ExportedSnapshot;
 pub use locks::{
     HeldLocks, LockedRow, LockedTable, Locking, Locks, Waiting, has_firm_locks, lock_on, table_lock,
 };

@@ -6,9 +6,11 @@
 //! | `enforced` | what the commit writes and checks for them, so that their holders conflict anyway |
 //! | `rows` | the operator for FOR UPDATE and its kin |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
+//! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
 mod enforced;
+pub(crate) mod exports;
 mod held;
 mod rows;
 pub(crate) mod view;

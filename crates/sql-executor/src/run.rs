@@ -165,6 +165,8 @@ pub struct Run {
     pub committed: Option<Arc<Catalog>>,
     /// Whether the transaction is READ ONLY.
     pub is_read_only: bool,
+    /// Whether it has a savepoint.
+    pub is_in_subtransaction: bool,
     /// Counts what the operators do, for EXPLAIN ANALYZE.
     pub measures: Option<Measures>,
     /// How many rows its INSERT, UPDATE or DELETE has changed.
@@ -211,6 +213,7 @@ impl Run {
             locking: self.locking,
             committed: self.committed.clone(),
             is_read_only: self.is_read_only,
+            is_in_subtransaction: self.is_in_subtransaction,
             ..Self::within(
                 self.txn.clone(),
                 self.session.clone(),
@@ -239,6 +242,7 @@ impl Run {
             locking: Locking::default(),
             committed: None,
             is_read_only: false,
+            is_in_subtransaction: false,
             measures: None,
             affected: AtomicU64::new(0),
             postponed: Mutex::default(),

@@ -47,6 +47,7 @@ mod discards;
 mod explain;
 mod frame;
 mod garbage;
+mod imported;
 mod limits;
 mod loaded;
 mod lock_table;

@@ -12,6 +12,7 @@ mod dialects;
 mod drivers;
 mod dsql;
 mod explain;
+mod exported_snapshots;
 mod large_commits;
 mod large_values;
 mod limits;

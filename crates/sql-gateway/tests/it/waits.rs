@@ -10,6 +10,6 @@ mod read_committed;
 mod release;
 mod rights;
 mod rows;
-mod script;
+pub mod script;
 mod tables;
 mod views;

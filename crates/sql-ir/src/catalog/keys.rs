@@ -30,6 +30,7 @@
 //! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
 //! PREFIX 'l' 3 process                    the progress of its long statements
 //! PREFIX 'l' 4 schema                     changes while the session with this temporary schema lives
+//! PREFIX 'l' 5 identifier modes           never written: locked while a snapshot is exported
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
@@ -278,6 +279,11 @@ pub fn heartbeats() -> Vec<u8> {
 /// The heartbeat of the session with this temporary schema.
 pub fn heartbeat(schema: Oid) -> Bytes {
     [&heartbeats()[..], &schema.0.to_be_bytes()].concat().into()
+}
+
+/// The beginning of the key that the exporter of a snapshot locks.
+pub fn exported_snapshot(identifier: &str) -> Vec<u8> {
+    [PREFIX, b"l\x05", identifier.as_bytes()].concat()
 }
 
 /// Whether the key belongs to an advisory lock.

@@ -110,7 +110,9 @@ impl EngineSession {
                 let (name, value) = setting_of_mode(*mode);
                 self.change_setting(&format!("default_{name}"), Some(value), is_local)
             }),
-            ast::Setting::TransactionSnapshot(_) => Err(SqlError::unsupported("SET TRANSACTION SNAPSHOT")),
+            ast::Setting::TransactionSnapshot(_) => {
+                Err(SqlError::unsupported("SET LOCAL TRANSACTION SNAPSHOT"))
+            }
         }
     }
 

@@ -198,6 +198,7 @@ impl Engine {
         };
         run.committed = open.changes_schema().then(|| open.before.clone());
         run.is_read_only = open.begin.read_only;
+        run.is_in_subtransaction = !open.savepoints.is_empty();
         run
     }
 

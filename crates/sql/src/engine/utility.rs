@@ -39,6 +39,10 @@ impl EngineSession {
                 "DROP DATABASE"
             }
             Tree::Transaction(control) => self.control(control).await?,
+            Tree::Set {
+                local: false,
+                setting: ast::Setting::TransactionSnapshot(identifier),
+            } => Box::pin(self.import_snapshot(identifier)).await.map(|()| "SET")?,
             Tree::Set { local, setting } => self.set(setting, *local, &statement.text).map(|()| "SET")?,
             Tree::Reset(name) => self.reset(name.as_deref()).map(|()| "RESET")?,
             Tree::Show(name) => return self.show(name.as_deref()).await,

@@ -1,0 +1,59 @@
+//! SET TRANSACTION SNAPSHOT.
+
+use meridian_sql_executor::ExportedSnapshot;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::client::EngineSession;
+use super::lock_table::lock_of;
+
+impl EngineSession {
+    /// Begins the transaction in a snapshot that another one has exported. It then needs nothing of
+    /// the exporter any more: its own process pins the snapshot.
+    pub(super) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<()> {
+        self.wants_block("SET TRANSACTION");
+        let is_used = self.open.as_ref().is_some_and(|open| {
+            let has_token = !open.is_redoable && !self.has_limits();
+            has_token || !open.savepoints.is_empty() || !open.steps.iter().all(|step| lock_of(step).is_some())
+        });
+        if self.has_snapshot || is_used {
+            let what = "SET TRANSACTION SNAPSHOT must be called before any query";
+            return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
+        }
+        let refuse = |what: &str| Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        if self
+            .context
+            .settings
+            .text("transaction_isolation")
+            .starts_with("read ")
+        {
+            return refuse(
+                "a snapshot-importing transaction must have isolation level SERIALIZABLE or REPEATABLE READ",
+            );
+        }
+        let exported = ExportedSnapshot::find(&*self.engine.store, identifier).await?;
+        if self.begin.serializable && !exported.is_serializable {
+            return refuse(
+                "a serializable transaction cannot import a snapshot from a non-serializable transaction",
+            );
+        }
+        if self.begin.serializable && exported.is_read_only && !self.begin.read_only {
+            return refuse(
+                "a non-read-only serializable transaction cannot import a snapshot from a read-only transaction",
+            );
+        }
+        if exported.database != self.engine.known_catalog().database.number {
+            return refuse("cannot import a snapshot from a different database");
+        }
+        if self.begin.serializable && self.begin.read_only && self.is_deferrable {
+            return refuse("a snapshot-importing transaction must not be READ ONLY DEFERRABLE");
+        }
+        if let Some(open) = self.open.take() {
+            self.pending_locks.clone_from(&open.steps);
+            self.held = Some(open.scope.held.clone());
+        }
+        (self.begin.at, self.has_snapshot) = (Some(exported.at), true);
+        self.transaction().await?.is_replayable = false;
+        Ok(())
+    }
+}

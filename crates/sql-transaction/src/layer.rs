@@ -105,6 +105,13 @@ pub(crate) fn decode_list(record: Option<&Bytes>) -> SqlResult<Vec<Layer>> {
     Ok(layers)
 }
 
+/// The number of each layer, and the storage of its tables. `record`: the value of
+/// [`keys::layers`].
+pub fn listed_layers(record: Option<&Bytes>) -> SqlResult<Vec<(u32, Vec<u32>)>> {
+    let layers = decode_list(record)?.into_iter();
+    Ok(layers.map(|layer| (layer.number, layer.tables)).collect())
+}
+
 /// Whether a layer may hide one of the keys that were read. `record`: the value of
 /// [`keys::layers`].
 pub fn covers_any(record: Option<&Bytes>, read: impl Fn() -> Vec<Bytes>) -> bool {

@@ -49,7 +49,7 @@ use meridian_sql_types::memory::Budget;
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 
 pub use self::commit::{CommitPhase, CommitProgress, CommitSettings};
-pub use self::layer::covers_any;
+pub use self::layer::{covers_any, listed_layers};
 pub use self::workspace::{Usage, Workspace};
 
 /// Returns the time: microseconds since 2000-01-01 UTC.

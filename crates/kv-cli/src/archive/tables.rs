@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian::archive::View;
-use meridian_client::KeyRange;
+use meridian_client::{Key, KeyRange};
 use meridian_sql::catalog::{Catalog, Database, Object, Table, keys};
+use meridian_sql::transaction::listed_layers;
 
 use super::failed;
 use crate::failure::Failure;
@@ -14,7 +15,8 @@ use crate::shell::remark;
 const FIRST_DATABASE: &str = "meridian";
 
 /// The definitions of the whole database, and the rows of these tables. Tables that they refer to
-/// come with them, so that all foreign keys hold.
+/// come with them, so that all foreign keys hold. So do the tables of layers that are not folded
+/// yet, if one of them is needed: a layer cannot be divided.
 pub(super) async fn keys(
     view: &View,
     database: Option<&str>,
@@ -48,10 +50,17 @@ pub(super) async fn keys(
         .iter()
         .map(|name| find(&catalog, name))
         .collect::<Result<Vec<_>, _>>()?;
-    let mut tables = BTreeMap::new();
+    let list = (keys::layers(), Key(keys::layers()).successor().0);
+    let record = view.scan(stored(list.clone())).collect().await?.pop();
+    let layers = listed_layers(record.and_then(|record| record.value).as_ref()).map_err(failed)?;
+    let is_layered = |table: &&Table| layers.iter().any(|(_, tables)| tables.contains(&table.storage));
+    let (mut tables, mut needs_layers) = (BTreeMap::new(), false);
     while let Some(table) = wanted.pop() {
         if tables.insert(table.storage, full_name(&catalog, table)).is_none() {
             wanted.extend(table.foreign_keys.iter().filter_map(|key| catalog.table(key.to)));
+            if is_layered(&table) && !std::mem::replace(&mut needs_layers, true) {
+                wanted.extend(catalog.tables().filter(is_layered));
+            }
         }
     }
     let listed: Vec<&str> = tables.values().map(String::as_str).collect();
@@ -59,9 +68,22 @@ pub(super) async fn keys(
         "with the rows of {}; other tables are empty",
         listed.join(", ")
     ));
-    let rows = tables.into_keys().map(keys::table);
-    let own = keys::without_rows().into_iter().chain(rows).map(stored);
-    Ok(own.chain(keys::without_rows().map(plain)).collect())
+    let blocks = layers.iter().filter(|_| needs_layers).map(|(number, _)| *number);
+    let rows = tables.into_keys().chain(blocks).map(keys::table);
+    let list = needs_layers.then_some(list);
+    let own = definitions().chain(list).chain(rows).map(stored);
+    Ok(own.chain(definitions().map(plain)).collect())
+}
+
+/// Everything but rows. The list of layers counts as rows, since it makes no sense without them.
+fn definitions() -> impl Iterator<Item = (Bytes, Bytes)> {
+    let (list, after) = (keys::layers(), Key(keys::layers()).successor().0);
+    keys::without_rows()
+        .into_iter()
+        .flat_map(move |(start, end)| match (&start..&end).contains(&&list) {
+            true => vec![(start, list.clone()), (after.clone(), end)],
+            false => vec![(start, end)],
+        })
 }
 
 async fn database_number(view: &View, name: &str) -> Result<u32, Failure> {

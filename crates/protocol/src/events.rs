@@ -55,7 +55,7 @@
 //! | `scanned` | storage node | at, start, end, newest | it has read these keys at a timestamp, all after `start` if there is no `end`; `newest` is the newest version in the scan so far |
 //! | `shown` | storage node | at, newest | it answers a read, after the wait of R4 |
 //! | `pinned` | storage node | id, sequence, at, horizon, lease_ms | it accepts a request for a pin (R27); `at` is 0 to end it |
-//! | `expired` | storage node | horizon | retention has moved its horizon |
+//! | `expired` | storage node | horizon | retention raises its horizon to this, unless it is higher already |
 //!
 //! A transaction id is one number (u128); `outcome` is `committed`, `aborted` or `unknown`.
 

@@ -126,7 +126,7 @@ impl Retention {
     async fn sweep_all(&mut self) -> Result<(), StoreError> {
         self.sweep_began = Instant::now();
         self.move_horizon()?;
-        if matches!(self.shared.config.origin, Origin::Fork(_)) {
+        if matches!(self.shared.config.origin, Origin::Fork(_)) || !self.shared.config.sweeps {
             // Without its tombstones and deletions, a fork would show the keys of its past again.
             return Ok(());
         }

@@ -245,8 +245,9 @@ impl Shared {
         {
             tracing::warn!(node = %self.node, pin.holder, "disk space is short: pinned snapshots are dropped");
         }
-        self.raise_horizon(horizon.at().min(self.limit_of(&pins)));
-        tracing::trace!(target: events::TARGET, event = "expired", horizon = self.horizon().0);
+        let allowed = horizon.at().min(self.limit_of(&pins));
+        self.raise_horizon(allowed);
+        tracing::trace!(target: events::TARGET, event = "expired", horizon = allowed.0);
         pins.note_size(now.earliest, self.horizon(), bytes);
         self.horizon()
     }

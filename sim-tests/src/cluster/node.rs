@@ -29,6 +29,7 @@ use super::process::Process;
 use super::sockets::Sockets;
 use super::status::Repeatable;
 use super::{Role, Shared, wire};
+use crate::plan::PIN_LEASE;
 use crate::plan::Region;
 use crate::seams::derive;
 
@@ -386,9 +387,14 @@ impl Node {
                 meridian_storage::start_with_store(config, env, owners, journals, store, files, stop)
             }
             Role::Query => {
+                let (plan, default) = (&self.shared.plan, meridian_query::Config::default());
+                let mut far_storage = self.shared.names(Role::Storage);
+                far_storage.retain(|name| plan.regions.of_node(&name.0) != self.region());
                 let config = meridian_query::Config {
-                    page_bytes: self.shared.plan.page_bytes,
-                    ..meridian_query::Config::default()
+                    page_bytes: plan.page_bytes,
+                    retention: plan.large.map_or(default.retention, |_| plan.retention()),
+                    far_storage,
+                    ..default
                 };
                 let storage = self.in_region(Role::Storage).into_iter().map(|name| StorageNode {
                     keys: self.shared.plan.shards.of(&name.0),
@@ -473,12 +479,16 @@ impl Node {
             newest_cache_bytes: plan.newest_cache_bytes,
             checkpoint_interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
             retention_ms: u64::try_from(plan.retention().as_millis()).unwrap_or(u64::MAX),
-            // The checkers expect reads to find tombstones, which a sweep would remove.
-            sweep_interval_ms: plan
-                .short_retention
-                .map_or(default.sweep_interval_ms, |_| 3_600_000),
+            sweep_interval_ms: match (plan.large, plan.short_retention) {
+                (Some(_), _) => 200,
+                (None, Some(_)) => 3_600_000,
+                (None, None) => default.sweep_interval_ms,
+            },
+            sweeps: plan.short_retention.is_none(),
             checkpoint_chunk: chunk,
-            pin_lease_ms: 1,
+            pin_lease_ms: plan
+                .large
+                .map_or(1, |_| u64::try_from(PIN_LEASE.as_millis()).unwrap_or(u64::MAX)),
             checkpoint_writer: meridian_storage::Writer::Task,
             programs: Some(meridian_sql_gateway::start_program),
             ..default

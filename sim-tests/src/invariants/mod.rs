@@ -33,6 +33,7 @@ pub mod r23_locks;
 pub mod r24_locked_commits;
 pub mod r25_earlier_snapshots;
 pub mod r26_additions;
+pub mod r27_pins;
 pub mod r3_r4_waits;
 pub mod r6_newest_version;
 pub mod range_changes;
@@ -192,6 +193,9 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     if !evidence.plan.clocks_beyond_bound {
         violations.extend(of_clocks.iter().flat_map(|check| check(&log)));
         violations.extend(checkpoint_horizon::check(&log, evidence.plan.retention()));
+    }
+    if evidence.plan.large.is_some() {
+        violations.extend(r27_pins::check(&log, evidence.plan.retention()));
     }
     // Report the first violation first: the others may follow from it.
     violations.sort_by_key(|violation| violation.seen_at);

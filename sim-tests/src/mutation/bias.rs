@@ -115,7 +115,11 @@ impl Mutation {
                 ("SQL clients, constant changes of the schema", changing_schema)
             }
             Self::Rule(Rule::SameResults) => ("SQL clients that compute values themselves", computing),
-            Self::Rule(Rule::RowsFirst | Rule::EmptyTable) => ("SQL clients that load tables", loading),
+            Self::Rule(Rule::RowsFirst) => ("SQL clients that load tables", loading),
+            Self::Rule(Rule::EmptyTable) => (
+                "SQL clients that load tables, an old cluster version",
+                loading_old,
+            ),
             Self::Rule(Rule::TableLock | Rule::RowLock) => ("SQL clients with locks and migrations", locking),
             Self::Rule(Rule::NewParent) => ("SQL clients, new foreign keys", referring),
             Self::Rule(Rule::EarlierChecks) => ("SQL clients that transfer, lost locks", losing_accounts),
@@ -132,10 +136,41 @@ impl Mutation {
             Self::Rule(Rule::AdditionLatest | Rule::AdditionBounds | Rule::AdditionReads) => {
                 ("clients that add, no faults", adding)
             }
+            Self::Rule(
+                Rule::PinnedHorizon
+                | Rule::ChangedDeletions
+                | Rule::OldChecks
+                | Rule::LayerRead
+                | Rule::LayerFence
+                | Rule::LayerSpan
+                | Rule::LayerLease,
+            ) => ("large and long SQL transactions, lost locks", large),
             _ => return None,
         };
         Some(Bias { description, apply })
     }
+}
+
+/// Locks must not hide a missing check, and leases are shorter than some commits.
+fn large(plan: &mut Plan) {
+    plan.make_large(&mut StdRng::seed_from_u64(plan.seed), false);
+    plan.sql = Some(SqlClients {
+        change_every: None,
+        ..SqlClients::restless(&[Work::Lots])
+    });
+    if let Some(large) = &mut plan.large {
+        (large.thresholds.lease_ms, large.thresholds.owner_window_ms) = (600, 20);
+    }
+    plan.faults.lock_loss = Some(Duration::from_millis(30));
+    plan.latency = (Duration::ZERO, Duration::from_millis(5));
+    plan.think = Duration::from_millis(30);
+    plan.chaos = Duration::from_secs(10);
+    plan.adders.clear();
+    plan.clients.hosts.truncate(1);
+    plan.clients
+        .hosts
+        .iter_mut()
+        .for_each(|host| host.workers.truncate(1));
 }
 
 fn resent(plan: &mut Plan) {
@@ -159,6 +194,12 @@ fn computing(plan: &mut Plan) {
 
 fn loading(plan: &mut Plan) {
     plan.sql = Some(SqlClients::restless(&[Work::Loads, Work::Piles]));
+}
+
+/// From cluster version 5 on, no bulk load replaces a table that others can see.
+fn loading_old(plan: &mut Plan) {
+    loading(plan);
+    (plan.has_locks, plan.faults.lock_loss) = (false, None);
 }
 
 fn locking(plan: &mut Plan) {

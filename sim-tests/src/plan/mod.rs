@@ -6,6 +6,7 @@ mod archive;
 mod changes;
 mod clients;
 mod faults;
+mod large;
 mod locks;
 mod node_counts;
 mod ranges;
@@ -29,6 +30,7 @@ pub use archive::ArchivePlan;
 pub use changes::RangeChanges;
 pub use clients::{ClientHost, Clients, WorkloadKind};
 pub use faults::{Faults, MessageFaults};
+pub use large::{Large, PIN_LEASE};
 pub use node_counts::NodeCounts;
 pub use ranges::{MAY_CROSS, Ranges};
 pub use regions::{Distances, Region, Regions};
@@ -75,6 +77,8 @@ pub struct Plan {
     /// A retention with which checkpoints become thin; `None` to use the default, which is longer
     /// than a run.
     pub short_retention: Option<Duration>,
+    /// Set if SQL transactions are large and long. Only then do storage nodes move their horizons.
+    pub large: Option<Large>,
     /// Clocks may exceed their bound by far during the faults. Then recency (I1) is not promised,
     /// but everything else is.
     pub clocks_beyond_bound: bool,
@@ -168,6 +172,7 @@ impl Plan {
             archive: ArchivePlan::new(&mut part("archive")),
             checkpoints: checkpoints(&mut part("checkpoints")),
             short_retention: None,
+            large: None,
             clocks_beyond_bound: part("clocks").random_bool(0.12),
             clock_bound: Duration::from_micros(*pick(rng, &[10, 500, 2_000, 10_000, 50_000])),
             latency: (Duration::ZERO, Duration::from_millis(slowest)),
@@ -250,6 +255,8 @@ impl Plan {
             (bias.apply)(&mut plan);
         } else if locks::is_quiet(seed) {
             plan.make_quiet(SqlClients::quiet(&mut part("quiet")));
+        } else if large::is_large(seed) {
+            plan.make_large(&mut part("large"), seed % 64 != 25);
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();

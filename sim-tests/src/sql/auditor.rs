@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_client::Client;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::Engine;
 use meridian_sql::error::state;
 use rand::Rng;
 
 use super::session::{Level, Session};
-use super::{Process, Work, counters, engine, forms, stock};
+use super::{Process, Work, counters, forms, lots, stock, upkeep};
 use crate::plan::SQL_HOST;
 use crate::workload::{Connect, Connector, Phase};
 
@@ -32,7 +33,7 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
     let name = format!("{SQL_HOST}{}-auditor", process.number);
     let mut rng = process.rng(&name);
     // An engine of its own, which knows only what the cluster says.
-    let engine_now = engine(connector.client()?, Duration::ZERO);
+    let engine_now = process.engine(connector.client()?, Duration::ZERO);
     let mut session = Session::new(&name, &engine_now, Level::Snapshot, process.rng("sql auditor"))?;
     set_up(process, &mut session).await;
     notes.is_ready.set(true);
@@ -43,10 +44,11 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
         session.leave().await;
     }
     control.reached(Phase::Audit).await;
-    let tomorrow = engine(connector.client()?, TOMORROW);
+    let tomorrow = process.engine(connector.client()?, TOMORROW);
+    let client = notes.large.get().map(|_| connector.client()).transpose()?;
     while !judge(
         process,
-        check_end(process, &mut session, &engine_now, &tomorrow).await,
+        check_end(process, &mut session, &engine_now, &tomorrow, client.as_ref()).await,
     ) {
         session.leave().await;
         tokio::time::sleep(PAUSE / 10).await;
@@ -110,12 +112,14 @@ async fn check_end(
     session: &mut Session,
     engine: &Arc<Engine>,
     tomorrow: &Arc<Engine>,
+    client: Option<&Client>,
 ) -> SqlResult<Option<(&'static str, String)>> {
     for work in &process.plan.works {
         let what = match work {
             Work::Counters => counters::check_end(session, &process.notes).await?,
             Work::Forms => forms::check_end(session, &process.notes).await?,
             Work::Stock => stock::check_end(session, &process.notes).await?,
+            Work::Lots => lots::check_end(session, &process.notes).await?,
             _ => None,
         };
         if let Some(what) = what {
@@ -123,6 +127,12 @@ async fn check_end(
         }
     }
     tomorrow.collect_garbage().await?;
+    if let Some(client) = client {
+        engine.fold_layers().await?;
+        if let Some(what) = upkeep::leftover(client).await? {
+            return Ok(Some(("SQL: abandoned layers disappear", what)));
+        }
+    }
     // The first call only sees which indexes have no builder any more.
     engine.continue_building().await?;
     engine.continue_building().await?;
@@ -143,5 +153,6 @@ const fn rule(work: Work) -> &'static str {
         Work::Jobs => "SQL: every job is done once",
         Work::Desks => "SQL: locks exclude each other at every level",
         Work::Stock => stock::RULE,
+        Work::Lots => lots::RULE,
     }
 }

@@ -90,6 +90,13 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE stock ALTER n TYPE numeric",
             "ALTER TABLE stock ALTER n TYPE int",
         ],
+        Work::Lots => &[
+            "REINDEX INDEX lot_n",
+            "CREATE INDEX IF NOT EXISTS lot_rest ON lot ((n % 7))",
+            "DROP INDEX IF EXISTS lot_rest",
+            "ALTER TABLE lot ALTER n TYPE bigint",
+            "ALTER TABLE lot ALTER n TYPE int",
+        ],
         Work::Forms => &[],
     }
 }

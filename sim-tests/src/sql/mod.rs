@@ -22,11 +22,13 @@
 //! | `jobs` | every job is done once |
 //! | `desks` | row, table and advisory locks exclude each other, shared ones too |
 //! | `stock` | additions count once, keep their bounds, and serve as a mutex |
+//! | `lots` | large transactions are seen as a whole, and long ones read one snapshot |
 //!
 //! | module | what it does |
 //! |---|---|
 //! | `changes` | changes the schema of all these tables |
 //! | `auditor` | creates the tables, and checks the rules |
+//! | `upkeep` | background tasks, and processes that die during large commits |
 //! | `session` | runs statements like the server of PostgreSQL's protocol |
 //! | `notes` | what the clients tell each other without the cluster |
 
@@ -39,6 +41,7 @@ mod families;
 mod forms;
 mod jobs;
 mod loads;
+mod lots;
 mod names;
 mod notes;
 mod payments;
@@ -47,6 +50,7 @@ mod rooms;
 mod session;
 mod stock;
 mod transfers;
+mod upkeep;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -56,6 +60,7 @@ use futures::FutureExt;
 use meridian_client::Client;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::error::state;
+use meridian_sql::store::Store;
 use meridian_sql::{SqlError, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use rand::rngs::StdRng;
@@ -106,6 +111,8 @@ pub enum Work {
     Desks,
     /// Additions with bounds, and as a mutex.
     Stock,
+    /// Large, small and long transactions on one table.
+    Lots,
 }
 
 impl Work {
@@ -151,6 +158,7 @@ impl Work {
             Self::Jobs => "jobs",
             Self::Desks => "desks",
             Self::Stock => "stock",
+            Self::Lots => "lots",
         }
     }
 
@@ -169,6 +177,7 @@ impl Work {
             Self::Jobs => jobs::SETUP,
             Self::Desks => desks::SETUP,
             Self::Stock => stock::SETUP,
+            Self::Lots => lots::SETUP,
         }
     }
 
@@ -205,6 +214,7 @@ impl Work {
             Self::Jobs => jobs::step(session, rng, notes).await,
             Self::Desks => desks::step(session, rng).await,
             Self::Stock => stock::step(session, rng, notes).await,
+            Self::Lots => lots::step(session, rng, notes).await,
         }
     }
 
@@ -223,6 +233,7 @@ impl Work {
             Self::Jobs => jobs::check(session).await,
             Self::Desks => desks::check(session).await,
             Self::Stock => stock::check(session).await,
+            Self::Lots => lots::check(session).await,
         }
     }
 }
@@ -256,6 +267,7 @@ pub fn start(
 ) {
     notes.may_miss_commits.set(shared.plan.clocks_beyond_bound);
     notes.is_quiet.set(shared.plan.is_quiet);
+    notes.large.set(shared.plan.large);
     for (host, number) in plan.hosts.iter().zip(1..) {
         let name = format!("{SQL_HOST}{number}");
         let connector = Connector::new(&name, shared, host).for_sql();
@@ -288,7 +300,7 @@ struct Process {
 
 impl Process {
     async fn run(&self, connector: &Connector) -> Result<(), Box<dyn std::error::Error>> {
-        let engine = engine(connector.client()?, Duration::ZERO);
+        let engine = self.engine(connector.client()?, Duration::ZERO);
         let mut all = Vec::new();
         let session =
             |name: &str, level| Session::new(name, &engine, level, self.rng(&format!("{name} session")));
@@ -310,6 +322,12 @@ impl Process {
             let sessions = names.map(|name| Session::new(&name, &engine, Level::Snapshot, self.rng(&name)));
             let sessions = sessions.collect::<SqlResult<_>>()?;
             all.push(crowd::run(self, sessions, self.rng(&name)).boxed_local());
+        }
+        if self.notes.large.get().is_some() {
+            all.push(upkeep::run_tasks(self, &engine).boxed_local());
+            if self.number == 2 {
+                all.push(upkeep::run_mortals(self, connector, self.rng("sql mortals")).boxed_local());
+            }
         }
         if self.number == 1 {
             all.push(auditor::run(self, connector).boxed_local());
@@ -359,23 +377,33 @@ impl Process {
         }
         self.control.working.set(self.control.working.get() - 1);
     }
-}
 
-/// An engine whose clock is ahead by this much.
-fn engine(client: Client, ahead: Duration) -> Arc<Engine> {
-    let now = move || {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + ahead;
-        i64::try_from(since.as_micros()).unwrap_or(i64::MAX) - EPOCH_S * 1_000_000
-    };
-    Engine::new(
-        Arc::new(ClientStore::new(client)),
-        Arc::new(now),
-        Options {
-            load_rows: LOAD_ROWS,
-            temp_space: Some(meridian_sql::execute::TempSpace::in_memory(64 << 20)),
-            // In a static program, the crate `rand` does not go through the seam of libc.
-            random_bytes: Some(|bytes| assert!(crate::seams::fill_random(bytes))),
-            ..Options::default()
-        },
-    )
+    /// An engine whose clock is ahead by this much.
+    fn engine(&self, client: Client, ahead: Duration) -> Arc<Engine> {
+        self.engine_on(Arc::new(ClientStore::new(client)), ahead)
+    }
+
+    fn engine_on(&self, store: Arc<dyn Store>, ahead: Duration) -> Arc<Engine> {
+        let now = move || {
+            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + ahead;
+            i64::try_from(since.as_micros()).unwrap_or(i64::MAX) - EPOCH_S * 1_000_000
+        };
+        Engine::new(
+            store,
+            Arc::new(now),
+            Options {
+                load_rows: LOAD_ROWS,
+                transactions: self
+                    .notes
+                    .large
+                    .get()
+                    .map(|large| large.thresholds)
+                    .unwrap_or_default(),
+                temp_space: Some(meridian_sql::execute::TempSpace::in_memory(64 << 20)),
+                // In a static program, the crate `rand` does not go through the seam of libc.
+                random_bytes: Some(|bytes| assert!(crate::seams::fill_random(bytes))),
+                ..Options::default()
+            },
+        )
+    }
 }

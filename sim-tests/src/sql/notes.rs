@@ -9,6 +9,7 @@ use meridian_sql::error::state;
 use meridian_sql::{SqlError, SqlResult};
 
 use crate::invariants::Violation;
+use crate::plan::Large;
 
 /// Shared by all SQL clients.
 #[derive(Default)]
@@ -20,6 +21,8 @@ pub struct Notes {
     pub(super) may_miss_commits: Cell<bool>,
     /// There are no faults, and neither ranges nor the schema change.
     pub(super) is_quiet: Cell<bool>,
+    /// Set if transactions are large and long.
+    pub(super) large: Cell<Option<Large>>,
     /// The auditor has checked everything.
     pub(super) is_audited: Cell<bool>,
     /// The table `load` has had rows.
@@ -30,6 +33,8 @@ pub struct Notes {
     pub(super) forms: Tallies,
     /// What was added to the stock.
     pub(super) stock: Tallies,
+    /// The large transactions, by their receipts.
+    pub(super) receipts: Tallies,
     /// The jobs that a session has locked.
     pub(super) granted_jobs: RefCell<BTreeSet<i64>>,
     violation: RefCell<Option<Violation>>,
@@ -73,7 +78,12 @@ impl Notes {
         // Clocks may be wrong by more than they say.
         let is_clock = error.message.contains("after this node's time")
             || (error.code == state::UNDEFINED_TABLE && self.may_miss_commits.get());
-        if !expected.contains(&error.code) && !mistakes.contains(&error.code) && !is_clock {
+        // Faults can end a pin, and some processes do not renew the leases of their layers.
+        let is_expired = self.large.get().is_some_and(|large| {
+            (large.has_faults && error.code == state::SNAPSHOT_TOO_OLD)
+                || error.message.contains("as abandoned")
+        });
+        if !expected.contains(&error.code) && !mistakes.contains(&error.code) && !is_clock && !is_expired {
             let what = format!("{who} got {}: {}", error.code, error.message);
             self.report("SQL: only expected errors", what);
         }

@@ -1,0 +1,58 @@
+//! Chooses the runs with large and long SQL transactions.
+
+use std::time::Duration;
+
+use meridian_sql::transaction::Thresholds;
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::{ClientHost, Faults, Plan, SqlClients, pick};
+use crate::sql::Work;
+
+const RETENTION: Duration = Duration::from_secs(2);
+/// The lease of pins in such a run.
+pub const PIN_LEASE: Duration = Duration::from_secs(3);
+
+/// Whether the seed has them. Not drawn at random, so that every short series of seeds has some.
+pub(super) fn is_large(seed: u64) -> bool {
+    seed % 16 == 9
+}
+
+/// How a run makes transactions large and long.
+#[derive(Clone, Copy, Debug)]
+pub struct Large {
+    /// Tiny ones, for all its engines.
+    pub thresholds: Thresholds,
+    /// Without faults, no pinned snapshot is lost.
+    pub has_faults: bool,
+}
+
+impl Plan {
+    /// Lets SQL transactions of a few rows spill and commit as layers, and lets snapshots outlive
+    /// the retention.
+    pub fn make_large(&mut self, rng: &mut StdRng, has_faults: bool) {
+        let thresholds = Thresholds {
+            buffer_bytes: *pick(rng, &[100, 400, 8 << 20]),
+            commit_keys: *pick(rng, &[10, 16]),
+            lease_ms: *pick(rng, &[1_500, 4_000]),
+            owner_window_ms: *pick(rng, &[20, 200, 120_000]),
+        };
+        let mut sql = SqlClients::restless(&[Work::Lots, *pick(rng, &Work::READ_COMMITTED)]);
+        sql.hosts = (0..2).map(|_| ClientHost::new(rng)).collect();
+        if rng.random() {
+            (sql.read_committed, sql.read_committed_sessions) = (sql.works.clone(), 1);
+        }
+        sql.change_every = rng.random::<bool>().then_some(Duration::from_millis(1_500));
+        (self.sql, self.has_locks) = (Some(sql), true);
+        self.large = Some(Large {
+            thresholds,
+            has_faults,
+        });
+        (self.short_retention, self.checkpoints.0) = (Some(RETENTION), RETENTION * 3 / 2);
+        // A clock that is far ahead would move a horizon beyond the present.
+        (self.clocks_beyond_bound, self.faults.clocks_ahead) = (false, None);
+        if !has_faults {
+            self.faults = Faults::default();
+        }
+    }
+}

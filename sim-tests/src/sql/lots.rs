@@ -1,0 +1,151 @@
+//! Large, small and long transactions on one table. With the tiny thresholds of such a run, the
+//! large ones spill and commit as layers, and storage validates the long ones.
+//!
+//! ```text
+//! in every snapshot: sum(n) = LOTS × START, by the table and by its index
+//! every acknowledged transaction has its receipt, and no refused one has
+//! a long reader gets the same rows again, or 72000
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use meridian_sql::SqlResult;
+use rand::Rng;
+use rand::rngs::StdRng;
+use tokio::time::sleep;
+
+use super::notes::Notes;
+use super::session::{Session, integer};
+
+pub(super) const RULE: &str = "SQL: a large transaction is seen as a whole, and loses no update";
+const LOTS: i64 = 16;
+const START: i64 = 100;
+
+pub(super) const SETUP: &str = "
+    CREATE TABLE lot (id int PRIMARY KEY, n int NOT NULL);
+    CREATE INDEX lot_n ON lot (n);
+    CREATE TABLE receipt (id bigint PRIMARY KEY);
+    INSERT INTO lot SELECT id, 100 FROM generate_series(1, 16) AS id;";
+
+pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
+    match rng.random_range(0..20) {
+        0 => read_long(session, rng, notes).await,
+        1..8 => {
+            let receipt = rng.random_range(1..i64::MAX);
+            let result = gather(session, rng, Some(receipt)).await;
+            notes.receipts.add(receipt, &result);
+            result?;
+            let found = session
+                .run(&format!("SELECT count(*) FROM receipt WHERE id = {receipt}"))
+                .await?;
+            if integer(&found, 0) != 1 {
+                notes.report(RULE, format!("{} misses its receipt {receipt}", session.name));
+            }
+            Ok(())
+        }
+        _ => move_one(session, rng).await,
+    }
+}
+
+async fn add(session: &mut Session, rng: &mut StdRng, amount: i64) -> SqlResult<()> {
+    let id = rng.random_range(1..=LOTS);
+    let text = format!(
+        "INSERT INTO lot VALUES ({id}, {amount}) ON CONFLICT (id) DO UPDATE SET n = lot.n + {amount}"
+    );
+    session.run(&text).await.map(drop)
+}
+
+/// Sometimes longer than the retention, and rarely so long that the transaction is suspended.
+async fn linger(rng: &mut StdRng) {
+    let most_ms = match rng.random_range(0..40) {
+        0 => 7_000,
+        1..3 => 3_000,
+        _ => 80,
+    };
+    sleep(Duration::from_millis(rng.random_range(most_ms * 3 / 4..most_ms))).await;
+}
+
+/// A large transaction: takes 1 from many lots, and adds that to one.
+pub(super) async fn gather(session: &mut Session, rng: &mut StdRng, receipt: Option<i64>) -> SqlResult<()> {
+    let first = rng.random_range(1..=LOTS - 6);
+    let some = format!("id BETWEEN {first} AND {}", first + 6);
+    session.run("BEGIN").await?;
+    let taken = session
+        .run(&format!("UPDATE lot SET n = n - 1 WHERE {some} RETURNING 1"))
+        .await?;
+    if rng.random_bool(0.3) {
+        let undone = format!(
+            "SAVEPOINT s; UPDATE lot SET n = 0 WHERE {some}; DELETE FROM lot WHERE id = {first}; ROLLBACK TO s"
+        );
+        session.run(&undone).await?;
+    }
+    add(session, rng, i64::try_from(taken.len()).unwrap_or_default()).await?;
+    if let Some(receipt) = receipt {
+        session
+            .run(&format!("INSERT INTO receipt VALUES ({receipt})"))
+            .await?;
+        linger(rng).await;
+    }
+    session.run("COMMIT").await.map(drop)
+}
+
+/// A small transaction: moves a whole lot or a part of it to another one.
+async fn move_one(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+    let id = rng.random_range(1..=LOTS);
+    let take = match rng.random_bool(0.3) {
+        true => format!("DELETE FROM lot WHERE id = {id} RETURNING n"),
+        false => format!("UPDATE lot SET n = n - 7 WHERE id = {id} RETURNING 7"),
+    };
+    session.run("BEGIN").await?;
+    let amount = integer(&session.run(&take).await?, 0);
+    add(session, rng, amount).await?;
+    if rng.random_bool(0.2) {
+        linger(rng).await;
+    }
+    session.run("COMMIT").await.map(drop)
+}
+
+/// Reads through a cursor and again later, in a snapshot that outlives the retention.
+async fn read_long(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
+    const ALL: &str = "SELECT id, n FROM lot WHERE n % 1000 <> 999 ORDER BY id";
+    session.run("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
+    let first = session.run(ALL).await?;
+    let mut fetched = session
+        .run(&format!("DECLARE c CURSOR FOR {ALL}; FETCH 3 FROM c"))
+        .await?;
+    sleep(Duration::from_millis(rng.random_range(2_000..4_000))).await;
+    fetched.extend(session.run("FETCH ALL FROM c").await?);
+    let again = session.run(ALL).await?;
+    let [first, fetched, again] = [first, fetched, again].map(|rows| format!("{rows:?}"));
+    if first != fetched || first != again {
+        let what = format!("{} reads {first}, then {fetched} and {again}", session.name);
+        notes.report("SQL: a pinned read is exact or refused", what);
+    }
+    session.run("COMMIT").await.map(drop)
+}
+
+pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
+    for filter in ["", "WHERE n > -1000000"] {
+        let sum = integer(
+            &session
+                .run(&format!("SELECT sum(n)::bigint FROM lot {filter}"))
+                .await?,
+            0,
+        );
+        if sum != LOTS * START {
+            return Ok(Some(format!(
+                "the lots have {sum} instead of {} {filter}",
+                LOTS * START
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// Compares the receipts with what clients were told.
+pub(super) async fn check_end(session: &mut Session, notes: &Notes) -> SqlResult<Option<String>> {
+    let rows = session.run("SELECT id FROM receipt").await?;
+    let found: BTreeMap<i64, i64> = rows.chunks(1).map(|row| (integer(row, 0), 1)).collect();
+    Ok(notes.receipts.refute(&found))
+}

@@ -12,6 +12,7 @@ mod descriptors;
 mod failover;
 mod import;
 mod journal_loss;
+mod large_transactions;
 mod lifetimes;
 mod locks;
 mod membership;

@@ -3,6 +3,7 @@
 mod accidents;
 mod alarms;
 mod cluster;
+mod layers;
 mod past;
 
 use std::io::{BufRead, BufReader};

@@ -159,9 +159,9 @@ async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
     assert!(
         cluster
             .kv_cli("a", &["status"])
-            .contains("cluster version 1 (can be raised to 4)")
+            .contains("cluster version 1 (can be raised to 5)")
     );
-    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "4");
+    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "5");
     assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 5"));
     for node in nodes_in_order(&cluster) {
         let said = refusal(&released(commit), cluster.config(), &node).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meridian_types::limits;
 
 use super::Checker;
+use crate::config::Role;
 use crate::config::settings::AGREED;
 
 /// Below this, a busy disk cannot sync renewals fast enough.
@@ -34,12 +35,21 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         let what = "is 0, which no clock can meet: use 250";
         checker.cluster_problem(true, &["settings", "max_clock_error_ms"], what);
     }
-    let needed = limits::MAX_TXN_AGE + limits::MAX_DEADLINE + settings.max_clock_error() * 2;
+    let ages = checker
+        .nodes()
+        .filter(|(_, node)| node.roles.contains(&Role::Query));
+    let age = ages.map(|(_, node)| node.settings.query.max_age_ms).max();
+    let age = age
+        .map_or(limits::MAX_TXN_AGE, Duration::from_millis)
+        .min(limits::MAX_TXN_AGE);
+    // The request of a transaction that has ended fails anyway.
+    let request = limits::MAX_DEADLINE.min(age);
+    let needed = age + request + settings.max_clock_error() * 2;
     if settings.retention() < needed {
         let what = format!(
             "is shorter than a transaction ({} s), its last request ({} s) and the difference of clocks ({:?}) together, so its snapshot could be dropped: use at least {}",
-            limits::MAX_TXN_AGE.as_secs(),
-            limits::MAX_DEADLINE.as_secs(),
+            age.as_secs(),
+            request.as_secs(),
             settings.max_clock_error() * 2,
             needed.as_secs() + 1,
         );

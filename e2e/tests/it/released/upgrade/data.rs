@@ -13,6 +13,7 @@ use meridian_client::Timestamp;
 use meridian_e2e::{Cluster, Layout};
 
 use super::{POLL, TIMEOUT, UNVERSIONED, released};
+use crate::large_transactions::{SUMMARY, TABLE, UPDATE, summary};
 
 const SCHEMA: &str = "
     create table customers (id serial primary key, name text not null unique);
@@ -201,7 +202,10 @@ async fn tables_privileges_and_the_archive_of_a_released_version_survive_an_upgr
     );
 
     upgrade(&mut cluster, &["sql-1"]).await;
-    assert_eq!(cluster.kv_cli("", &["raise-version"]).trim(), "4");
+    assert_eq!(cluster.kv_cli("", &["raise-version"]).trim(), "5");
+    server.run("admin", TABLE);
+    server.run("admin", UPDATE);
+    assert_eq!(server.run("admin", SUMMARY), summary(1));
     tickets.push(server.order("new"));
     server.assert_holds(&["old", "mixed", "new"]);
     assert!(tickets.is_sorted_by(|a, b| a < b), "{tickets:?}");

@@ -106,14 +106,11 @@ async fn has_layer(client: &Client) -> bool {
     list.is_ok_and(|list| list.is_some_and(|list| list.len() > 1))
 }
 
-/// The last key under the numbers of layers. It has the number, and 1 for a block or 2 for the
-/// directory, which is staged last.
-async fn last_staged(client: &Client) -> Option<Key> {
-    let staged = KeyRange::new(Key::from(&b"\xffSt\x80"[..]), Key::from(&b"\xffSu"[..]));
-    let last = client
-        .scan(staged, ScanOptions::default().keys_only().reverse().limit(1))
-        .await;
-    Some(last.ok()?.pop()?.key)
+/// The last key with this prefix and the number of a layer.
+async fn last_leased(client: &Client, prefix: &[u8]) -> Option<Key> {
+    let keys = KeyRange::prefix(Key::from([prefix, b"\x80"].concat()));
+    let last = client.scan(keys, ScanOptions::default().keys_only().reverse().limit(1));
+    Some(last.await.ok()?.pop()?.key)
 }
 
 /// The value of a figure at all nodes with the role.
@@ -128,68 +125,94 @@ async fn figures(client: &Client, role: &str, name: &str) -> Vec<u64> {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
+    /// Before COMMIT.
     Buffered,
+    /// The layer has its lease.
     Staging,
+    /// It has its blocks, and waits for a row lock.
+    Staged,
+    /// That lock has just ended.
     Publishing,
     Folding,
+}
+
+/// Updates all rows, and kills a node meanwhile. Returns the answer to COMMIT, and whether the
+/// layer was seen before the kill.
+async fn update_and_kill(
+    nodes: &mut SqlCluster,
+    client: &Client,
+    node: &str,
+    phase: Phase,
+) -> (Result<String, tokio_postgres::Error>, bool) {
+    let (sql, holder) = (nodes.connect().await, nodes.connect().await);
+    let prefix: &[u8] = if phase == Phase::Staging {
+        b"\xffSg"
+    } else {
+        b"\xffSt"
+    };
+    let before = last_leased(client, prefix).await;
+    rows(&sql, &format!("begin; {UPDATE}")).await;
+    if phase == Phase::Buffered {
+        nodes.crash(node).await;
+        return (try_rows(&sql, "commit").await, false);
+    }
+    if phase != Phase::Folding {
+        rows(&holder, "set meridian.read_committed = on").await;
+        rows(&holder, "begin; select from t where id = 1 for update").await;
+    }
+    let commit = tokio::spawn(async move { try_rows(&sql, "commit").await });
+    let mut was_published = false;
+    let is_reached = async || {
+        was_published = has_layer(client).await;
+        was_published
+            || commit.is_finished()
+            || phase != Phase::Folding && last_leased(client, prefix).await > before
+    };
+    until("the commit reaches its phase", is_reached).await;
+    assert!(!was_published || phase == Phase::Folding, "{phase:?}");
+    if phase == Phase::Publishing {
+        rows(&holder, "rollback").await;
+    }
+    nodes.crash(node).await;
+    drop(holder);
+    (commit.await.unwrap(), was_published)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn a_kill_of_each_role_in_each_phase_leaves_all_or_nothing() {
+    use Phase::{Buffered, Folding, Publishing, Staged, Staging};
     let mut nodes = SqlCluster::start(Layout::one_of_each(), |text| text).await;
     let client = nodes.cluster.client().await;
     rows(&nodes.connect().await, TABLE).await;
     let mut updates = 0;
-    for node in ["journal-1", "adjudicator-1", "storage-1", "query-1", "sql-1"] {
-        for phase in [Phase::Buffered, Phase::Staging, Phase::Publishing, Phase::Folding] {
-            let (sql, before) = (nodes.connect().await, last_staged(&client).await);
-            rows(&sql, &format!("begin; {UPDATE}")).await;
-            if phase == Phase::Buffered {
-                nodes.crash(node).await;
-            }
-            let commit = tokio::spawn(async move { try_rows(&sql, "commit").await });
-            let mut was_published = false;
-            if phase != Phase::Buffered {
-                let is_reached = async || {
-                    was_published = has_layer(&client).await;
-                    let staged = last_staged(&client)
-                        .await
-                        .filter(|key| Some(key) > before.as_ref());
-                    let is_staged = staged.is_some_and(|key| {
-                        phase == Phase::Staging || phase == Phase::Publishing && key.0[10] == 2
-                    });
-                    was_published || is_staged || commit.is_finished()
-                };
-                until("the commit reaches its phase", is_reached).await;
-                nodes.crash(node).await;
-            }
-            let told = commit.await.unwrap();
+    for node in ["sql-1", "query-1", "storage-1", "adjudicator-1", "journal-1"] {
+        for phase in [Buffered, Staging, Staged, Publishing, Folding] {
+            let (told, was_published) = update_and_kill(&mut nodes, &client, node, phase).await;
+            let told = told.map_err(|error| error.code().map(|code| code.code().to_owned()));
             let found = rows(&nodes.connect().await, SUMMARY).await;
             let is_committed = found == summary(updates + 1);
-            println!(
-                "{node} in {phase:?}: published before: {was_published}, committed: {is_committed}, told {told:?}"
-            );
+            println!("{node} in {phase:?}: committed: {is_committed}, told {told:?}");
             assert!(
                 is_committed || found == summary(updates) && !was_published,
                 "{found}"
             );
-            match told
-                .as_ref()
-                .map_err(|error| error.code().map(|code| code.code()))
-            {
+            match told.as_ref().map_err(Option::as_deref) {
                 Ok(_) => assert!(is_committed),
                 // The outcome is unknown.
                 Err(None | Some("08007")) => {}
                 Err(Some(_)) => assert!(!is_committed),
             }
             assert!(
-                told.is_ok() || phase != Phase::Buffered || node == "sql-1",
+                told.is_ok() || phase != Buffered || node == "sql-1",
                 "an idle one goes on"
             );
             updates += u32::from(is_committed);
+            // This waits for a fold, or does it.
+            let sql = nodes.connect().await;
+            rows(&sql, "update t set a = a where id = 1").await;
             until("the layer is folded", async || !has_layer(&client).await).await;
-            assert_eq!(rows(&nodes.connect().await, SUMMARY).await, found);
+            assert_eq!(rows(&sql, SUMMARY).await, summary(updates));
         }
     }
 }

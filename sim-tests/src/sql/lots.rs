@@ -92,7 +92,17 @@ pub(super) async fn gather(session: &mut Session, rng: &mut StdRng, receipt: Opt
 
 /// A small transaction: moves a whole lot or a part of it to another one.
 async fn move_one(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
-    let id = rng.random_range(1..=LOTS);
+    // One lot is hot, so that updates meet its deletion.
+    let id = if rng.random_bool(0.7) {
+        1
+    } else {
+        rng.random_range(1..=LOTS)
+    };
+    session
+        .run(&format!(
+            "INSERT INTO lot VALUES ({id}, 0) ON CONFLICT DO NOTHING"
+        ))
+        .await?;
     let take = match rng.random_bool(0.3) {
         true => format!("DELETE FROM lot WHERE id = {id} RETURNING n"),
         false => format!("UPDATE lot SET n = n - 7 WHERE id = {id} RETURNING 7"),
@@ -100,7 +110,7 @@ async fn move_one(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     session.run("BEGIN").await?;
     let amount = integer(&session.run(&take).await?, 0);
     add(session, rng, amount).await?;
-    if rng.random_bool(0.2) {
+    if rng.random_bool(0.3) && take.starts_with("UPDATE") {
         linger(rng).await;
     }
     session.run("COMMIT").await.map(drop)

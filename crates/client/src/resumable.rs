@@ -165,7 +165,8 @@ impl Resumable {
         source.txn.commit_shared().await
     }
 
-    /// Rolls back, and waits until the query processor has. Nothing is applied, even after an error.
+    /// Rolls back, and waits until the query processor has. Nothing is applied, even after an
+    /// error.
     pub async fn rollback(&self) -> Result<()> {
         match self.shared.end() {
             Some(source) => source.txn.rollback_shared().await,

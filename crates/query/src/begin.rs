@@ -83,7 +83,8 @@ impl Options {
             ));
         }
         if let Snapshot::At(at) = snapshot {
-            // With `min_start` it waits for the clock: `at` may be from a node whose clock is ahead.
+            // With `min_start` it waits for the clock: `at` may be from a node whose clock is
+            // ahead.
             if at > now.max(min_start) {
                 return Err(KvError::invalid(format!(
                     "at {at} is in the future: the time is {now}"

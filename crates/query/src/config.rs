@@ -104,8 +104,8 @@ impl Config {
         Duration::from_millis(self.max_age_ms).min(limits::MAX_TXN_AGE)
     }
 
-    /// The age at which clients should pin a snapshot, in milliseconds. The rest of the retention is
-    /// their time to succeed.
+    /// The age at which clients should pin a snapshot, in milliseconds. The rest of the retention
+    /// is their time to succeed.
     pub(crate) fn pin_after_ms(&self) -> u64 {
         millis(self.retention.min(limits::DEFAULT_RETENTION) / 6).max(1)
     }

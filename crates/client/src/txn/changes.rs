@@ -95,7 +95,8 @@ impl Txn {
     /// Needs [`Builder::changes_tables`](crate::Builder::changes_tables) and cluster version 5.
     ///
     /// # Errors
-    /// [`KvError::SnapshotTooOld`](crate::KvError::SnapshotTooOld) if storage no longer keeps `since`.
+    /// [`KvError::SnapshotTooOld`](crate::KvError::SnapshotTooOld) if storage no longer keeps
+    /// `since`.
     pub async fn first_change(
         &self,
         since: Timestamp,

@@ -35,8 +35,8 @@ pub struct CommitOptions {
     /// If another session has locked one of its keys, fail at once instead of waiting. The error is
     /// a [`Conflict`](crate::KvError::Conflict) with that key and the timestamp zero.
     pub fails_if_locked: bool,
-    /// No lock holds the commit up. Needs [`Builder::changes_tables`](crate::Builder::changes_tables)
-    /// and cluster version 5.
+    /// No lock holds the commit up. Needs
+    /// [`Builder::changes_tables`](crate::Builder::changes_tables) and cluster version 5.
     pub ignores_locks: bool,
     /// Writes that the owner of their range may repeat on a newer value, instead of reporting a
     /// conflict. Needs [`Builder::changes_tables`](crate::Builder::changes_tables).

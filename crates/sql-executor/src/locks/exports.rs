@@ -1,8 +1,9 @@
 //! Exported snapshots.
 //!
 //! A snapshot is a timestamp, so its identifier only needs a proof that a transaction has exported
-//! it and is still open. That proof is a lock: every node can see it, it needs no write, and it ends
-//! with its transaction or its process. The lock's key has the database and the exporter's modes.
+//! it and is still open. That proof is a lock: every node can see it, it needs no write, and it
+//! ends with its transaction or its process. The lock's key has the database and the exporter's
+//! modes.
 
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;

@@ -6,12 +6,15 @@
 //! checked only away from those places. So forgetting may refuse a transaction that could have
 //! committed, but never lets a conflict pass.
 //!
-//! It also protects what open attempts have read (R11). Deleted key ranges are in `deletions`.
+//! It also protects what open attempts have read (R11). Deleted key ranges are in `deletions`, and
+//! the keys of large commits in `runs`.
 
 mod deletions;
 mod entry;
 mod holds;
+mod large;
 mod newest;
+mod runs;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -24,6 +27,7 @@ pub use newest::NewestWrite;
 use deletions::Deletions;
 use entry::Entry;
 use holds::Holds;
+use runs::Runs;
 use summary::Summary;
 
 /// The newest write of a key.
@@ -138,7 +142,8 @@ const MAX_SPANS: usize = 512;
 ///
 /// Invariant: `by_time` holds exactly the keys of `by_key`, each under the newest timestamp and the
 /// number of its entry, and `in_order` holds the same keys. Every write that was forgotten is in
-/// `summary` or has a timestamp `<= oldest_start`.
+/// `summary` or has a timestamp `<= oldest_start`. A key may also be in `runs`: the newer write
+/// counts.
 #[derive(Clone, Debug)]
 pub struct RecentWrites {
     /// A hash table, because nearly all lookups are for single keys. No result depends on its
@@ -149,6 +154,7 @@ pub struct RecentWrites {
     by_time: BTreeMap<(Timestamp, u64), Key>,
     /// How many entries were created.
     created: u64,
+    runs: Runs,
     holds: Holds,
     deletions: Deletions,
     size_bytes: usize,
@@ -166,6 +172,7 @@ impl RecentWrites {
             in_order: BTreeSet::new(),
             by_time: BTreeMap::new(),
             created: 0,
+            runs: Runs::default(),
             holds: Holds::default(),
             deletions: Deletions::default(),
             size_bytes: 0,
@@ -193,14 +200,14 @@ impl RecentWrites {
         start >= self.window_low() || (start >= self.oldest_start && !is_forgotten())
     }
 
-    /// How many keys are remembered.
+    /// How many keys are remembered. Those of large commits count for each of them.
     pub fn len(&self) -> usize {
-        self.by_key.len()
+        self.by_key.len() + self.keys_in_runs(Timestamp::ZERO)
     }
 
     /// Whether no key is remembered.
     pub fn is_empty(&self) -> bool {
-        self.by_key.is_empty()
+        self.size_bytes == 0
     }
 
     /// About how many bytes are in use; at most the limit.
@@ -215,16 +222,12 @@ impl RecentWrites {
         let mut writes = Vec::new();
         let mut window_low = self.window_low().max(self.deletions.newest());
         let mut bytes = 0;
-        let committed = |key: &Key| self.by_key.get(key)?.committed();
-        for (_, key) in self.by_time.iter().rev() {
-            let Some((at, txn)) = committed(key) else {
-                continue;
-            };
-            bytes += key.0.len() + COMMITTED_WRITE_BYTES;
+        for (key, at, txn) in self.commits() {
+            bytes += key.len() + COMMITTED_WRITE_BYTES;
             if bytes > max_bytes {
                 window_low = window_low.max(at);
             } else {
-                let key = key.clone();
+                let key = key.into();
                 writes.push(CommittedWrite { key, at, txn });
             }
         }
@@ -238,11 +241,20 @@ impl RecentWrites {
             return None;
         }
         let newer = self.by_time.iter().rev().take_while(|((at, _), _)| *at > since);
-        let keys: Vec<Key> = newer
+        let mut keys: Vec<Key> = newer
             .take(most.saturating_add(1))
             .map(|(_, key)| key.clone())
             .collect();
-        (keys.len() <= most).then_some(keys)
+        let in_runs = self.keys_in_runs(since);
+        if keys.len() + in_runs > most {
+            return None;
+        }
+        if in_runs > 0 {
+            keys.extend(self.runs.after(since).flat_map(|run| run.keys().map(Key::from)));
+            keys.sort_unstable();
+            keys.dedup();
+        }
+        Some(keys)
     }
 
     /// Refuses starts below this from now on.
@@ -275,7 +287,8 @@ impl RecentWrites {
         let with_deletions = self
             .deletions
             .check(txn, start, is_blind, written, [reads, deleted]);
-        let found = with_reads.into_iter().chain(with_deletions);
+        let with_runs = self.check_runs(txn, start, is_blind, written, [reads, deleted]);
+        let found = with_reads.into_iter().chain(with_deletions).chain(with_runs);
         // Shortcut for most transactions: no write is newer than the start.
         if self
             .by_time
@@ -317,7 +330,8 @@ impl RecentWrites {
             .iter()
             .filter_map(|range| self.check_range(txn, start, false, range));
         let with_deletions = self.deletions.check(txn, start, false, keys, [ranges, &[]]);
-        Conflict::worst(in_keys.chain(in_ranges).chain(with_deletions))
+        let with_runs = self.check_runs(txn, start, false, keys, [ranges, &[]]);
+        Conflict::worst(in_keys.chain(in_ranges).chain(with_deletions).chain(with_runs))
     }
 
     /// Returns a conflict in the range, if there is one.
@@ -431,12 +445,12 @@ impl RecentWrites {
 
     /// The write of a key that counts in checks.
     pub fn get(&self, key: &Key) -> Option<RecentWrite> {
-        self.by_key.get(key)?.recent()
+        self.entry(key).recent()
     }
 
     /// The timestamp of the newest committed write of a key, if that is remembered.
     pub fn committed_at(&self, key: &Key) -> Option<Timestamp> {
-        Some(self.by_key.get(key)?.committed()?.0)
+        Some(self.entry(key).committed()?.0)
     }
 
     /// Changes the entry of a key, or creates it.
@@ -485,6 +499,9 @@ impl RecentWrites {
     /// Forgets the oldest entries until the rest fits. An open vote counts with its promise.
     fn forget_oldest(&mut self) {
         while self.size_bytes > self.limit_bytes {
+            if self.forget_run() {
+                continue;
+            }
             let Some(((at, _), key)) = self.by_time.pop_first() else {
                 return;
             };

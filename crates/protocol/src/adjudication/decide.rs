@@ -131,7 +131,7 @@ impl Adjudication {
             }
         };
         debug_assert!(commit > request.start, "R2");
-        self.recent.commit(request.written, attempt.txn, commit);
+        self.recent.commit_all(request.written, attempt.txn, commit);
         if !request.deleted.is_empty() {
             self.recent.commit_deletions(request.deleted, attempt.txn, commit);
         }

@@ -34,6 +34,9 @@ impl RecentWrites {
             open: BTreeSet::new(),
         };
         for key in keys {
+            if let Some(run) = self.runs.find(key.as_ref(), newest.at) {
+                newest.at = run.at;
+            }
             if let Some(entry) = self.by_key.get(key) {
                 newest.add(entry);
             }
@@ -41,6 +44,8 @@ impl RecentWrites {
                 self.add_spans(&mut newest, &KeyRange::point(key.clone()));
             }
         }
+        let in_ranges = self.newest_run_in(ranges, newest.at);
+        newest.at = in_ranges.map_or(newest.at, |(run, _)| run.at);
         for range in ranges.iter().filter(|range| !range.is_empty()) {
             self.add_spans(&mut newest, range);
             self.add_keys(&mut newest, range);

@@ -10,6 +10,9 @@ use std::ops::Bound::{Included, Unbounded};
 
 use meridian_types::{Key, KeyRange, Timestamp, limits};
 
+/// One commit takes about this fraction of the spans at most.
+const SHARE_OF_A_COMMIT: usize = 4;
+
 #[derive(Clone, Debug)]
 struct Span {
     first: Key,
@@ -41,17 +44,50 @@ impl Summary {
     /// Adds a write. Returns the timestamp up to which writes were dropped to make room.
     #[must_use]
     pub(super) fn add(&mut self, key: Key, at: Timestamp) -> Timestamp {
-        self.newest = self.newest.max(at);
-        match self.spans.range_mut::<Key, _>(&key..).next() {
-            Some((_, span)) if span.first <= key => span.newest = span.newest.max(at),
-            _ => drop(self.spans.insert(
-                key.clone(),
-                Span {
-                    first: key,
-                    newest: at,
-                },
-            )),
+        self.add_span(key.clone(), key, at)
+    }
+
+    /// Adds the writes of one commit, in ascending order, as a few spans. These end where
+    /// neighbours have the shortest common prefix, as in [`Self::join_nearest`].
+    #[must_use]
+    pub(super) fn add_sorted(&mut self, keys: &[&[u8]], at: Timestamp) -> Timestamp {
+        let common = |pair: &[&[u8]]| pair[0].iter().zip(pair[1]).take_while(|(a, b)| a == b).count();
+        let mut gaps: Vec<(usize, usize)> = keys.windows(2).map(common).zip(1..).collect();
+        let most = self.max_spans / SHARE_OF_A_COMMIT;
+        if gaps.len() > most {
+            gaps.select_nth_unstable(most);
+            gaps.truncate(most);
         }
+        let mut ends: Vec<usize> = gaps.into_iter().map(|(_, end)| end).collect();
+        ends.push(keys.len());
+        ends.sort_unstable();
+        let (mut start, mut dropped) = (0, Timestamp::ZERO);
+        for end in ends.into_iter().filter(|end| *end > 0) {
+            dropped = dropped.max(self.add_span(keys[start].into(), keys[end - 1].into(), at));
+            start = end;
+        }
+        dropped
+    }
+
+    fn add_span(&mut self, first: Key, mut last: Key, at: Timestamp) -> Timestamp {
+        self.newest = self.newest.max(at);
+        let mut joined = Span { first, newest: at };
+        loop {
+            let mut later = self.spans.range_mut::<Key, _>(&joined.first..);
+            let Some((end, span)) = later.next().filter(|(_, span)| span.first <= last) else {
+                break;
+            };
+            joined.newest = joined.newest.max(span.newest);
+            if span.first <= joined.first && last <= *end {
+                span.newest = joined.newest;
+                return Timestamp::ZERO;
+            }
+            let end = end.clone();
+            joined.first = joined.first.min(span.first.clone());
+            self.spans.remove(&end);
+            last = last.max(end);
+        }
+        self.spans.insert(last, joined);
         if self.spans.len() <= self.max_spans {
             return Timestamp::ZERO;
         }

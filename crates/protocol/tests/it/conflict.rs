@@ -1,7 +1,7 @@
 //! Conflicts with promised writes (R11), and the search for conflicts in ranges compared with a
 //! plain search.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_protocol::conflict::{Conflict, RecentWrite, RecentWrites};
 use meridian_types::{Attempt, Epoch, Key, KeyRange, StreamId, Timestamp, TxnId};
@@ -263,4 +263,62 @@ fn forgetting_deletions_raises_window_low_above_them() {
         recent.check(txn(2), low, false, &[key], &[], &[]).is_some()
     };
     assert!((0..3_000).all(|number| check(number) == (100 + number > low.0)));
+}
+
+/// Commits of up to 12 keys, of which the larger ones become runs.
+#[test]
+fn large_commits_are_checked_like_single_keys() {
+    let key = |number: usize| Key::from(format!("{number:03}").as_str());
+    let some_keys = |rng: &mut Rng, most: usize| {
+        let keys: BTreeSet<Key> = (0..=rng.below(most)).map(|_| key(rng.below(200))).collect();
+        Vec::from_iter(keys)
+    };
+    for_each_seed(60, |seed| {
+        let mut rng = Rng::new(seed);
+        let limit = [5_000, 30_000, 1 << 19][rng.below(3)];
+        let mut recent = RecentWrites::new(limit, Timestamp(0));
+        let mut plain: BTreeMap<Key, Timestamp> = BTreeMap::new();
+        for time in 1..=60_u64 {
+            let written = some_keys(&mut rng, 12);
+            recent.commit_all(&written, txn(9), Timestamp(time));
+            plain.extend(written.into_iter().map(|key| (key, Timestamp(time))));
+            assert!(recent.size_bytes() <= limit);
+
+            let start = Timestamp(time.saturating_sub(rng.below(12) as u64));
+            let own = some_keys(&mut rng, 2);
+            let mut range = || {
+                let from = rng.below(200);
+                KeyRange::new(key(from), key(from + rng.below(6)))
+            };
+            let ranges = [range(), range(), range()];
+            let is_used =
+                |key: &Key| own.contains(key) || ranges.iter().any(|range| range.contains(key.as_ref()));
+            let used = plain.iter().filter(|(key, _)| is_used(key));
+            let newest = used.map(|(_, at)| *at).max().unwrap_or_default();
+            let known = recent.newest(&own, &ranges).at;
+            assert!(known == newest || known > newest && known <= recent.window_low());
+            if recent.can_check(start, &own, [&ranges, &[]]) {
+                for found in [
+                    recent.check(txn(1), start, false, &own, &ranges, &[]),
+                    recent.check(txn(1), start, false, &own, &[], &ranges),
+                    recent.check_reads(txn(1), start, &own, &ranges),
+                ] {
+                    assert_eq!(found.is_some(), newest > start);
+                    assert!(!matches!(&found, Some(Conflict::With { key, .. }) if !is_used(key)));
+                }
+                assert_eq!(recent.check(txn(1), start, true, &own, &[], &ranges), None);
+            }
+
+            let after = |since| plain.iter().filter(move |(_, at)| **at > since);
+            if let Some(mut keys) = recent.written_since(start, 30) {
+                keys.sort();
+                assert!(keys.iter().eq(after(start).map(|(key, _)| key)));
+            }
+            let (handed, low) = recent.newest_commits(1_000);
+            for (key, at) in after(low) {
+                assert!(handed.iter().any(|write| (&write.key, write.at) == (key, *at)));
+                assert_eq!(recent.committed_at(key), Some(*at));
+            }
+        }
+    });
 }

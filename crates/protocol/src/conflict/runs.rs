@@ -1,0 +1,203 @@
+//! The keys of large commits, each commit as one sorted run.
+//!
+//! All keys of a commit have one timestamp and are forgotten together. So they need no place in the
+//! trees of single keys, and no allocation of their own.
+
+use std::collections::hash_map::Entry as Slot;
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
+
+use meridian_types::{Key, KeyRange, Timestamp, TxnId};
+
+use super::entry::Entry;
+
+/// The keys of one commit: at least one, in ascending order.
+#[derive(Clone, Debug)]
+pub(super) struct Run {
+    pub(super) at: Timestamp,
+    pub(super) txn: TxnId,
+    bytes: Vec<u8>,
+    /// For each key, its place in `bytes` and its hash.
+    places: Vec<(usize, usize, u64)>,
+}
+
+impl Run {
+    pub(super) fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// The bytes of all keys.
+    pub(super) fn key_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.places
+            .iter()
+            .map(|(start, end, _)| &self.bytes[*start..*end])
+    }
+
+    /// What is known about each of its keys.
+    pub(super) fn entry(&self) -> Entry {
+        let mut entry = Entry::default();
+        entry.commit(self.at, self.txn);
+        entry
+    }
+
+    /// The first key that is not below `bound`.
+    fn seek(&self, bound: &[u8]) -> Option<&[u8]> {
+        let key = |(start, end, _): &(usize, usize, u64)| &self.bytes[*start..*end];
+        let below = self.places.partition_point(|place| key(place) < bound);
+        self.places.get(below).map(key)
+    }
+
+    /// Its first key in the ranges, which are disjoint and ascending. Keys and ranges skip each
+    /// other in turns, so the shorter list bounds the work.
+    pub(super) fn first_in(&self, mut ranges: &[KeyRange]) -> Option<&[u8]> {
+        loop {
+            let (range, later) = ranges.split_first()?;
+            let key = self.seek(range.start.as_ref())?;
+            if range.contains(key) {
+                return Some(key);
+            }
+            let is_passed = |range: &KeyRange| range.end.as_ref().is_some_and(|end| end.as_ref() <= key);
+            ranges = &later[later.partition_point(is_passed)..];
+        }
+    }
+}
+
+/// For keys that are hashes already.
+#[derive(Default)]
+struct Unchanged(u64);
+
+impl Hasher for Unchanged {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes
+            .iter()
+            .fold(self.0, |hash, byte| (hash << 8) | u64::from(*byte));
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+}
+
+/// Runs, from the oldest to the newest.
+///
+/// Invariant: `newest` has the hash of each key of each run, with the number of the newest run in
+/// which a key has that hash. No result depends on the hashes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Runs {
+    runs: VecDeque<Run>,
+    /// The number of the first run.
+    forgotten: usize,
+    newest: HashMap<u64, usize, BuildHasherDefault<Unchanged>>,
+    hashing: RandomState,
+}
+
+impl Runs {
+    /// The timestamp of the newest run.
+    pub(super) fn newest_at(&self) -> Timestamp {
+        self.runs.back().map_or(Timestamp::ZERO, |run| run.at)
+    }
+
+    /// The runs after this timestamp, the newest first.
+    pub(super) fn after(&self, since: Timestamp) -> impl Iterator<Item = &Run> {
+        self.runs.iter().rev().take_while(move |run| run.at > since)
+    }
+
+    /// Adds the newest run.
+    pub(super) fn push(&mut self, sorted: &[Key], txn: TxnId, at: Timestamp) -> &Run {
+        debug_assert!(at > self.newest_at() && sorted.is_sorted());
+        let mut bytes = Vec::with_capacity(sorted.iter().map(|key| key.0.len()).sum());
+        let place = |key: &Key| {
+            let start = bytes.len();
+            bytes.extend_from_slice(&key.0);
+            (start, bytes.len(), self.hash(&key.0))
+        };
+        let places: Vec<_> = sorted.iter().map(place).collect();
+        let position = self.runs.len();
+        // In a loop of its own, the processor waits for several places of the table at once.
+        for (_, _, hash) in &places {
+            self.newest.insert(*hash, self.forgotten + position);
+        }
+        self.runs.push_back(Run {
+            at,
+            txn,
+            bytes,
+            places,
+        });
+        &self.runs[position]
+    }
+
+    /// Removes the oldest run, unless it is newer than `through`.
+    pub(super) fn pop_through(&mut self, through: Timestamp) -> Option<Run> {
+        self.runs.front().filter(|run| run.at <= through)?;
+        let run = self.runs.pop_front()?;
+        for (_, _, hash) in &run.places {
+            if let Slot::Occupied(slot) = self.newest.entry(*hash)
+                && *slot.get() == self.forgotten
+            {
+                slot.remove();
+            }
+        }
+        self.forgotten += 1;
+        Some(run)
+    }
+
+    /// The newest run with this key, if it is after `since`.
+    pub(super) fn find(&self, key: &[u8], since: Timestamp) -> Option<&Run> {
+        if self.newest_at() <= since {
+            return None;
+        }
+        let position = self.newest.get(&self.hash(key))? - self.forgotten;
+        // It is the first of these, unless two keys have the same hash.
+        let runs = self.runs.range(..=position).rev();
+        runs.take_while(|run| run.at > since)
+            .find(|run| run.seek(key) == Some(key))
+    }
+
+    fn hash(&self, key: &[u8]) -> u64 {
+        // Tests need keys with the same hash.
+        self.hashing.hash_one(key) & if cfg!(test) { 7 } else { u64::MAX }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::collection::{btree_set, vec};
+    use proptest::prelude::*;
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn key(number: &u8) -> Key {
+        Key::from(&[*number])
+    }
+
+    proptest! {
+        #[test]
+        fn keys_with_the_same_hash_are_told_apart(commits in vec(btree_set(0..30_u8, 1..9), 1..12)) {
+            let mut runs = Runs::default();
+            let mut plain: Vec<(Timestamp, BTreeSet<u8>)> = Vec::new();
+            for (commit, at) in commits.into_iter().zip((1..).map(Timestamp)) {
+                runs.push(&commit.iter().map(key).collect::<Vec<_>>(), TxnId(Uuid::nil()), at);
+                plain.push((at, commit));
+                if plain.len() > 4 {
+                    prop_assert_eq!(runs.pop_through(at).map(|run| run.at), Some(plain.remove(0).0));
+                }
+                for number in 0..30 {
+                    let newest = plain.iter().rfind(|(_, keys)| keys.contains(&number));
+                    let found = runs.find(&[number], Timestamp::ZERO);
+                    prop_assert_eq!(found.map(|run| run.at), newest.map(|(at, _)| *at));
+                }
+            }
+        }
+    }
+}

@@ -224,22 +224,22 @@ impl Cluster {
     /// # Errors
     /// If there is no such region, or it is a witness.
     pub fn client_in(&self, region: &str) -> Result<Client, meridian_client::Error> {
-        self.builder_in(region).connect_lazy()
+        self.builder_in(region, Role::Router).connect_lazy()
     }
 
-    /// A client of a region, to be set up further.
-    fn builder_in(&self, region: &str) -> Builder {
+    /// A client of a region that calls the nodes with this role, to be set up further.
+    fn builder_in(&self, region: &str, role: Role) -> Builder {
         let network = self.inner.hub.client_network(region);
-        let target = |router: &NodeName| {
-            client_routes::routes(network.transport(router), Arc::downgrade(&self.inner), true)
+        let target = |node: &NodeName| {
+            client_routes::routes(network.transport(node), Arc::downgrade(&self.inner), true)
         };
         let mut builder = Client::builder();
-        for router in self.inner.routers(region) {
-            builder = builder.transport(router.0.clone(), target(&router));
+        for node in self.inner.with_role(region, role) {
+            builder = builder.transport(node.0.clone(), target(&node));
         }
         for other in self.regions().iter().filter(|other| *other != region) {
-            for router in self.inner.routers(other) {
-                builder = builder.far_transport(router.0.clone(), target(&router));
+            for node in self.inner.with_role(other, role) {
+                builder = builder.far_transport(node.0.clone(), target(&node));
             }
         }
         builder
@@ -396,11 +396,11 @@ impl Inner {
         }
     }
 
-    /// The routers of a region, running or not.
-    fn routers(&self, region: &str) -> Vec<NodeName> {
+    /// The nodes of a region with this role, running or not.
+    fn with_role(&self, region: &str, role: Role) -> Vec<NodeName> {
         let nodes = self.file.nodes.iter();
         nodes
-            .filter(|node| node.region == region && node.has(Role::Router))
+            .filter(|node| node.region == region && node.has(role))
             .map(NodeSection::node_name)
             .collect()
     }

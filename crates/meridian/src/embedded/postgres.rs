@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::listen::{Listening, bind};
 use super::{Cluster, Security};
+use crate::config::Role;
 use crate::error::Error;
 
 /// A bound address for a region.
@@ -52,8 +53,9 @@ impl Cluster {
             address,
         } in sockets
         {
+            // Like the role `sql`: without a router, sessions are not encoded.
             let client = self
-                .builder_in(&region)
+                .builder_in(&region, Role::Query)
                 .changes_tables()
                 .pin_holder(format!("SQL in {region}"))
                 .connect_lazy();

@@ -88,7 +88,9 @@ impl WriteBuffer {
 
     /// Buffers a write. If it exceeds a limit of the transaction, nothing changes.
     pub(crate) fn write(&mut self, key: Key, value: Buffered) -> KvResult<()> {
-        let old = self.writes.get(&key);
+        // Large transactions write in the order of their keys.
+        let is_last = self.writes.last_key_value().is_none_or(|(last, _)| *last < key);
+        let old = if is_last { None } else { self.writes.get(&key) };
         let old_size = old.map_or(0, |old| size(&key, old));
         let bytes = self.bytes - old_size + size(&key, &value);
         let keys = self.writes.len() + usize::from(old.is_none());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::storage_read::Read;
+use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{StorageRead, StorageReadReply};
 use meridian_types::Timestamp;
 
@@ -15,6 +16,8 @@ use crate::shared::{Figures, Shared};
 
 /// The most keys or rows. Larger reads would delay the other operations of the caller's session.
 const MAX_KEYS: u64 = 128;
+/// The most further ranges of a scan.
+const MAX_FURTHER: usize = 32;
 
 /// Holds the node weakly: a query processor may outlive it, and its store must close.
 pub(super) fn to(shared: &Arc<Shared>) -> Shortcut<StorageRead, StorageReadReply> {
@@ -25,7 +28,9 @@ pub(super) fn to(shared: &Arc<Shared>) -> Shortcut<StorageRead, StorageReadReply
 fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadReply> {
     let is_small = match read.read.as_ref()? {
         Read::Get(get) => get.keys.len() as u64 <= MAX_KEYS,
-        Read::Scan(scan) => (1..=MAX_KEYS).contains(&scan.limit) && scan.program.is_empty(),
+        Read::Scan(scan) => {
+            scan.limit <= MAX_KEYS && scan.program.is_empty() && scan.further.len() <= MAX_FURTHER
+        }
         Read::Closed(_) => true,
         Read::FirstChange(_) | Read::Pin(_) => false,
     };
@@ -36,10 +41,20 @@ fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadRep
     if Timestamp(read.at) > shared.closed.borrow().furthest() {
         return None;
     }
+    // Most scans without a limit are short too. A long one is noticed after a few rows.
+    let (mut read, mut is_cut) = (read.clone(), false);
+    if let Some(Read::Scan(scan)) = &mut read.read
+        && scan.limit == 0
+    {
+        (scan.limit, is_cut) = (MAX_KEYS, true);
+    }
     let mut reads = OpenReads::new(shared.clone());
-    reads.admit(read.clone());
+    reads.admit(read);
     reads.run_slice();
     let reply = reads.take_replies().pop()?;
+    if is_cut && matches!(&reply.result, Some(Answer::Page(page)) if page.count >= MAX_KEYS) {
+        return None;
+    }
     Figures::add(&shared.figures.reads, 1);
     Some(reply)
 }

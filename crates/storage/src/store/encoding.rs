@@ -90,23 +90,36 @@ pub(super) const AFTER_VERSIONS: &[u8] = &[VERSIONS + 1];
 /// The common prefix of all versions of a key. It sorts before all of them and after all versions
 /// of smaller keys.
 pub(super) fn prefix(key: &[u8]) -> Vec<u8> {
-    let mut encoded = Vec::with_capacity(1 + key.len() + TERMINATOR.len() + TIMESTAMP_BYTES);
-    encoded.push(VERSIONS);
+    let mut encoded = Vec::new();
+    set_prefix(key, &mut encoded);
+    encoded
+}
+
+fn set_prefix(key: &[u8], encoded: &mut Vec<u8>) {
+    let escaped = key.len() + key.iter().filter(|byte| **byte == 0).count();
+    encoded.clear();
+    encoded.reserve(1 + escaped + TERMINATOR.len() + TIMESTAMP_BYTES);
+    encoded.resize(1 + escaped, ESCAPED_ZERO);
+    encoded[0] = VERSIONS;
+    let mut place = 1;
     for byte in key {
-        encoded.push(*byte);
-        if *byte == 0 {
-            encoded.push(ESCAPED_ZERO);
-        }
+        encoded[place] = *byte;
+        place += 1 + usize::from(*byte == 0);
     }
     encoded.extend_from_slice(&TERMINATOR);
-    encoded
 }
 
 /// Encodes the key of one version.
 pub(super) fn version(key: &[u8], timestamp: Timestamp) -> Vec<u8> {
-    let mut encoded = prefix(key);
-    encoded.extend_from_slice(&(!timestamp.0).to_be_bytes());
+    let mut encoded = Vec::new();
+    set_version(key, timestamp, &mut encoded);
     encoded
+}
+
+/// [`version`] in a buffer that is used again.
+pub(super) fn set_version(key: &[u8], timestamp: Timestamp, encoded: &mut Vec<u8>) {
+    set_prefix(key, encoded);
+    encoded.extend_from_slice(&(!timestamp.0).to_be_bytes());
 }
 
 /// Encodes the key of one version, given the prefix of its key.
@@ -160,15 +173,16 @@ pub(super) fn key_bytes(prefix: &[u8]) -> Option<Cow<'_, [u8]>> {
 
 /// Encodes a value, or a tombstone for `None`.
 pub(super) fn value(value: Option<&Bytes>) -> Vec<u8> {
-    match value {
-        None => vec![TOMBSTONE],
-        Some(value) => {
-            let mut encoded = Vec::with_capacity(1 + value.len());
-            encoded.push(VALUE);
-            encoded.extend_from_slice(value);
-            encoded
-        }
-    }
+    let mut encoded = Vec::with_capacity(1 + value.map_or(0, Bytes::len));
+    set_value(value, &mut encoded);
+    encoded
+}
+
+/// [`value`] in a buffer that is used again.
+pub(super) fn set_value(value: Option<&Bytes>, encoded: &mut Vec<u8>) {
+    encoded.clear();
+    encoded.push(if value.is_some() { VALUE } else { TOMBSTONE });
+    encoded.extend_from_slice(value.map_or(&[][..], |value| &value[..]));
 }
 
 /// Decodes what [`value`] encodes. `None` if it is neither a tombstone nor a value.

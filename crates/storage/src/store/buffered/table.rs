@@ -16,7 +16,7 @@ const OVERHEAD_BYTES: usize = 128;
 const MAX_CHUNK: usize = 128;
 
 /// A short key lies in the tree's node, so that a search follows no pointer to compare it.
-pub(super) type TableKey = SmallVec<[u8; 48]>;
+pub(super) type TableKey = SmallVec<[u8; 64]>;
 /// A key with its new value; `None` removes it.
 pub(super) type Change<S> = (TableKey, Option<S>);
 

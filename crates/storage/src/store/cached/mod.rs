@@ -4,7 +4,7 @@
 //! newest(k, at) ── cached, not newer than at ─> the answer
 //!               ── cached, but newer ─────────> the engine's answer at `at`, not cached
 //!               ── not cached ── the engine's newest of all ── cached, if nothing changed meanwhile
-//! walk, forwards ─ the same for spans of neighbouring keys, in the other half of the memory
+//! walk          ── the same for spans of neighbouring keys, in the other half of the memory
 //! apply(batch)  ── the engine applies ── then the cached versions of its keys are updated
 //! ```
 //! Invariant: the cached version of a key is the newest one in all batches whose `apply` has
@@ -18,12 +18,12 @@
 //! is read only when nothing at or below it will be applied any more (R5), and a range is closed
 //! only after `apply` has returned.
 
+mod reverse;
 mod shard;
 mod spans;
 mod walk;
 
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -35,7 +35,8 @@ use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
 use super::{AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion};
 use crate::error::StoreError;
-use shard::{CacheLookup, Hashing, Shard};
+use reverse::ReverseWalk;
+use shard::{CacheLookup, Shard};
 use spans::Spans;
 use walk::{Visitor, Walk};
 
@@ -89,9 +90,7 @@ impl CachedStore {
     }
 
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Shard> {
-        // Use other bits than the shard's own hash table.
-        let hash = Hashing::default().hash_one(key) >> 32;
-        let index = usize::try_from(hash).unwrap_or_default() % self.shards.len();
+        let index = usize::try_from(crc32c::crc32c(key)).unwrap_or_default() % self.shards.len();
         lock(&self.shards[index])
     }
 
@@ -178,7 +177,14 @@ impl VersionStore for CachedStore {
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
         if direction == Direction::Reverse {
-            return self.engine.walk(range, at, direction, max_steps, visit);
+            let walk = ReverseWalk {
+                store: self,
+                rest: range.clone(),
+                at,
+                steps_left: max_steps.max(1),
+                visit,
+            };
+            return walk.run();
         }
         let walk = Walk {
             store: self,

@@ -14,7 +14,7 @@ use crate::store::VersionWrite;
 
 /// The same hash in every process, so that simulations are reproducible. Clients that choose keys
 /// with equal hashes can slow down one shard.
-pub(super) type Hashing = BuildHasherDefault<DefaultHasher>;
+type Hashing = BuildHasherDefault<DefaultHasher>;
 
 /// The newest version of a key; `None` if it has no version.
 type Newest = Option<Version<Bytes>>;

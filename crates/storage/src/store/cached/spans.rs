@@ -2,7 +2,7 @@
 //! Callers hold its lock.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Included, Unbounded};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -87,11 +87,11 @@ impl Span {
     }
 }
 
-/// What the cache knows from a key on.
+/// What the cache knows from a key on, in the direction of a walk.
 pub(super) enum SpanLookup {
     /// The span that holds the key. Later writes do not change this copy.
     Hit(Arc<Span>),
-    /// Nothing before `until`. `changes` is the current count of changes.
+    /// Nothing up to `until`. `changes` is the current count of changes.
     Gap { until: Option<Key>, changes: u64 },
 }
 
@@ -134,6 +134,22 @@ impl Spans {
         }
     }
 
+    /// The same for the keys just before `end`, or for the last ones of all.
+    pub fn look_up_before(&mut self, end: Option<&Key>) -> SpanLookup {
+        let before = (Unbounded, end.map_or(Unbounded, Excluded));
+        let mut until = None;
+        if let Some((_, slot)) = self.slots.range_mut::<Key, _>(before).next_back() {
+            let own = slot.span.keys.end.as_ref();
+            if own.is_none_or(|own| end.is_some_and(|end| end <= own)) {
+                slot.is_used = true;
+                return SpanLookup::Hit(slot.span.clone());
+            }
+            until = own.cloned();
+        }
+        let changes = self.changes;
+        SpanLookup::Gap { until, changes }
+    }
+
     /// Caches a span, unless the engine has changed since `changes` was read, or another scan has
     /// cached some of its keys.
     pub fn keep(&mut self, span: Span, changes: u64) {
@@ -159,8 +175,15 @@ impl Spans {
     /// Updates the spans after the engine has applied these writes.
     pub fn applied(&mut self, writes: &[VersionWrite]) {
         self.changes += u64::from(!writes.is_empty());
+        // Keys without a span. The sorted writes of a load are nearly all in a few such gaps.
+        let mut gap: Option<KeyRange> = None;
         for write in writes {
+            if gap.as_ref().is_some_and(|gap| gap.contains(write.key.as_ref())) {
+                continue;
+            }
             let Some(slot) = self.slot_of(&write.key) else {
+                let (start, end) = (write.key.clone(), self.next_start(&write.key).cloned());
+                gap = Some(KeyRange { start, end });
                 continue;
             };
             let added = row_bytes(&write.key, write.value.as_ref());

@@ -273,8 +273,11 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     fn apply(&self, applied: &AppliedBatch) -> Result<()> {
         self.allow_runs_if_wanted()?;
         let mut batch = self.tree.batch();
-        for (key, value) in applied.versions.iter().map(record) {
-            self.tree.insert(&mut batch, &key, value.into());
+        let (mut key, mut value) = (Vec::new(), Vec::new());
+        for write in &applied.versions {
+            encoding::set_version(write.key.as_ref(), write.timestamp, &mut key);
+            encoding::set_value(write.value.as_ref(), &mut value);
+            self.tree.insert(&mut batch, &key, value.as_slice().into());
         }
         for deletion in &applied.deletions {
             self.tree

@@ -25,6 +25,7 @@ enum Turn {
         back: u64,
         max_steps: usize,
         limit: usize,
+        way: Way,
     },
     Fill {
         max_steps: usize,
@@ -34,14 +35,16 @@ enum Turn {
 fn turn() -> impl Strategy<Value = Turn> {
     let value = prop::option::weighted(0.8, prop::sample::select(vec![0_usize, 10, 100, 3_000, 20_000]));
     let writes = prop::collection::vec((0..8_u8, 0..6_u64, value), 1..5);
+    let [forward, reverse] = [Direction::Forward, Direction::Reverse].map(Way::Owned);
+    let way = prop::sample::select(vec![forward, reverse, Way::Borrowed]);
     prop_oneof![
         6 => writes.prop_map(Turn::Apply),
         1 => Just(Turn::Again),
         2 => (0..20_u64, 1..9_usize, 1..4_usize)
             .prop_map(|(back, max_steps, chunks)| Turn::Sweep { back, max_steps, chunks }),
         9 => (0..8_u8, 0..12_u64).prop_map(|(key, back)| Turn::Read { key, back }),
-        9 => ((0..8_u8, 0..10_u8), 0..12_u64, 1..12_usize, 1..9_usize)
-            .prop_map(|(keys, back, max_steps, limit)| Turn::Scan { keys, back, max_steps, limit }),
+        9 => ((0..8_u8, 0..10_u8), 0..12_u64, 1..12_usize, 1..9_usize, way)
+            .prop_map(|(keys, back, max_steps, limit, way)| Turn::Scan { keys, back, max_steps, limit, way }),
         1 => (1..9_usize).prop_map(|max_steps| Turn::Fill { max_steps }),
     ]
 }
@@ -120,13 +123,14 @@ impl Beside {
                 back,
                 max_steps,
                 limit,
+                way,
             } => {
                 let keys = KeyRange {
                     start: vec![keys.0].into(),
                     end: (keys.1 < 8).then(|| vec![keys.1].into()),
                 };
                 let at = Timestamp(self.now.saturating_sub(*back).max(self.horizon));
-                let scan = |store| first_values(store, keys.clone(), at, *max_steps, *limit);
+                let scan = |store| first_values(store, keys.clone(), (at, *way), *max_steps, *limit);
                 assert_eq!(scan(&self.cached), scan(&self.plain), "{keys:?} at {at}");
             }
             Turn::Fill { max_steps } => {
@@ -153,30 +157,48 @@ impl Beside {
     }
 }
 
+/// How a scan walks.
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    Owned(Direction),
+    Borrowed,
+}
+
 fn first_values(
     store: &dyn VersionStore,
     mut keys: KeyRange,
-    at: Timestamp,
+    (at, way): (Timestamp, Way),
     max_steps: usize,
     limit: usize,
 ) -> Vec<(Key, Version<Bytes>)> {
     let mut rows = Vec::new();
     loop {
-        let resume = store.walk(&keys, at, Direction::Forward, max_steps, &mut |key, version| {
+        let mut visit = |key, version: Version<Bytes>| {
             rows.extend(version.value.is_some().then_some((key, version)));
             if rows.len() < limit {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
-        });
-        match resume.unwrap().filter(|_| rows.len() < limit) {
-            Some(start) => assert!(
-                std::mem::replace(&mut keys.start, start) < keys.start,
-                "no progress"
-            ),
-            None => return rows,
+        };
+        let resume = match way {
+            Way::Owned(direction) => store.walk(&keys, at, direction, max_steps, &mut visit),
+            Way::Borrowed => store.walk_borrowed(&keys, at, max_steps, &mut |version| {
+                let VersionWrite {
+                    key,
+                    timestamp,
+                    value,
+                } = version.into();
+                visit(key, Version { timestamp, value })
+            }),
+        };
+        let before = keys.clone();
+        match (resume.unwrap().filter(|_| rows.len() < limit), way) {
+            (Some(end), Way::Owned(Direction::Reverse)) => keys.end = Some(end),
+            (Some(start), _) => keys.start = start,
+            (None, _) => return rows,
         }
+        assert!(keys != before && before.includes(&keys), "no progress");
     }
 }
 

@@ -72,6 +72,39 @@ async fn the_shortcut_answers_only_what_the_stream_would_answer_at_once() {
 }
 
 #[tokio::test]
+async fn the_shortcut_answers_a_scan_without_a_limit_only_if_it_is_short() {
+    let world = World::new();
+    let node = world.start(world.config());
+    world.owners[0].manner.send_replace(Manner::Waits);
+    let keys: Vec<String> = (0..200).map(|number| format!("{number:03}")).collect();
+    let writes: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
+    world.commit(NOW - 200, &writes);
+    world.close(NOW - 150);
+    eventually("closed", || node.closed() == NOW - 150).await;
+    world.clock.advance(Duration::from_nanos(2 * BOUND));
+    let shortcut = node.shortcut().await.unwrap();
+    let page_before = |end: &'static str| {
+        let read = Some(Read::Scan(ScanKeys {
+            end: end.into(),
+            ..ScanKeys::default()
+        }));
+        match shortcut(&StorageRead {
+            read,
+            ..get("", NOW - 150)
+        })?
+        .result
+        {
+            Some(Answer::Page(page)) => Some((page.rows.len(), page.more)),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(
+        (page_before("100"), page_before("150")),
+        (Some((100, false)), None)
+    );
+}
+
+#[tokio::test]
 async fn a_fork_offers_no_shortcut_because_its_reads_may_wait_for_the_archive() {
     #[derive(Debug)]
     struct Empty;

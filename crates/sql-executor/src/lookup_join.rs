@@ -242,7 +242,7 @@ impl<'a> NestedLoop<'a> {
     }
 }
 
-fn has_equal_keys(keys: &[(Expr, Expr)], left: &Row, right: &Row, env: &Env) -> SqlResult<bool> {
+pub(crate) fn has_equal_keys(keys: &[(Expr, Expr)], left: &Row, right: &Row, env: &Env) -> SqlResult<bool> {
     for (a, b) in keys {
         let (a, b) = (a.eval(left, env)?, b.eval(right, env)?);
         if a.is_null() || order::compare(&a, &b).is_ne() {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 /// The most readers that join the first one.
 const MAX_MEMBERS: usize = 128;
 /// A reader with more keys reads alone.
-const MAX_KEYS: usize = 5;
+const MAX_KEYS: usize = 8;
 /// How long a group waits for its answer. The range of one key may be unavailable.
 const PATIENCE: Duration = Duration::from_millis(50);
 /// How long all read alone after a group has waited in vain.

@@ -17,6 +17,7 @@ mod large_commits;
 mod large_values;
 mod limits;
 mod locks;
+mod lookups;
 mod migrations;
 mod nodes;
 mod ordered_sequences;

@@ -245,7 +245,11 @@ pub(super) fn check_result_type<'a>(
 }
 
 impl EngineSession {
-    fn cached_plan(&self, prepared: &Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<&Arc<StatementPlan>> {
+    pub(super) fn cached_plan(
+        &self,
+        prepared: &Arc<Prepared>,
+        catalog: &Arc<Catalog>,
+    ) -> Option<&Arc<StatementPlan>> {
         let cached = self.plans.get(&(Arc::as_ptr(prepared) as usize))?;
         let is_valid = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(catalog))
             && cached.prepared.strong_count() > 0

@@ -15,7 +15,7 @@ use meridian_sql_parser::ast;
 use meridian_sql_transaction::covers_any;
 
 use super::client::EngineSession;
-use meridian_sql_executor::point;
+use meridian_sql_executor::point::{self, lookups, lookups::Evaluated};
 use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::expr::Env;
 
@@ -61,6 +61,52 @@ impl EngineSession {
         })
     }
 
+    /// Like [`Self::run_point_query`] for rows that depend on each other.
+    async fn run_lookups(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        params: &[Datum],
+        catalog: Arc<Catalog>,
+    ) -> SqlResult<Option<Execution>> {
+        let planned = self.cached_plan(prepared, &catalog);
+        let planned = planned.and_then(|planned| Some((lookups::reads(&planned.plan)?, planned.clone())));
+        let Some((reads, planned)) = planned else {
+            return Ok(None);
+        };
+        let context = Arc::make_mut(&mut self.context);
+        context.transaction_time = context.statement_time;
+        let env = self.guessed_env(catalog, prepared, params);
+        let Some(env) = env.filter(|env| planned.parameters.hold(env)) else {
+            return Ok(None);
+        };
+        let mut read = match lookups::evaluate(&planned.plan, &[], &[], &env) {
+            Some(Evaluated::Needs(wanted)) => wanted,
+            // Even without a key, the version of the catalog must be read.
+            Some(Evaluated::Rows(_)) => Vec::new(),
+            None => return Ok(None),
+        };
+        for _ in 0..reads {
+            let wanted = read
+                .iter()
+                .cloned()
+                .chain([keys::layers(), keys::catalog_version()]);
+            let Some(mut found) = self.engine.store.read(wanted.collect()).await? else {
+                break;
+            };
+            if !is_current(&env.catalog, found.pop().flatten().as_ref())
+                || covers_any(found.pop().flatten().as_ref(), || read.clone())
+            {
+                break;
+            }
+            match lookups::evaluate(&planned.plan, &read, &found, &env) {
+                Some(Evaluated::Rows(rows)) => return Ok(Some(self.ready_rows(rows))),
+                Some(Evaluated::Needs(wanted)) => read = wanted,
+                None => break,
+            }
+        }
+        Ok(None)
+    }
+
     /// Runs a query that is the only statement of its transaction. `None`: it needs a transaction.
     pub(super) async fn run_point_query(
         &mut self,
@@ -74,7 +120,7 @@ impl EngineSession {
         }
         let plan = self.known_plan(prepared, &catalog);
         let Some(plan) = plan.filter(|plan| point::is_possible(plan)) else {
-            return Ok(None);
+            return self.run_lookups(prepared, params, catalog).await;
         };
         let context = Arc::make_mut(&mut self.context);
         context.transaction_time = context.statement_time;

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_ir::plan::{JoinKind, Modify, OnConflict, Operation, Plan};
+use meridian_sql_ir::plan::{JoinKind, Modify, Operation, Plan};
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::progress::Activity;
 use meridian_sql_types::stack::with_stack;
@@ -17,16 +16,14 @@ use meridian_sql_types::stack::with_stack;
 use crate::chunks::CHUNK_BYTES;
 use crate::large::entries_may_hide_large;
 use crate::prefetch::correlated_plans;
-use crate::spill::Spool;
+use crate::write::Results;
 use crate::{BATCH, Rows, Run, Writer, pause, produce};
 
 /// A running `Modify` operator.
 struct Modifier<'a> {
     modify: &'a Modify,
     writer: Writer<'a>,
-    /// The rows for RETURNING.
-    returned: Spool,
-    count: u64,
+    results: Results<'a>,
 }
 
 impl Run {
@@ -37,24 +34,21 @@ impl Run {
             let mut modifier = Modifier {
                 modify,
                 writer,
-                returned: Spool::new(self),
-                count: 0,
+                results: Results::of(modify, self),
             };
             modifier.write_all().await?;
-            let Modifier {
-                writer,
-                returned,
-                count,
-                ..
-            } = modifier;
+            let Modifier { writer, results, .. } = modifier;
             if let Some(writer) = self.snapshot.defer(writer) {
                 writer.finish().await?;
             }
             if modify.sets_tag {
-                self.affected.store(count, Ordering::Relaxed);
+                self.affected.store(results.count, Ordering::Relaxed);
             }
             drop(shown);
-            returned.send(&mut out).await
+            match results.returned {
+                Some(returned) => returned.send(&mut out).await,
+                None => Ok(()),
+            }
         })
     }
 
@@ -137,7 +131,11 @@ impl Modifier<'_> {
                 run.freeze()?;
             }
             match &modify.operation {
-                Operation::Insert(conflict) => self.insert(rows, conflict.as_ref()).await?,
+                Operation::Insert(conflict) => {
+                    self.writer
+                        .insert(rows, conflict.as_ref(), &mut self.results)
+                        .await?
+                }
                 Operation::Update(set) => self.update(rows, set, is_last).await?,
                 Operation::Delete => self.delete(rows).await?,
             }
@@ -147,21 +145,6 @@ impl Modifier<'_> {
             is_first = false;
             pause().await;
         }
-    }
-
-    fn add_returned(&mut self, row: Row) -> SqlResult<()> {
-        self.returned.push(row, self.writer.run, &self.writer.env)
-    }
-
-    async fn insert(&mut self, rows: Vec<Row>, conflict: Option<&OnConflict>) -> SqlResult<()> {
-        for row in self.writer.insert(rows, conflict).await? {
-            self.count += 1;
-            self.check_options(&row).await?;
-            if self.modify.returns_rows {
-                self.add_returned(row)?;
-            }
-        }
-        Ok(())
     }
 
     async fn update(&mut self, rows: Vec<Row>, set: &[(usize, Expr)], is_last: bool) -> SqlResult<()> {
@@ -184,7 +167,7 @@ impl Modifier<'_> {
                 held.clear();
             }
             let new = self.writer.assigned(&row, set).await?;
-            self.check_options(&new).await?;
+            self.results.check(&new, &self.writer).await?;
             // The new row, and later its entries.
             held.add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;
             changes.push((row, new));
@@ -200,17 +183,15 @@ impl Modifier<'_> {
     ) -> SqlResult<()> {
         // A subquery in SET may have started a WITH query that writes these rows.
         let mut changes = self.unwritten(changes, |(old, _)| old).await?;
-        let width = self.modify.table.columns.len();
+        let (width, is_first) = (self.modify.table.columns.len(), self.results.count == 0);
         for (old, new) in &mut changes {
             let others = old.drain(width..).take(self.modify.others);
-            if self.modify.returns_rows {
-                self.add_returned(new.iter().cloned().chain(others).collect())?;
-            }
+            self.results
+                .add(|| new.iter().cloned().chain(others).collect(), &self.writer)?;
         }
-        if let ([(old, new)], 0, true) = (changes.as_slice(), self.count, is_last) {
+        if let ([(old, new)], true) = (changes.as_slice(), is_first && is_last) {
             self.writer.note_addition(self.modify, set, old, new);
         }
-        self.count += changes.len() as u64;
         let assigned: Vec<usize> = set.iter().map(|(position, _)| *position).collect();
         self.writer.update(&changes, &assigned, !is_last).await
     }
@@ -218,11 +199,10 @@ impl Modifier<'_> {
     async fn delete(&mut self, rows: Vec<Row>) -> SqlResult<()> {
         let width = self.modify.table.columns.len();
         let rows = self.unwritten(rows, |row| row).await?;
-        self.count += rows.len() as u64;
         self.writer.delete(&rows).await?;
-        for mut row in rows.into_iter().filter(|_| self.modify.returns_rows) {
+        for mut row in rows {
             row.truncate(width + self.modify.others);
-            self.returned.push(row, self.writer.run, &self.writer.env)?;
+            self.results.add(|| row, &self.writer)?;
         }
         Ok(())
     }
@@ -241,22 +221,5 @@ impl Modifier<'_> {
             }
         }
         Ok(kept)
-    }
-
-    async fn check_options(&self, row: &Row) -> SqlResult<()> {
-        for check in &self.modify.check_options {
-            if !self
-                .writer
-                .run
-                .holds(&check.condition, row, &self.writer.env)
-                .await?
-            {
-                let message = format!("new row violates check option for view \"{}\"", check.view);
-                return Err(self
-                    .writer
-                    .failing(state::WITH_CHECK_OPTION_VIOLATION, message, row));
-            }
-        }
-        Ok(())
     }
 }

@@ -20,7 +20,7 @@ use super::write::Writer;
 /// How many referenced rows are read at once.
 const CHUNK: usize = 1_000;
 
-/// So many checks of a statement may run early. More are left for its end, where they run in batches.
+/// So many checks of a statement may run early. More are left for its end, and run in batches.
 const MAX_EARLY: usize = 256;
 
 impl Writer<'_> {

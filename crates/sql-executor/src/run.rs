@@ -79,8 +79,6 @@ pub struct TransactionScope {
     pub additions: Mutex<Vec<Addition>>,
     /// What it has written, for the limits.
     pub written: Written,
-    /// READ COMMITTED: how many rows of each table it has changed under locks of their own.
-    pub(crate) locked_changes: Mutex<BTreeMap<u32, usize>>,
     /// The file of checks, which may outlive their statements.
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
@@ -100,7 +98,6 @@ impl TransactionScope {
             rechecks: Mutex::default(),
             additions: Mutex::default(),
             written: Written::default(),
-            locked_changes: Mutex::default(),
             spill: OnceLock::new(),
         }
     }

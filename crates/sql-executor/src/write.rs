@@ -2,6 +2,7 @@
 
 mod change;
 mod insert;
+mod results;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
+pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read};
 use super::duplicates::key_text;
 use super::referential_actions::Actions;
@@ -148,13 +150,21 @@ impl<'r> Writer<'r> {
 
     /// Locks a row that is deleted, or whose key columns change. Rows may refer to it meanwhile, so
     /// its guard key is written too.
-    fn lose_key(&self, row: &Bytes, is_referenced: bool) {
+    async fn lose_key(&self, row: &Bytes, is_referenced: bool) -> SqlResult<()> {
         self.run.change_row(row, LockMode::ForUpdate);
         if is_referenced {
             let guard = keys::guard(row);
             self.run.want_lock(&guard, LockMode::Exclusive);
-            self.run.transaction.locks.note_guard(guard);
+            let left = self
+                .run
+                .transaction
+                .locks
+                .note_guard(guard, || self.run.may_write_large());
+            if let Some(guard) = left.filter(|_| !is_broken(Rule::GuardKey)) {
+                self.run.txn.delete(guard).await?;
+            }
         }
+        Ok(())
     }
 
     fn note_write(&self, entry: &Entry, value_bytes: usize) -> SqlResult<()> {

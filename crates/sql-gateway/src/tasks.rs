@@ -117,7 +117,7 @@ impl Tasks {
         });
         for engine in engines {
             let result = match task {
-                Task::Garbage => engine.find_abandoned().await.and(engine.collect_garbage().await),
+                Task::Garbage => engine.drop_abandoned().await.and(engine.collect_garbage().await),
                 Task::Indexes => engine.continue_building().await,
                 Task::Layers => engine.fold_layers().await,
                 Task::Locks => engine.keep_locks().await,

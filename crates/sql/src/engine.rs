@@ -288,8 +288,8 @@ impl Engine {
         locks
     }
 
-    /// Keeps the advisory locks and the leases of open sessions, releases those of others, and shows
-    /// other processes what its sessions do. Must be called every second.
+    /// Keeps the advisory locks and the leases of open sessions, releases those of others, and
+    /// shows other processes what its sessions do. Must be called every second.
     pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut result = release_left(&*self.store, &self.left_locks).await;

@@ -39,7 +39,7 @@ struct State {
     markers: Vec<((Bytes, Bytes), u64)>,
     /// The guard keys to write.
     guards: Vec<Bytes>,
-    /// The tables with more of them than a transaction can write.
+    /// The tables with more of them than a transaction can write below cluster version 5.
     guarded_tables: BTreeSet<u32>,
     /// The snapshot from which a schema change has had each table to itself.
     changed: BTreeMap<u32, u64>,
@@ -149,12 +149,15 @@ impl Locks {
     }
 
     /// The transaction has deleted a row that foreign keys may refer to, or changed its key.
-    pub(crate) fn note_guard(&self, guard: Bytes) {
+    /// Returns the guard key if there are too many, and the caller `can_write` it.
+    pub(crate) fn note_guard(&self, guard: Bytes, can_write: impl FnOnce() -> bool) -> Option<Bytes> {
         let mut state = self.state();
         match state.guards.len() < MAX_TXN_KEYS {
             true => state.guards.push(guard),
+            false if can_write() => return Some(guard),
             false => state.guarded_tables.extend(keys::storage(&guard)),
         }
+        None
     }
 
     /// The guard keys to write, and the tables that have too many of them.

@@ -280,8 +280,7 @@ impl Run {
                 }
             }
             if !fits && !clause.is_private {
-                let watched = vec![span(keys::table_contents(clause.lock.table.storage))];
-                self.wait_for(vec![clause.escalated()], watched, env).await?;
+                self.try_table(clause.lock.table.storage, env).await?;
             }
         }
         Ok((free, newest))

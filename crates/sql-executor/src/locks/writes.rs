@@ -3,24 +3,31 @@
 //! The statement runs first, and asks for all of them at its end, in one round trip. If one of
 //! their keys has changed since its snapshot, it runs again while it holds them.
 //!
-//! One that changes many rows of a table locks the table instead. Many new keys are not locked at
-//! all, so that loads run side by side. If two of them write the same key, the later commit fails.
+//! Their number is limited. Keys beyond that are not locked, and of two transactions that write
+//! one, the later commit has a conflict. To spare a large change that, it locks its table instead:
+//!
+//! | the transaction | the lock on the table |
+//! |---|---|
+//! | holds no lock yet | is waited for |
+//! | holds locks, so waiting could deadlock over different rows | is taken only if it is free |
+//! | only adds rows | is not asked for, so that loads run side by side |
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::SqlResult;
+use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{KeyRange, Lock, LockMode};
 
 use super::{lock_on, span, table_lock};
 use crate::Run;
 use crate::run::lock;
 
-/// A table is locked once a statement has changed more of its rows, or a transaction.
-const MAX_STATEMENT_ROWS: usize = 4_096;
-const MAX_TRANSACTION_ROWS: usize = 32_768;
-/// A transaction with so many locks takes no more for new keys and referenced rows.
-const MAX_LOCKS: usize = 32_768;
+/// A statement locks so many changed rows one by one.
+const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
+/// A transaction with so many locks takes no more for new keys and referenced rows, and with twice
+/// as many none for changed rows.
+const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// Further ranges are watched together with their whole tables.
 const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
@@ -29,89 +36,71 @@ const WATCHED_ATTEMPTS: usize = 4;
 /// The locks that a statement has yet to ask for.
 #[derive(Default)]
 pub(crate) struct WriteLocks {
-    of_tables: Vec<Lock>,
     locks: Vec<Lock>,
     watched: Vec<KeyRange>,
-    /// The tables that it changes.
+    /// The tables whose rows it changes.
     tables: Vec<Changed>,
 }
 
 struct Changed {
     storage: u32,
     rows: usize,
-    /// How many of them it may lock one by one.
-    allowed: usize,
-}
-
-impl WriteLocks {
-    fn is_escalated(&self, key: &Bytes) -> bool {
-        let is_table = |table: &&Changed| Some(table.storage) == keys::storage(key);
-        self.tables
-            .iter()
-            .find(is_table)
-            .is_some_and(|table| table.rows > table.allowed)
-    }
+    /// Not all of them have locks.
+    has_overflowed: bool,
 }
 
 impl Run {
+    /// Whether the transaction may have a lock beside so many that the statement wants.
+    fn has_room(&self, wanted: usize, limit: usize, new: &Lock) -> bool {
+        // The locks of an earlier attempt must be asked for, or they end.
+        let held = &self.transaction.held;
+        wanted + held.count() < limit || wanted < limit && self.attempt > 0 && held.has(new)
+    }
+
     /// Notes a lock for the end of the statement.
     pub(crate) fn want_lock(&self, key: &Bytes, mode: LockMode) {
         if !self.locking.locks_writes {
             return;
         }
-        let wanted = &mut *lock(&self.statement.write_locks);
-        let has_room = || wanted.locks.len() + self.transaction.held.count() < MAX_LOCKS;
-        let is_table = keys::index_of(key).is_none();
-        // The locks of an earlier attempt must be asked for, or they end.
-        let is_held = || self.transaction.held.has(&lock_on(key.clone(), mode));
-        if is_table {
-            // COPY and cascades ask for it again and again.
-            let table = lock_on(key.clone(), mode);
-            if !wanted.is_escalated(key) && !wanted.of_tables.contains(&table) {
-                wanted.of_tables.push(table);
+        let (locks, new) = (
+            &mut lock(&self.statement.write_locks).locks,
+            lock_on(key.clone(), mode),
+        );
+        if keys::index_of(key).is_some() {
+            if self.has_room(locks.len(), MAX_LOCKS, &new) {
+                locks.push(new);
             }
-        } else if !wanted.is_escalated(key) && (has_room() || self.attempt > 0 && is_held()) {
-            wanted.locks.push(lock_on(key.clone(), mode));
+            return;
+        }
+        // The locks on tables come first. COPY and cascades ask for them again and again.
+        let of_tables = locks.partition_point(|known| keys::index_of(&known.key.0).is_none());
+        if !locks.iter().take(of_tables).any(|known| *known == new) {
+            locks.insert(of_tables, new);
         }
     }
 
-    /// Notes the lock on a row that changes, or on its table if these are many.
-    fn want_row_lock(&self, key: &Bytes, mode: LockMode) {
-        let (wanted, storage) = (
-            &mut *lock(&self.statement.write_locks),
-            keys::storage(key).unwrap_or_default(),
-        );
-        if wanted.tables.iter().all(|table| table.storage != storage) {
-            let earlier = lock(&self.transaction.locked_changes).get(&storage).copied();
-            let allowed = MAX_TRANSACTION_ROWS
-                .saturating_sub(earlier.unwrap_or(0))
-                .min(MAX_STATEMENT_ROWS);
-            wanted.tables.push(Changed {
+    fn want_row_lock(&self, new: Lock) {
+        let WriteLocks { locks, tables, .. } = &mut *lock(&self.statement.write_locks);
+        let storage = keys::storage(&new.key.0).unwrap_or_default();
+        if tables.iter().all(|table| table.storage != storage) {
+            tables.push(Changed {
                 storage,
                 rows: 0,
-                allowed,
+                has_overflowed: false,
             });
         }
-        let Some(table) = wanted.tables.iter_mut().find(|table| table.storage == storage) else {
-            return;
-        };
-        table.rows += 1;
-        if table.rows <= table.allowed {
-            wanted.locks.push(lock_on(key.clone(), mode));
-        } else if table.rows == table.allowed + 1 {
-            // With the weaker lock on the table, two such statements would wait for each other.
-            let is_elsewhere = |lock: &Lock| keys::storage(&lock.key.0) != Some(storage);
-            wanted.locks.retain(is_elsewhere);
-            wanted.of_tables.retain(is_elsewhere);
-            wanted.of_tables.push(table_lock(storage, LockMode::Exclusive));
-            wanted.watched.push(span(keys::table_contents(storage)));
+        if let Some(table) = tables.iter_mut().find(|table| table.storage == storage) {
+            table.rows += 1;
+            table.has_overflowed |=
+                table.rows > MAX_CHANGED_ROWS || !self.has_room(locks.len(), 2 * MAX_LOCKS, &new);
+            locks.extend((!table.has_overflowed).then_some(new));
         }
     }
 
     /// Notes that the statement changes a row.
     pub(crate) fn change_row(&self, key: &Bytes, mode: LockMode) {
         if self.locking.locks_writes {
-            self.want_row_lock(key, mode);
+            self.want_row_lock(lock_on(key.clone(), mode));
         }
         // Without the cluster version with locks, holders of shared locks write the row instead.
         if self.locking.since > 0
@@ -136,24 +125,31 @@ impl Run {
         }
     }
 
+    /// Locks a whole table if that is possible without waiting.
+    pub(super) async fn try_table(&self, storage: u32, env: &Env) -> SqlResult<bool> {
+        let (table, watched) = (
+            table_lock(storage, LockMode::Exclusive),
+            span(keys::table_contents(storage)),
+        );
+        let held = &self.transaction.held;
+        let outdated = held.take_outdated();
+        let grant = self.try_for(vec![table], vec![watched], (1, false), env).await?;
+        if grant.taken.is_empty() {
+            // Without the lock, the writes of other rows are no reason to run again.
+            held.take_outdated();
+        }
+        outdated.inspect(|newest| held.note_outdated(*newest));
+        Ok(!grant.taken.is_empty())
+    }
+
     /// Waits for the locks that were noted. `is_shared`: whether other sessions can write the table
     /// with this number.
     pub async fn lock_writes(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let WriteLocks {
-            of_tables: mut locks,
-            locks: of_rows,
-            watched,
+            mut locks,
+            mut watched,
             tables,
         } = std::mem::take(&mut *lock(&self.statement.write_locks));
-        for table in tables
-            .iter()
-            .filter(|table| table.rows <= table.allowed && self.attempt == 0)
-        {
-            *lock(&self.transaction.locked_changes)
-                .entry(table.storage)
-                .or_default() += table.rows;
-        }
-        locks.extend(of_rows);
         let mut last = None;
         locks.retain(|lock| {
             let storage = keys::storage(&lock.key.0).unwrap_or_default();
@@ -161,6 +157,22 @@ impl Run {
             last.insert(known.unwrap_or_else(|| (storage, is_shared(storage))))
                 .1
         });
+        let may_wait = self.transaction.held.count() == 0;
+        for Changed {
+            storage,
+            has_overflowed,
+            ..
+        } in tables
+        {
+            if has_overflowed
+                && is_shared(storage)
+                && (may_wait || Box::pin(self.try_table(storage, env)).await?)
+            {
+                locks.retain(|lock| keys::storage(&lock.key.0) != Some(storage));
+                locks.insert(0, table_lock(storage, LockMode::Exclusive));
+                watched.extend(may_wait.then(|| span(keys::table_contents(storage))));
+            }
+        }
         self.wait_for(locks, watched, env).await
     }
 }

@@ -88,10 +88,10 @@ impl Writer<'_> {
                 loses_key |= self.compare(before, after, position, &mut difference).await?;
             }
             match loses_key {
-                true => self.lose_key(
-                    &old_key,
-                    *is_referenced.get_or_insert_with(|| self.is_referenced()),
-                ),
+                true => {
+                    let is_referenced = *is_referenced.get_or_insert_with(|| self.is_referenced());
+                    self.lose_key(&old_key, is_referenced).await?;
+                }
                 false => self.run.change_row(&old_key, LockMode::ForNoKeyUpdate),
             }
         }
@@ -310,7 +310,7 @@ impl Writer<'_> {
         let (mut claims, is_referenced) = (Claims::default(), self.is_referenced());
         for row in rows {
             let key = self.key(row)?;
-            self.lose_key(&key, is_referenced);
+            self.lose_key(&key, is_referenced).await?;
             self.remove(self.row_entry(key.clone(), Bytes::new())).await?;
             for index in 1..self.table.indexes.len() {
                 match self.entry(index, &key, row)? {

@@ -11,19 +11,30 @@ use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::MAX_KEY_BYTES;
 
-use super::Writer;
+use super::{Results, Writer};
 use crate::batches::Fetch;
-use crate::check_entry;
 use crate::chunks::CHUNK_BYTES;
-use crate::rows::{Entry, entries, missing_row, row_key_of};
+use crate::rows::{Entry, entries, missing_row, row_key, row_key_of};
 use crate::spill::{KeySet, Probe};
+use crate::{BATCH, check_entry};
 
-/// What the unique keys of the rows to insert hold, including the writes so far.
+/// What the unique keys of the rows to insert hold, including the writes so far. A row may be
+/// left empty.
 type Holders = HashMap<Bytes, Option<Bytes>>;
 
 impl Writer<'_> {
-    /// Inserts rows, and returns those that were written.
-    pub async fn insert(&mut self, mut rows: Vec<Row>, conflict: Option<&OnConflict>) -> SqlResult<Vec<Row>> {
+    /// Inserts rows without ON CONFLICT and RETURNING.
+    pub async fn load(&mut self, rows: Vec<Row>) -> SqlResult<()> {
+        self.insert(rows, None, &mut Results::default()).await
+    }
+
+    /// Inserts rows. `results` gets those that were written.
+    pub(crate) async fn insert(
+        &mut self,
+        mut rows: Vec<Row>,
+        conflict: Option<&OnConflict>,
+        results: &mut Results<'_>,
+    ) -> SqlResult<()> {
         if conflict.is_some() {
             self.run.transaction.locks.note_read(self.table.storage);
         }
@@ -55,7 +66,9 @@ impl Writer<'_> {
             None => self.early_checks(rows.get(..prepared.len()).unwrap_or_default()),
             Some(_) => Vec::new(),
         };
-        if early.is_empty() {
+        if conflict.is_some() && keys.len() > BATCH {
+            Box::pin(self.read_many_holders(&keys, &mut holders, &mut held)).await?;
+        } else if early.is_empty() {
             self.read_holders(keys, &mut holders).await?;
         } else {
             // One round trip for both.
@@ -67,7 +80,7 @@ impl Writer<'_> {
         if update.is_some() && rows.len() > 1 {
             Box::pin(self.read_conflicting(&rows, &prepared, conflict, &mut holders, &mut held)).await?;
         }
-        let (mut written, mut inserted, mut is_stale) = (Vec::with_capacity(rows.len()), 0, false);
+        let (mut inserted, mut is_stale) = (0, false);
         for (row, entries) in rows.into_iter().zip(prepared) {
             if is_stale {
                 holders.clear();
@@ -75,28 +88,29 @@ impl Writer<'_> {
                 self.read_holders(unique.map(|entry| entry.key.clone()).collect(), &mut holders)
                     .await?;
             }
-            match (self.conflicting_row(&row, &entries, conflict, &holders)?, update) {
+            let written = match (self.conflicting_row(&row, &entries, conflict, &holders)?, update) {
                 (None, _) => {
                     self.add_row(entries, update.is_some(), &mut holders).await?;
                     inserted += 1;
                     if conflict.is_some() {
                         self.check_parents(None, &row);
                     }
-                    written.push(row);
+                    Some(row)
                 }
                 (Some(key), Some(update)) => {
                     let existing = self.update_existing(key, row, update, &mut holders, &mut is_stale);
-                    if let Some(new) = Box::pin(existing).await? {
-                        held.add(size::owned_row(&new))?;
-                        written.push(new);
-                    }
+                    Box::pin(existing).await?
                 }
-                (Some(_), None) => {}
+                (Some(_), None) => None,
+            };
+            if let Some(row) = written {
+                results.check(&row, self).await?;
+                results.add(|| row, self)?;
             }
         }
         self.count_rows(inserted, 1);
         self.end_chunk().await?;
-        invalid.map(|()| written)
+        invalid
     }
 
     /// Writes the entries of a new row.
@@ -140,12 +154,28 @@ impl Writer<'_> {
         let found =
             found.filter_map(|(row, entries)| self.conflicting_row(row, entries, conflict, holders).ok()?);
         let keys: Vec<Bytes> = found.filter(|key| !holders.contains_key(key)).collect();
-        let (mut rest, mut fetch, limit) = (keys.as_slice(), Fetch::new(), held.bytes() + 4 * CHUNK_BYTES);
-        while let Some(keys) = fetch.next(&mut rest).filter(|_| held.bytes() < limit) {
+        self.read_many_holders(&keys, holders, held).await
+    }
+
+    /// Reads keys of which many may hold long rows. Beyond a few MiB, keeps only that they exist.
+    async fn read_many_holders(
+        &self,
+        mut keys: &[Bytes],
+        holders: &mut Holders,
+        held: &mut Held,
+    ) -> SqlResult<()> {
+        let (mut fetch, limit) = (Fetch::new(), held.bytes() + 4 * CHUNK_BYTES);
+        let rows = row_key(&self.table, &[]);
+        while let Some(keys) = fetch.next(&mut keys) {
             let found = self.run.txn.get(keys.to_vec(), false).await?;
             fetch.learn(found.iter().flatten());
-            held.add(found.iter().flatten().map(Bytes::len).sum())?;
-            holders.extend(keys.iter().cloned().zip(found));
+            for (key, mut value) in keys.iter().zip(found) {
+                if held.bytes() > limit && key.starts_with(&rows) {
+                    value = value.map(|_| Bytes::new());
+                }
+                held.add(value.as_ref().map_or(0, Bytes::len))?;
+                holders.insert(key.clone(), value);
+            }
         }
         Ok(())
     }
@@ -209,7 +239,7 @@ impl Writer<'_> {
         let mode = meridian_types::LockMode::ForNoKeyUpdate;
         run.transaction.locks.lock_row(key.clone(), mode, run.since());
         let stored = match holders.get(&key) {
-            Some(Some(stored)) => stored.clone(),
+            Some(Some(stored)) if !stored.is_empty() => stored.clone(),
             _ => {
                 let found = run.txn.get(vec![key.clone()], false).await?.pop().flatten();
                 found.ok_or_else(|| missing_row(&self.table))?

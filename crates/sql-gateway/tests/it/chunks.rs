@@ -1,7 +1,15 @@
 //! Statements that write chunk by chunk, and spill what they keep, do the same as small ones.
 
-use tokio_postgres::error::SqlState;
+use std::sync::Arc;
 
+use meridian_client::Builder;
+use meridian_client::fake::FakeCluster;
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql_gateway::ClientStore;
+use tokio_postgres::error::SqlState;
+use tokio_util::sync::CancellationToken;
+
+use crate::limits::OpenGate;
 use crate::nodes::answer;
 use crate::server::{Server, error, rows};
 
@@ -148,4 +156,62 @@ async fn a_session_can_limit_what_its_transactions_write() {
         rows(&client, &format!("SET {name} = -1; UPDATE t SET v = v || v")).await;
         assert_eq!(rows(&client, "SELECT count(*) FROM t; TRUNCATE t").await, ["20"]);
     }
+}
+
+#[tokio::test]
+async fn a_large_delete_conflicts_only_with_references_to_its_rows() {
+    let server = Server::open().await;
+    let (large, kept, gone) = (
+        server.connect().await,
+        server.connect().await,
+        server.connect().await,
+    );
+    let tables = "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p SELECT generate_series(0, 10010);
+        CREATE TABLE c (p int REFERENCES p)";
+    rows(&large, tables).await;
+    for (client, parent) in [(&kept, 0), (&gone, 10_010)] {
+        // After a rollback, the server does not run a transaction again.
+        let insert = format!("BEGIN; INSERT INTO c VALUES ({parent}); SAVEPOINT t");
+        rows(client, &insert).await;
+        assert_eq!(answer(client, "SELECT 1 / 0").await, "error 22012");
+        rows(client, "ROLLBACK TO t").await;
+    }
+    rows(&large, "DELETE FROM p WHERE id > 0").await;
+    assert_eq!(answer(&kept, "COMMIT").await, "");
+    assert_eq!(answer(&gone, "COMMIT").await, "error 40001");
+}
+
+#[tokio::test]
+async fn an_upsert_does_not_keep_the_rows_that_it_updates() {
+    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, stop, cluster) = (
+        socket.local_addr().unwrap(),
+        CancellationToken::new(),
+        FakeCluster::new(),
+    );
+    let store = ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+    let options = Options {
+        memory: 2 << 20,
+        ..Options::default()
+    };
+    let gate = OpenGate(Engine::new(Arc::new(store), Arc::new(|| 0), options));
+    tokio::spawn(meridian_postgres::serve(
+        socket,
+        Arc::new(gate),
+        None,
+        stop.clone(),
+    ));
+    let server = Server::at(address, cluster, stop);
+    let client = server.connect().await;
+    let upsert = "INSERT INTO t SELECT generate_series(1, 40)
+        ON CONFLICT (id) DO UPDATE SET v = repeat(chr(64 + t.id), 100000)";
+    rows(
+        &client,
+        &format!("CREATE TABLE t (id int PRIMARY KEY, v text); {upsert}; {upsert}"),
+    )
+    .await;
+    assert_eq!(
+        answer(&client, "SELECT length(v) FROM t WHERE id = 40").await,
+        "100000"
+    );
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::SinkExt;
-use meridian_client::Builder;
+use meridian_client::fake::Fault;
+use meridian_client::{Builder, KvError};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::session::Session;
 use meridian_sql_gateway::ClientStore;
@@ -120,17 +121,26 @@ async fn temporary_tables_go_with_their_process() {
     execute(&mut session, "CREATE TEMP TABLE mine AS SELECT 1")
         .await
         .unwrap();
-    // The owner lives for five minutes, and then stands still.
-    for minute in 1..=7 {
+    let tables = async || answer(&client, "SELECT count(*) FROM pg_class WHERE relname = 'mine'").await;
+    // The owner stands still after five minutes. It beats once more just after a failed drop.
+    for minute in 1..=10 {
         seconds.store(60 * minute, Ordering::Relaxed);
         if minute <= 5 {
             owner.keep_locks().await.unwrap();
-            owner.find_abandoned().await.unwrap();
-            owner.collect_garbage().await.unwrap();
+            owner.drop_abandoned().await.unwrap();
         }
-        other.find_abandoned().await.unwrap();
+        if minute == 7 {
+            server.cluster.inject([Fault::Refuse(KvError::internal("down"))]);
+            other.drop_abandoned().await.unwrap_err();
+            owner.keep_locks().await.unwrap();
+        } else {
+            other.drop_abandoned().await.unwrap();
+        }
         other.collect_garbage().await.unwrap();
-        let tables = answer(&client, "SELECT count(*) FROM pg_class WHERE relname = 'mine'").await;
-        assert_eq!(tables, if minute < 7 { "1" } else { "0" }, "minute {minute}");
+        assert_eq!(
+            tables().await,
+            if minute < 10 { "1" } else { "0" },
+            "minute {minute}"
+        );
     }
 }

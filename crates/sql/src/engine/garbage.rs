@@ -24,7 +24,7 @@ impl Engine {
             let mut result = self.transactions.keep_leases().await;
             let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
             for schema in ended {
-                let dropped = self.drop_temporary(schema).await;
+                let dropped = self.drop_temporary(schema, None).await;
                 result = result.and(dropped.inspect_err(|_| self.end_temporary(schema)));
             }
             for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
@@ -34,13 +34,28 @@ impl Engine {
         })
     }
 
-    async fn drop_temporary(self: &Arc<Self>, schema: Oid) -> SqlResult<()> {
+    /// `heartbeat`: the schema belongs to another process, and stays unless it still has this one.
+    pub(super) async fn drop_temporary(
+        self: &Arc<Self>,
+        schema: Oid,
+        heartbeat: Option<Option<Bytes>>,
+    ) -> SqlResult<()> {
         let mut session = self.own_session()?;
-        let text = format!("DROP SCHEMA IF EXISTS pg_temp_{schema} CASCADE");
-        let result = match session.run_text(&text).await {
-            Ok(()) => session.commit().await,
-            Err(error) => Err(error),
+        let dropping = async {
+            session
+                .run_text(&format!("DROP SCHEMA IF EXISTS pg_temp_{schema} CASCADE"))
+                .await?;
+            if let Some(heartbeat) = heartbeat {
+                let open = session.transaction().await?;
+                // A replay would not repeat the check.
+                open.is_replayable = false;
+                if open.txn.get(vec![keys::heartbeat(schema)], true).await? != [heartbeat] {
+                    return Ok(());
+                }
+            }
+            session.commit().await
         };
+        let result = dropping.await;
         session.undo().await;
         result
     }

@@ -197,7 +197,7 @@ impl TransactionState {
         }
         let (guards, mut tables) = self.scope.locks.guards();
         for guard in guards {
-            match self.has_room(guard.len()) {
+            match self.workspace.is_unlimited() || self.has_room(guard.len()) {
                 true => self.workspace.delete(guard).await?,
                 false => tables.extend(keys::storage(&guard)),
             }

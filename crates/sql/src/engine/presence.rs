@@ -62,8 +62,12 @@ impl State {
         self.schemas.iter().map(|(_, schema)| *schema).collect()
     }
 
-    /// Notes the heartbeats of all temporary schemas, and returns the abandoned ones.
-    fn look(&mut self, heartbeats: impl Iterator<Item = (Oid, Option<Bytes>)>, now: i64) -> Vec<Oid> {
+    /// Notes the heartbeats of all temporary schemas, and returns those that have stopped.
+    fn look(
+        &mut self,
+        heartbeats: impl Iterator<Item = (Oid, Option<Bytes>)>,
+        now: i64,
+    ) -> Vec<(Oid, Option<Bytes>)> {
         let (own, mut before) = (self.own_schemas(), std::mem::take(&mut self.watched));
         for (schema, heartbeat) in heartbeats.filter(|(schema, _)| !own.contains(schema)) {
             let known = before
@@ -82,7 +86,9 @@ impl State {
         let is_long =
             |silence: &Silence| silence.looks >= SILENT_LOOKS && now - silence.since >= SILENT_MICROS;
         let abandoned = self.watched.iter().filter(|(_, silence)| is_long(silence));
-        abandoned.map(|(schema, _)| *schema).collect()
+        abandoned
+            .map(|(schema, silence)| (*schema, silence.heartbeat.clone()))
+            .collect()
     }
 }
 
@@ -191,9 +197,9 @@ impl Engine {
         Ok(true)
     }
 
-    /// Finds the temporary tables of processes that have died, for [`Self::collect_garbage`], and
-    /// deletes their records. Must be called every minute.
-    pub fn find_abandoned(&self) -> BoxFuture<'_, SqlResult<()>> {
+    /// Drops the temporary tables of processes that have died, and deletes their records. Must be
+    /// called every minute.
+    pub fn drop_abandoned(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let begin = Begin {
                 read_only: true,
@@ -212,14 +218,16 @@ impl Engine {
             let schemas = objects.filter(|oid| catalog.is_temporary_schema(*oid));
             let found = schemas.map(|schema| (schema, heartbeats.remove(&keys::heartbeat(schema))));
             let abandoned = lock(&self.presence.state).look(found, now);
-            for schema in abandoned.into_iter().filter(|_| all_beat) {
-                self.end_temporary(schema);
+            let mut result = Ok(());
+            for (schema, heartbeat) in abandoned.into_iter().filter(|_| all_beat) {
+                // After an error, the next look decides anew.
+                result = result.and(self.drop_temporary(schema, Some(heartbeat)).await);
             }
             let ended = reports
                 .into_iter()
                 .filter(|(_, value)| progress::decode(value, now).is_none());
             let useless: Vec<_> = ended.chain(heartbeats).map(|(key, _)| (key, None)).collect();
-            self.write_presence(&useless).await.map(drop)
+            result.and(self.write_presence(&useless).await.map(drop))
         })
     }
 }

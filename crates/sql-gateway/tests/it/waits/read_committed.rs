@@ -274,12 +274,19 @@ async fn a_key_is_taken_until_its_deletion_is_committed() {
 }
 
 #[tokio::test]
-async fn a_change_of_many_rows_locks_their_table_and_a_load_does_not() {
+async fn many_rows_are_locked_by_their_table_unless_that_could_deadlock() {
     let script = "
-        a: BEGIN; INSERT INTO child SELECT generate_series(1, 4100)
-        b: BEGIN; INSERT INTO child VALUES (0); COMMIT
-        a: COMMIT; BEGIN; DELETE FROM child WHERE id > 0
-        b: BEGIN; UPDATE child SET parent = 1 WHERE id IN (0, 4100) RETURNING id => waits
+        a: CREATE TABLE many (id int PRIMARY KEY); INSERT INTO many VALUES (-1), (-2)
+        a: BEGIN; INSERT INTO many SELECT generate_series(1, 10001)
+        b: BEGIN; INSERT INTO many VALUES (0); COMMIT
+        a: COMMIT; BEGIN; DELETE FROM many WHERE id = -1
+        b: BEGIN; DELETE FROM many WHERE id = -2
+        a: SAVEPOINT s; DELETE FROM many WHERE id > 0; ROLLBACK TO s
+        a: SELECT count(*) FROM (SELECT FROM many FOR UPDATE SKIP LOCKED) free => 10002
+        a: ROLLBACK; BEGIN
+        b: ROLLBACK
+        a: DELETE FROM many WHERE id > 0
+        b: BEGIN; DELETE FROM many WHERE id IN (0, 10001) RETURNING id => waits
         a: COMMIT
         b resumes => 0";
     read_committed(script).await;

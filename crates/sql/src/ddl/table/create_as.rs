@@ -109,7 +109,7 @@ impl Ddl<'_> {
             count += u64::try_from(chunk.len()).unwrap_or_default();
             // The writer fills in the hidden key.
             chunk.iter_mut().for_each(|row| row.push(Datum::Null));
-            writer.insert(chunk, None).await?;
+            writer.load(chunk).await?;
             pause().await;
         }
         self.run.affected.store(count, Ordering::Relaxed);

@@ -1,0 +1,48 @@
+//! What a statement does with each row that it has written.
+
+use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::plan::{CheckOption, Modify};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::state;
+
+use super::Writer;
+use crate::Run;
+use crate::spill::Spool;
+
+/// Checks and counts rows, and keeps them for RETURNING.
+#[derive(Default)]
+pub(crate) struct Results<'a> {
+    check_options: &'a [CheckOption],
+    pub(crate) returned: Option<Spool>,
+    pub(crate) count: u64,
+}
+
+impl<'a> Results<'a> {
+    pub(crate) fn of(modify: &'a Modify, run: &Run) -> Self {
+        Self {
+            check_options: &modify.check_options,
+            returned: modify.returns_rows.then(|| Spool::new(run)),
+            count: 0,
+        }
+    }
+
+    /// WITH CHECK OPTION.
+    pub(crate) async fn check(&self, row: &Row, writer: &Writer<'_>) -> SqlResult<()> {
+        for check in self.check_options {
+            if !writer.run.holds(&check.condition, row, &writer.env).await? {
+                let message = format!("new row violates check option for view \"{}\"", check.view);
+                return Err(writer.failing(state::WITH_CHECK_OPTION_VIOLATION, message, row));
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a row, which is made only for RETURNING.
+    pub(crate) fn add(&mut self, row: impl FnOnce() -> Row, writer: &Writer<'_>) -> SqlResult<()> {
+        self.count += 1;
+        match &mut self.returned {
+            Some(returned) => returned.push(row(), writer.run, &writer.env),
+            None => Ok(()),
+        }
+    }
+}

@@ -130,7 +130,9 @@ async fn temporary_tables_go_with_their_process() {
             owner.drop_abandoned().await.unwrap();
         }
         if minute == 7 {
-            server.cluster.inject([Fault::Refuse(KvError::internal("down"))]);
+            server
+                .cluster
+                .inject([Fault::Refuse(KvError::invalid("refused"))]);
             other.drop_abandoned().await.unwrap_err();
             owner.keep_locks().await.unwrap();
         } else {

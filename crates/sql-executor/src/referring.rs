@@ -23,6 +23,9 @@ use super::rows::{missing_row, row_keys_of};
 use super::sort::HashKey;
 use super::{BATCH, Output, Rows, Run, produce};
 
+/// The most ranges of one scan. Each costs storage a seek, and a page has a deadline.
+const MAX_RANGES: usize = 1_000;
+
 /// A search for the rows that have certain values in the columns of a foreign key.
 pub(super) struct Search<'a> {
     child: &'a Table,
@@ -154,6 +157,16 @@ impl Matcher<'_> {
             .await
     }
 
+    async fn offer_pages(&mut self, mut pages: Box<dyn Pages>) -> SqlResult<()> {
+        loop {
+            let page = pages.next().await?;
+            if page.is_empty() {
+                return Ok(());
+            }
+            self.offer(page).await?;
+        }
+    }
+
     /// Offers the rows that these entries name.
     async fn offer_rows(&mut self, access: &Access, mut pages: Box<dyn Pages>) -> SqlResult<()> {
         let child = self.search.child;
@@ -221,9 +234,10 @@ impl Run {
             self.keep_definition(child).await?;
             self.transaction.locks.note_read(child.storage);
             let access = Access::choose(search, || self.session.definitions.rules(child, env))?;
-            let Some(mut pages) = self.checked_pages(access.ranges(search)?, source.view).await? else {
-                return Ok(());
-            };
+            let mut ranges = access.ranges(search)?;
+            // Later scans must not see what the reader has changed meanwhile.
+            let needs_view = ranges.len() > MAX_RANGES && source.view.is_none();
+            let frozen = needs_view.then(|| self.frozen_view()).transpose()?;
             let positions = positions(child, &search.key.columns);
             let needs_rows = source.large.is_some();
             let needed: Vec<bool> = (0..child.columns.len())
@@ -246,16 +260,19 @@ impl Run {
                 batch: self.batch(),
                 out,
             };
-            if !is_covered {
-                return matcher.offer_rows(&access, pages).await;
-            }
-            loop {
-                let page = pages.next().await?;
-                if page.is_empty() {
-                    return Ok(());
+            while !ranges.is_empty() {
+                let later = ranges.split_off(ranges.len().min(MAX_RANGES));
+                let first = std::mem::replace(&mut ranges, later);
+                let pages = self
+                    .checked_pages(first, source.view.or(frozen.as_deref()))
+                    .await?;
+                match pages {
+                    Some(pages) if is_covered => matcher.offer_pages(pages).await?,
+                    Some(pages) => matcher.offer_rows(&access, pages).await?,
+                    None => {}
                 }
-                matcher.offer(page).await?;
             }
+            Ok(())
         })
     }
 

@@ -90,6 +90,21 @@ async fn cascades_reach_each_row_once() {
 }
 
 #[tokio::test]
+async fn a_cascade_with_several_scans_does_not_see_its_own_changes() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let script = "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p SELECT generate_series(1, 1100);
+        CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p ON UPDATE CASCADE); CREATE INDEX ON c (p);
+        INSERT INTO c SELECT g, g FROM generate_series(991, 1010) g";
+    client.batch_execute(script).await.unwrap();
+    client.batch_execute("UPDATE p SET id = id + 1").await.unwrap();
+    assert_eq!(
+        answer(&client, "SELECT count(*) FROM c WHERE p = id + 1").await,
+        "20"
+    );
+}
+
+#[tokio::test]
 async fn every_queued_check_runs() {
     let script = "
         CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p SELECT generate_series(1, 40)

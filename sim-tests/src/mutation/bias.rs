@@ -136,41 +136,52 @@ impl Mutation {
             Self::Rule(Rule::AdditionLatest | Rule::AdditionBounds | Rule::AdditionReads) => {
                 ("clients that add, no faults", adding)
             }
-            Self::Rule(
-                Rule::PinnedHorizon
-                | Rule::ChangedDeletions
-                | Rule::OldChecks
-                | Rule::LayerRead
-                | Rule::LayerFence
-                | Rule::LayerSpan
-                | Rule::LayerLease,
-            ) => ("large and long SQL transactions, lost locks", large),
+            Self::Rule(Rule::ChangedDeletions | Rule::OldChecks) => {
+                ("SQL transactions that storage validates", validated)
+            }
+            Self::Rule(Rule::PinnedHorizon | Rule::LayerRead | Rule::LayerFence | Rule::LayerSpan) => {
+                ("large and long SQL transactions, lost locks", large)
+            }
+            Self::Rule(Rule::LayerLease) => ("large SQL transactions whose leases end at once", short_leases),
             _ => return None,
         };
         Some(Bias { description, apply })
     }
 }
 
-/// Locks must not hide a missing check, and leases are shorter than some commits.
+/// Neither locks nor the validation by storage may hide a missing check.
 fn large(plan: &mut Plan) {
+    large_with(plan, 4_000, 120_000);
+}
+
+fn validated(plan: &mut Plan) {
+    large_with(plan, 4_000, 0);
+}
+
+fn short_leases(plan: &mut Plan) {
+    large_with(plan, 1, 120_000);
+}
+
+fn large_with(plan: &mut Plan, lease_ms: u64, owner_window_ms: u64) {
     plan.make_large(&mut StdRng::seed_from_u64(plan.seed), false);
     plan.sql = Some(SqlClients {
+        hosts: vec![ClientHost::plain(); 4],
         change_every: None,
         ..SqlClients::restless(&[Work::Lots])
     });
     if let Some(large) = &mut plan.large {
-        (large.thresholds.lease_ms, large.thresholds.owner_window_ms) = (600, 20);
+        (large.thresholds.lease_ms, large.thresholds.owner_window_ms) = (lease_ms, owner_window_ms);
     }
     plan.faults.lock_loss = Some(Duration::from_millis(30));
-    plan.latency = (Duration::ZERO, Duration::from_millis(5));
+    (plan.latency, plan.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
+    plan.clock_bound = Duration::from_micros(500);
     plan.think = Duration::from_millis(30);
-    plan.chaos = Duration::from_secs(10);
+    plan.chaos = Duration::from_secs(20);
     plan.adders.clear();
     plan.clients.hosts.truncate(1);
-    plan.clients
-        .hosts
-        .iter_mut()
-        .for_each(|host| host.workers.truncate(1));
+    for host in &mut plan.clients.hosts {
+        host.workers.truncate(1);
+    }
 }
 
 fn resent(plan: &mut Plan) {

@@ -179,7 +179,7 @@ async fn update_and_kill(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+#[ignore = "slow with unoptimised servers: .ci/run kills"]
 async fn a_kill_of_each_role_in_each_phase_leaves_all_or_nothing() {
     use Phase::{Buffered, Folding, Publishing, Staged, Staging};
     let mut nodes = SqlCluster::start(Layout::one_of_each(), |text| text).await;

@@ -209,7 +209,7 @@ impl<'a> Commit<'a> {
     /// Whether another attempt may pass after a refusal that names this key, and prepares it.
     fn may_pass(&mut self, key: &Bytes, written_at: Option<u64>) -> bool {
         let storage = keys::storage(key);
-        // A lock has the timestamp 0. An earlier write lies in a range that the transaction has read.
+        // A lock has the timestamp 0. An earlier write lies in a range that it has read.
         let is_recent = written_at.is_none_or(|at| at == 0 || Some(at) > self.snapshot.timestamp);
         if is_recent && storage.is_some_and(|storage| *key == keys::fence(storage)) {
             self.waits.needs_fences = true;

@@ -206,7 +206,7 @@ pub enum Rule {
     PinnedHorizon,
     /// A deletion counts when storage is asked what has changed since a snapshot.
     ChangedDeletions,
-    /// SQL: storage validates the keys of a transaction that is too large or too old for the owners.
+    /// SQL: storage validates the keys of a transaction that is too large or old for the owners.
     OldChecks,
     /// SQL: readers merge a published layer over its tables.
     LayerRead,

@@ -22,8 +22,13 @@ fn history() -> AppliedBatch {
         value: has_value.then(Bytes::new),
     };
     let old = (0..KEYS).filter(|number| number % 7 != 0);
-    let new =
-        (2..30).map(|timestamp: u8| write(timestamp.wrapping_mul(37) % KEYS, timestamp, timestamp % 3 != 0));
+    let new = (2..30).map(|timestamp: u8| {
+        write(
+            timestamp.wrapping_mul(37) % KEYS,
+            timestamp,
+            !timestamp.is_multiple_of(3),
+        )
+    });
     let deletion = |start, end, timestamp| RangeDeletion {
         timestamp: Timestamp(timestamp),
         keys: KeyRange::new(key(start), key(end)),

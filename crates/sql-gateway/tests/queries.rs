@@ -11,6 +11,7 @@ mod secured;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use futures::StreamExt;
 use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use sqllogictest::{
@@ -243,9 +244,8 @@ async fn check_secured(script: PathBuf) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn results_are_the_same_for_an_ordinary_user_at_two_nodes() {
-    let checks = scripts()
-        .into_iter()
-        .map(|script| tokio::spawn(check_secured(script)));
-    let failures = futures::future::try_join_all(checks).await.unwrap().concat();
+    // With all scripts at once, two workers of a busy machine let a read pass its deadline.
+    let checks = futures::stream::iter(scripts()).map(|script| tokio::spawn(check_secured(script)));
+    let failures = checks.buffered(4).map(Result::unwrap).concat().await;
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

@@ -50,7 +50,7 @@ sql() {
 # Prints the time of a statement, and the p99 of the other commits meanwhile.
 measure() {
     rm -f latencies.*
-    pgbench --no-vacuum --file other.sql --rate 50 --time 3600 --log --log-prefix latencies "$url" &>/dev/null &
+    pgbench --no-vacuum --file other.sql --client 8 --rate 50 --time 3600 --log --log-prefix latencies "$url" &>/dev/null &
     local began=$EPOCHREALTIME other=$!
     sql "$1"
     local ended=$EPOCHREALTIME

@@ -26,6 +26,7 @@
 //! | `additions` | finds updates that commute |
 //! | `claims` | unique indexes while they are built |
 //! | `measure` | EXPLAIN ANALYZE |
+//! | `versions` | features that need a raised cluster version |
 #![forbid(unsafe_code)]
 
 mod access;
@@ -72,6 +73,7 @@ mod spill;
 mod stream;
 mod subquery;
 mod tables;
+mod versions;
 mod waiting;
 mod window;
 mod write;

@@ -119,6 +119,11 @@ impl<'a> Ddl<'a> {
         }
     }
 
+    /// Refuses a feature while older nodes, which would misread or ignore it, may be members.
+    pub(crate) fn require_extended_sql(&self, feature: &str) -> SqlResult<()> {
+        self.run.require_extended_sql(feature)
+    }
+
     /// Runs a statement. `may_build`: whether it may leave the entries of an index for a job.
     pub(crate) async fn run(
         frame: &'a Frame,

@@ -22,8 +22,10 @@ impl ClusterVersion {
     /// SQL nodes read layers and out-of-line values. Storage keeps pinned snapshots, and tells what
     /// has changed since one.
     pub const LARGE_TRANSACTIONS: Self = Self(5);
+    /// SQL nodes know routines, triggers, policies, inverted indexes and further types.
+    pub const EXTENDED_SQL: Self = Self(6);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::LARGE_TRANSACTIONS;
+    pub const SUPPORTED: Self = Self::EXTENDED_SQL;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

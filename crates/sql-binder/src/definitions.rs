@@ -64,6 +64,8 @@ enum Tree {
     Query(Box<ast::Query>),
     /// With the type of its value.
     Expr(ast::Expr, Oid),
+    /// WHEN of a trigger.
+    Condition(ast::Expr),
 }
 
 /// A query or an expression, with what its names and literals mean.
@@ -160,6 +162,10 @@ impl Definition<'_> {
         match &self.tree {
             Tree::Query(query) => deparser.view(query, columns),
             Tree::Expr(expr, ty) => deparser.table_expression(expr, *ty),
+            Tree::Condition(expr) => {
+                deparser.keep_range_names();
+                deparser.table_expression(expr, Oid::BOOL)
+            }
         }
     }
 }
@@ -333,6 +339,24 @@ impl<'a> Binder<'a> {
                 Ok((Tree::Expr(expr.clone(), value.ty.oid), value))
             })
         })
+    }
+
+    /// Binds WHEN of a trigger, over the old row followed by the new one.
+    pub fn define_condition(&mut self, expr: &ast::Expr, table: &Table) -> SqlResult<(Definition<'a>, Expr)> {
+        self.define(|binder| {
+            Ok((
+                Tree::Condition(expr.clone()),
+                binder.trigger_condition(expr, table)?,
+            ))
+        })
+    }
+
+    /// Binds such a condition that is stored.
+    pub fn condition_definition(&mut self, text: &str, table: &Table) -> SqlResult<Definition<'a>> {
+        let bound = self.with_stored_expression(text, Some(table), |binder, expr| {
+            binder.define_condition(expr, table)
+        });
+        bound.map(|(definition, _)| definition)
     }
 
     /// Binds the stored query of a view.

@@ -37,7 +37,7 @@ pub(crate) struct State {
     /// The properties of those columns that have more than an implicit collation.
     pub(crate) columns: BTreeMap<ColumnId, Properties>,
     /// The collations in the row of a table that is referred to by position.
-    row_collations: Vec<Option<Collation>>,
+    pub(crate) row_collations: Vec<Option<Collation>>,
     /// The properties of the value that [`Kind::Operand`] stands for at present.
     operand: Properties,
     /// The latest COLLATE clause. Without one, explicit collations cannot conflict.

@@ -151,6 +151,10 @@ impl Binder<'_> {
             self.refuse_lock_of(shown, "a WITH query")?;
             return Ok(leaf);
         }
+        if let Some(leaf) = self.transition_table(name) {
+            self.refuse_lock_of(shown, "a named tuplestore")?;
+            return Ok(leaf);
+        }
         let object = match self
             .existing_relation(name)
             .map_err(|error| self.with_cte_hint(error, name))?
@@ -255,7 +259,7 @@ impl Binder<'_> {
         Ok(Leaf::new(Plan::one_row().project(values), range))
     }
 
-    fn view(&mut self, view: &View, lock: Option<Inherited>) -> SqlResult<Leaf> {
+    pub(crate) fn view(&mut self, view: &View, lock: Option<Inherited>) -> SqlResult<Leaf> {
         let lock = lock.map(Inherited::into_view);
         let (mut query, locks) = self.in_view(view, |binder, query| binder.locked_query(query, lock))?;
         query.columns.truncate(view.columns.len());

@@ -17,7 +17,8 @@
 //! | `select`, `select_list`, `grouping`, `order`, `set_functions` | SELECT |
 //! | `from`, `joins`, `table_functions` | FROM |
 //! | `locks` | FOR UPDATE, LOCK TABLE |
-//! | `modify` | INSERT, UPDATE and DELETE, also through views |
+//! | `modify` | INSERT, UPDATE, DELETE and MERGE, also through views |
+//! | `triggers` | WHEN conditions, transition tables |
 //! | `definitions`, `deparse`, `mentions`, `rules` | the SQL that the catalog stores |
 //!
 //! Nodes of the syntax tree are destructured without `..`, so that a clause which is parsed and
@@ -59,6 +60,7 @@ mod subscripts;
 mod table_functions;
 #[cfg(test)]
 mod tests;
+mod triggers;
 mod type_names;
 mod values;
 mod windows;
@@ -68,7 +70,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::logical::{CteId, Query};
+use meridian_sql_ir::logical::{CteId, Query, TransitionTables};
 use meridian_sql_ir::system::Builtins;
 use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::error::state;
@@ -108,6 +110,8 @@ pub struct Binder<'a> {
     pub params: Vec<Oid>,
     /// The relations that the statement uses.
     pub uses: Vec<Oid>,
+    /// Those of the trigger whose function runs the statement.
+    pub transition_tables: Option<&'a TransitionTables>,
     /// The innermost query level.
     level: level::Level,
     /// The enclosing ones, the outermost first.
@@ -143,6 +147,7 @@ impl<'a> Binder<'a> {
             text,
             params,
             uses: Vec::new(),
+            transition_tables: None,
             level: level::Level::default(),
             outer: Vec::new(),
             columns: Vec::new(),
@@ -163,6 +168,7 @@ impl<'a> Binder<'a> {
             ast::Dml::Insert(insert) => self.insert(insert),
             ast::Dml::Update(update) => self.update(update),
             ast::Dml::Delete(delete) => self.delete(delete),
+            ast::Dml::Merge(merge) => self.merge(merge),
         }
     }
 

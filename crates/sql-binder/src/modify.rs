@@ -1,8 +1,9 @@
-//! INSERT, UPDATE and DELETE.
+//! INSERT, UPDATE, DELETE and MERGE.
 
 mod assignments;
 mod conflict;
 mod insert;
+mod merge;
 mod target;
 mod views;
 
@@ -78,6 +79,15 @@ impl Binder<'_> {
         let (ids, stored) = self.table_row(&target.table);
         let (range, conditions) = self.target_row(target, stored)?;
         let mut plan = Plan::Scan(target.table.clone(), ids.clone());
+        if let Some(view) = self
+            .catalog
+            .object(target.table.oid)
+            .and_then(|found| found.as_view())
+        {
+            let rows = self.view(view, None)?;
+            let values = rows.range.columns.into_iter().map(|column| column.value);
+            plan = rows.plan.project(ids.iter().copied().zip(values).collect());
+        }
         for (layer, condition) in target.views.iter().rev().zip(conditions) {
             plan = plan.filter(condition);
             if layer.view.is_security_barrier() {
@@ -107,6 +117,7 @@ impl Binder<'_> {
             table: target.table.clone(),
             rules: Arc::new(TableRules {
                 assigned,
+                trigger_conditions: self.trigger_conditions(&target.table)?,
                 ..self.rules(&target.table)?
             }),
             input,

@@ -62,6 +62,7 @@ fn view(number: u32, columns: &[&str], query: &str) -> Object {
         search_path: vec![PUBLIC],
         uses: Vec::new(),
         options: Vec::new(),
+        triggers: Vec::new(),
         acl: Default::default(),
         comment: None,
     })

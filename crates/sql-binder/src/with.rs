@@ -110,6 +110,10 @@ impl Binder<'_> {
             ast::Dml::Query(query) if is_recursive => {
                 self.in_level(|binder| binder.recursive_cte(cte, query, position))?
             }
+            ast::Dml::Merge(_) => {
+                let what = "MERGE not supported in WITH query";
+                return Err(self.error_at(state::FEATURE_NOT_SUPPORTED, what, name.location));
+            }
             _ if added > 0 => {
                 return Err(self.error_at(state::SYNTAX_ERROR, "WITH query is not recursive", name.location));
             }

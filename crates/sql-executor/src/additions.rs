@@ -103,6 +103,8 @@ impl Writer<'_> {
         point::is_possible(&modify.input)
             && !indexes.any(|index| index.stored_columns().contains(&column.id))
             && !modify.returns_rows
+            && self.triggers.is_none()
+            && !self.is_disturbed()
             && modify.check_options.is_empty()
             && !indexed
                 .chain(generated)

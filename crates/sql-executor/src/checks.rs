@@ -12,6 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use crate::run::lock;
 use crate::sort::HashKey;
 use crate::spill::{Tape, TapeWriter};
+use crate::triggers::EventLog;
 use crate::{BATCH_BYTES, ConstraintModes, PendingCheck, Run, pause};
 
 /// About so many checks run together, and so many stay in memory.
@@ -26,6 +27,8 @@ pub struct Checks {
     pub(crate) recent: Vec<PendingCheck>,
     /// At least what the values of `recent` have allocated.
     recent_bytes: usize,
+    /// Which events of triggers among them have yet to fire.
+    pub(crate) events: EventLog,
 }
 
 #[derive(Clone)]
@@ -41,6 +44,7 @@ impl PendingCheck {
     fn parts(&self) -> (i32, &Row, &[Datum]) {
         match self {
             Self::Parent { values, row, .. } => (0, values, row),
+            Self::Trigger { values, .. } => (-1, values, &[]),
             Self::Children { values, .. } => (1, values, &[]),
             Self::Restrict { values, .. } => (2, values, &[]),
             Self::Unique { values, .. } => (3, values, &[]),
@@ -77,6 +81,7 @@ impl PendingCheck {
                 values,
                 row,
             },
+            -1 => Self::Trigger { table, key, values },
             1 => Self::Children { table, key, values },
             2 => Self::Restrict { table, key, values },
             _ => Self::Unique { table, key, values },
@@ -103,6 +108,7 @@ impl Checks {
 
     /// Keeps only the first ones.
     pub fn truncate(&mut self, mut len: usize) {
+        self.events.truncate(len);
         self.spilled.retain_mut(|segment| {
             segment.len = segment.len.min(len);
             len -= segment.len;
@@ -111,7 +117,7 @@ impl Checks {
         self.recent.truncate(len);
     }
 
-    /// At least one of each kind and constraint.
+    /// At least one of each kind and constraint, apart from the events of triggers.
     pub fn examples(&self) -> impl Iterator<Item = &PendingCheck> {
         let firsts = self.spilled.iter().flat_map(|segment| {
             let counted = segment
@@ -124,6 +130,9 @@ impl Checks {
     }
 
     pub(crate) fn push(&mut self, check: PendingCheck) {
+        let spilled = self.spilled.iter().map(|segment| segment.len);
+        self.events
+            .note(&check, || self.recent.len() + spilled.sum::<usize>());
         self.recent_bytes += check.parts().1.iter().map(size::heap).sum::<usize>();
         self.recent.push(check);
     }
@@ -145,7 +154,8 @@ impl Checks {
             for (position, check) in checks.iter().enumerate() {
                 check.write(&mut tape)?;
                 let kind = |check: &PendingCheck| (discriminant(check), check.key());
-                if firsts.iter().all(|(_, first)| kind(first) != kind(check)) {
+                let is_event = matches!(check, PendingCheck::Trigger { .. });
+                if !is_event && firsts.iter().all(|(_, first)| kind(first) != kind(check)) {
                     firsts.push((position, check.clone()));
                 }
             }
@@ -155,6 +165,24 @@ impl Checks {
         self.spilled.append(&mut segments);
         (self.recent, self.recent_bytes) = (Vec::new(), 0);
         Ok(())
+    }
+
+    /// A copy that begins at or before a position, and the position of its first check.
+    pub(crate) fn since(&self, position: usize) -> (usize, Self) {
+        let (mut start, mut copy) = (0, Self::default());
+        for segment in &self.spilled {
+            match copy.spilled.is_empty() && start + segment.len <= position {
+                true => start += segment.len,
+                false => copy.spilled.push(segment.clone()),
+            }
+        }
+        let skipped = if copy.spilled.is_empty() {
+            position - start
+        } else {
+            0
+        };
+        copy.recent = self.recent.get(skipped..).unwrap_or_default().to_vec();
+        (start + skipped, copy)
     }
 
     /// Takes them chunk by chunk.
@@ -203,10 +231,11 @@ impl Run {
         *lock(&self.postponed) = Some(PostponedChecks::default());
     }
 
-    /// Runs the checks that were postponed.
+    /// Runs the checks that were postponed, and the AFTER triggers.
     pub async fn end_postponing(&self, env: &Arc<Env>) -> SqlResult<()> {
         let postponed = lock(&self.postponed).take().unwrap_or_default();
-        self.check_all(postponed.checks, env).await
+        self.check_all(postponed.checks, env).await?;
+        Box::pin(self.fire_after(env)).await
     }
 
     /// Returns the checks that are due now.
@@ -251,14 +280,17 @@ impl Run {
         keeps_all: bool,
         env: &Arc<Env>,
     ) -> SqlResult<()> {
+        Box::pin(self.fire_deferred(modes, env)).await?;
         let deferred = lock(&self.transaction.deferred).clone();
         let Some(modes) = modes else {
             self.check_all(deferred, env).await?;
             let rechecks = lock(&self.transaction.rechecks).clone();
             return self.check_all(rechecks, env).await;
         };
+        let (events, mut positions) = (deferred.events.clone(), 0..);
         let (mut chunks, mut waiting) = (deferred.into_chunks(), Checks::default());
         while let Some(mut checks) = chunks.next().await? {
+            checks.retain(|check| positions.next().is_some_and(|at| !events.is_spent(check, at)));
             let later = checks.extract_if(.., |check| modes.defers(check, &env.catalog));
             waiting.extend(later.filter(|_| !keeps_all));
             waiting.limit(self, env)?;

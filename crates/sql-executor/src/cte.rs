@@ -157,6 +157,14 @@ impl Run {
     }
 
     pub(crate) fn cte_scan(&self, id: CteId) -> Rows<'_> {
+        if let Some(rows) = self
+            .trigger
+            .transition
+            .as_ref()
+            .and_then(|tables| tables.scan(id))
+        {
+            return rows;
+        }
         let buffer = lock(&self.ctes.buffers)
             .get(&id)
             .and_then(std::sync::Weak::upgrade);

@@ -53,6 +53,15 @@ pub enum PendingCheck {
         /// The values.
         values: Row,
     },
+    /// An AFTER trigger has to fire.
+    Trigger {
+        /// The table.
+        table: Oid,
+        /// The trigger.
+        key: Oid,
+        /// The command and the rows of its event.
+        values: Row,
+    },
     /// At most one row may have these values of a deferrable unique constraint.
     Unique {
         /// The table.
@@ -69,6 +78,8 @@ impl PendingCheck {
     pub fn changed_table(&self, catalog: &Catalog) -> Option<Oid> {
         match self {
             Self::Parent { table, .. } | Self::Unique { table, .. } => Some(*table),
+            // Only its queue knows whether it has fired.
+            Self::Trigger { .. } => None,
             Self::Children { .. } | Self::Restrict { .. } => Some(resolve(catalog, self.key())?.1.to),
         }
     }
@@ -78,6 +89,7 @@ impl PendingCheck {
         match self {
             Self::Parent { table, key, .. }
             | Self::Children { table, key, .. }
+            | Self::Trigger { table, key, .. }
             | Self::Restrict { table, key, .. }
             | Self::Unique { table, key, .. } => (*table, *key),
         }
@@ -153,7 +165,7 @@ impl Run {
     pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
         let (mut seen, mut escalated) = (HashSet::new(), BTreeSet::new());
         self.recheck(checks.iter().cloned().filter_map(|check| match check {
-            PendingCheck::Parent { .. } => None,
+            PendingCheck::Parent { .. } | PendingCheck::Trigger { .. } => None,
             // A later statement may bring the values back, and refer to them.
             PendingCheck::Restrict { table, key, values } => {
                 Some(PendingCheck::Children { table, key, values })
@@ -172,6 +184,8 @@ impl Run {
                         self.check_parent(key, &values, &row, env).await?;
                     }
                 }
+                // It has fired before the checks.
+                PendingCheck::Trigger { .. } => {}
                 PendingCheck::Children { values, .. } => {
                     self.check_children(key, &values, Action::NoAction, env).await?
                 }
@@ -219,6 +233,7 @@ impl Run {
             let missing: HashSet<HashKey> = missing.map(|(values, _)| HashKey(values)).collect();
             checks.retain(|check| match check {
                 _ if check.key() != id => true,
+                PendingCheck::Trigger { .. } => true,
                 PendingCheck::Children { values, .. } => missing.contains(&HashKey(values.clone())),
                 PendingCheck::Restrict { values, .. } => referenced.contains(&HashKey(values.clone())),
                 PendingCheck::Parent { .. } | PendingCheck::Unique { .. } => true,

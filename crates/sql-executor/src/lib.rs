@@ -18,6 +18,7 @@
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
+//! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
 //! | `large`, `limits` | values that are stored beside their rows; how much may be written |
 //! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
 //! | `checks` | the queues of these checks |
@@ -54,6 +55,7 @@ mod limits;
 mod locks;
 mod lookup_join;
 mod measure;
+mod merge;
 mod modify;
 mod operators;
 mod parents;
@@ -73,6 +75,7 @@ mod spill;
 mod stream;
 mod subquery;
 mod tables;
+mod triggers;
 mod versions;
 mod waiting;
 mod window;
@@ -102,6 +105,7 @@ pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
 pub use spill::KeySet;
 pub use spill::{TempFile, TempFiles, TempSpace};
+pub use triggers::TriggerCall;
 pub use write::Writer;
 
 pub use meridian_sql_ir::store::pause;

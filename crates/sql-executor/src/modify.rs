@@ -1,4 +1,4 @@
-//! The operator for INSERT, UPDATE and DELETE.
+//! The operator for INSERT, UPDATE, DELETE and MERGE.
 //!
 //! It writes chunk by chunk. The input must not see these writes, so if more of it follows, its
 //! scans read a [frozen](Run::freeze) view of the transaction from the first write on.
@@ -6,16 +6,21 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::logical::MergeAction;
 use meridian_sql_ir::plan::{JoinKind, Modify, Operation, Plan};
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::progress::Activity;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::chunks::CHUNK_BYTES;
 use crate::large::entries_may_hide_large;
+use crate::merge::updated_columns;
 use crate::prefetch::correlated_plans;
+use crate::stream::Cursor;
+use crate::triggers::Triggers;
 use crate::write::Results;
 use crate::{BATCH, Rows, Run, Writer, pause, produce};
 
@@ -36,10 +41,16 @@ impl Run {
                 writer,
                 results: Results::of(modify, self),
             };
-            modifier.write_all().await?;
+            match modify.table.triggers.is_empty() {
+                true => modifier.write_all().await?,
+                false => Box::pin(modifier.write_with_triggers()).await?,
+            }
             let Modifier { writer, results, .. } = modifier;
             if let Some(writer) = self.snapshot.defer(writer) {
                 writer.finish().await?;
+                if !self.after_events.is_empty() {
+                    Box::pin(self.fire_after(&env)).await?;
+                }
             }
             if modify.sets_tag {
                 self.affected.store(results.count, Ordering::Relaxed);
@@ -74,6 +85,7 @@ pub(crate) fn activity(modify: &Modify, env: &Env) -> Activity {
         Operation::Insert(_) => "INSERT",
         Operation::Update(_) => "UPDATE",
         Operation::Delete => "DELETE",
+        Operation::Merge(_) => "MERGE",
     };
     Activity {
         command: command.into(),
@@ -81,6 +93,32 @@ pub(crate) fn activity(modify: &Modify, env: &Env) -> Activity {
         phase: "writing".into(),
         began: env.context.statement_time,
         ..Activity::default()
+    }
+}
+
+/// The commands for which a statement fires triggers, and the positions of the columns it updates.
+fn events(operation: &Operation) -> (Vec<Event>, Vec<usize>) {
+    let positions = |set: &[(usize, Expr)]| set.iter().map(|(position, _)| *position).collect();
+    match operation {
+        Operation::Insert(conflict) => {
+            match conflict.as_ref().and_then(|conflict| conflict.update.as_ref()) {
+                Some(update) => (vec![Event::Insert, Event::Update], positions(&update.set)),
+                None => (vec![Event::Insert], Vec::new()),
+            }
+        }
+        Operation::Update(set) => (vec![Event::Update], positions(set)),
+        Operation::Delete => (vec![Event::Delete], Vec::new()),
+        Operation::Merge(clauses) => {
+            let all = [
+                (MergeAction::Insert, Event::Insert),
+                (MergeAction::Update, Event::Update),
+                (MergeAction::Delete, Event::Delete),
+            ];
+            let own = all
+                .iter()
+                .filter(|(action, _)| clauses.iter().any(|clause| clause.action == *action));
+            (own.map(|(_, event)| *event).collect(), updated_columns(clauses))
+        }
     }
 }
 
@@ -121,8 +159,68 @@ fn may_repeat(mut plan: &Plan) -> bool {
 }
 
 impl Modifier<'_> {
+    async fn write_with_triggers(&mut self) -> SqlResult<()> {
+        let (modify, run) = (self.modify, self.writer.run);
+        let (events, assigned) = events(&modify.operation);
+        let triggers = Triggers::arm(
+            (&modify.table, &modify.rules),
+            &events,
+            &assigned,
+            &self.writer.env,
+        );
+        if let Some(triggers) = &triggers {
+            run.freeze()?;
+            triggers.begin(run).await?;
+        }
+        self.writer.triggers.clone_from(&triggers);
+        match modify.table.stands_for_view() {
+            true => self.write_view().await?,
+            false => self.write_all().await?,
+        }
+        match triggers {
+            Some(triggers) => triggers.end(run).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Hands each row to the INSTEAD OF triggers.
+    async fn write_view(&mut self) -> SqlResult<()> {
+        let (modify, writer) = (self.modify, &self.writer);
+        let mut rows = Cursor::new(writer.run.rows(&modify.input, writer.env.clone()));
+        while let Some(row) = rows.next().await? {
+            let (event, old, new) = match &modify.operation {
+                Operation::Insert(_) => (Event::Insert, None, Some(row.clone())),
+                Operation::Update(set) => (
+                    Event::Update,
+                    Some(&row[..]),
+                    Some(writer.with_values(&row, set).await?),
+                ),
+                Operation::Delete => (Event::Delete, Some(&row[..]), None),
+                Operation::Merge(_) => return Err(SqlError::internal("MERGE into a view")),
+            };
+            let written = match &writer.triggers {
+                Some(triggers) => triggers.before_row(writer.run, event, old, new).await?,
+                None => new.or_else(|| Some(row.iter().take(modify.table.columns.len()).cloned().collect())),
+            };
+            if let Some(mut written) = written {
+                self.results.check(&written, writer).await?;
+                written.extend(
+                    row.into_iter()
+                        .skip(modify.table.columns.len())
+                        .take(modify.others),
+                );
+                self.results.add(|| written, writer)?;
+                writer.run.flush_spilled().await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn write_all(&mut self) -> SqlResult<()> {
         let (modify, run, env) = (self.modify, self.writer.run, self.writer.env.clone());
+        if let Operation::Merge(clauses) = &modify.operation {
+            return Box::pin(self.writer.merge(&modify.input, clauses, &mut self.results)).await;
+        }
         let (mut chunks, mut is_first) = (run.chunks(run.targets(modify, env.clone()), &env), true);
         loop {
             let (rows, is_last) = chunks.next().await?;
@@ -138,6 +236,7 @@ impl Modifier<'_> {
                 }
                 Operation::Update(set) => self.update(rows, set, is_last).await?,
                 Operation::Delete => self.delete(rows).await?,
+                Operation::Merge(_) => return Err(SqlError::internal("MERGE has a loop of its own")),
             }
             if is_last {
                 return self.writer.add_waiting().await;
@@ -160,13 +259,15 @@ impl Modifier<'_> {
                 }
             }
             let Some(row) = targets.next() else { break };
-            // The new rows can be much larger than the old ones.
-            if held.bytes() >= 2 * CHUNK_BYTES {
+            // The new rows can be much larger than the old ones, and a trigger sees the earlier ones.
+            if held.bytes() >= 2 * CHUNK_BYTES || !changes.is_empty() && self.writer.before_rows().is_some() {
                 run.freeze()?;
                 Box::pin(self.replace(std::mem::take(&mut changes), set, false)).await?;
                 held.clear();
             }
-            let new = self.writer.assigned(&row, set).await?;
+            let Some(new) = self.writer.assigned(&row, set).await? else {
+                continue;
+            };
             self.results.check(&new, &self.writer).await?;
             // The new row, and later its entries.
             held.add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;
@@ -199,8 +300,7 @@ impl Modifier<'_> {
     async fn delete(&mut self, rows: Vec<Row>) -> SqlResult<()> {
         let width = self.modify.table.columns.len();
         let rows = self.unwritten(rows, |row| row).await?;
-        self.writer.delete(&rows).await?;
-        for mut row in rows {
+        for mut row in self.writer.delete_unspared(rows).await? {
             row.truncate(width + self.modify.others);
             self.results.add(|| row, &self.writer)?;
         }

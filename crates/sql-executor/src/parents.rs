@@ -30,7 +30,11 @@ impl Writer<'_> {
         let known = self.checks.recent.len();
         rows.iter().for_each(|row| self.check_parents(None, row));
         self.queued += self.checks.recent.len() - known;
-        if self.queued > MAX_EARLY || self.run.snapshot.is_active() || lock(&self.run.postponed).is_some() {
+        if self.queued > MAX_EARLY
+            || self.run.snapshot.is_active()
+            || lock(&self.run.postponed).is_some()
+            || self.before_rows().is_some()
+        {
             return Vec::new();
         }
         let table = &self.table;

@@ -6,10 +6,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Action, ForeignKey, Table};
-use meridian_sql_ir::expr::{Expr, Row};
+use meridian_sql_ir::catalog::{Action, Event, ForeignKey, Table};
+use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableRules;
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use super::checks::CHUNK_CHECKS;
 use super::foreign_keys::{PendingCheck, positions, resolve, values};
@@ -19,6 +19,7 @@ use super::referring::{Search, Source};
 use super::rows::encode_value;
 use super::sort::HashKey;
 use super::spill::Spool;
+use super::triggers::Triggers;
 use super::write::Writer;
 
 /// The actions that have yet to run.
@@ -194,6 +195,15 @@ impl Writer<'_> {
         let large = rules.needed_columns(child, effect.assigned());
         let mut chunks = run.chunks_of(CHUNK_CHECKS, action.values.rows(), &env);
         let (mut writer, mut view, mut is_last) = (None, None, false);
+        let triggers = self.action_triggers((&table, &rules), &effect);
+        if let Some(triggers) = &triggers {
+            triggers.begin(run).await?;
+            // The search must not meet what BEFORE triggers do to the rows that it has yet to read.
+            view = triggers
+                .fire_before_rows()
+                .then(|| run.frozen_view())
+                .transpose()?;
+        }
         while !is_last {
             let mut old;
             (old, is_last) = chunks.next().await?;
@@ -223,6 +233,7 @@ impl Writer<'_> {
                     None => {
                         let mut new = Writer::new(run, env.clone(), table.clone(), rules.clone()).await?;
                         new.exchange_queues(self);
+                        new.triggers.clone_from(&triggers);
                         writer.insert(new)
                     }
                 };
@@ -236,7 +247,31 @@ impl Writer<'_> {
             writer.add_waiting().await?;
             writer.exchange_queues(self);
         }
-        Ok(())
+        match triggers {
+            Some(triggers) => triggers.end(run).await,
+            None => Ok(()),
+        }
+    }
+
+    /// As in PostgreSQL, an action is a statement of the table's owner, and so are its BEFORE
+    /// triggers.
+    fn action_triggers(
+        &self,
+        bound: (&Arc<Table>, &Arc<TableRules>),
+        effect: &Effect,
+    ) -> Option<Arc<Triggers>> {
+        let owner = Some(&bound.0.owner).filter(|_| !bound.0.triggers.is_empty())?;
+        let env = Arc::new(Env {
+            context: Arc::new(Context {
+                user: owner.clone(),
+                ..(*self.env.context).clone()
+            }),
+            ..(*self.env).clone()
+        });
+        match effect.assigned() {
+            Some(assigned) => Triggers::arm(bound, &[Event::Update], assigned, &env),
+            None => Triggers::arm(bound, &[Event::Delete], &[], &env),
+        }
     }
 
     /// The writers of a statement's actions take turns in adding to its queues.
@@ -253,9 +288,9 @@ impl Writer<'_> {
         may_wait: bool,
     ) -> SqlResult<()> {
         let Some(assigned) = effect.assigned() else {
-            return self.delete(&rows).await;
+            return self.delete_unspared(rows).await.map(drop);
         };
-        let (context, mut changes) = (&self.env.context, Vec::with_capacity(rows.len()));
+        let (context, mut changes) = (&self.env.context.clone(), Vec::with_capacity(rows.len()));
         for row in rows {
             let mut new = vec![Datum::Null; assigned.len()];
             if let Effect::Reset(_, defaults) = effect {
@@ -269,21 +304,23 @@ impl Writer<'_> {
                 };
                 new = types.referring(replacement, context)?;
             }
-            changes.push(self.assign(row, assigned, new)?);
+            changes.extend(self.assign(row, assigned, new).await?);
+            if self.before_rows().is_some() {
+                Box::pin(self.update(&std::mem::take(&mut changes), assigned, false)).await?;
+            }
         }
         self.update(&changes, assigned, may_wait).await
     }
 
-    /// A row before and after it gets these values.
-    fn assign(&self, old: Row, positions: &[usize], values: Row) -> SqlResult<(Row, Row)> {
+    /// A row before and after it gets these values. `None`: a trigger skips it.
+    async fn assign(&self, old: Row, positions: &[usize], values: Row) -> SqlResult<Option<(Row, Row)>> {
         let mut new = old.clone();
         for (position, value) in positions.iter().zip(values) {
             if let Some(slot) = new.get_mut(*position) {
                 *slot = value;
             }
         }
-        self.complete(&mut new)?;
-        Ok((old, new))
+        Ok(self.updated_row(&old, new).await?.map(|new| (old, new)))
     }
 }
 
@@ -302,7 +339,7 @@ fn is_referable(values: &[Datum]) -> bool {
 }
 
 /// Stricter than equality: a change from 1.0 to 1.00 cascades.
-fn is_identical(old: &[Datum], new: &[Datum]) -> bool {
+pub(crate) fn is_identical(old: &[Datum], new: &[Datum]) -> bool {
     old.iter().zip(new).all(|pair| match pair {
         (Datum::Int4(old), Datum::Int4(new)) => old == new,
         (Datum::Int8(old), Datum::Int8(new)) => old == new,

@@ -1,7 +1,7 @@
 //! The state of a running statement, divided by how long each part lives.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_sql_ir::catalog::{Catalog, Column, Table};
@@ -21,6 +21,7 @@ use crate::locks::WriteLocks;
 use crate::prefetch::Prefetched;
 use crate::snapshot::Snapshot;
 use crate::spill::{Spill, TempSpace};
+use crate::triggers::{AfterEvents, TriggerScope};
 use crate::{
     Checks, HeldLocks, Locking, Locks, Measures, PendingSequences, SequenceCall, SequenceCalls,
     SequenceState, Sequences, SessionLocks, Written,
@@ -138,6 +139,10 @@ pub(crate) struct StatementScope {
     /// What it has done with the advisory locks of its session.
     pub(crate) advisory_calls: Mutex<AdvisoryCalls>,
     pub(crate) write_locks: Mutex<WriteLocks>,
+    /// How many runs it has had.
+    runs: AtomicU64,
+    /// For the storage of each table that a nested run has written, the number of the newest one.
+    nested_writers: Mutex<BTreeMap<u32, u64>>,
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
 
@@ -171,6 +176,10 @@ pub struct Run {
     /// The checks of foreign keys at the end of COPY, while one runs.
     pub(crate) postponed: Mutex<Option<PostponedChecks>>,
     pub(crate) snapshot: Snapshot,
+    /// Counts the runs of the client's statement, so those inside this one have higher numbers.
+    number: u64,
+    pub(crate) trigger: TriggerScope,
+    pub(crate) after_events: AfterEvents,
     /// What scans read instead of `txn`, once they must not see further writes.
     pub(crate) frozen: OnceLock<Arc<dyn Transaction>>,
     pub(crate) has_met_large: AtomicBool,
@@ -196,6 +205,8 @@ impl Run {
             next_row: AtomicU32::new(0),
             advisory_calls: Mutex::new(AdvisoryCalls::after(earlier.advisory)),
             write_locks: Mutex::default(),
+            runs: AtomicU64::new(0),
+            nested_writers: Mutex::default(),
             spill: OnceLock::new(),
         };
         Self::within(txn, session, transaction, Arc::new(statement), Arc::new(memory))
@@ -211,6 +222,7 @@ impl Run {
             committed: self.committed.clone(),
             is_read_only: self.is_read_only,
             is_in_subtransaction: self.is_in_subtransaction,
+            trigger: self.trigger.clone(),
             ..Self::within(
                 self.txn.clone(),
                 self.session.clone(),
@@ -229,6 +241,9 @@ impl Run {
         memory: Arc<Memory>,
     ) -> Self {
         Self {
+            number: statement.runs.fetch_add(1, Ordering::Relaxed),
+            trigger: TriggerScope::default(),
+            after_events: AfterEvents::default(),
             txn,
             session,
             transaction,
@@ -252,6 +267,21 @@ impl Run {
             batch_rows: OnceLock::new(),
             subquery_runs: AtomicU32::new(0),
         }
+    }
+
+    /// Tells the runs around this one that it writes a table.
+    pub(crate) fn note_writer(&self, storage: u32) {
+        if self.number > 0 {
+            let mut writers = lock(&self.statement.nested_writers);
+            let newest = writers.entry(storage).or_default();
+            *newest = self.number.max(*newest);
+        }
+    }
+
+    /// Whether a statement inside this one has written a table.
+    pub(crate) fn is_written_inside(&self, storage: u32) -> bool {
+        let writers = lock(&self.statement.nested_writers);
+        writers.get(&storage).is_some_and(|newest| *newest > self.number)
     }
 
     /// Takes what the statement has done since the last call.

@@ -102,7 +102,10 @@ impl Run {
             for unfinished in state.map(|state| state.unfinished).unwrap_or_default() {
                 unfinished.resume(self, env.clone()).finish().await?;
             }
-            Ok(())
+            match self.after_events.is_empty() {
+                true => Ok(()),
+                false => Box::pin(self.fire_after(&env)).await,
+            }
         })
     }
 }

@@ -27,7 +27,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 pub use self::key_set::KeySet;
 pub(crate) use self::key_set::Probe;
-pub(crate) use self::spool::Spool;
+pub(crate) use self::spool::{SharedRows, Spool};
 pub(crate) use self::tape::{Partitions, Tape, TapeWriter};
 use crate::Run;
 use crate::batches::Batch;

@@ -31,6 +31,7 @@ fn all() -> impl Iterator<Item = &'static WaitingFunction> {
         sequence::FUNCTIONS,
         advisory::FUNCTIONS,
         access::FUNCTIONS,
+        crate::triggers::FUNCTIONS,
         crate::locks::view::FUNCTIONS,
         crate::locks::exports::FUNCTIONS,
         FUNCTIONS,

@@ -3,6 +3,7 @@
 mod change;
 mod insert;
 mod results;
+mod triggered;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,6 +19,7 @@ use super::referential_actions::Actions;
 use super::rows::Entry;
 use super::run::lock;
 use super::spill::{KeySet, Spool};
+use super::triggers::Triggers;
 use super::{Checks, Run, check_entry};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
@@ -31,6 +33,8 @@ pub struct Writer<'r> {
     pub(crate) env: Arc<Env>,
     pub(crate) table: Arc<Table>,
     pub(crate) rules: Arc<TableRules>,
+    /// Those that fire for its rows.
+    pub(crate) triggers: Option<Arc<Triggers>>,
     /// Checks of foreign keys at the end of the statement.
     pub(crate) checks: Checks,
     /// How many checks its inserted rows have needed.
@@ -66,6 +70,7 @@ impl Unfinished {
             rules,
             checks,
             actions,
+            triggers: None,
             queued: 0,
             upserted: None,
             waiting: None,
@@ -82,6 +87,7 @@ impl<'r> Writer<'r> {
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
         lock(&run.transaction.written_tables).insert(table.storage);
+        run.note_writer(table.storage);
         run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
         run.keep_definition(&table).await?;
         Ok(Self {
@@ -91,6 +97,7 @@ impl<'r> Writer<'r> {
             rules,
             checks: Checks::default(),
             actions: Actions::default(),
+            triggers: None,
             queued: 0,
             upserted: None,
             waiting: None,
@@ -179,15 +186,21 @@ impl<'r> Writer<'r> {
         self.run.snapshot.record(&entry.key)
     }
 
-    /// The complete new row for SET. `row` begins with the old one.
-    pub(crate) async fn assigned(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Row> {
+    /// The complete new row for SET. `row` begins with the old one. `None`: a trigger skips it.
+    pub(crate) async fn assigned(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Option<Row>> {
+        let new = self.with_values(row, set).await?;
+        self.updated_row(row, new).await
+    }
+
+    /// The old row with the values of SET.
+    pub(crate) async fn with_values(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Row> {
         let mut new: Row = row.iter().take(self.table.columns.len()).cloned().collect();
         for (position, value) in set {
             if let Some(slot) = new.get_mut(*position) {
                 *slot = self.run.eval(value, row, &self.env).await?;
             }
         }
-        self.complete(&mut new).map(|()| new)
+        Ok(new)
     }
 
     /// The key of a row.

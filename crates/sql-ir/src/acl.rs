@@ -33,7 +33,7 @@ pub enum Privilege {
     Truncate,
     /// Refer to the table with a foreign key.
     References,
-    /// Create triggers. Nothing needs it.
+    /// Create triggers.
     Trigger,
     /// Find the objects of a schema, or take values of a sequence.
     Usage,

@@ -22,6 +22,7 @@ pub mod role_settings;
 mod sequence;
 mod stored;
 mod table;
+mod trigger;
 mod view;
 mod view_options;
 
@@ -40,6 +41,7 @@ pub use merge::{Mentioned, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
+pub use trigger::{Enabled, Event, Timing, Trigger, TriggerConstraint, TriggerFunction};
 pub use view::View;
 
 use meridian_sql_types::error::state;
@@ -379,6 +381,7 @@ fn parts(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
         .into_iter()
         .flat_map(|schema| &schema.extensions);
     of_table
+        .chain(object.triggers().iter().map(|trigger| trigger.oid))
         .chain(extensions.map(|extension| extension.oid))
         .map(|part| (part, object.oid()))
 }

@@ -15,6 +15,7 @@ mod objects;
 mod query;
 mod statement;
 mod table;
+mod triggers;
 mod unsupported;
 mod utility;
 
@@ -27,6 +28,7 @@ pub use objects::*;
 pub use query::*;
 pub use statement::*;
 pub use table::*;
+pub use triggers::*;
 pub use utility::*;
 
 /// Implements `Clone` and `PartialEq` for the nodes through which trees nest, so that a deep tree

@@ -19,6 +19,7 @@ mod privileges;
 mod query;
 mod settings;
 mod statement;
+mod triggers;
 mod types;
 mod unsupported;
 mod utility;

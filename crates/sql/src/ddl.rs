@@ -24,6 +24,7 @@ mod relocate;
 mod schema;
 mod sequence;
 mod table;
+mod trigger;
 mod truncate;
 mod view;
 
@@ -156,6 +157,13 @@ impl<'a> Ddl<'a> {
             ast::Ddl::CreateTableAs(create) => self.create_table_as(create).await,
             ast::Ddl::CreateIndex(create) => self.create_index(create).await,
             ast::Ddl::CreateView(create) => self.create_view(create).await,
+            ast::Ddl::CreateTrigger(create) => self.create_trigger(create).await,
+            ast::Ddl::RenameTrigger { trigger, to } => self.rename_trigger(trigger, &to.value),
+            ast::Ddl::DropTrigger {
+                trigger,
+                if_exists,
+                cascade,
+            } => self.drop_trigger(trigger, *if_exists, *cascade).await,
             ast::Ddl::CreateSequence(create) => self.create_sequence(create).await,
             ast::Ddl::CreateEnum(create) => self.create_enum(create).await,
             ast::Ddl::CreateSchema(create) => self.create_schema(create).await,

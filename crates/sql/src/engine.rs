@@ -42,6 +42,7 @@ mod contention;
 mod copy;
 mod cursor;
 mod databases;
+mod deferred;
 mod describe;
 mod discards;
 mod explain;

@@ -34,6 +34,7 @@ mod roles;
 mod sequences;
 mod session;
 mod statistics;
+pub(crate) mod triggers;
 mod types;
 pub(crate) mod views;
 
@@ -74,6 +75,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         sequences::RELATIONS,
         session::RELATIONS,
         statistics::RELATIONS,
+        triggers::RELATIONS,
         types::RELATIONS,
         information_schema::columns::RELATIONS,
         information_schema::constraints::RELATIONS,
@@ -103,6 +105,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         roles::FUNCTIONS,
         sequences::FUNCTIONS,
         statistics::FUNCTIONS,
+        triggers::FUNCTIONS,
         types::FUNCTIONS,
         information_schema::columns::FUNCTIONS,
     ];

@@ -52,6 +52,13 @@ impl<'a> Deparser<'a> {
         relation.map_or(&range.name, |(_, name)| name)
     }
 
+    /// Gives all ranges the names that they were bound with, as OLD and NEW need it.
+    pub(crate) fn keep_range_names(&mut self) {
+        let ranges = self.mentions.ranges.iter();
+        self.range_names
+            .extend(ranges.map(|(id, info)| (*id, info.range.name.clone())));
+    }
+
     /// Brings a range into scope, and names it unless it is a join without an alias.
     pub(super) fn name_range(&mut self, id: usize) {
         let is_join = self

@@ -210,7 +210,7 @@ impl Deparser<'_> {
         let body = match body {
             Dml::Query(query) => self.query(query, Outputs::VISIBLE).0,
             // Only a view of version 1 can have these.
-            Dml::Insert(_) | Dml::Update(_) | Dml::Delete(_) => body.to_string(),
+            Dml::Insert(_) | Dml::Update(_) | Dml::Delete(_) | Dml::Merge(_) => body.to_string(),
         };
         let line = self.line(self.indent);
         text += &format!(" AS {materialized}({line}{body}{line})");

@@ -154,6 +154,24 @@ impl Binder<'_> {
         })
     }
 
+    /// A value for each column of the table, from the INSERT of a MERGE.
+    pub(super) fn merged_row(
+        &mut self,
+        target: &Target,
+        columns: &[ast::Target],
+        overriding: Option<Overriding>,
+        written: &[ast::Expr],
+    ) -> SqlResult<Vec<Expr>> {
+        let mut insertion = Insertion {
+            target,
+            destinations: self.column_list(columns, target)?,
+            overriding,
+        };
+        let row = self.in_clause(Clause::Plain("VALUES"), |binder| binder.given_row(written))?;
+        let given = self.assign_row(row, &mut insertion)?;
+        self.with_defaults(given, &insertion)
+    }
+
     fn column_list<'q>(
         &self,
         columns: &'q [ast::Target],

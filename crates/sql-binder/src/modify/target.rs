@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::stored_name;
-use meridian_sql_ir::catalog::{Column, Object, Table};
+use meridian_sql_ir::catalog::{Column, Event, Object, Table, View};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::CheckOption;
 use meridian_sql_ir::privileges::Privilege;
@@ -14,7 +14,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::views::Layer;
 use crate::access::Access;
 use crate::from::circular_view;
-use crate::names::{system_catalog, undefined_column};
+use crate::names::{system_catalog, undefined_column, undefined_table};
 use crate::resolve::SYSTEM_COLUMNS;
 use crate::scope::Range;
 use crate::{Binder, Found, MAX_DEPTH};
@@ -24,6 +24,8 @@ pub(super) enum Command {
     Insert,
     Update,
     Delete,
+    /// The join of MERGE. Each of its actions has a target of its own.
+    Merge,
 }
 
 impl Command {
@@ -32,14 +34,26 @@ impl Command {
             Self::Insert => "insert into",
             Self::Update => "update",
             Self::Delete => "delete from",
+            Self::Merge => "merge into",
         }
     }
 
-    fn privilege(self) -> Privilege {
+    fn privilege(self) -> Option<Privilege> {
         match self {
-            Self::Insert => Privilege::Insert,
-            Self::Update => Privilege::Update,
-            Self::Delete => Privilege::Delete,
+            Self::Insert => Some(Privilege::Insert),
+            Self::Update => Some(Privilege::Update),
+            Self::Delete => Some(Privilege::Delete),
+            Self::Merge => None,
+        }
+    }
+
+    /// Whether the INSTEAD OF triggers of a view carry it out.
+    fn is_taken_over_by(self, view: &View) -> bool {
+        match self {
+            Self::Insert => view.has_instead_of(Event::Insert),
+            Self::Update => view.has_instead_of(Event::Update),
+            Self::Delete => view.has_instead_of(Event::Delete),
+            Self::Merge => false,
         }
     }
 }
@@ -130,6 +144,13 @@ impl Binder<'_> {
         alias: Option<&ast::Ident>,
         command: Command,
     ) -> SqlResult<Target> {
+        if self.transition_table(name).is_some() {
+            let what = format!(
+                "relation \"{}\" cannot be the target of a modifying statement",
+                name.name
+            );
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        }
         let (mut found, mut user) = (self.existing_relation(name)?, self.acting_user().to_owned());
         let (mut views, mut accesses) = (Vec::<Layer>::new(), Vec::new());
         loop {
@@ -143,12 +164,17 @@ impl Binder<'_> {
                 user,
             });
             let view = match &*object {
-                Object::View(view) => view,
-                Object::Table(table) => {
-                    self.require_all(&accesses, command.privilege())?;
+                Object::View(view) if !command.is_taken_over_by(view) => view,
+                Object::Table(_) | Object::View(_) => {
+                    if let Some(privilege) = command.privilege() {
+                        self.require_all(&accesses, privilege)?;
+                    }
+                    let table = object
+                        .written_table()
+                        .ok_or_else(|| undefined_table(&name.name))?;
                     return Ok(Target {
                         command,
-                        table: Arc::new(table.clone()),
+                        table: Arc::new(table),
                         views,
                         accesses,
                         alias: alias.cloned(),
@@ -168,11 +194,32 @@ impl Binder<'_> {
                     let what = format!("cannot {} view \"{}\"", command.verb(), view.name);
                     SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
                         .detail(why)
-                        .hint("Change the tables of the view instead.")
+                        .hint("Change the tables of the view, or give it an INSTEAD OF trigger.")
                 })?;
             views.push(layer);
             (found, user) = (base, self.user_within(view));
         }
+    }
+
+    /// Whether INSERT, UPDATE and DELETE can name a relation, counting INSTEAD OF triggers.
+    pub fn possible_commands(&mut self, name: &ast::QualifiedName) -> [bool; 3] {
+        [Command::Insert, Command::Update, Command::Delete]
+            .map(|command| self.target(name, None, command).is_ok())
+    }
+
+    /// The table of COPY FROM, or a view with an INSTEAD OF INSERT trigger in its place.
+    pub fn copied_table(&mut self, name: &ast::QualifiedName) -> SqlResult<Arc<Table>> {
+        if let Found::Object(object) = self.existing_relation(name)?
+            && let Some(view) = object.as_view()
+        {
+            let what = format!("cannot copy to view \"{}\"", view.name);
+            return match view.has_instead_of(Event::Insert) {
+                true => Ok(Arc::new(view.as_table())),
+                false => Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                    .hint("Copy to its table, or give it an INSTEAD OF INSERT trigger.")),
+            };
+        }
+        self.table(name)
     }
 
     /// The default of a column of the target's table, or of one of its views.

@@ -64,6 +64,8 @@ impl<'q> References<'q> {
     fn statement(&mut self, statement: &'q ast::Dml) {
         let returning = match statement {
             ast::Dml::Query(query) => return self.query(query),
+            // It is refused as a WITH query.
+            ast::Dml::Merge(_) => return,
             ast::Dml::Insert(insert) => {
                 self.with(insert.with.as_ref());
                 insert.columns.iter().for_each(|target| self.path(&target.path));

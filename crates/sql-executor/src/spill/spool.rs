@@ -1,10 +1,12 @@
 //! Rows that are kept for later in the order of their arrival, however many they are.
 
+use std::sync::Arc;
+
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
 
-use super::TapeWriter;
+use super::{Tape, TapeWriter};
 use crate::{Output, Rows, Run, produce};
 
 /// The first rows in memory, and the others on a tape.
@@ -50,7 +52,40 @@ impl Spool {
         }
     }
 
+    pub(crate) async fn share(self) -> SqlResult<Arc<SharedRows>> {
+        let rest = match self.rest {
+            Some(tape) => Some(tape.finish().await?),
+            None => None,
+        };
+        Ok(Arc::new(SharedRows {
+            first: self.first,
+            _held: self.held,
+            rest,
+        }))
+    }
+
     pub(crate) fn rows(self) -> Rows<'static> {
         produce(move |mut out| async move { self.send(&mut out).await })
+    }
+}
+
+/// The rows of a spool, which can be read any number of times.
+pub(crate) struct SharedRows {
+    first: Vec<Row>,
+    _held: Held,
+    rest: Option<Arc<Tape>>,
+}
+
+impl SharedRows {
+    pub(crate) fn rows(self: Arc<Self>) -> Rows<'static> {
+        produce(move |mut out| async move {
+            for rows in self.first.chunks(crate::BATCH) {
+                out.send(rows.to_vec()).await;
+            }
+            match self.rest.clone() {
+                Some(tape) => out.forward(tape.rows()).await,
+                None => Ok(()),
+            }
+        })
     }
 }

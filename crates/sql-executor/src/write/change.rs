@@ -10,12 +10,14 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::encoding::row::large::Reference;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
 
 use super::Writer;
+use super::triggered::changed_meanwhile;
 use crate::claims::Claims;
 use crate::rows::{Entry, encode, entry, has_hidden_key, rest_of_key};
 use crate::spill::Spool;
@@ -56,6 +58,16 @@ impl Writer<'_> {
         assigned: &[usize],
         may_wait: bool,
     ) -> SqlResult<()> {
+        let widened = self
+            .before_rows()
+            .map(|_| self.changed_columns(changes, assigned));
+        let assigned = widened.as_deref().unwrap_or(assigned);
+        // No statement inside this one may meet a row that lacks entries.
+        let may_wait = may_wait && widened.is_none() && !self.is_disturbed();
+        if self.is_disturbed() {
+            let old = changes.iter().map(|(old, _)| old.as_slice()).collect();
+            Box::pin(self.require_unchanged(old, Some(assigned), "updated")).await?;
+        }
         self.count_rows(changes.len(), 0);
         let indexes = self.changed_indexes(assigned);
         let moves = self.rules.changes_entry(&self.table, assigned, 0);
@@ -99,6 +111,7 @@ impl Writer<'_> {
             .await?;
         for (old, new) in changes {
             self.check_parents(Some(old), new);
+            self.after_row(Event::Update, Some(old), Some(new)).await?;
         }
         self.children_of_updated(changes)?;
         self.end_chunk().await
@@ -276,6 +289,7 @@ impl Writer<'_> {
     /// Gives the waiting rows their keys, now that all others have changed.
     pub(crate) async fn add_waiting(&mut self) -> SqlResult<()> {
         match self.waiting.take() {
+            Some(_) if self.is_disturbed() => Err(changed_meanwhile("updated")),
             Some(waiting) => Box::pin(self.add_all(*waiting)).await,
             None => Ok(()),
         }
@@ -302,6 +316,10 @@ impl Writer<'_> {
 
     /// Deletes rows, which may have further columns.
     pub(crate) async fn delete(&mut self, rows: &[Row]) -> SqlResult<()> {
+        if self.is_disturbed() {
+            let old = rows.iter().map(Vec::as_slice).collect();
+            Box::pin(self.require_unchanged(old, None, "deleted")).await?;
+        }
         self.count_rows(rows.len(), -1);
         if self.run.has_met_large() {
             let keys = rows.iter().map(|row| self.key(row)).collect::<SqlResult<_>>()?;
@@ -311,6 +329,7 @@ impl Writer<'_> {
         for row in rows {
             let key = self.key(row)?;
             self.lose_key(&key, is_referenced).await?;
+            self.after_row(Event::Delete, Some(row), None).await?;
             self.remove(self.row_entry(key.clone(), Bytes::new())).await?;
             for index in 1..self.table.indexes.len() {
                 match self.entry(index, &key, row)? {

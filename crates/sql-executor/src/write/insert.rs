@@ -1,9 +1,10 @@
 //! Inserts rows, and resolves ON CONFLICT.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use futures::future::try_join;
+use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict};
 use meridian_sql_types::error::state;
@@ -31,8 +32,22 @@ impl Writer<'_> {
     /// Inserts rows. `results` gets those that were written.
     pub(crate) async fn insert(
         &mut self,
+        rows: Vec<Row>,
+        conflict: Option<&OnConflict>,
+        results: &mut Results<'_>,
+    ) -> SqlResult<()> {
+        match self.before_rows().is_some() {
+            true => Box::pin(self.insert_singly(rows, conflict, results)).await,
+            false => self.insert_chunk(rows, conflict, None, results).await,
+        }
+    }
+
+    /// The same after the BEFORE triggers. `free`: unique keys that need not be read, once.
+    pub(super) async fn insert_chunk(
+        &mut self,
         mut rows: Vec<Row>,
         conflict: Option<&OnConflict>,
+        free: Option<&mut HashSet<Bytes>>,
         results: &mut Results<'_>,
     ) -> SqlResult<()> {
         if conflict.is_some() {
@@ -60,6 +75,9 @@ impl Writer<'_> {
                     .map(|entry| entry.key.clone()),
             );
             prepared.push(entries);
+        }
+        if let Some(free) = free {
+            keys.retain(|key| !free.remove(key));
         }
         let mut holders = Holders::new();
         let early = match conflict {
@@ -92,6 +110,7 @@ impl Writer<'_> {
                 (None, _) => {
                     self.add_row(entries, update.is_some(), &mut holders).await?;
                     inserted += 1;
+                    self.after_row(Event::Insert, None, Some(&row)).await?;
                     if conflict.is_some() {
                         self.check_parents(None, &row);
                     }
@@ -251,7 +270,7 @@ impl Writer<'_> {
             .await?;
         let writes = run.snapshot.writes();
         let new = self.updated(&old, excluded, update).await?;
-        *is_stale |= run.snapshot.writes() != writes;
+        *is_stale |= run.snapshot.writes() != writes || self.is_disturbed();
         let Some(new) = new else {
             run.change_row(&key, mode);
             return Ok(None);
@@ -290,6 +309,6 @@ impl Writer<'_> {
         }
         let shared = self.run.eval_all(&update.shared, &both, &self.env).await?;
         both.extend(shared);
-        self.assigned(&both, &update.set).await.map(Some)
+        self.assigned(&both, &update.set).await
     }
 }

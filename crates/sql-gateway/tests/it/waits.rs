@@ -12,4 +12,5 @@ mod rights;
 mod rows;
 pub mod script;
 mod tables;
+mod triggers;
 mod views;

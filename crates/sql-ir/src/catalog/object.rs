@@ -213,6 +213,7 @@ impl Object {
     /// The numbers that it and its parts have taken from the counter of objects.
     pub(super) fn numbers(&self) -> Vec<u32> {
         let mut all = vec![self.oid().0];
+        all.extend(self.triggers().iter().map(|trigger| trigger.oid.0));
         match self {
             Self::Schema(schema) => all.extend(schema.extensions.iter().map(|found| found.oid.0)),
             Self::Table(table) => {

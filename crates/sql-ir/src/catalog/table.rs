@@ -41,6 +41,9 @@ pub struct Table {
     /// Foreign keys from and to it that do not apply to changes of its rows: DISABLE TRIGGER ALL.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_keys: Vec<Oid>,
+    /// Its triggers, in the order of their names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<super::Trigger>,
     /// The comments on its indexes and constraints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub part_comments: Vec<PartComment>,
@@ -91,6 +94,7 @@ impl Table {
             checks: Vec::new(),
             foreign_keys: Vec::new(),
             disabled_keys: Vec::new(),
+            triggers: Vec::new(),
             part_comments: Vec::new(),
             acl: Acl::default(),
             comment: None,
@@ -107,7 +111,10 @@ impl Table {
         let indexes = indexes.map(|index| (index.name.as_str(), index.oid));
         let checks = self.checks.iter().map(|check| (check.name.as_str(), check.oid));
         let keys = self.foreign_keys.iter().map(|key| (key.name.as_str(), key.oid));
-        indexes.chain(checks).chain(keys)
+        let triggers = self
+            .trigger_constraints()
+            .map(|(oid, found)| (found.name.as_str(), oid));
+        indexes.chain(checks).chain(keys).chain(triggers)
     }
 
     /// The number of the constraint with this name.
@@ -122,6 +129,12 @@ impl Table {
         let mut indexes = self.indexes.iter().filter(|index| index.is_deferrable);
         keys.find_map(|key| (key.oid == constraint).then_some(key.is_deferred))
             .or_else(|| indexes.find_map(|index| (index.oid == constraint).then_some(index.is_deferred)))
+            .or_else(|| {
+                self.trigger_constraints()
+                    .find(|(oid, _)| *oid == constraint)?
+                    .1
+                    .initially_deferred
+            })
     }
 
     /// The column with this id.

@@ -1,9 +1,11 @@
-//! INSERT, UPDATE and DELETE.
+//! INSERT, UPDATE, DELETE and MERGE.
 
 use std::sync::Arc;
 
-use super::{ColumnId, Plan};
-use crate::catalog::Table;
+use meridian_sql_types::Oid;
+
+use super::{ColumnId, CteId, Plan};
+use crate::catalog::{Object, Table};
 use crate::expr::Expr;
 
 /// INSERT, UPDATE or DELETE. RETURNING is a projection above it. UPDATE and DELETE pass on the
@@ -48,6 +50,62 @@ pub enum Operation {
         /// The columns of the table's scan in the input.
         old: Vec<ColumnId>,
     },
+    /// MERGE, whose input joins the source with the table.
+    Merge {
+        /// The columns of the table's scan in the input. They are NULL where no row matches.
+        old: Vec<ColumnId>,
+        /// Each row takes the first of them that applies.
+        clauses: Vec<MergeClause>,
+    },
+}
+
+/// WHEN MATCHED or WHEN NOT MATCHED. Its expressions are over the input.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MergeClause {
+    /// Whether it is for the rows that have a match in the table.
+    pub is_matched: bool,
+    /// AND
+    pub condition: Option<Expr>,
+    /// THEN
+    pub action: MergeAction,
+    /// Values that several assignments share. They are appended to the row before `set` is
+    /// evaluated.
+    pub shared: Vec<(ColumnId, Expr)>,
+    /// The positions of columns, with their values. INSERT has all of them, in order.
+    pub set: Vec<(usize, Expr)>,
+}
+
+/// What a clause of MERGE does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MergeAction {
+    /// INSERT
+    Insert,
+    /// UPDATE
+    Update,
+    /// DELETE
+    Delete,
+    /// DO NOTHING
+    Nothing,
+}
+
+/// The transition tables of a running trigger. Plans read them like WITH queries.
+#[derive(Clone, Debug)]
+pub struct TransitionTables {
+    /// The table whose columns they have.
+    pub relation: Arc<Object>,
+    /// The names of OLD TABLE and NEW TABLE.
+    pub names: [Option<String>; 2],
+}
+
+impl TransitionTables {
+    /// Their ids, which no WITH query gets.
+    pub const IDS: [CteId; 2] = [CteId::MAX - 1, CteId::MAX];
+
+    /// The id of the one with this name.
+    pub fn id_of(&self, name: &str) -> Option<CteId> {
+        let mut all = self.names.iter().zip(Self::IDS);
+        all.find_map(|(known, id)| (known.as_deref() == Some(name)).then_some(id))
+    }
 }
 
 /// ON CONFLICT
@@ -91,6 +149,8 @@ pub struct TableRules {
     pub generated: Vec<(usize, Expr)>,
     /// The names of CHECK constraints with their conditions.
     pub checks: Vec<(String, Expr)>,
+    /// The numbers of triggers with their WHEN conditions, over the old row followed by the new one.
+    pub trigger_conditions: Vec<(Oid, Expr)>,
     /// For each index its columns, and the condition of the rows that are in it.
     pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,
     /// The positions of the columns to which the statement gives values. Errors show only these to

@@ -1,7 +1,7 @@
 //! Which columns the change of a row depends on. Large values of the others need not be read.
 
 use super::TableRules;
-use crate::catalog::Table;
+use crate::catalog::{Table, Trigger};
 use crate::expr::{Expr, Kind};
 
 impl TableRules {
@@ -29,6 +29,9 @@ impl TableRules {
     /// The positions of the old row's columns that are needed to maintain constraints and indexes.
     /// `assigned`: those to which an UPDATE gives values; `None` for DELETE.
     pub fn needed_columns(&self, table: &Table, assigned: Option<&[usize]>) -> Vec<usize> {
+        if table.triggers.iter().any(Trigger::sees_rows) {
+            return (0..table.columns.len()).collect();
+        }
         let mut needed = Vec::new();
         for (position, index) in table.indexes.iter().enumerate() {
             match assigned {

@@ -99,6 +99,13 @@ macro_rules! each_expr {
                     }
                     Operation::Update { set, .. } => set.$iter().for_each(|(_, value)| $visit(value)),
                     Operation::Delete { .. } => {}
+                    Operation::Merge { clauses, .. } => {
+                        for clause in clauses {
+                            clause.condition.$iter().for_each(&mut *$visit);
+                            clause.shared.$iter().for_each(|(_, value)| $visit(value));
+                            clause.set.$iter().for_each(|(_, value)| $visit(value));
+                        }
+                    }
                 }
                 modify.check_options.$iter().for_each(|check| $visit(&$($mut)? check.condition));
             }
@@ -131,6 +138,9 @@ macro_rules! each_defined {
             Plan::Recursive(recursive) => recursive.columns.$iter().for_each($visit),
             Plan::Modify(modify) => {
                 modify.columns.$iter().for_each(&mut *$visit);
+                if let Operation::Merge { clauses, .. } = &$($mut)? modify.operation {
+                    clauses.$iter().flat_map(|clause| clause.shared.$iter()).for_each(|(id, _)| $visit(id));
+                }
                 if let Operation::Insert { conflict: Some(conflict), .. } = &$($mut)? modify.operation
                     && let Some(update) = &$($mut)? conflict.update
                 {
@@ -201,7 +211,9 @@ impl Plan {
                 .chain(&mut union.step.columns)
                 .for_each(visit),
             Self::Modify(modify) => match &mut modify.operation {
-                Operation::Update { old, .. } | Operation::Delete { old } => old.iter_mut().for_each(visit),
+                Operation::Update { old, .. } | Operation::Delete { old } | Operation::Merge { old, .. } => {
+                    old.iter_mut().for_each(visit)
+                }
                 Operation::Insert { .. } => {}
             },
             _ => {}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{CheckOption, Plan, TableRules};
 use crate::catalog::Table;
 use crate::expr::Expr;
+use crate::logical::MergeClause;
 
 /// INSERT, UPDATE or DELETE. It returns the rows as they were written or deleted.
 #[derive(Clone, Debug)]
@@ -36,6 +37,8 @@ pub enum Operation {
     Update(Vec<(usize, Expr)>),
     /// DELETE
     Delete,
+    /// MERGE. The old row is all NULL where none matches.
+    Merge(Vec<MergeClause>),
 }
 
 /// ON CONFLICT

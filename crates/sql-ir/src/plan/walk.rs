@@ -74,6 +74,13 @@ impl Plan {
                     }
                     Operation::Update(set) => set.iter().for_each(|(_, value)| add(value)),
                     Operation::Delete => {}
+                    Operation::Merge(clauses) => {
+                        for clause in clauses {
+                            clause.condition.iter().for_each(&mut add);
+                            clause.shared.iter().for_each(|(_, value)| add(value));
+                            clause.set.iter().for_each(|(_, value)| add(value));
+                        }
+                    }
                 }
                 modify
                     .check_options

@@ -22,7 +22,7 @@ const IN_INFORMATION_SCHEMA: &str = "\
     foreign_table_options role_routine_grants role_udt_grants role_usage_grants \
     routine_column_usage routine_privileges routine_routine_usage routine_sequence_usage \
     routine_table_usage sql_features sql_implementation_info sql_parts sql_sizing transforms \
-    triggered_update_columns udt_privileges user_mapping_options user_mappings view_routine_usage";
+    udt_privileges user_mapping_options user_mappings view_routine_usage";
 
 /// The error for a name that was not found, if it is that of such a relation.
 pub fn missing_relation(schema: Option<&str>, name: &str) -> Option<SqlError> {

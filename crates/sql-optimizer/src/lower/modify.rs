@@ -48,6 +48,17 @@ impl Lowering<'_> {
                 let input = self.old_rows(input, old, above, &mut columns)?;
                 (input.plan, Operation::Delete)
             }
+            logical::Operation::Merge { old, mut clauses } => {
+                let input = self.old_rows(input, old, above, &mut columns)?;
+                for clause in &mut clauses {
+                    let mut row = input.columns.clone();
+                    row.extend(clause.shared.iter().map(|(id, _)| *id));
+                    let shared = clause.shared.iter_mut().map(|(_, value)| value);
+                    let values = clause.set.iter_mut().map(|(_, value)| value);
+                    self.exprs(clause.condition.iter_mut().chain(shared).chain(values), &row)?;
+                }
+                (input.plan, Operation::Merge(clauses))
+            }
         };
         let others = columns.len().saturating_sub(table.columns.len());
         let modify = Modify {
@@ -69,6 +80,8 @@ impl Lowering<'_> {
         let (old, set) = match &modify.operation {
             logical::Operation::Update { old, set } => (old, Some(set)),
             logical::Operation::Delete { old } => (old, None),
+            // Rows that different clauses update are written together, as if all had assigned.
+            logical::Operation::Merge { .. } => return Vec::new(),
             logical::Operation::Insert { conflict, .. } => {
                 match conflict.as_ref().and_then(|conflict| conflict.update.as_ref()) {
                     Some(update) => (&update.existing, Some(&update.set)),

@@ -1,4 +1,4 @@
-//! `INSERT`, `UPDATE` and `DELETE`.
+//! `INSERT`, `UPDATE`, `DELETE` and `MERGE`.
 
 use super::{
     Expr, FromItem, Ident, Indirection, Location, Parameter, QualifiedName, Query, Relation, SelectItem, With,
@@ -101,4 +101,35 @@ pub struct Delete {
     /// `WHERE CURRENT OF` is an `ExprKind::Unsupported`.
     pub filter: Option<Expr>,
     pub returning: Vec<SelectItem>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Merge {
+    pub with: Option<With>,
+    pub table: Relation,
+    pub alias: Option<Ident>,
+    pub source: FromItem,
+    pub condition: Expr,
+    pub clauses: Vec<MergeClause>,
+}
+
+/// `WHEN [NOT] MATCHED [AND condition] THEN action`
+#[derive(Debug, Clone, PartialEq)]
+pub struct MergeClause {
+    pub matched: bool,
+    pub condition: Option<Expr>,
+    pub action: MergeAction,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum MergeAction {
+    Insert {
+        columns: Vec<Target>,
+        overriding: Option<Overriding>,
+        /// There are none for `DEFAULT VALUES`.
+        values: Vec<Expr>,
+    },
+    Update(Vec<Assignment>),
+    Delete,
+    Nothing,
 }

@@ -221,6 +221,7 @@ pub enum CommentTarget {
     Object { kind: ObjectKind, name: QualifiedName },
     Column { relation: QualifiedName, name: Ident },
     Constraint { table: QualifiedName, name: Ident },
+    Trigger(TriggerName),
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -240,6 +240,7 @@ pub enum Dml {
     Insert(Box<Insert>),
     Update(Box<Update>),
     Delete(Box<Delete>),
+    Merge(Box<super::Merge>),
 }
 
 /// `SEARCH {DEPTH | BREADTH} FIRST BY columns SET sequence_column`

@@ -57,6 +57,16 @@ pub enum Ddl {
     CreateTableAs(CreateTableAs),
     CreateIndex(CreateIndex),
     CreateView(CreateView),
+    CreateTrigger(CreateTrigger),
+    RenameTrigger {
+        trigger: TriggerName,
+        to: Ident,
+    },
+    DropTrigger {
+        trigger: TriggerName,
+        if_exists: bool,
+        cascade: bool,
+    },
     CreateSequence(CreateSequence),
     CreateEnum(CreateEnum),
     CreateSchema(CreateSchema),
@@ -93,7 +103,7 @@ pub enum Ddl {
 /// running it does.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Unsupported {
-    /// The command tag, which names the feature: `MERGE`, `LISTEN`, `CREATE FUNCTION`. Statements
+    /// The command tag, which names the feature: `LISTEN`, `CREATE FUNCTION`. Statements
     /// about roles, users and groups have `CREATE`, `ALTER`, `DROP`, `GRANT` or `REVOKE ROLE`.
     pub tag: String,
     /// The object that it is about.

@@ -12,14 +12,7 @@ impl Parser<'_> {
             "insert" => return Ok(Dml::Insert(Box::new(self.insert(with)?))),
             "update" => Dml::Update(Box::new(self.update(with)?)),
             "delete" => Dml::Delete(Box::new(self.delete(with)?)),
-            "merge" => {
-                self.merge()?;
-                // The whole statement is replaced, so any node can stand here.
-                self.unsupported = Some("MERGE");
-                return Ok(Dml::Query(Box::new(Query::new(
-                    QueryBody::Select(Box::default()),
-                ))));
-            }
+            "merge" => return Ok(Dml::Merge(Box::new(self.merge(with)?))),
             _ => return Ok(Dml::Query(Box::new(self.query_after(with)?))),
         };
         if matches!(self.peek(0), "order" | "limit" | "offset" | "fetch") {
@@ -155,39 +148,56 @@ impl Parser<'_> {
         })
     }
 
-    /// Checks the syntax only.
-    fn merge(&mut self) -> SqlResult<()> {
+    fn merge(&mut self, with: Option<With>) -> SqlResult<Merge> {
         self.expect("merge into")?;
-        self.relation()?;
-        self.target_alias()?;
+        let (table, alias) = (self.relation()?, self.target_alias()?);
         self.expect("using")?;
-        self.table_reference()?;
+        let source = self.table_reference()?;
         self.expect("on")?;
-        self.expr()?;
-        self.require(self.at("when"))?;
-        while let Some(is_matched) = self.choice(&[("when matched", true), ("when not matched", false)]) {
-            self.after("and", Self::expr)?;
+        let (condition, mut clauses) = (self.expr()?, Vec::new());
+        while clauses.is_empty() || self.at("when") {
+            let matched = self.expect_choice(&[("when matched", true), ("when not matched", false)])?;
+            let condition = self.after("and", Self::expr)?;
             self.expect("then")?;
-            if self.eat_phrase("do nothing")
-                || self.eat_phrase(if is_matched {
-                    "delete"
-                } else {
-                    "insert default values"
-                })
-            {
-                continue;
-            }
-            if is_matched {
-                self.expect("update")?;
-                self.assignments()?;
-            } else {
-                self.expect("insert")?;
-                self.optional_tuple(Self::target)?;
-                self.overriding();
-                self.expect("values")?;
-                self.tuple(Self::expr)?;
-            }
+            clauses.push(MergeClause {
+                matched,
+                condition,
+                action: self.merge_action(matched)?,
+            });
         }
-        Ok(())
+        Ok(Merge {
+            with,
+            table,
+            alias,
+            source,
+            condition,
+            clauses,
+        })
+    }
+
+    fn merge_action(&mut self, is_matched: bool) -> SqlResult<MergeAction> {
+        if self.eat_phrase("do nothing") {
+            return Ok(MergeAction::Nothing);
+        }
+        if is_matched {
+            if self.eat("delete") {
+                return Ok(MergeAction::Delete);
+            }
+            self.expect("update")?;
+            return self.assignments().map(MergeAction::Update);
+        }
+        self.expect("insert")?;
+        let (mut columns, mut overriding, mut values) = (Vec::new(), None, Vec::new());
+        if !self.eat_phrase("default values") {
+            columns = self.optional_tuple(Self::target)?;
+            overriding = self.overriding();
+            self.expect("values")?;
+            values = self.tuple(Self::expr)?;
+        }
+        Ok(MergeAction::Insert {
+            columns,
+            overriding,
+            values,
+        })
     }
 }

@@ -173,6 +173,9 @@ impl Parser<'_> {
 
     pub(super) fn alter(&mut self) -> SqlResult<Statement> {
         self.expect("alter")?;
+        if self.eat("trigger") {
+            return self.alter_trigger();
+        }
         if self.eat_phrase("default privileges") {
             return self.default_privileges().map(ddl);
         }
@@ -279,6 +282,9 @@ impl Parser<'_> {
 
     pub(super) fn drop_statement(&mut self) -> SqlResult<Statement> {
         self.expect("drop")?;
+        if self.eat("trigger") {
+            return self.drop_trigger().map(ddl);
+        }
         if self.eat_phrase("owned by") {
             return Ok(ddl(Ddl::DropOwned {
                 roles: self.list(Self::role)?,
@@ -317,6 +323,8 @@ impl Parser<'_> {
         let target = if self.eat("column") {
             let (relation, name) = self.column_of_relation("column name must be qualified")?;
             CommentTarget::Column { relation, name }
+        } else if self.eat("trigger") {
+            CommentTarget::Trigger(self.trigger_name()?)
         } else if let Some(name) = self.after("constraint", Self::name)? {
             self.expect("on")?;
             if self.at("domain") && self.is_name(1) {
@@ -354,6 +362,7 @@ fn is_schema_element(statement: &Ddl) -> bool {
             | Ddl::CreateIndex(_)
             | Ddl::CreateSequence(_)
             | Ddl::CreateView(_)
+            | Ddl::CreateTrigger(_)
             | Ddl::Grant(_)
     )
 }

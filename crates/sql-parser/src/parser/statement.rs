@@ -86,6 +86,7 @@ impl Parser<'_> {
             "sequence" if !or_replace => self.create_sequence(persistence).map(ddl),
             "materialized" if persistence == Persistence::Unlogged => self.create_unsupported(),
             _ if persistence != Persistence::Permanent => Err(self.unexpected()),
+            "trigger" | "constraint" => self.create_trigger(or_replace).map(ddl),
             _ if or_replace => self.create_unsupported(),
             "index" | "unique" => self.create_index().map(ddl),
             "type" => self.create_type(),

@@ -33,7 +33,6 @@ const KINDS: &[(&str, Naming)] = &[
     ("aggregate", Naming::Routine),
     ("cast", Naming::Cast),
     ("collation", Naming::Qualified),
-    ("constraint trigger", Naming::OnTable),
     ("conversion", Naming::Qualified),
     ("domain", Naming::Qualified),
     ("event trigger", Naming::Plain),
@@ -61,7 +60,6 @@ const KINDS: &[(&str, Naming)] = &[
     ("text search parser", Naming::Qualified),
     ("text search template", Naming::Qualified),
     ("transform", Naming::Unread),
-    ("trigger", Naming::OnTable),
     ("user mapping", Naming::Unread),
 ];
 

@@ -1,8 +1,8 @@
-//! Prints `INSERT`, `UPDATE` and `DELETE`.
+//! Prints `INSERT`, `UPDATE`, `DELETE` and `MERGE`.
 
 use std::fmt::{Formatter, Result};
 
-use super::{clause, either, list, qualifiers, run, string};
+use super::{clause, either, flag, list, qualifiers, run, string};
 use crate::ast::*;
 
 display!(Dml, |statement, f| match statement {
@@ -10,16 +10,13 @@ display!(Dml, |statement, f| match statement {
     Dml::Insert(insert) => put!(f, insert),
     Dml::Update(update) => put!(f, update),
     Dml::Delete(delete) => put!(f, delete),
+    Dml::Merge(merge) => put!(f, merge),
 });
 
 display!(Insert, |insert, f| {
     put!(f, clause("", &insert.with), "INSERT INTO ", insert.table)?;
     put!(f, clause(" AS ", &insert.alias), list(" (", &insert.columns, ")"))?;
-    f.write_str(match insert.overriding {
-        Some(Overriding::SystemValue) => " OVERRIDING SYSTEM VALUE",
-        Some(Overriding::UserValue) => " OVERRIDING USER VALUE",
-        None => "",
-    })?;
+    put!(f, clause(" ", &insert.overriding))?;
     match &insert.source {
         Some(query) => put!(f, " ", query)?,
         None => put!(f, " DEFAULT VALUES")?,
@@ -101,4 +98,38 @@ display!(Delete, |delete, f| {
         clause(" WHERE ", &delete.filter),
         list(" RETURNING ", &delete.returning, "")
     )
+});
+
+display!(Overriding, |overriding, f| f.write_str(match overriding {
+    Overriding::SystemValue => "OVERRIDING SYSTEM VALUE",
+    Overriding::UserValue => "OVERRIDING USER VALUE",
+}));
+
+display!(Merge, |merge, f| {
+    put!(f, clause("", &merge.with), "MERGE INTO ", merge.table)?;
+    put!(f, clause(" AS ", &merge.alias), " USING ", merge.source)?;
+    put!(f, " ON ", merge.condition, run(&merge.clauses))
+});
+
+display!(MergeClause, |when, f| {
+    put!(f, " WHEN ", flag(!when.matched, "NOT "), "MATCHED")?;
+    put!(f, clause(" AND ", &when.condition), " THEN ")?;
+    match &when.action {
+        MergeAction::Insert {
+            columns,
+            overriding,
+            values,
+        } => {
+            put!(f, "INSERT", list(" (", columns, ")"), clause(" ", overriding))?;
+            put!(
+                f,
+                flag(values.is_empty(), " DEFAULT"),
+                " VALUES",
+                list(" (", values, ")")
+            )
+        }
+        MergeAction::Update(assignments) => put!(f, list("UPDATE SET ", assignments, "")),
+        MergeAction::Delete => put!(f, "DELETE"),
+        MergeAction::Nothing => put!(f, "DO NOTHING"),
+    }
 });

@@ -14,6 +14,7 @@ impl Ddl<'_> {
         let text = text.clone().filter(|text| !text.is_empty());
         match target {
             CommentTarget::Object { kind, name } => self.comment_on_object(*kind, name, text).await?,
+            CommentTarget::Trigger(trigger) => self.comment_on_trigger(trigger, text)?,
             CommentTarget::Column { relation, name } => {
                 let oid = self.owned_number(relation)?;
                 let Some(object) = self

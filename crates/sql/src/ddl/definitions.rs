@@ -182,6 +182,17 @@ impl Ddl<'_> {
             }
         };
         let mut new = (**current).clone();
+        new.change_triggers(|all| {
+            for text in all.iter_mut().filter_map(|trigger| trigger.condition.as_mut()) {
+                let mut binder = inspector(&self.before, self.context, self.search_path);
+                if let Some(Ok(definition)) = old
+                    .written_table()
+                    .map(|table| binder.condition_definition(text, &table))
+                {
+                    *text = definition.renamed(&self.catalog, &[]);
+                }
+            }
+        });
         let columns = match &mut new {
             Object::Table(table) => {
                 let checks = table.checks.iter_mut().map(|check| &mut check.condition);

@@ -147,6 +147,9 @@ impl Ddl<'_> {
                     table.part_comments.retain(|comment| comment.oid != oid);
                 }
             }),
+            Target::Trigger(relation, oid) => self.change(relation, |object| {
+                object.change_triggers(|all| all.retain(|trigger| trigger.oid != oid));
+            }),
             Target::Extension(oid) => self.remove_extension(oid),
             // An index that has gone with the one it was to replace, or a query with its view.
             Target::Index(_) | Target::Query(_) => {}

@@ -12,7 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::Ddl;
 use crate::system::views::inspector;
-use crate::system::{expressions, views};
+use crate::system::{expressions, triggers, views};
 
 const MUTABLE_KEY: &str = "functions in index expression must be marked IMMUTABLE";
 const MUTABLE_PREDICATE: &str = "functions in index predicate must be marked IMMUTABLE";
@@ -246,6 +246,17 @@ impl Ddl<'_> {
                     view.name
                 )));
             }
+        }
+        if let Some(relation) = self.before.object(old.oid)
+            && let Some(trigger) = table.triggers.iter().find(|trigger| {
+                triggers::dependencies(&self.before, self.context, relation, trigger).contains(&(old.oid, id))
+            })
+        {
+            let what = "cannot alter type of a column used in a trigger definition";
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).detail(format!(
+                "trigger {} on table {} depends on column \"{name}\"",
+                trigger.name, old.name
+            )));
         }
         let reads_it = |column: &&Column| {
             column

@@ -89,14 +89,15 @@ impl Ddl<'_> {
 
 /// The elements with qualified names, each kind after those that it can refer to.
 fn ordered_elements(elements: &[ast::Ddl], schema: &str) -> SqlResult<Vec<ast::Ddl>> {
-    let mut kinds: [Vec<ast::Ddl>; 5] = Default::default();
-    let [sequences, tables, views, indexes, grants] = &mut kinds;
+    let mut kinds: [Vec<ast::Ddl>; 6] = Default::default();
+    let [sequences, tables, views, indexes, triggers, grants] = &mut kinds;
     for mut element in elements.iter().cloned() {
         let (kind, name) = match &mut element {
             ast::Ddl::CreateSequence(create) => (&mut *sequences, Some(&mut create.name)),
             ast::Ddl::CreateTable(create) => (&mut *tables, Some(&mut create.name)),
             ast::Ddl::CreateView(create) => (&mut *views, Some(&mut create.name)),
             ast::Ddl::CreateIndex(create) => (&mut *indexes, Some(&mut create.table.name)),
+            ast::Ddl::CreateTrigger(create) => (&mut *triggers, Some(&mut create.table)),
             ast::Ddl::Grant(_) => (&mut *grants, None),
             _ => return Err(SqlError::unsupported("this statement as a part of CREATE SCHEMA")),
         };

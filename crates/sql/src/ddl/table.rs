@@ -31,6 +31,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 pub(super) use self::columns::{MAX_COLUMNS, stored_collation};
+pub(super) use self::names::require_unused_constraint;
 use super::Ddl;
 
 /// PostgreSQL has them in every table, so a dump with such a column would not load there.

@@ -1,10 +1,10 @@
 //! TRUNCATE. A table gets new storage, and garbage collection removes the old rows.
 
-use meridian_sql_ir::catalog::{FIRST_OID, Object, Table};
+use meridian_sql_ir::catalog::{FIRST_OID, Object, Table, Timing};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, ObjectKind};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
 
@@ -37,6 +37,9 @@ impl Ddl<'_> {
                 sequences.push(sequence.clone());
             }
         }
+        let triggered = tables.iter().filter(|table| !table.triggers.is_empty());
+        let triggered: Vec<Oid> = triggered.map(|table| table.oid).collect();
+        self.fire_truncate(&triggered, Timing::Before).await?;
         for mut table in tables {
             self.discard(table.storage).await?;
             table.storage = self.oid().await?.0;
@@ -46,7 +49,17 @@ impl Ddl<'_> {
         for sequence in sequences {
             self.restart(sequence, None).await?;
         }
+        self.fire_truncate(&triggered, Timing::After).await?;
         Ok("TRUNCATE TABLE")
+    }
+
+    /// Fires the triggers of tables, which see the statement's changes so far.
+    async fn fire_truncate(&mut self, tables: &[Oid], timing: Timing) -> SqlResult<()> {
+        for table in tables {
+            self.store().await?;
+            Box::pin(self.run.fire_truncate(*table, timing, &self.env())).await?;
+        }
+        Ok(())
     }
 
     /// Adds the tables whose foreign keys lead to these, or without CASCADE refuses them.

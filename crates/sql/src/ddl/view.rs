@@ -57,9 +57,11 @@ impl Ddl<'_> {
             ));
         }
         let (schema, name, is_temporary) = self.placed(name, wants_temporary || reads_temporary).await?;
+        let mut triggers = Vec::new();
         let (oid, owner, acl, comment) = match self.replaced_view(schema, &name, *or_replace)? {
             Some(old) => {
                 self.keep_columns(&old, &mut columns)?;
+                triggers = old.triggers;
                 (old.oid, old.owner, old.acl, old.comment)
             }
             None => {
@@ -80,6 +82,7 @@ impl Ddl<'_> {
             search_path,
             uses,
             options: Vec::new(),
+            triggers,
             acl,
             comment,
         };

@@ -365,6 +365,9 @@ impl EngineSession {
         }
         // Sync commits without beginning a statement.
         self.follow_roles().await?;
+        if self.has_deferred_triggers() {
+            Box::pin(self.fire_deferred_triggers(None)).await?;
+        }
         match self.context.temporary_schema {
             Some(schema) => Box::pin(self.run_on_commit_actions(schema)).await,
             None => Ok(()),

@@ -180,6 +180,10 @@ impl EngineSession {
             CopySource::Query(ast::Dml::Query(query)) if has_into(query) => {
                 Err(SqlError::unsupported("COPY (SELECT INTO)"))
             }
+            CopySource::Query(ast::Dml::Merge(_)) => Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "MERGE not supported in COPY",
+            )),
             CopySource::Query(dml) => {
                 self.copy_to(&frame, Plannable::Dml(dml), (Oid(0), &[]), options)
                     .await
@@ -193,7 +197,7 @@ impl EngineSession {
         if !self.open.as_ref().is_some_and(|open| open.is_read_committed) {
             return Ok(false);
         }
-        let table = frame.binder("").table(name)?;
+        let table = frame.binder("").copied_table(name)?;
         frame.binder("").require(table.oid, Privilege::Insert)?;
         let start = self.statement_start().await?;
         let tables = [(table.storage, table.name.as_str())];
@@ -266,7 +270,7 @@ impl EngineSession {
         filter: Option<&ast::Expr>,
         options: &[ast::Parameter],
     ) -> SqlResult<Execution> {
-        let table = frame.binder("").table(name)?;
+        let table = frame.binder("").copied_table(name)?;
         frame.binder("").require(table.oid, Privilege::Insert)?;
         let positions = positions(&frame.binder(""), &table, columns)?;
         if self.begin.read_only && Some(table.schema) != self.context.temporary_schema {
@@ -294,6 +298,7 @@ impl EngineSession {
         let refusal = check_freeze(open, &table).err().filter(|_| format.freeze);
         let was_replayable = std::mem::replace(&mut open.is_replayable, false);
         let shown = show(&frame, "COPY FROM", table.oid, "writing");
+        let has_triggers = !table.triggers.is_empty();
         let target = CopyTable {
             table,
             positions,
@@ -317,6 +322,7 @@ impl EngineSession {
             has_ended: false,
             refusal,
             has_filter: filter.is_some(),
+            has_triggers,
             _shown: shown,
             plan: target.plan(&frame)?,
             target: Some(target),

@@ -51,13 +51,15 @@ pub(crate) struct Nested {
 impl Frame {
     pub(crate) fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {
         let types = self.prepared.parameters.clone();
-        crate::binder(
+        let mut binder = crate::binder(
             &self.env.catalog,
             &self.env.context,
             &self.search_path,
             text,
             types,
-        )
+        );
+        binder.transition_tables = self.run.transition_tables();
+        binder
     }
 
     /// The frame of a statement inside this one, which inherits everything.

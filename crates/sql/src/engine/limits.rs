@@ -135,6 +135,7 @@ fn check_ddl(ddl: &Ddl) -> SqlResult<()> {
     match ddl {
         Ddl::Truncate(_) => Err(refused("TRUNCATE")),
         Ddl::Reindex(_) => Err(refused("REINDEX")),
+        Ddl::CreateTrigger(_) => Err(refused("triggers")),
         Ddl::CreateExtension(_) => Err(refused("extensions")),
         Ddl::CreateEnum(_) => Err(refused("CREATE TYPE")),
         Ddl::Drop(drop) if drop.kind == ast::ObjectKind::Type => Err(refused("DROP TYPE")),

@@ -67,7 +67,8 @@ impl TransactionState {
         is_large: bool,
     ) -> SqlResult<Option<Arc<Table>>> {
         let is_written = lock(&self.scope.written_tables).contains(&table.storage);
-        if is_written || !self.savepoints.is_empty() {
+        // Triggers may read the rows or undo their writes, and a replay would not fire them.
+        if is_written || !self.savepoints.is_empty() || !table.triggers.is_empty() {
             return Ok(None);
         }
         let is_needed = is_large && !self.workspace.is_unlimited();

@@ -101,6 +101,7 @@ impl<'a> Plannable<'a> {
             Self::Dml(ast::Dml::Insert(_)) => Command::Insert,
             Self::Dml(ast::Dml::Update(_)) => Command::Update,
             Self::Dml(ast::Dml::Delete(_)) => Command::Delete,
+            Self::Dml(ast::Dml::Merge(_)) => Command::Merge,
             Self::Dml(ast::Dml::Query(_)) | Self::Query(_) | Self::Cursor(_) => Command::Select,
         }
     }
@@ -298,7 +299,11 @@ pub(super) struct StoredDefinitions;
 
 impl Definitions for StoredDefinitions {
     fn rules(&self, table: &Table, env: &Env) -> SqlResult<TableRules> {
-        crate::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new()).rules(table)
+        let mut binder = crate::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new());
+        Ok(TableRules {
+            trigger_conditions: binder.trigger_conditions(table)?,
+            ..binder.rules(table)?
+        })
     }
 
     fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr> {

@@ -34,6 +34,7 @@ pub(super) enum Command {
     Insert,
     Update,
     Delete,
+    Merge,
     Fetch,
     /// A statement whose tag has no count, such as SHOW.
     Utility(&'static str),
@@ -46,6 +47,7 @@ impl Command {
             Self::Insert => "INSERT",
             Self::Update => "UPDATE",
             Self::Delete => "DELETE",
+            Self::Merge => "MERGE",
             Self::Fetch => "FETCH",
             Self::Utility(name) => name,
         }
@@ -59,6 +61,7 @@ impl Command {
             Self::Insert => format!("INSERT 0 {affected}"),
             Self::Update => format!("UPDATE {affected}"),
             Self::Delete => format!("DELETE {affected}"),
+            Self::Merge => format!("MERGE {affected}"),
             Self::Fetch => format!("FETCH {rows}"),
             Self::Utility(name) => name.to_owned(),
         }

@@ -199,10 +199,16 @@ impl EngineSession {
             if !is_deferred {
                 // A replay would not run the checks at this moment.
                 open.is_replayable &= open.steps.is_empty();
-                self.engine
-                    .check_deferred(open, Some(&self.constraints), &self.context, &self.sequences)
-                    .await?;
             }
+        }
+        if !is_deferred && self.has_deferred_triggers() {
+            let modes = self.constraints.clone();
+            Box::pin(self.fire_deferred_triggers(Some(&modes))).await?;
+        }
+        if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
+            self.engine
+                .check_deferred(open, Some(&self.constraints), &self.context, &self.sequences)
+                .await?;
         }
         Ok("SET CONSTRAINTS")
     }

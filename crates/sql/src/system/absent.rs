@@ -189,14 +189,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid, trftype: oid, trflang: oid, trffromsql: regproc, trftosql: regproc,
     },
     relation! {
-        PG_CATALOG.pg_trigger = 2620;
-        empty;
-        oid: oid, tgrelid: oid, tgparentid: oid, tgname: name, tgfoid: oid, tgtype: int2,
-        tgenabled: char, tgisinternal: bool, tgconstrrelid: oid, tgconstrindid: oid,
-        tgconstraint: oid, tgdeferrable: bool, tginitdeferred: bool, tgnargs: int2,
-        tgattr: int2vector, tgargs: bytea, tgqual: text, tgoldtable: name, tgnewtable: name,
-    },
-    relation! {
         PG_CATALOG.pg_ts_config = 3602;
         empty;
         oid: oid, cfgname: name, cfgnamespace: oid, cfgowner: oid, cfgparser: oid,
@@ -260,16 +252,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         foreign_server_catalog: name, foreign_server_name: name,
     },
     relation! {
-        INFORMATION_SCHEMA.triggers = 13440;
-        empty;
-        trigger_catalog: name, trigger_schema: name, trigger_name: name,
-        event_manipulation: varchar, event_object_catalog: name, event_object_schema: name,
-        event_object_table: name, action_order: int4, action_condition: varchar,
-        action_statement: varchar, action_orientation: varchar, action_timing: varchar,
-        action_reference_old_table: name, action_reference_new_table: name,
-        action_reference_old_row: name, action_reference_new_row: name, created: timestamptz,
-    },
-    relation! {
         INFORMATION_SCHEMA.user_defined_types = 13463;
         empty;
         user_defined_type_catalog: name, user_defined_type_schema: name,
@@ -287,13 +269,6 @@ pub(super) static RELATIONS: &[Relation] = &[
 ];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_get_triggerdef", &[Oid::OID], Oid::TEXT, no_such_object),
-    Descriptor::catalog(
-        "pg_get_triggerdef",
-        &[Oid::OID, Oid::BOOL],
-        Oid::TEXT,
-        no_such_object,
-    ),
     Descriptor::catalog("pg_get_partkeydef", &[Oid::OID], Oid::TEXT, no_such_object),
     Descriptor::catalog(
         "pg_get_partition_constraintdef",

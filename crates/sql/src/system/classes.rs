@@ -6,6 +6,7 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::DATABASE_OWNER;
 use meridian_sql_ir::privileges::inquiry::{bootstrap_user, role_oid};
 use meridian_sql_ir::system::{Relation, SYS, Scope};
+use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::access_methods::{HEAP, method_oid};
@@ -47,7 +48,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         relnatts: int2 = class.width(),
         relchecks: int2 = class.table().map_or(0, |table| table.checks.len()),
         relhasrules: bool = class.view().is_some(),
-        relhastriggers: bool = class.has_foreign_keys(env),
+        relhastriggers: bool = class.has_triggers(env),
         relhassubclass: bool = false,
         relrowsecurity: bool = false,
         relforcerowsecurity: bool = false,
@@ -71,7 +72,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         tablespace: name = NULL,
         hasindexes: bool = class.has_indexes(),
         hasrules: bool = false,
-        hastriggers: bool = class.has_foreign_keys(env),
+        hastriggers: bool = class.has_triggers(env),
         rowsecurity: bool = false,
     },
     relation! {
@@ -154,8 +155,12 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         |env, args| {
             let columns = find(env, oid_at(args, 0)).and_then(|class| class.updatable_columns(env));
             // The bits are 4 for UPDATE, 8 for INSERT and 16 for DELETE.
+            let automatic = columns.map_or(0, |all| if all.contains(&true) { 28 } else { 16 });
+            let possible = possible_commands(env, args, 1).into_iter().zip([8, 4, 16]);
             Ok(Datum::Int4(
-                columns.map_or(0, |all| if all.contains(&true) { 28 } else { 16 }),
+                possible.fold(automatic, |bits, (is_possible, bit)| {
+                    bits | (i32::from(is_possible) * bit)
+                }),
             ))
         },
     ),
@@ -166,10 +171,24 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         |env, args| {
             let columns = find(env, oid_at(args, 0)).and_then(|class| class.updatable_columns(env));
             let found = columns.and_then(|all| all.get(int_at::<usize>(args, 1)?.checked_sub(1)?).copied());
-            Ok(Datum::Bool(found == Some(true)))
+            let [_, updates, deletes] = possible_commands(env, args, 2);
+            Ok(Datum::Bool(found.unwrap_or(updates && deletes)))
         },
     ),
 ];
+
+/// Whether INSERT, UPDATE and DELETE work on a view, if the argument at `flag` lets triggers count.
+fn possible_commands(env: &Env, args: &[Datum], flag: usize) -> [bool; 3] {
+    let view = env
+        .catalog
+        .object(oid_at(args, 0))
+        .and_then(|found| found.as_view());
+    view.filter(|_| is_true_at(args, flag))
+        .map_or([false; 3], |view| {
+            let name = QualifiedName::new(Some(env.catalog.schema_name(view.schema)), &view.name);
+            names::inspector(env).possible_commands(&name)
+        })
+}
 
 /// A row of `pg_class`.
 #[derive(Clone, Copy)]
@@ -323,12 +342,14 @@ impl<'a> Entry<'a> {
     }
 
     /// Tools look for foreign keys only on tables with triggers, which enforce them in PostgreSQL.
-    fn has_foreign_keys(&self, env: &Env) -> bool {
-        self.table().is_some_and(|table| {
-            !table.foreign_keys.is_empty()
-                || table.indexes.iter().any(|index| index.is_deferrable)
-                || env.catalog.references_to(table.oid).next().is_some()
-        })
+    fn has_triggers(&self, env: &Env) -> bool {
+        self.view().is_some_and(|view| !view.triggers.is_empty())
+            || self.table().is_some_and(|table| {
+                !table.triggers.is_empty()
+                    || !table.foreign_keys.is_empty()
+                    || table.indexes.iter().any(|index| index.is_deferrable)
+                    || env.catalog.references_to(table.oid).next().is_some()
+            })
     }
 
     /// Whether each column can be assigned. `None`: not even DELETE is possible.

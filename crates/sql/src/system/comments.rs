@@ -57,6 +57,9 @@ fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
     for column in object.columns() {
         add(Target::Column(oid, column.id), column.comment.as_deref());
     }
+    for trigger in object.triggers() {
+        add(Target::Trigger(oid, trigger.oid), trigger.comment.as_deref());
+    }
     for part in object
         .as_table()
         .into_iter()

@@ -74,6 +74,7 @@ enum Source<'a> {
     Key { index: &'a Index, is_primary: bool },
     Check(&'a Check),
     ForeignKey(&'a ForeignKey),
+    Trigger,
 }
 
 pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
@@ -90,6 +91,11 @@ pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
         .map(|key| (key.oid, &key.name, Source::ForeignKey(key)));
     keys.chain(checks)
         .chain(foreign)
+        .chain(
+            table
+                .trigger_constraints()
+                .map(|(oid, found)| (oid, &found.name, Source::Trigger)),
+        )
         .map(move |(oid, name, source)| Constraint {
             table,
             oid,
@@ -106,6 +112,7 @@ impl<'a> Constraint<'a> {
             Source::Key { .. } => ("u", "UNIQUE"),
             Source::Check(_) => ("c", "CHECK"),
             Source::ForeignKey(_) => ("f", "FOREIGN KEY"),
+            Source::Trigger => ("t", "TRIGGER"),
         }
     }
 
@@ -128,7 +135,7 @@ impl<'a> Constraint<'a> {
         match self.source {
             Source::Key { index, .. } => Some(index),
             Source::ForeignKey(key) => referenced_index(&env.catalog, key),
-            Source::Check(_) => None,
+            Source::Check(_) | Source::Trigger => None,
         }
     }
 
@@ -146,6 +153,7 @@ impl<'a> Constraint<'a> {
         match self.source {
             Source::Key { index, .. } => index.column_ids(),
             Source::ForeignKey(key) => key.columns.clone(),
+            Source::Trigger => Vec::new(),
             Source::Check(check) => columns_read(env, self.table, &check.condition),
         }
     }
@@ -178,6 +186,7 @@ impl<'a> Constraint<'a> {
                 )
             }
             Source::ForeignKey(key) => references(env, self.table, key),
+            Source::Trigger => String::new(),
         };
         text += match self.initially_deferred() {
             None => "",
@@ -260,6 +269,11 @@ fn definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         .flat_map(of_table)
         .find(|found| found.oid == oid_at(args, 0));
     Ok(text_or_null(found.map(|found| {
-        format!("{} {}", found.kind().1, found.clauses(env, is_true_at(args, 1)))
+        let text = format!(
+            "{} {}",
+            found.kind().1,
+            found.clauses(env, is_true_at(args, 1)).trim_start()
+        );
+        text.trim_end().to_owned()
     })))
 }

@@ -5,7 +5,7 @@
 mod graph;
 mod target;
 
-use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, View};
+use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, Trigger, View};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
@@ -121,6 +121,10 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
         found.add(own, Target::Object(object.schema()), Kind::Normal);
     }
     object.columns().for_each(|column| found.column(column));
+    object
+        .triggers()
+        .iter()
+        .for_each(|trigger| found.trigger(trigger));
     match object {
         Object::Schema(schema) => {
             for extension in &schema.extensions {
@@ -292,6 +296,26 @@ impl Collector<'_> {
                 self.add(own, Target::Index(index.oid), Kind::Normal);
             }
         }
+    }
+
+    fn trigger(&mut self, trigger: &Trigger) {
+        let (env, relation) = (self.env, self.object.oid());
+        let own = Target::Trigger(relation, trigger.oid);
+        self.add(own, Target::Object(relation), Kind::Automatic);
+        let from = trigger.constraint.as_ref().and_then(|constraint| constraint.from);
+        for oid in trigger.named_objects() {
+            let kind = if from == Some(oid) {
+                Kind::Automatic
+            } else {
+                Kind::Normal
+            };
+            self.add(own, Target::Object(oid), kind);
+        }
+        if trigger.constraint.is_some() {
+            self.add(Target::Constraint(relation, trigger.oid), own, Kind::Internal);
+        }
+        let used = super::triggers::dependencies(&env.catalog, &env.context, self.object, trigger);
+        self.uses(own, &used, Kind::Normal);
     }
 
     fn view(&mut self, view: &View) {

@@ -16,14 +16,14 @@ use crate::system::builtins;
 use crate::system::classes::{self, Entry};
 
 /// Which privileges let a user see an object that it does not own.
-type Needed = fn(Privilege) -> bool;
+pub(super) type Needed = fn(Privilege) -> bool;
 
 const ANY: Needed = |_| true;
-const NONE: Needed = |_| false;
-const BEYOND_SELECT: Needed = |privilege| privilege != Privilege::Select;
+pub(super) const NONE: Needed = |_| false;
+pub(super) const BEYOND_SELECT: Needed = |privilege| privilege != Privilege::Select;
 const FOR_COLUMNS: Needed = |privilege| super::inquiries::FOR_COLUMNS.contains(&privilege);
 
-fn is_shown(env: &Env, oid: Oid, needed: Needed) -> bool {
+pub(super) fn is_shown(env: &Env, oid: Oid, needed: Needed) -> bool {
     let (roles, user) = (&env.context.roles, &env.context.user);
     match env.catalog.object(oid) {
         Some(object) => {

@@ -88,6 +88,7 @@ fn create_view(catalog: &mut Catalog) {
         search_path: Vec::new(),
         uses: vec![PARENT],
         options: Vec::new(),
+        triggers: Vec::new(),
         acl: Acl::default(),
         comment: None,
     }));

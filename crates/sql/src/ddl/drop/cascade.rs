@@ -135,6 +135,7 @@ impl<'a> Cascade<'a> {
             Target::Object(_) => 3,
             Target::Default(..)
             | Target::Constraint(..)
+            | Target::Trigger(..)
             | Target::Index(_)
             | Target::Query(_)
             | Target::Extension(_) => 0,

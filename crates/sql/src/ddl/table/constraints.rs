@@ -101,7 +101,15 @@ impl Ddl<'_> {
         let indexes = table.indexes.iter_mut().map(|index| (index.oid, &mut index.name));
         let checks = table.checks.iter_mut().map(|check| (check.oid, &mut check.name));
         let keys = table.foreign_keys.iter_mut().map(|key| (key.oid, &mut key.name));
-        if let Some((_, name)) = indexes.chain(checks).chain(keys).find(|(known, _)| *known == oid) {
+        let triggers = table.triggers.iter_mut();
+        let triggers =
+            triggers.filter_map(|trigger| Some((trigger.oid, &mut trigger.constraint.as_mut()?.name)));
+        if let Some((_, name)) = indexes
+            .chain(checks)
+            .chain(keys)
+            .chain(triggers)
+            .find(|(known, _)| *known == oid)
+        {
             to.clone_into(name);
         }
         Ok(())

@@ -90,7 +90,7 @@ fn column_name(table: &Table, id: u32) -> String {
         .unwrap_or_default()
 }
 
-pub(super) fn require_unused_constraint(table: &Table, name: &str) -> SqlResult<()> {
+pub(in crate::ddl) fn require_unused_constraint(table: &Table, name: &str) -> SqlResult<()> {
     if table.constraint_named(name).is_none() {
         return Ok(());
     }

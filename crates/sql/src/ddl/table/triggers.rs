@@ -1,15 +1,17 @@
-//! Where it shows that PostgreSQL enforces foreign keys with triggers on both tables.
+//! Switches triggers on and off. Here it shows that
+//! PostgreSQL enforces foreign keys with triggers on both tables.
 
 use std::sync::PoisonError;
 
 use meridian_sql_executor::PendingCheck;
-use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::catalog::{Enabled, Table, Trigger};
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::{Firing, Triggers};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::ddl::Ddl;
+use crate::ddl::trigger::undefined_trigger;
 
 impl Ddl<'_> {
     /// ENABLE and DISABLE TRIGGER, which `pg_dump --disable-triggers` puts around a table's rows.
@@ -19,17 +21,24 @@ impl Ddl<'_> {
         triggers: &Triggers,
         firing: Firing,
     ) -> SqlResult<()> {
+        let is_named = |trigger: &&mut Trigger| match triggers {
+            Triggers::All | Triggers::User => true,
+            Triggers::Named(name) => trigger.name == name.value,
+        };
+        let mut found = false;
+        for trigger in table.triggers.iter_mut().filter(is_named) {
+            found = true;
+            trigger.enabled = match firing {
+                Firing::Enable => Enabled::Origin,
+                Firing::EnableReplica => Enabled::Replica,
+                Firing::EnableAlways => Enabled::Always,
+                Firing::Disable => Enabled::Never,
+            };
+        }
         match triggers {
             Triggers::All => {}
-            // Users cannot create any.
-            Triggers::User => return Ok(()),
-            Triggers::Named(name) => {
-                let what = format!(
-                    "trigger \"{}\" for table \"{}\" does not exist",
-                    name.value, table.name
-                );
-                return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
-            }
+            Triggers::Named(name) if !found => return Err(undefined_trigger(&name.value, &table.name)),
+            Triggers::Named(_) | Triggers::User => return Ok(()),
         }
         let referring = self.catalog.references_to(table.oid).map(|(_, key)| key);
         let keys: Vec<_> = table.foreign_keys.iter().chain(referring).collect();
@@ -57,11 +66,12 @@ impl Ddl<'_> {
             .deferred
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+        let has_events = pending.triggered_tables().any(|oid| oid == table.oid);
         // PostgreSQL has no trigger event for a unique key unless it has found a duplicate.
         let mut pending = pending
             .examples()
             .filter(|check| !matches!(check, PendingCheck::Unique { .. }));
-        if pending.all(|check| check.changed_table(&self.catalog) != Some(table.oid)) {
+        if !has_events && pending.all(|check| check.changed_table(&self.catalog) != Some(table.oid)) {
             return Ok(());
         }
         let what = format!(

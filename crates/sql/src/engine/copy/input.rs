@@ -62,6 +62,7 @@ pub(in crate::engine) struct CopyIn {
     /// The table if its rows are committed ahead, and the transaction could run again before.
     pub(super) bulk_load: Option<Arc<Table>>,
     pub(super) has_filter: bool,
+    pub(super) has_triggers: bool,
     pub(super) _shown: Option<Shown>,
     pub(super) frame: Frame,
     pub(super) plan: Arc<Plan>,
@@ -81,7 +82,8 @@ impl CopyIn {
     /// Writes the rows that were read.
     pub(super) async fn write(&mut self) -> SqlResult<()> {
         let rows = std::mem::take(&mut self.rows);
-        if rows.is_empty() {
+        // Statement triggers fire without rows, too.
+        if rows.is_empty() && !self.has_triggers {
             return Ok(());
         }
         self.bytes = 0;

@@ -63,6 +63,7 @@ pub(super) fn operator(plan: &Plan) -> Option<Node> {
                 Operation::Insert(_) => "Insert",
                 Operation::Update(_) => "Update",
                 Operation::Delete => "Delete",
+                Operation::Merge(_) => "Merge",
             };
             Node::new("ModifyTable")
                 .titled(format!("{operation} on {}", modify.table.name))

@@ -94,6 +94,12 @@ pub(in crate::system) fn may_depend(object: &Object, on: &Object) -> bool {
             .flat_map(|column| column.default.iter().chain(&column.generated))
             .any(mentions)
     };
+    let mut triggers = object.triggers().iter();
+    if triggers.any(|trigger| {
+        trigger.named_objects().any(|named| named == oid) || trigger.condition.iter().any(mentions)
+    }) {
+        return true;
+    }
     match (object, on) {
         (_, Object::Schema(_)) => object.schema() == oid,
         (_, Object::Enum(_)) => true,

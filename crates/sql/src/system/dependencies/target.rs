@@ -5,7 +5,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::Oid;
 
 use crate::system::extensions::installed;
-use crate::system::{builtins, names};
+use crate::system::{builtins, names, triggers};
 
 pub(in crate::system) const PG_TYPE: Oid = Oid(1247);
 pub(in crate::system) const PG_CLASS: Oid = Oid(1259);
@@ -13,6 +13,7 @@ const PG_ATTRDEF: Oid = Oid(2604);
 const PG_CONSTRAINT: Oid = Oid(2606);
 const PG_NAMESPACE: Oid = Oid(2615);
 const PG_REWRITE: Oid = Oid(2618);
+const PG_TRIGGER: Oid = Oid(2620);
 const PG_EXTENSION: Oid = Oid(3079);
 /// The distance between the identifiers of the parts of two objects.
 const PARTS: u32 = 2_048;
@@ -31,6 +32,8 @@ pub(crate) enum Target {
     Index(Oid),
     /// A table, and its constraint.
     Constraint(Oid, Oid),
+    /// A table or view, and its trigger.
+    Trigger(Oid, Oid),
     /// The query of a view.
     Query(Oid),
     Extension(Oid),
@@ -64,6 +67,7 @@ impl Target {
             | Self::Column(oid, _)
             | Self::Default(oid, _)
             | Self::Constraint(oid, _)
+            | Self::Trigger(oid, _)
             | Self::Query(oid) => Some(oid),
             Self::Index(oid) => catalog.index(oid).map(|(table, _)| table.oid),
             Self::Extension(_) => None,
@@ -78,6 +82,7 @@ impl Target {
             Self::Object(oid)
             | Self::Index(oid)
             | Self::Constraint(_, oid)
+            | Self::Trigger(_, oid)
             | Self::Query(oid)
             | Self::Extension(oid) => (oid, 0),
         }
@@ -95,6 +100,7 @@ impl Target {
             Self::Default(oid, id) => (PG_ATTRDEF, part_oid(oid, id), 0),
             Self::Index(oid) => (PG_CLASS, oid, 0),
             Self::Constraint(_, oid) => (PG_CONSTRAINT, oid, 0),
+            Self::Trigger(_, oid) => (PG_TRIGGER, oid, 0),
             Self::Query(oid) => (PG_REWRITE, oid, 0),
             Self::Extension(oid) => (PG_EXTENSION, oid, 0),
         }
@@ -111,6 +117,7 @@ impl Target {
                     .oid,
                 oid,
             ),
+            (PG_TRIGGER, _) => Self::Trigger(triggers::find(catalog, oid)?.0.oid(), oid),
             (PG_ATTRDEF, _) => catalog.objects().find_map(|object| {
                 let column = object
                     .columns()
@@ -163,6 +170,10 @@ impl Target {
                     found.map_or("", |(name, _)| name),
                     whole(table)
                 )
+            }
+            Self::Trigger(relation, oid) => {
+                let name = triggers::find(&env.catalog, oid).map_or("", |(_, trigger)| &trigger.name);
+                format!("trigger {name} on {}", whole(relation))
             }
             Self::Query(oid) => format!("rule _RETURN on {}", whole(oid)),
             Self::Extension(oid) => {

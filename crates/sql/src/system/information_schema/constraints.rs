@@ -142,7 +142,8 @@ fn with_not_null<'a>(
 ) -> impl Iterator<Item = (&'a Table, String, Listed<'a>)> {
     let mut all = Vec::new();
     for table in tables(env, scope, needed) {
-        all.extend(of_table(table).map(|found| (table, found.name.to_owned(), Listed::Declared(found))));
+        let declared = of_table(table).filter(|found| found.kind().0 != "t");
+        all.extend(declared.map(|found| (table, found.name.to_owned(), Listed::Declared(found))));
         for column in table.visible().filter(|column| column.not_null) {
             all.push((
                 table,
@@ -180,7 +181,11 @@ fn referenced_position(env: &Env, constraint: &Constraint<'_>, index: usize) -> 
 
 /// Each constraint with the table that it reads: for a foreign key, the referenced one.
 fn used_tables<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (Constraint<'a>, &'a Table)> {
-    scope.tables(&env.catalog).flat_map(of_table).filter_map(|found| {
+    let declared = scope
+        .tables(&env.catalog)
+        .flat_map(of_table)
+        .filter(|found| found.kind().0 != "t");
+    declared.filter_map(|found| {
         let table = env
             .catalog
             .table(found.foreign_key().map_or(found.table.oid, |key| key.to))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Object, Sequence, View};
+use meridian_sql_ir::catalog::{Column, Event, INFORMATION_SCHEMA, Object, Sequence, View};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::Oid;
@@ -59,9 +59,9 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         check_option: varchar = class.view().and_then(View::check_option).unwrap_or("none").to_uppercase(),
         is_updatable: yes_or_no = is_updatable(env, &class),
         is_insertable_into: yes_or_no = is_updatable(env, &class),
-        is_trigger_updatable: yes_or_no = false,
-        is_trigger_deletable: yes_or_no = false,
-        is_trigger_insertable_into: yes_or_no = false,
+        is_trigger_updatable: yes_or_no = class.view().is_some_and(|view| view.has_instead_of(Event::Update)),
+        is_trigger_deletable: yes_or_no = class.view().is_some_and(|view| view.has_instead_of(Event::Delete)),
+        is_trigger_insertable_into: yes_or_no = class.view().is_some_and(|view| view.has_instead_of(Event::Insert)),
     },
     relation! {
         INFORMATION_SCHEMA.view_table_usage = 13478, keys = &[keys::name("view_name")];

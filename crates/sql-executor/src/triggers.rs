@@ -1,0 +1,272 @@
+//! Triggers.
+//!
+//! ```text
+//! BEFORE STATEMENT
+//! for each row    BEFORE ROW ─> write ─> WHEN of AFTER ROW ─> queue
+//! referential actions, which do the same with their tables
+//! checks of foreign keys
+//! the queue       AFTER ROW and AFTER STATEMENT, or on to the queue of the transaction
+//! ```
+//!
+//! The scans of a statement do not see what its triggers write. A BEFORE ROW trigger sees the rows
+//! before its own as written, so these are written one by one.
+
+mod after;
+mod built_in;
+mod deferred;
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::{Event, Object, Table, Timing, Trigger, TriggerFunction};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::logical::TransitionTables;
+use meridian_sql_ir::plan::TableRules;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+pub(crate) use self::after::{AfterEvents, TransitionRows};
+pub(crate) use self::built_in::FUNCTIONS;
+pub(crate) use self::deferred::EventLog;
+use crate::Run;
+
+/// One call of a trigger's function. Its rows have only the columns that users see.
+pub struct TriggerCall<'a> {
+    /// The table or view.
+    pub relation: &'a Arc<Object>,
+    /// The trigger.
+    pub trigger: &'a Trigger,
+    /// The command.
+    pub event: Event,
+    /// OLD
+    pub old: Option<Row>,
+    /// NEW
+    pub new: Option<Row>,
+}
+
+/// What the statements inside a trigger know about it.
+#[derive(Clone, Default)]
+pub(crate) struct TriggerScope {
+    /// How many triggers enclose them.
+    depth: i32,
+    pub(crate) transition: Option<Arc<TransitionRows>>,
+}
+
+/// The triggers of one table that fire for a statement, or for a referential action.
+pub(crate) struct Triggers {
+    relation: Arc<Object>,
+    table: Arc<Table>,
+    rules: Arc<TableRules>,
+    env: Arc<Env>,
+    /// The positions of the triggers, each with an event, in the order of the events.
+    armed: Vec<(usize, Event)>,
+}
+
+fn is_replica(env: &Env) -> bool {
+    env.context.settings.text("session_replication_role") == "replica"
+}
+
+/// Whether UPDATE OF names a column that is assigned, or generated from one that is.
+fn watches(trigger: &Trigger, table: &Table, rules: &TableRules, assigned: &[usize]) -> bool {
+    let is_changed = |position| {
+        let mut generated = rules.generated.iter().filter(|(at, _)| *at == position);
+        assigned.contains(&position)
+            || generated.any(|(_, value)| value.columns().iter().any(|at| assigned.contains(at)))
+    };
+    let mut positions = trigger.columns.iter().filter_map(|id| table.position(*id));
+    trigger.columns.is_empty() || positions.any(is_changed)
+}
+
+impl Triggers {
+    /// `None`: none fires. `assigned`: the positions of the columns that SET names.
+    pub(crate) fn arm(
+        (table, rules): (&Arc<Table>, &Arc<TableRules>),
+        events: &[Event],
+        assigned: &[usize],
+        env: &Arc<Env>,
+    ) -> Option<Arc<Self>> {
+        let (mut armed, is_replica) = (Vec::new(), is_replica(env));
+        for event in events {
+            for (position, trigger) in table.triggers.iter().enumerate() {
+                if trigger.events.contains(event)
+                    && trigger.is_enabled(is_replica)
+                    && (*event != Event::Update || watches(trigger, table, rules, assigned))
+                {
+                    armed.push((position, *event));
+                }
+            }
+        }
+        let relation = env.catalog.object(table.oid).filter(|_| !armed.is_empty())?;
+        Some(Arc::new(Self {
+            relation: relation.clone(),
+            table: table.clone(),
+            rules: rules.clone(),
+            env: env.clone(),
+            armed,
+        }))
+    }
+
+    fn all(&self) -> impl Iterator<Item = (&Trigger, Event)> {
+        let armed = self.armed.iter();
+        armed.filter_map(|(position, event)| Some((self.table.triggers.get(*position)?, *event)))
+    }
+
+    /// In the order in which they fire.
+    fn having(&self, timing: Timing, is_for_rows: bool) -> Vec<(&Trigger, Event)> {
+        let is_wanted = |trigger: &Trigger| trigger.timing == timing && trigger.is_for_rows == is_for_rows;
+        self.all().filter(|(trigger, _)| is_wanted(trigger)).collect()
+    }
+
+    /// Whether the order in which rows are written shows.
+    pub(crate) fn fire_for_rows(&self) -> bool {
+        self.all().any(|(trigger, _)| trigger.is_for_rows)
+    }
+
+    /// Whether one of them runs while the statement is writing.
+    pub(crate) fn fire_before_rows(&self) -> bool {
+        self.all()
+            .any(|(trigger, _)| trigger.is_for_rows && trigger.timing != Timing::After)
+    }
+
+    /// Fires BEFORE STATEMENT, once however many parts of the statement write the table.
+    pub(crate) async fn begin(&self, run: &Run) -> SqlResult<()> {
+        for (trigger, event) in self.having(Timing::Before, false) {
+            if run.after_events.begins(trigger.oid, event) && self.applies(run, trigger, None, None).await? {
+                run.call_trigger(self.call(trigger, event, None, None), None, &self.env)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fires BEFORE ROW or INSTEAD OF. Returns the row to write or delete, unless one of them
+    /// returns NULL.
+    pub(crate) async fn before_row(
+        &self,
+        run: &Run,
+        event: Event,
+        old: Option<&[Datum]>,
+        mut new: Option<Row>,
+    ) -> SqlResult<Option<Row>> {
+        let timing = match self.table.stands_for_view() {
+            true => Timing::InsteadOf,
+            false => Timing::Before,
+        };
+        for (trigger, armed) in self.having(timing, true) {
+            if armed != event || !self.applies(run, trigger, old, new.as_deref()).await? {
+                continue;
+            }
+            let call = self.call(trigger, event, old, new.as_deref());
+            let Some(returned) = run.call_trigger(call, None, &self.env).await? else {
+                return Ok(None);
+            };
+            let slots = self.table.columns.iter().zip(new.iter_mut().flatten());
+            let slots = slots.filter(|(column, _)| !column.is_hidden);
+            slots.zip(returned).for_each(|((_, slot), value)| *slot = value);
+        }
+        Ok(new.or_else(|| old.map(|old| old.iter().take(self.table.columns.len()).cloned().collect())))
+    }
+
+    /// Evaluates WHEN.
+    async fn applies(
+        &self,
+        run: &Run,
+        trigger: &Trigger,
+        old: Option<&[Datum]>,
+        new: Option<&[Datum]>,
+    ) -> SqlResult<bool> {
+        if trigger.condition.is_none() {
+            return Ok(true);
+        }
+        let found = self
+            .rules
+            .trigger_conditions
+            .iter()
+            .find(|(oid, _)| *oid == trigger.oid);
+        let (_, condition) = found.ok_or_else(|| SqlError::internal("WHEN of a trigger is not bound"))?;
+        let width = self.table.columns.len();
+        let mut both = Row::with_capacity(2 * width);
+        for (row, end) in [(old, width), (new, 2 * width)] {
+            both.extend(row.unwrap_or_default().iter().take(width).cloned());
+            both.resize(end, Datum::Null);
+        }
+        run.holds(condition, &both, &self.env).await
+    }
+
+    /// A row without its hidden key, and without the values that follow those of the table.
+    fn visible(&self, row: &[Datum]) -> Row {
+        let values = self.table.columns.iter().zip(row);
+        values
+            .filter(|(column, _)| !column.is_hidden)
+            .map(|(_, value)| value.clone())
+            .collect()
+    }
+
+    fn call<'a>(
+        &'a self,
+        trigger: &'a Trigger,
+        event: Event,
+        old: Option<&[Datum]>,
+        new: Option<&[Datum]>,
+    ) -> TriggerCall<'a> {
+        TriggerCall {
+            relation: &self.relation,
+            trigger,
+            event,
+            old: old.map(|row| self.visible(row)),
+            new: new.map(|row| self.visible(row)),
+        }
+    }
+}
+
+impl Run {
+    /// Runs the function of a trigger, and returns its row.
+    async fn call_trigger(
+        &self,
+        call: TriggerCall<'_>,
+        transition: Option<Arc<TransitionRows>>,
+        env: &Arc<Env>,
+    ) -> SqlResult<Option<Row>> {
+        let mut run = self.nested();
+        run.trigger = TriggerScope {
+            depth: self.trigger.depth + 1,
+            transition,
+        };
+        match &call.trigger.function {
+            TriggerFunction::BuiltIn(name) => built_in::call(name, call, env),
+            TriggerFunction::Routine(oid) => run.call_trigger_routine(*oid, call, env).await,
+        }
+    }
+
+    async fn call_trigger_routine(&self, _: Oid, _: TriggerCall<'_>, _: &Arc<Env>) -> SqlResult<Option<Row>> {
+        Err(SqlError::unsupported("a trigger with a function of a user"))
+    }
+
+    /// The transition tables that its statement may name.
+    pub fn transition_tables(&self) -> Option<&TransitionTables> {
+        self.trigger.transition.as_ref().map(|rows| &rows.tables)
+    }
+
+    /// Fires the triggers of a table BEFORE or AFTER TRUNCATE.
+    pub async fn fire_truncate(&self, table: Oid, timing: Timing, env: &Arc<Env>) -> SqlResult<()> {
+        let Some(table) = env
+            .catalog
+            .table(table)
+            .filter(|table| !table.triggers.is_empty())
+        else {
+            return Ok(());
+        };
+        let (table, rules) = (
+            Arc::new(table.clone()),
+            Arc::new(self.session.definitions.rules(table, env)?),
+        );
+        let Some(triggers) = Triggers::arm((&table, &rules), &[Event::Truncate], &[], env) else {
+            return Ok(());
+        };
+        for (trigger, event) in triggers.having(timing, false) {
+            if triggers.applies(self, trigger, None, None).await? {
+                self.call_trigger(triggers.call(trigger, event, None, None), None, env)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}

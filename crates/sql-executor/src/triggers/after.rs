@@ -1,0 +1,222 @@
+//! The events of AFTER triggers, which wait for the end of their statement, and its transition
+//! tables. Both spill.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use meridian_sql_ir::catalog::{Event, Object, Timing};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::logical::{CteId, TransitionTables};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::{TriggerCall, Triggers};
+use crate::run::lock;
+use crate::spill::{SharedRows, Spool};
+use crate::stream::Pace;
+use crate::{Checks, PendingCheck, Rows, Run};
+
+/// What the triggers of one statement have left for its end.
+#[derive(Default)]
+pub(crate) struct AfterEvents(Mutex<Option<Box<State>>>);
+
+#[derive(Default)]
+struct State {
+    queue: Checks,
+    /// The BEFORE STATEMENT triggers that have fired.
+    begun: BTreeSet<(Oid, Event)>,
+    /// An AFTER STATEMENT trigger fires only at the last of its positions in the queue.
+    last: BTreeMap<(Oid, Event), usize>,
+    /// The old and the new rows, by table.
+    captured: BTreeMap<(Oid, Event), [Spool; 2]>,
+}
+
+/// The same rows once they are complete.
+type Captured = BTreeMap<(Oid, Event), [Arc<SharedRows>; 2]>;
+
+/// The transition tables of one call.
+pub(crate) struct TransitionRows {
+    pub(super) tables: TransitionTables,
+    /// `None`: the statement has changed no row.
+    rows: Option<[Arc<SharedRows>; 2]>,
+}
+
+impl TransitionRows {
+    /// The rows of the table with this id, if it is that of a transition table.
+    pub(crate) fn scan(&self, id: CteId) -> Option<Rows<'static>> {
+        let position = TransitionTables::IDS.iter().position(|known| *known == id)?;
+        Some(match self.rows.as_ref().and_then(|rows| rows.get(position)) {
+            Some(rows) => rows.clone().rows(),
+            None => Box::pin(futures::stream::empty()),
+        })
+    }
+}
+
+impl AfterEvents {
+    /// Notes that a BEFORE STATEMENT trigger fires. Returns whether it is the first time.
+    pub(super) fn begins(&self, trigger: Oid, event: Event) -> bool {
+        lock(&self.0)
+            .get_or_insert_default()
+            .begun
+            .insert((trigger, event))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.0).is_none()
+    }
+}
+
+/// An event as the queues keep it: the command, then the old row and the new one, if it has them.
+fn queued(call: TriggerCall<'_>) -> PendingCheck {
+    let rows = call.old.into_iter().chain(call.new).flatten();
+    PendingCheck::Trigger {
+        table: call.relation.oid(),
+        key: call.trigger.oid,
+        values: [Datum::Int4(call.event as i32)].into_iter().chain(rows).collect(),
+    }
+}
+
+/// The reverse. `None`: its trigger was dropped.
+pub(super) fn dequeued<'a>(check: &PendingCheck, env: &'a Env) -> SqlResult<Option<TriggerCall<'a>>> {
+    let damaged = || SqlError::internal("the event of a trigger is damaged");
+    let PendingCheck::Trigger { table, key, values } = check else {
+        return Err(damaged());
+    };
+    let relation = env.catalog.object(*table);
+    let Some((relation, trigger)) = relation.and_then(|found| Some((found, found.trigger(*key)?))) else {
+        return Ok(None);
+    };
+    let Some((Datum::Int4(code), rows)) = values.split_first() else {
+        return Err(damaged());
+    };
+    let event = Event::ALL
+        .into_iter()
+        .find(|event| *event as i32 == *code)
+        .ok_or_else(damaged)?;
+    let (old, new) = match event {
+        _ if !trigger.is_for_rows => (None, None),
+        Event::Update => {
+            let (old, new) = rows.split_at(rows.len() / 2);
+            (Some(old.to_vec()), Some(new.to_vec()))
+        }
+        Event::Insert => (None, Some(rows.to_vec())),
+        Event::Delete | Event::Truncate => (Some(rows.to_vec()), None),
+    };
+    Ok(Some(TriggerCall {
+        relation,
+        trigger,
+        event,
+        old,
+        new,
+    }))
+}
+
+impl Triggers {
+    /// Queues AFTER ROW for a row that is written. [`Run::flush_spilled`] must follow soon.
+    pub(crate) async fn after_row(
+        &self,
+        run: &Run,
+        event: Event,
+        old: Option<&[Datum]>,
+        new: Option<&[Datum]>,
+    ) -> SqlResult<()> {
+        self.capture(run, event, [old, new])?;
+        for (trigger, armed) in self.having(Timing::After, true) {
+            if armed == event && self.applies(run, trigger, old, new).await? {
+                let mut state = lock(&run.after_events.0);
+                let queue = &mut state.get_or_insert_default().queue;
+                queue.push(queued(self.call(trigger, event, old, new)));
+                queue.limit(run, &self.env)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the rows that a trigger wants in a transition table.
+    fn capture(&self, run: &Run, event: Event, rows: [Option<&[Datum]>; 2]) -> SqlResult<()> {
+        let own = || self.all().filter(|(_, armed)| *armed == event);
+        let wanted = [
+            own().any(|(trigger, _)| trigger.old_table.is_some()),
+            own().any(|(trigger, _)| trigger.new_table.is_some()),
+        ];
+        if !wanted.contains(&true) {
+            return Ok(());
+        }
+        let mut state = lock(&run.after_events.0);
+        let captured = state
+            .get_or_insert_default()
+            .captured
+            .entry((self.table.oid, event));
+        let spools = captured.or_insert_with(|| [Spool::new(run), Spool::new(run)]);
+        for ((spool, row), is_wanted) in spools.iter_mut().zip(rows).zip(wanted) {
+            if let Some(row) = row.filter(|_| is_wanted) {
+                spool.push(self.visible(row), run, &self.env)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Queues AFTER STATEMENT, for the commands in the reverse order of BEFORE STATEMENT.
+    pub(crate) async fn end(&self, run: &Run) -> SqlResult<()> {
+        let mut triggers = self.having(Timing::After, false);
+        triggers.sort_by_key(|(_, event)| Reverse(self.armed.iter().position(|(_, armed)| armed == event)));
+        for (trigger, event) in triggers {
+            if self.applies(run, trigger, None, None).await? {
+                let mut state = lock(&run.after_events.0);
+                let State { queue, last, .. } = &mut **state.get_or_insert_default();
+                last.insert((trigger.oid, event), queue.len());
+                queue.push(queued(self.call(trigger, event, None, None)));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn transition_rows(call: &TriggerCall<'_>, captured: &Captured) -> Option<Arc<TransitionRows>> {
+    let names = [call.trigger.old_table.clone(), call.trigger.new_table.clone()];
+    let relation: &Arc<Object> = names.iter().any(Option::is_some).then_some(call.relation)?;
+    Some(Arc::new(TransitionRows {
+        rows: captured.get(&(relation.oid(), call.event)).cloned(),
+        tables: TransitionTables {
+            relation: relation.clone(),
+            names,
+        },
+    }))
+}
+
+impl Run {
+    /// Fires the AFTER triggers of the statement, or defers them, unless a COPY goes on.
+    pub(crate) async fn fire_after(&self, env: &Arc<Env>) -> SqlResult<()> {
+        if lock(&self.postponed).is_some() {
+            return Ok(());
+        }
+        let Some(state) = lock(&self.after_events.0).take() else {
+            return Ok(());
+        };
+        let mut captured = Captured::new();
+        for (id, [old, new]) in state.captured {
+            captured.insert(id, [old.share().await?, new.share().await?]);
+        }
+        let (mut chunks, mut positions, mut pace) = (state.queue.into_chunks(), 0.., Pace::default());
+        while let Some(checks) = chunks.next().await? {
+            for (check, position) in checks.into_iter().zip(&mut positions) {
+                pace.step(1).await;
+                if lock(&self.transaction.constraints).defers(&check, &env.catalog) {
+                    let mut deferred = lock(&self.transaction.deferred);
+                    deferred.push(check);
+                    deferred.limit(self, env)?;
+                } else if let Some(call) = dequeued(&check, env)?
+                    && state
+                        .last
+                        .get(&(call.trigger.oid, call.event))
+                        .is_none_or(|last| *last == position)
+                {
+                    let transition = transition_rows(&call, &captured);
+                    self.call_trigger(call, transition, env).await?;
+                }
+            }
+            self.flush_spilled().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! The events of deferred constraint triggers. They wait among the deferred checks.
+//!
+//! A check may run twice, but a trigger must not. And a rollback to a savepoint makes those events
+//! wait again that have fired since. So firing removes nothing from the queue, but appends a mark,
+//! which a rollback cuts off like any other entry.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::{Oid, SqlResult};
+
+use super::after::dequeued;
+use crate::run::lock;
+use crate::stream::Pace;
+use crate::{Checks, ConstraintModes, PendingCheck, Run};
+
+/// A table and its trigger.
+type TriggerId = (Oid, Oid);
+
+/// For each trigger the positions in a queue at which its events began to wait, and those of its
+/// marks. They alternate, so it has waiting events if their number is odd.
+#[derive(Clone, Default)]
+pub(crate) struct EventLog(Vec<(TriggerId, Vec<usize>)>);
+
+impl EventLog {
+    /// Notes an entry of the queue. A mark is an event without values.
+    pub(crate) fn note(&mut self, check: &PendingCheck, position: impl FnOnce() -> usize) {
+        let PendingCheck::Trigger { values, .. } = check else {
+            return;
+        };
+        match self.0.iter_mut().find(|(id, _)| *id == check.key()) {
+            Some((_, turns)) if turns.len().is_multiple_of(2) != values.is_empty() => turns.push(position()),
+            Some(_) => {}
+            None => self.0.push((check.key(), vec![position()])),
+        }
+    }
+
+    pub(crate) fn truncate(&mut self, len: usize) {
+        for (_, turns) in &mut self.0 {
+            turns.truncate(turns.partition_point(|position| *position < len));
+        }
+    }
+
+    /// The triggers whose events wait, each with the position of the first.
+    fn waiting(&self) -> impl Iterator<Item = (TriggerId, usize)> {
+        let odd = self.0.iter().filter(|(_, turns)| !turns.len().is_multiple_of(2));
+        odd.filter_map(|(id, turns)| Some((*id, *turns.last()?)))
+    }
+
+    /// Whether an entry at this position is a mark, or an event that has fired.
+    pub(crate) fn is_spent(&self, check: &PendingCheck, position: usize) -> bool {
+        matches!(check, PendingCheck::Trigger { .. })
+            && !self
+                .waiting()
+                .any(|(id, first)| id == check.key() && first <= position)
+    }
+}
+
+impl Checks {
+    /// The tables that have events of triggers waiting.
+    pub fn triggered_tables(&self) -> impl Iterator<Item = Oid> {
+        self.events.waiting().map(|((table, _), _)| table)
+    }
+}
+
+fn mark((table, key): TriggerId) -> PendingCheck {
+    let values = Vec::new();
+    PendingCheck::Trigger { table, key, values }
+}
+
+impl Run {
+    /// Fires the events that these modes no longer defer, or at the commit all, and then those that
+    /// they cause.
+    pub async fn fire_deferred(&self, modes: Option<&ConstraintModes>, env: &Arc<Env>) -> SqlResult<()> {
+        let is_due = |id| modes.is_none_or(|modes| !modes.defers(&mark(id), &env.catalog));
+        let mut pace = Pace::default();
+        loop {
+            let (due, start, queue) = {
+                let mut deferred = lock(&self.transaction.deferred);
+                let due: Vec<_> = deferred.events.waiting().filter(|(id, _)| is_due(*id)).collect();
+                let Some(first) = due.iter().map(|(_, first)| *first).min() else {
+                    return Ok(());
+                };
+                let (start, queue) = deferred.since(first);
+                due.iter().for_each(|(id, _)| deferred.push(mark(*id)));
+                (due, start, queue)
+            };
+            let (mut chunks, mut positions) = (queue.into_chunks(), start..);
+            while let Some(checks) = chunks.next().await? {
+                for (check, position) in checks.into_iter().zip(&mut positions) {
+                    pace.step(1).await;
+                    if due
+                        .iter()
+                        .any(|(id, first)| *id == check.key() && *first <= position)
+                        && let Some(call) = dequeued(&check, env)?
+                    {
+                        self.call_trigger(call, None, env).await?;
+                    }
+                }
+            }
+        }
+    }
+}

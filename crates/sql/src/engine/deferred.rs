@@ -1,0 +1,44 @@
+//! Fires deferred triggers as a statement of their own.
+
+use std::sync::Arc;
+
+use meridian_sql_executor::{ConstraintModes, Effects};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::session::Prepared;
+
+use super::client::EngineSession;
+use super::lock;
+use crate::syntax;
+
+impl EngineSession {
+    pub(super) fn has_deferred_triggers(&self) -> bool {
+        let open = self.open.as_ref();
+        open.is_some_and(|open| lock(&open.scope.deferred).triggered_tables().next().is_some())
+    }
+
+    /// Fires those that these modes no longer defer, or before the commit all. Under READ COMMITTED
+    /// they wait for the rows that they change, and begin again if one is outdated.
+    pub(super) async fn fire_deferred_triggers(&mut self, modes: Option<&ConstraintModes>) -> SqlResult<()> {
+        let Some(statement) = syntax::parse("SET CONSTRAINTS ALL IMMEDIATE")?.pop() else {
+            return Ok(());
+        };
+        let prepared = Arc::new(Prepared {
+            statement,
+            parameters: Vec::new(),
+            columns: None,
+        });
+        let mut earlier = Effects::default();
+        for attempt in 0.. {
+            let start = self.statement_start().await?;
+            let frame = self.frame_after(&prepared, Vec::new(), earlier, attempt)?;
+            frame.run.fire_deferred(modes, &frame.env).await?;
+            self.lock_writes(&frame).await?;
+            if !self.restarts(start).await? {
+                break;
+            }
+            self.context.take_requests();
+            earlier = frame.run.take_effects();
+        }
+        self.apply_requested_settings()
+    }
+}

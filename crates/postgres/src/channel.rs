@@ -201,9 +201,15 @@ impl Channel {
 
     /// Sends the messages of the session that are not errors.
     pub(crate) fn send_notices(&mut self) {
+        self.follow_encoding();
         for notice in self.session.take_notices() {
             self.io.responses.notice(&notice);
         }
+    }
+
+    /// Takes the client's encoding from the session, where a statement may have changed it.
+    pub(crate) fn follow_encoding(&mut self) {
+        self.io.responses.charset = self.session.context().client_encoding;
     }
 
     /// Ends a statement.

@@ -2,6 +2,7 @@
 
 mod cursors;
 mod extended;
+mod notifications;
 mod simple;
 
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub(crate) struct Connection {
     is_ready: bool,
     /// Whether the client waits for the responses.
     is_due: bool,
+    /// Whether the session listened on a channel after its last command.
+    is_listening: bool,
     /// When `transaction_timeout` ends the connection, unless the transaction ends first.
     deadline: Option<Instant>,
 }
@@ -48,6 +51,7 @@ impl Connection {
             is_skipping: false,
             is_ready: false,
             is_due: false,
+            is_listening: false,
             deadline: None,
         }
     }
@@ -91,6 +95,7 @@ impl Connection {
     }
 
     async fn next(&mut self) -> Result<Request, Stop> {
+        self.channel.follow_encoding();
         let Channel { io, session, .. } = &mut self.channel;
         // Most messages arrive together with the one before them.
         if !self.is_due
@@ -105,13 +110,18 @@ impl Connection {
             (false, _) => 0,
         };
         let is_due = std::mem::take(&mut self.is_due);
+        let is_notified = self.is_listening && self.is_ready && !is_in_transaction;
+        let inbox = &session.context().objects.inbox;
         let next = async {
             if is_due {
                 io.flush().await?;
             } else {
                 io.flush_if_full().await?;
             }
-            io.request().await
+            match is_notified {
+                true => Box::pin(notifications::request(io, inbox)).await,
+                false => io.request().await,
+            }
         };
         match self.is_ready && !is_in_transaction {
             true => self.interrupts.between_transactions(timeout_ms, next).await,
@@ -216,6 +226,7 @@ impl Connection {
             }
         }
         self.end_portals();
+        self.send_notifications().await;
         self.ready();
     }
 

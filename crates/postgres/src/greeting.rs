@@ -179,6 +179,7 @@ pub(crate) async fn log_in(
         None => gate.open(&wish.user, address, &wish.database, &wish.settings),
     };
     let mut session = session.await.map_err(Stop::Fatal)?;
+    io.responses.charset = session.context().client_encoding;
     let own = session.take_settings();
     let is_own = |name: &str| own.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
     for (name, value) in SETTINGS.iter().filter(|(name, _)| !is_own(name)) {

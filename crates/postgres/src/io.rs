@@ -161,7 +161,7 @@ impl Io {
                 }
             }
         }
-        let request = request::next(&mut self.input).map_err(Stop::Fatal)?;
+        let request = request::next(&mut self.input, self.responses.charset).map_err(Stop::Fatal)?;
         if request.is_some()
             && let Long::Arriving(held) = std::mem::take(&mut self.long)
         {

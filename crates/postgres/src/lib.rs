@@ -16,7 +16,7 @@
 //! | `channel` | runs statements and carries rows and the data of COPY |
 //! | `interrupts` | cancelling, timeouts, the end of the server |
 //! | `io` | reads and writes the socket |
-//! | `values`, `encoding` | values and texts in the client's formats |
+//! | `values` | values and texts in the client's formats |
 //! | `wire` | the messages. Only this module uses the crate `pgwire` |
 //!
 //! Invariants: nothing here knows how a statement is executed, only the trait
@@ -26,7 +26,6 @@
 
 mod channel;
 mod connection;
-mod encoding;
 mod greeting;
 mod interrupts;
 mod io;

@@ -6,7 +6,6 @@ use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
-use crate::encoding::utf8;
 use crate::wire::request::Bind;
 use crate::wire::response::{Responses, put_null, put_value};
 use crate::wire::violation;
@@ -96,12 +95,16 @@ pub(crate) fn parameters(bind: &Bind, prepared: &Prepared, context: &Context) ->
 fn parameter(value: &Bytes, format: Format, oid: Oid, context: &Context) -> SqlResult<Datum> {
     // Types that users have made are known to the engine only.
     let is_made = oid.built_in().is_none() && oid.element().is_none();
+    let (charset, ty) = (context.client_encoding, Type::from(oid));
     match format {
-        _ if is_plain(oid) => utf8(value).map(Datum::text),
-        Format::Text if is_made => utf8(value).map(Datum::text),
+        _ if is_plain(oid) => Ok(Datum::text(&*charset.decode(value)?)),
+        Format::Text if is_made => Ok(Datum::text(&*charset.decode(value)?)),
+        Format::Binary if is_made && !charset.is_plain() && !value.is_ascii() => {
+            Err(charset.no_binary_form())
+        }
         Format::Binary if is_made => Ok(Datum::Bytea(value.to_vec().into())),
-        Format::Text => text::parse(utf8(value)?, Type::from(oid), context),
-        Format::Binary => binary::parse(value, Type::from(oid)),
+        Format::Text => text::parse(&charset.decode(value)?, ty, context),
+        Format::Binary => charset.read_binary(value, ty, context, |bytes| binary::parse(bytes, ty)),
     }
 }
 
@@ -156,20 +159,21 @@ impl RowWriter {
         context: &Context,
         out: &mut BytesMut,
     ) -> SqlResult<()> {
+        let charset = context.client_encoding;
         match (value, format) {
             (Datum::Null, _) => {
                 put_null(out);
                 Ok(())
             }
-            (Datum::Text(text), _) if is_plain(ty.oid) => put_value(out, text.as_bytes()),
+            (Datum::Text(text), _) if is_plain(ty.oid) => put_value(out, &charset.encode(text)?),
             (_, Format::Text) => {
                 self.text.clear();
                 text::write(value, ty, context, &mut self.text);
-                put_value(out, self.text.as_bytes())
+                put_value(out, &charset.encode(&self.text)?)
             }
             (_, Format::Binary) => {
                 self.binary.clear();
-                binary::write(value, ty, &mut self.binary)?;
+                charset.write_binary(value, ty, context, &mut self.binary)?;
                 put_value(out, &self.binary)
             }
         }

@@ -28,6 +28,7 @@ pub(crate) fn violation(message: impl Into<String>) -> SqlError {
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut, BytesMut};
+    use meridian_sql_types::charset::Charset;
     use proptest::collection::vec;
     use proptest::prelude::*;
     use ring::hmac;
@@ -49,9 +50,11 @@ mod tests {
             kind in prop::sample::select(b"QPBDECHSXFdcf".as_slice()),
             body in vec(prop_oneof![Just(0), Just(1), Just(255), any::<u8>()], 0..40),
         ) {
-            let mut input = frame(kind, &body);
-            prop_assert!(matches!(request::next(&mut input), Ok(Some(_))));
-            prop_assert!(input.is_empty());
+            for charset in [Charset::UTF8, Charset::named("SJIS").unwrap()] {
+                let mut input = frame(kind, &body);
+                prop_assert!(matches!(request::next(&mut input, charset), Ok(Some(_))));
+                prop_assert!(input.is_empty());
+            }
         }
 
         #[test]

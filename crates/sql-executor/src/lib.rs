@@ -17,6 +17,7 @@
 //! | `spill` | temporary files, for rows beyond `work_mem` |
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
+//! | `signals` | what LISTEN and NOTIFY will do at the commit |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
 //! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
 //! | `large`, `limits` | values that are stored beside their rows; how much may be written |
@@ -69,6 +70,7 @@ mod run;
 mod scan;
 mod sequence;
 mod set;
+mod signals;
 mod snapshot;
 mod sort;
 mod spill;
@@ -103,6 +105,7 @@ pub use meridian_sql_types::memory::Memory;
 pub use rows::{Entry, add_labels, entries, entry, rest_of_key, row_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
+pub use signals::{Signal, Signals};
 pub use spill::KeySet;
 pub use spill::{TempFile, TempFiles, TempSpace};
 pub use triggers::TriggerCall;

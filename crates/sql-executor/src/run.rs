@@ -78,6 +78,8 @@ pub struct TransactionScope {
     pub rechecks: Mutex<Checks>,
     /// Its updates that only add to a number.
     pub additions: Mutex<Vec<Addition>>,
+    /// Its LISTEN, UNLISTEN and NOTIFY.
+    pub signals: Mutex<crate::Signals>,
     /// What it has written, for the limits.
     pub written: Written,
     /// The file of checks, which may outlive their statements.
@@ -98,6 +100,7 @@ impl TransactionScope {
             held,
             rechecks: Mutex::default(),
             additions: Mutex::default(),
+            signals: Mutex::default(),
             written: Written::default(),
             spill: OnceLock::new(),
         }

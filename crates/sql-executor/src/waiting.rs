@@ -32,6 +32,7 @@ fn all() -> impl Iterator<Item = &'static WaitingFunction> {
         advisory::FUNCTIONS,
         access::FUNCTIONS,
         crate::triggers::FUNCTIONS,
+        crate::signals::FUNCTIONS,
         crate::locks::view::FUNCTIONS,
         crate::locks::exports::FUNCTIONS,
         FUNCTIONS,

@@ -1,13 +1,13 @@
-//! Functions of bytes: parts, text encodings, character sets and digests.
+//! Functions of bytes: parts, text encodings and digests.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
+use super::Function;
 use super::args::{bytea, check_bytes, int, text};
 use super::strings::{overlay_range, size, substring_range};
-use super::{Function, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -169,108 +169,6 @@ fn decode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Bytea(bytes.into()))
 }
 
-/// A character set that texts can be converted from and to.
-enum Charset {
-    Utf8,
-    Latin1,
-}
-
-/// Finds a character set by its name, of which only letters and digits count.
-fn charset(name: &str, role: &str) -> SqlResult<Charset> {
-    let plain: String = name
-        .chars()
-        .filter(char::is_ascii_alphanumeric)
-        .map(|character| character.to_ascii_lowercase())
-        .collect();
-    match plain.as_str() {
-        "utf8" | "unicode" | "sqlascii" => Ok(Charset::Utf8),
-        "latin1" | "iso88591" => Ok(Charset::Latin1),
-        _ => Err(invalid(format!("invalid {role} encoding name \"{name}\""))),
-    }
-}
-
-/// The bytes in the notation of errors about characters.
-fn listed(bytes: &[u8]) -> String {
-    let bytes: Vec<_> = bytes.iter().map(|byte| format!("0x{byte:02x}")).collect();
-    bytes.join(" ")
-}
-
-fn bad_bytes(charset: &str, bytes: &[u8]) -> SqlError {
-    SqlError::new(
-        state::CHARACTER_NOT_IN_REPERTOIRE,
-        format!(
-            "invalid byte sequence for encoding \"{charset}\": {}",
-            listed(bytes)
-        ),
-    )
-}
-
-/// Reads UTF-8, and refuses zero bytes, which texts cannot have.
-fn from_utf8(bytes: &[u8]) -> SqlResult<&str> {
-    let invalid = |from: usize, length: usize| {
-        let wrong = bytes.get(from..).unwrap_or_default();
-        bad_bytes("UTF8", wrong.get(..length).unwrap_or(wrong))
-    };
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let from = error.valid_up_to();
-        // PostgreSQL shows as many bytes as the first one announces.
-        let length = match bytes.get(from) {
-            Some(0xC0..=0xDF) => 2,
-            Some(0xE0..=0xEF) => 3,
-            Some(0xF0..=0xF7) => 4,
-            _ => 1,
-        };
-        invalid(from, length)
-    })?;
-    match text.find('\0') {
-        Some(at) => Err(invalid(at, 1)),
-        None => Ok(text),
-    }
-}
-
-fn convert_from(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let bytes = bytea(args, 0)?;
-    Ok(Datum::text(match charset(text(args, 1)?, "source")? {
-        Charset::Utf8 => from_utf8(bytes)?.to_owned(),
-        Charset::Latin1 if bytes.contains(&0) => return Err(bad_bytes("LATIN1", &[0])),
-        Charset::Latin1 => bytes.iter().copied().map(char::from).collect(),
-    }))
-}
-
-/// The number of characters that the bytes are in an encoding.
-fn encoded_length(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    size(
-        convert_from(context, args)?
-            .as_text()
-            .unwrap_or_default()
-            .chars()
-            .count(),
-    )
-}
-
-fn convert_to(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let value = text(args, 0)?;
-    let bytes = match charset(text(args, 1)?, "destination")? {
-        Charset::Utf8 => value.as_bytes().to_vec(),
-        Charset::Latin1 => value
-            .chars()
-            .map(|character| {
-                u8::try_from(u32::from(character)).map_err(|_| {
-                    SqlError::new(
-                        state::UNTRANSLATABLE_CHARACTER,
-                        format!(
-                            "character with byte sequence {} in encoding \"UTF8\" has no equivalent in \
-                             encoding \"LATIN1\"",
-                            listed(character.encode_utf8(&mut [0; 4]).as_bytes())
-                        ),
-                    )
-                })
-            })
-            .collect::<SqlResult<_>>()?,
-    };
-    Ok(Datum::Bytea(bytes.into()))
-}
-
 /// The index in the second argument, which must be below the limit.
 fn index(args: &[Datum], limit: usize) -> SqlResult<usize> {
     let index = int(args, 1)?;
@@ -402,10 +300,6 @@ pub const FUNCTIONS: &[Function] = &[
     }),
     Function::new("encode", &[BYTES, Oid::TEXT], Oid::TEXT, encode),
     Function::new("decode", &[Oid::TEXT, Oid::TEXT], BYTES, decode),
-    Function::new("length", &[BYTES, Oid::NAME], Oid::INT4, encoded_length).volatility(Volatility::Stable),
-    Function::new("convert_from", &[BYTES, Oid::NAME], Oid::TEXT, convert_from)
-        .volatility(Volatility::Stable),
-    Function::new("convert_to", &[Oid::TEXT, Oid::NAME], BYTES, convert_to).volatility(Volatility::Stable),
     Function::new("get_byte", BYTES_INT, Oid::INT4, get_byte),
     Function::new("set_byte", BYTES_INTS, BYTES, set_byte),
     Function::new("get_bit", &[BYTES, Oid::INT8], Oid::INT4, get_bit),

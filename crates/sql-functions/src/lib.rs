@@ -57,7 +57,8 @@ mod statistics;
 mod strings;
 mod unicode;
 
-pub mod datetime;
+pub mod conversions;
+mod datetime;
 pub mod json;
 
 #[cfg(test)]
@@ -311,6 +312,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         arrays::FUNCTIONS,
         array_search::FUNCTIONS,
         bytes::FUNCTIONS,
+        conversions::FUNCTIONS,
         hashes::FUNCTIONS,
         degrees::FUNCTIONS,
         number_format::FUNCTIONS,

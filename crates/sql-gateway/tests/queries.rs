@@ -122,7 +122,7 @@ impl TwoNodes {
         let first = words.first().copied().unwrap_or_default();
         self.is_in_transaction |= has(&["begin"]) || first == "start";
         self.has_state |=
-            has(&["temp", "temporary", "set_config"]) || first == "set" && !self.is_in_transaction;
+            has(&["temp", "temporary", "set_config", "listen"]) || first == "set" && !self.is_in_transaction;
         // Each node takes its own values of a sequence.
         let takes_values = has(&["insert", "default", "nextval", "currval", "lastval", "setval"]);
         let is_free = [

@@ -8,6 +8,7 @@
 //! | it is too large | has staged a [layer](crate::layer), and locks the fences of its tables |
 //! | one of its tables has a layer | waits for the fold |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
+//! | it is read-only, and sends notifications | |
 //! | it has a bulk load | sees that its [lease](crate::lease) still holds |
 //!
 //! A refusal that says nothing against the transaction is followed by another attempt. The others
@@ -202,6 +203,7 @@ impl<'a> Commit<'a> {
                 || state.seen.iter().any(|(layer, _)| self.footprint.meets(layer))
                 || state.committer.as_ref().is_some_and(is_elsewhere)
                 || self.workspace.begin.at.is_some()
+                || self.workspace.begin.read_only
                 || self.snapshot.is_suspended()
                 || self.is_old())
     }

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::tz::TimeZone;
 
+use crate::charset::Charset;
 use crate::memory::Budget;
 use crate::progress::Progress;
 use crate::random::Random;
@@ -70,6 +71,8 @@ pub struct Context {
     pub directory: SharedDirectory,
     /// The name of the database.
     pub database: String,
+    /// The setting client_encoding.
+    pub client_encoding: Charset,
     /// Whether bytea is written in the old escape format instead of hexadecimal.
     pub bytea_escape: bool,
     /// The setting extra_float_digits.
@@ -129,6 +132,7 @@ impl Default for Context {
             roles: Arc::default(),
             directory: SharedDirectory::default(),
             database: "meridian".to_owned(),
+            client_encoding: Charset::UTF8,
             bytea_escape: false,
             extra_float_digits: 1,
             temporary_schema: None,

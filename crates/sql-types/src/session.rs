@@ -1,5 +1,6 @@
 //! A client's session with the engine, as the protocol server sees it.
 
+mod inbox;
 mod objects;
 
 use std::any::Any;
@@ -10,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+pub use self::inbox::{INBOX_BYTES, Inbox, Notification};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, NamedStatement, SessionObjects};
 use crate::memory::Held;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -239,6 +241,12 @@ pub trait Session: Send {
     /// server then closes the connection with this error.
     fn revoked(&self) -> BoxFuture<'static, SqlError> {
         Box::pin(std::future::pending())
+    }
+
+    /// Fills the [`Inbox`] with the notifications that are committed by now. `None`: the session
+    /// listens on no channel.
+    fn receive_notifications(&self) -> Option<BoxFuture<'static, ()>> {
+        None
     }
 
     /// The state of the transaction.

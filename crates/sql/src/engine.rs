@@ -20,6 +20,7 @@
 //! | `contention` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
+//! | `notifications` | LISTEN and NOTIFY |
 //! | `limits` | the limits of Aurora DSQL, for tests |
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
@@ -55,6 +56,7 @@ mod lock_table;
 mod locks;
 mod maintenance;
 mod modes;
+mod notifications;
 mod plans;
 mod point_query;
 mod portal;
@@ -155,6 +157,8 @@ pub struct Engine {
     sessions: AtomicUsize,
     admission: admission::Admission,
     presence: presence::Presence,
+    queue: notifications::Queue,
+    hub: Arc<notifications::Hub>,
     /// The jobs that were running when they were last looked at.
     jobs: Mutex<BTreeMap<Oid, Job>>,
     /// The advisory locks of all sessions.
@@ -222,6 +226,8 @@ impl Engine {
                 database,
                 thresholds: options.transactions,
             }),
+            queue: notifications::Queue::default(),
+            hub: notifications::Hub::new(store.clone()),
             removals,
             store,
             clock,

@@ -104,6 +104,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         procedures::FUNCTIONS,
         roles::FUNCTIONS,
         sequences::FUNCTIONS,
+        session::FUNCTIONS,
         statistics::FUNCTIONS,
         triggers::FUNCTIONS,
         types::FUNCTIONS,

@@ -62,6 +62,7 @@ impl Connection {
             }
         }
         self.end_portals();
+        self.send_notifications().await;
         self.ready();
         Ok(())
     }

@@ -1,13 +1,13 @@
 //! What a client sends once it has a session.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+use meridian_sql_types::charset::{Charset, utf8};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::error::PgWireError;
 use pgwire::messages::PgWireFrontendMessage as Message;
 use pgwire::messages::extendedquery::{TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT};
 
 use super::{context, violation};
-use crate::encoding::utf8;
 
 /// As in PostgreSQL: one gigabyte.
 const MAX_LENGTH: usize = 0x3fff_ffff;
@@ -95,7 +95,7 @@ pub(crate) enum Target {
 }
 
 /// Takes the next message from the input if it is complete. Fails if nothing after it can be read.
-pub(crate) fn next(input: &mut BytesMut) -> SqlResult<Option<Request>> {
+pub(crate) fn next(input: &mut BytesMut, charset: Charset) -> SqlResult<Option<Request>> {
     let Some(&[kind, a, b, c, d]) = input.first_chunk::<HEADER>() else {
         return Ok(None);
     };
@@ -105,7 +105,7 @@ pub(crate) fn next(input: &mut BytesMut) -> SqlResult<Option<Request>> {
     let Some(frame) = frame(input, [a, b, c, d], MAX_LENGTH)? else {
         return Ok(None);
     };
-    Ok(Some(decode(kind, frame).unwrap_or_else(|error| {
+    Ok(Some(decode(kind, frame, charset).unwrap_or_else(|error| {
         Request::Malformed {
             error,
             is_extended: EXTENDED.contains(&kind),
@@ -163,11 +163,14 @@ fn frame(input: &mut BytesMut, length: [u8; 4], limit: usize) -> SqlResult<Optio
     Ok((input.len() > length).then(|| input.split_to(length + 1)))
 }
 
-fn decode(kind: u8, mut frame: BytesMut) -> SqlResult<Request> {
+fn decode(kind: u8, mut frame: BytesMut, charset: Charset) -> SqlResult<Request> {
     if kind == FUNCTION_CALL {
         return Ok(Request::FunctionCall);
     }
-    check_text(kind, frame.get(HEADER..).unwrap_or_default())?;
+    match charset.is_plain() {
+        true => check_text(kind, frame.get(HEADER..).unwrap_or_default())?,
+        false => convert_text(kind, &mut frame, charset)?,
+    }
     let message = Message::decode(&mut frame, &context()).map_err(|error| match error {
         PgWireError::MessageTooLarge(..) => violation("invalid message length"),
         _ => violation("insufficient data left in message"),
@@ -232,9 +235,37 @@ fn check_text(kind: u8, body: &[u8]) -> SqlResult<()> {
     Ok(())
 }
 
+/// Converts the strings with which a message begins to UTF-8.
+fn convert_text(kind: u8, frame: &mut BytesMut, charset: Charset) -> SqlResult<()> {
+    let strings = match kind {
+        // The letter before the name in Describe and Close is the same in all encodings.
+        b'Q' | b'D' | b'C' | b'E' | b'f' => 1,
+        b'P' | b'B' => 2,
+        _ => return Ok(()),
+    };
+    let body = frame.split_off(HEADER);
+    let mut converted = Vec::with_capacity(body.len());
+    for (position, part) in body.splitn(strings + 1, |byte| *byte == 0).enumerate() {
+        converted.extend((position > 0).then_some(0));
+        match position < strings {
+            true => converted.extend_from_slice(charset.decode(part)?.as_bytes()),
+            false => converted.extend_from_slice(part),
+        }
+    }
+    let length = i32::try_from(converted.len() + 4).map_err(|_| violation("invalid message length"))?;
+    frame.truncate(1);
+    frame.put_i32(length);
+    frame.put_slice(&converted);
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn next(input: &mut BytesMut) -> SqlResult<Option<Request>> {
+        super::next(input, Charset::UTF8)
+    }
 
     #[test]
     fn messages_are_read_one_by_one() {

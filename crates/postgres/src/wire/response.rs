@@ -1,16 +1,17 @@
 //! What the server sends.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use meridian_sql_types::charset::{Charset, utf8};
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{CopyFormat, Notice, ResultColumn, TransactionStatus};
+use meridian_sql_types::session::{CopyFormat, Notice, Notification, ResultColumn, TransactionStatus};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyInResponse, CopyOutResponse};
 use pgwire::messages::data::{DataRow, FieldDescription, NoData, ParameterDescription, RowDescription};
 use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete, PortalSuspended};
 use pgwire::messages::response::{
-    CommandComplete, EmptyQueryResponse, ErrorResponse, NoticeResponse, ReadyForQuery, SslResponse,
-    TransactionStatus as Status,
+    CommandComplete, EmptyQueryResponse, ErrorResponse, NoticeResponse, NotificationResponse, ReadyForQuery,
+    SslResponse, TransactionStatus as Status,
 };
 use pgwire::messages::startup::{
     Authentication, BackendKeyData, NegotiateProtocolVersion, ParameterStatus, SecretKey, Startup,
@@ -20,11 +21,15 @@ use crate::values::Format;
 
 /// Beyond this size, buffers are given back after a large message.
 const KEPT_BYTES: usize = 1 << 20;
+/// What follows the name of a column in its description.
+const FIELD_BYTES: usize = 18;
 
 /// Messages that the socket has not taken yet.
 #[derive(Default)]
 pub(crate) struct Responses {
     pub(crate) bytes: BytesMut,
+    /// The encoding of the client, for both directions.
+    pub(crate) charset: Charset,
     row: DataRow,
     /// The settings as the client knows them.
     reported: Vec<(String, String)>,
@@ -46,6 +51,46 @@ impl Responses {
     /// Adds a message that is short by its nature.
     fn put_short(&mut self, message: &impl Message) {
         if let Err(error) = self.put(message) {
+            tracing::warn!(%error, "a message to a client was left out");
+        }
+    }
+
+    /// Adds a message with strings, in the client's encoding. Its body has `before` other bytes,
+    /// and `after` ones after each string. A character without an equivalent is sent as `?`, and
+    /// its error is returned in `Ok`.
+    fn put_texts(
+        &mut self,
+        message: &impl Message,
+        before: usize,
+        after: usize,
+    ) -> SqlResult<Option<SqlError>> {
+        let start = self.bytes.len();
+        self.put(message)?;
+        if self.charset.is_plain() {
+            return Ok(None);
+        }
+        // The type stays, and the length is computed anew.
+        let written = self.bytes.split_off(start + 1);
+        let (head, mut rest) = written.split_at_checked(4 + before).unwrap_or_default();
+        let (mut body, mut lost) = (head.get(4..).unwrap_or_default().to_vec(), None);
+        while let Some(end) = rest.iter().position(|byte| *byte == 0) {
+            let (text, others) = rest.split_at(end);
+            let text = utf8(text).unwrap_or_default();
+            lost = lost.or(self.charset.encode(text).err());
+            body.extend(self.charset.encode_lossy(text));
+            let (others, next) = others.split_at((1 + after).min(others.len()));
+            body.extend_from_slice(others);
+            rest = next;
+        }
+        self.bytes
+            .put_i32(i32::try_from(body.len() + 4).unwrap_or(i32::MAX));
+        self.bytes.put_slice(&body);
+        Ok(lost)
+    }
+
+    /// Adds a message that has only strings, and that must not fail.
+    fn put_strings(&mut self, message: &impl Message) {
+        if let Err(error) = self.put_texts(message, 0, 0) {
             tracing::warn!(%error, "a message to a client was left out");
         }
     }
@@ -98,7 +143,7 @@ impl Responses {
             Some((_, known)) => known.clone_from(&value),
             None => self.reported.push((name.clone(), value.clone())),
         }
-        self.put_short(&ParameterStatus::new(name, value));
+        self.put_strings(&ParameterStatus::new(name, value));
     }
 
     /// The next command can come.
@@ -148,9 +193,11 @@ impl Responses {
                 formats.get(index).copied().unwrap_or_default().code(),
             )
         };
-        self.put(&RowDescription::new(
-            columns.iter().enumerate().map(field).collect(),
-        ))
+        let description = RowDescription::new(columns.iter().enumerate().map(field).collect());
+        let start = self.bytes.len();
+        let lost = self.put_texts(&description, 2, FIELD_BYTES)?;
+        lost.map_or(Ok(()), Err)
+            .inspect_err(|_| self.bytes.truncate(start))
     }
 
     /// A row. `write` appends its values, each after its length.
@@ -206,11 +253,27 @@ impl Responses {
 
     /// An error. `severity` is ERROR, or FATAL if the connection ends.
     pub(crate) fn error(&mut self, severity: &str, error: &SqlError) {
-        self.put_short(&ErrorResponse::new(fields(severity, error)));
+        self.put_strings(&ErrorResponse::new(fields(severity, error)));
     }
 
     pub(crate) fn notice(&mut self, notice: &Notice) {
-        self.put_short(&NoticeResponse::new(fields(notice.severity, &notice.error)));
+        self.put_strings(&NoticeResponse::new(fields(notice.severity, &notice.error)));
+    }
+
+    /// A notification, and a warning if the client's encoding lacks some of its characters.
+    pub(crate) fn notification(&mut self, notification: &Notification) {
+        let Notification {
+            pid,
+            channel,
+            payload,
+        } = notification.clone();
+        let sent = self.put_texts(&NotificationResponse::new(pid, channel, payload), 4, 0);
+        if let Ok(Some(error)) | Err(error) = sent {
+            self.notice(&Notice {
+                severity: "WARNING",
+                error,
+            });
+        }
     }
 
     /// Gives memory back after a large result.

@@ -13,7 +13,7 @@
 //! messages there, and record their responses with `blocks::record_utility`.
 
 mod scripts;
-mod wire;
+pub mod wire;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -31,6 +31,8 @@
 //! PREFIX 'l' 3 process                    the progress of its long statements
 //! PREFIX 'l' 4 schema                     changes while the session with this temporary schema lives
 //! PREFIX 'l' 5 identifier modes           never written: locked while a snapshot is exported
+//! PREFIX 'l' 6                            the snapshot up to which notifications are deleted
+//! PREFIX 'l' 6 lane number                notifications of one transaction
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
@@ -284,6 +286,12 @@ pub fn heartbeat(schema: Oid) -> Bytes {
 /// The beginning of the key that the exporter of a snapshot locks.
 pub fn exported_snapshot(identifier: &str) -> Vec<u8> {
     [PREFIX, b"l\x05", identifier.as_bytes()].concat()
+}
+
+/// The first key of the queue of notifications, with which the others begin.
+pub fn notifications() -> Bytes {
+    const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 6];
+    Bytes::from_static(KEY)
 }
 
 /// Whether the key belongs to an advisory lock.

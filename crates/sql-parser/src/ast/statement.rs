@@ -45,6 +45,11 @@ pub enum Statement {
     Cluster(Box<Cluster>),
     Checkpoint,
     Call(Box<Call>),
+    Listen(Ident),
+    Notify {
+        channel: Ident,
+        payload: Option<String>,
+    },
     /// There is no channel for `*`.
     Unlisten(Option<Ident>),
     Unsupported(Box<Unsupported>),
@@ -103,7 +108,7 @@ pub enum Ddl {
 /// running it does.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Unsupported {
-    /// The command tag, which names the feature: `LISTEN`, `CREATE FUNCTION`. Statements
+    /// The command tag, which names the feature: `LOAD`, `CREATE FUNCTION`. Statements
     /// about roles, users and groups have `CREATE`, `ALTER`, `DROP`, `GRANT` or `REVOKE ROLE`.
     pub tag: String,
     /// The object that it is about.

@@ -50,6 +50,15 @@ impl Parser<'_> {
                 let name = self.function_name()?;
                 self.call(name).map(Statement::Call)
             }
+            "listen" => self
+                .expect("listen")
+                .and_then(|()| self.name())
+                .map(Statement::Listen),
+            "notify" => {
+                self.advance();
+                let (channel, payload) = (self.name()?, self.after(",", Self::string)?);
+                Ok(Statement::Notify { channel, payload })
+            }
             "unlisten" if self.eat_phrase("unlisten *") => Ok(Statement::Unlisten(None)),
             "unlisten" => self.after("unlisten", Self::name).map(Statement::Unlisten),
             _ => self.unsupported_statement(),

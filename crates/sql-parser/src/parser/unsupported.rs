@@ -103,21 +103,12 @@ impl Parser<'_> {
             self.choice(&[("with data", true), ("with no data", false)]);
             return Ok(about("REFRESH MATERIALIZED VIEW", "materialized view", name));
         }
-        let verbs = [
-            "listen",
-            "notify",
-            "load",
-            "do",
-            "security label",
-            "import foreign schema",
-        ];
+        let verbs = ["load", "do", "security label", "import foreign schema"];
         let verb = verbs
             .into_iter()
             .find(|verb| self.eat_phrase(verb))
             .ok_or_else(|| self.unexpected())?;
         match verb {
-            "listen" => drop(self.name()?),
-            "notify" => drop((self.name()?, self.after(",", Self::string)?)),
             "load" => drop(self.string()?),
             "do" => {
                 self.after("language", Self::word_or_string)?;

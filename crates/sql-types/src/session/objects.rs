@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{Prepared, Statement};
+use super::{Inbox, Prepared, Statement};
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
@@ -43,6 +43,8 @@ pub struct CursorDeclaration {
 pub struct SessionObjects {
     statements: Mutex<BTreeMap<String, NamedStatement>>,
     cursors: Mutex<BTreeMap<String, CursorDeclaration>>,
+    /// For LISTEN.
+    pub inbox: Inbox,
 }
 
 /// Keeps the name of a cursor in use until it is dropped.

@@ -3,6 +3,7 @@
 use jiff::tz::TimeZone;
 
 use super::definition::{List, Setting, ValueType};
+use crate::charset::Charset;
 use crate::error::state;
 use crate::types::datetime::style::IntervalStyle;
 use crate::types::datetime::zone;
@@ -10,22 +11,6 @@ use crate::{Context, SqlError, SqlResult};
 
 /// The longest name, in bytes.
 const MAX_NAME: usize = 63;
-/// How the names of PostgreSQL's other encodings begin.
-const ENCODINGS: [&str; 13] = [
-    "BIG5",
-    "EUC",
-    "GB18030",
-    "GBK",
-    "ISO8859",
-    "JOHAB",
-    "KOI8",
-    "LATIN",
-    "MULEINTERNAL",
-    "SHIFTJIS",
-    "SJIS",
-    "UHC",
-    "WIN",
-];
 
 /// Checks a value that suits the type of its setting, and returns its canonical form.
 pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> SqlResult<String> {
@@ -74,6 +59,7 @@ pub(super) fn apply(context: &mut Context, name: &str, value: &str) -> SqlResult
     match name {
         "array_nulls" => context.array_nulls = value == "on",
         "bytea_output" => context.bytea_escape = value == "escape",
+        "client_encoding" => context.client_encoding = Charset::named(value).unwrap_or_default(),
         "datestyle" => context.date_style = context.date_style.changed(value)?,
         "extra_float_digits" => context.extra_float_digits = value.parse().unwrap_or(1),
         "intervalstyle" => context.interval_style = IntervalStyle::named(value).unwrap_or_default(),
@@ -85,17 +71,8 @@ pub(super) fn apply(context: &mut Context, name: &str, value: &str) -> SqlResult
 }
 
 fn client_encoding(setting: &Setting, value: &str) -> SqlResult<String> {
-    let plain: String = value.chars().filter(char::is_ascii_alphanumeric).collect();
-    let plain = plain.to_uppercase();
-    // SQL_ASCII asks for no conversion, so such a client gets UTF-8 too.
-    if ["UTF8", "UNICODE", "SQLASCII"].contains(&plain.as_str()) {
-        return Ok("UTF8".to_owned());
-    }
-    let error = match ENCODINGS.iter().any(|known| plain.starts_with(known)) {
-        true => SqlError::unsupported(format!("the client encoding {value}")),
-        false => setting.invalid(value),
-    };
-    Err(error.hint("Texts are always in UTF-8."))
+    let charset = Charset::named(value).ok_or_else(|| setting.invalid(value))?;
+    Ok(charset.supported()?.name().to_owned())
 }
 
 /// Whether a text has the form of a locale's name. No list of the machine is read, so that all

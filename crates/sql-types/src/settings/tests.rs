@@ -38,7 +38,7 @@ fn values_that_would_be_ignored_are_refused() {
     };
     assert_eq!(code("log_statement", "none"), None);
     assert_eq!(code("log_statement", "all"), Some("0A000"));
-    assert_eq!(code("client_encoding", "LATIN1"), Some("0A000"));
+    assert_eq!(code("client_encoding", "JOHAB"), Some("0A000"));
     assert_eq!(code("shared_buffers", "1GB"), Some("55P02"));
 }
 

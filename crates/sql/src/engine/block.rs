@@ -46,6 +46,7 @@ pub(super) struct Mark {
     deferred: usize,
     rechecks: usize,
     written: [u64; 2],
+    signals: usize,
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
     samples: super::statistics::OwnSamples,
@@ -61,6 +62,7 @@ impl TransactionState {
             deferred: lock(&self.scope.deferred).len(),
             rechecks: lock(&self.scope.rechecks).len(),
             written: self.scope.written.mark(),
+            signals: lock(&self.scope.signals).mark(),
             dropped_on_commit: self.dropped_on_commit.len(),
             samples: self.statistics.own_samples(),
         })
@@ -88,6 +90,7 @@ impl TransactionState {
         lock(&self.scope.deferred).truncate(mark.deferred);
         lock(&self.scope.rechecks).truncate(mark.rechecks);
         self.scope.written.return_to(mark.written);
+        lock(&self.scope.signals).truncate(mark.signals);
         // Their checks may be undone, so the next statement adds them again.
         lock(&self.scope.kept_tables).clear();
         lock(&self.scope.additions).clear();

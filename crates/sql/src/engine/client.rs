@@ -24,6 +24,7 @@ use super::contention::Lost;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
 use super::limits;
+use super::notifications::{Listener, is_signal};
 use super::plans::CachedPlan;
 use super::portal::OpenPortal;
 use super::replay::Step;
@@ -46,7 +47,7 @@ pub struct EngineSession {
     /// The settings that the client knows.
     pub(super) reported: Option<Settings>,
     pub(super) open: Option<TransactionState>,
-    /// LOCK TABLE statements of a transaction that begins again with other modes.
+    /// LOCK TABLE, LISTEN and NOTIFY of a transaction that begins again with other modes.
     pub(super) pending_locks: Vec<Step>,
     /// The locks of a transaction that has yet to begin.
     pub(super) held: Option<Arc<HeldLocks>>,
@@ -88,6 +89,7 @@ pub struct EngineSession {
     /// The indexes that the running statement builds.
     pub(super) building: Vec<Oid>,
     pub(super) locks: Arc<SessionLocks>,
+    pub(super) listener: Option<Listener>,
     pub(super) plans: HashMap<usize, CachedPlan>,
     /// The next statement is the only one of its transaction.
     pub(super) is_alone: bool,
@@ -139,6 +141,7 @@ impl EngineSession {
             is_committing: Arc::default(),
             is_ending: false,
             building: Vec::new(),
+            listener: None,
             plans: HashMap::new(),
             is_alone: false,
             is_autocommit: false,
@@ -216,6 +219,7 @@ impl EngineSession {
         for step in std::mem::take(&mut self.pending_locks) {
             let frame = self.engine.frame_of(&step, &open, &self.sequences);
             Box::pin(open.lock_tables(&frame)).await?;
+            frame.own_signal()?;
             open.steps.push(step);
         }
         self.open = Some(open);
@@ -316,6 +320,7 @@ impl EngineSession {
     fn become_idle(&mut self) {
         self.context.take_requests();
         self.pending_locks.clear();
+        self.settle_listening();
         self.held = None;
         (self.is_autocommit, self.is_ending) = (false, false);
         self.reset_modes();
@@ -349,6 +354,9 @@ impl EngineSession {
     /// Does what must precede the first attempt to commit.
     pub(super) async fn before_commit(&mut self) -> SqlResult<()> {
         self.check_age()?;
+        if self.open.is_none() && self.pending_locks.iter().any(is_signal) {
+            self.transaction().await?;
+        }
         // Rows that were not read to their end cannot be compared later.
         let has_unread = self.portals.values().any(|portal| portal.step.is_some());
         self.portals.clear();
@@ -511,6 +519,10 @@ impl Session for EngineSession {
     fn revoked(&self) -> BoxFuture<'static, SqlError> {
         let login = self.login.clone();
         login.map_or_else(|| std::future::pending().boxed(), Login::revoked)
+    }
+
+    fn receive_notifications(&self) -> Option<BoxFuture<'static, ()>> {
+        self.listener.as_ref().map(Listener::receive)
     }
 
     fn status(&self) -> TransactionStatus {

@@ -20,6 +20,7 @@ use meridian_types::LockWait;
 use super::client::EngineSession;
 use super::conflict::explained;
 use super::contention::{Conflict, Contender};
+use super::notifications::{Lane, Listener};
 use super::transaction::TransactionState;
 use super::{Engine, lock};
 
@@ -213,13 +214,19 @@ impl EngineSession {
             lock_timeout_ms: waiting.timeout_ms,
             is_committing: Some(self.is_committing.clone()),
         });
-        self.engine
+        let lane = self
+            .engine
             .prepare_commit(open, &self.context, &self.sequences, is_block)
             .await?;
+        let new = || Listener::new(self.engine.hub.clone(), &self.context);
+        open.prepare_listening(&mut self.listener, new).await?;
         let committed = super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await;
         match committed {
-            Ok(()) => {}
-            Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(Some(error)),
+            Ok(()) => self.engine.queue.release(lane),
+            Err(error) if error.code == state::SERIALIZATION_FAILURE => {
+                self.engine.queue.release(lane);
+                return Ok(Some(error));
+            }
             Err(error) => {
                 // It may be committed, so it must not be rolled back.
                 if let Some(open) = self.open.take() {
@@ -229,6 +236,7 @@ impl EngineSession {
             }
         }
         if let Some(open) = self.open.take() {
+            self.commit_listening(&open);
             open.release_locks().await;
             let has_samples = open.statistics.count_committed(&open.scope);
             if has_samples {
@@ -273,14 +281,14 @@ impl Engine {
         Ok(false)
     }
 
-    /// The checks and writes that come last in a transaction.
+    /// The last checks and writes of a transaction. Returns the lane of its notifications.
     async fn prepare_commit(
         &self,
         open: &TransactionState,
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
         is_block: bool,
-    ) -> SqlResult<()> {
+    ) -> SqlResult<Option<Lane>> {
         self.check_deferred(open, None, context, sequences).await?;
         if context.temporary_schema.is_some() {
             Box::pin(open.delete_rows_on_commit()).await?;
@@ -292,8 +300,9 @@ impl Engine {
         }
         let pending = &open.scope.pending_sequences;
         pending.publish(&*open.txn, &open.before, &open.catalog).await?;
+        let lane = self.write_notifications(open).await?;
         if open.workspace.write_totals().0 == 0 {
-            return Ok(());
+            return Ok(None);
         }
         open.locks.check(&*open.txn, &open.locked).await?;
         if let Some(validation) = open.txn.validation() {
@@ -307,7 +316,7 @@ impl Engine {
                 ..open.scope.held.commit_options()
             });
         }
-        Ok(())
+        Ok(lane)
     }
 
     /// Lets the whole process use the catalog that a transaction has committed.

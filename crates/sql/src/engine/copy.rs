@@ -1,6 +1,5 @@
 //! COPY.
 
-mod charset;
 mod fields;
 mod format;
 mod input;
@@ -232,6 +231,7 @@ impl EngineSession {
         let format = Format::new(
             options,
             true,
+            self.context.client_encoding,
             &Columns {
                 copied: &names,
                 known,
@@ -284,6 +284,7 @@ impl EngineSession {
         let format = Format::new(
             options,
             false,
+            self.context.client_encoding,
             &Columns {
                 copied: &names,
                 known: &column_names(&table),
@@ -312,6 +313,7 @@ impl EngineSession {
             names,
             table: name.name.clone(),
             buffer: Vec::new(),
+            undecoded: Vec::new(),
             lines: Lines::default(),
             rows: Vec::new(),
             bytes: 0,

@@ -30,7 +30,7 @@ impl Engine {
             for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
                 result = result.and(self.collect_marked(marks).await);
             }
-            result
+            result.and(self.queue.trim(&*self.store, (self.clock)()).await)
         })
     }
 

@@ -120,6 +120,7 @@ fn check(tree: &Tree) -> SqlResult<()> {
             Transaction::Savepoint(_) | Transaction::Release(_) | Transaction::RollbackTo(_),
         ) => Err(refused("savepoints")),
         Tree::Transaction(Transaction::Begin { modes, .. }) => modes.iter().try_for_each(check_mode),
+        Tree::Listen(_) | Tree::Notify { .. } => Err(refused("LISTEN and NOTIFY")),
         Tree::Vacuum(vacuum) if vacuum.is_vacuum => Err(refused("VACUUM")),
         Tree::Set {
             setting: ast::Setting::Transaction(_) | ast::Setting::SessionCharacteristics(_),

@@ -12,6 +12,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::lock_table::lock_of;
+use super::notifications::is_signal;
 
 const LEVEL_AFTER_QUERY: &str = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
 
@@ -131,7 +132,11 @@ impl EngineSession {
         if let Some(open) = &self.open
             && (open.begin.serializable != begin.serializable || open.begin.read_only && !begin.read_only)
         {
-            if !open.steps.iter().all(|step| lock_of(step).is_some()) {
+            if !open
+                .steps
+                .iter()
+                .all(|step| lock_of(step).is_some() || is_signal(step))
+            {
                 return too_late(LEVEL_AFTER_QUERY);
             }
             // Nothing was read yet, so the transaction can begin again.
@@ -200,7 +205,9 @@ pub(super) fn takes_snapshot(tree: &Tree) -> bool {
             | Tree::Show(_)
             | Tree::SetConstraints { .. }
             | Tree::Fetch { .. }
+            | Tree::Listen(_)
             | Tree::Unlisten(_)
+            | Tree::Notify { .. }
             | Tree::Checkpoint
     )
 }

@@ -173,6 +173,9 @@ impl Engine {
         if lock_table::lock_of(step).is_some() {
             return open.lock_tables(&frame).await.map(|()| step.checksum);
         }
+        if super::notifications::is_signal(step) {
+            return frame.own_signal().map(|_| step.checksum);
+        }
         let Some(body) = step.body() else {
             let recorded = open.changes.len();
             let done = open.change_catalog(&frame, false).await?;

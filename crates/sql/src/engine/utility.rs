@@ -72,8 +72,9 @@ impl EngineSession {
             Tree::Cluster(cluster) => Box::pin(self.cluster(prepared, cluster)).await?,
             Tree::Checkpoint => self.checkpoint()?,
             Tree::Call(call) => Box::pin(self.call(prepared, call, params)).await?,
-            // LISTEN is refused, so the session listens to no channel.
-            Tree::Unlisten(_) => "UNLISTEN",
+            Tree::Listen(_) | Tree::Unlisten(_) | Tree::Notify { .. } => {
+                Box::pin(self.signal(prepared)).await?
+            }
             Tree::Unsupported(unsupported) => return self.unsupported(unsupported),
         };
         Ok(Execution::Done(tag.to_owned()))
@@ -149,6 +150,7 @@ impl EngineSession {
             self.reset(None)?;
             self.reset(Some("role"))?;
             self.deallocate(None)?;
+            self.listener = None;
             self.locks.release_all().await?;
         }
         if matches!(what, All | Plans) {

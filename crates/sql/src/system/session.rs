@@ -1,11 +1,28 @@
 //! The views of a session's own state.
 
 use meridian_sql_ir::catalog::PG_CATALOG;
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
-use meridian_sql_types::Datum;
 use meridian_sql_types::settings::{Access, SETTINGS, Setting, Source, ValueType};
+use meridian_sql_types::{Datum, Oid};
 
 use super::declare::{NULL, relation};
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog_set(
+        "pg_listening_channels",
+        &[],
+        &[("pg_listening_channels", Oid::TEXT)],
+        |env, _| {
+            let channels = env.context.objects.inbox.channels().into_iter();
+            Ok(Box::new(channels.map(|channel| Ok(vec![Datum::text(channel)]))))
+        },
+    ),
+    Descriptor::catalog("pg_notification_queue_usage", &[], Oid::FLOAT8, |env, _| {
+        Ok(Datum::Float8(env.context.objects.inbox.usage()))
+    })
+    .volatile(),
+];
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {

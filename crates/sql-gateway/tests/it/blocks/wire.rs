@@ -43,15 +43,32 @@ impl Wire {
         self.exchange(&out, message.split("; ").count()).await
     }
 
+    /// Sends these bytes, and returns the types and bodies of the responses before ReadyForQuery.
+    pub async fn responses(&mut self, out: &[u8]) -> Vec<(u8, Vec<u8>)> {
+        self.0.write_all(out).await.unwrap();
+        let mut responses = Vec::new();
+        loop {
+            match self.response().await {
+                (b'Z', _) => return responses,
+                response => responses.push(response),
+            }
+        }
+    }
+
+    async fn response(&mut self) -> (u8, Vec<u8>) {
+        let kind = self.0.read_u8().await.unwrap();
+        let length = self.0.read_u32().await.unwrap();
+        let mut body = vec![0; usize::try_from(length).unwrap() - 4];
+        self.0.read_exact(&mut body).await.unwrap();
+        (kind, body)
+    }
+
     async fn exchange(&mut self, out: &[u8], statements: usize) -> String {
         self.0.write_all(out).await.unwrap();
         let mut shown: Vec<String> = Vec::new();
         let mut tags = Vec::new();
         loop {
-            let kind = self.0.read_u8().await.unwrap();
-            let length = self.0.read_u32().await.unwrap();
-            let mut body = vec![0; usize::try_from(length).unwrap() - 4];
-            self.0.read_exact(&mut body).await.unwrap();
+            let (kind, body) = self.response().await;
             let text = String::from_utf8_lossy(&body);
             let field = |name: char| {
                 text.split('\0')

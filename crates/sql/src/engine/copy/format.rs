@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use meridian_sql_parser::ast::{Parameter, Value};
+use meridian_sql_types::charset::Charset;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
-
-use super::charset::Charset;
 
 /// The beginning of the binary format.
 pub(super) const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
@@ -35,7 +34,7 @@ pub(super) struct Format {
     pub(super) header: Header,
     pub(super) quote: u8,
     pub(super) escape: u8,
-    pub(super) charset: Option<Charset>,
+    pub(super) charset: Charset,
     /// The positions of the columns with FORCE_QUOTE, FORCE_NOT_NULL and FORCE_NULL.
     pub(super) force_quote: Vec<usize>,
     pub(super) force_not_null: Vec<usize>,
@@ -162,7 +161,12 @@ impl<'a> Options<'a> {
 }
 
 impl Format {
-    pub(super) fn new(given: &[Parameter], to: bool, columns: &Columns<'_>) -> SqlResult<Self> {
+    pub(super) fn new(
+        given: &[Parameter],
+        to: bool,
+        client_encoding: Charset,
+        columns: &Columns<'_>,
+    ) -> SqlResult<Self> {
         let options = Options::new(given)?;
         let kind = match options.text("format")?.as_deref() {
             None | Some("text") => FormatKind::Text,
@@ -177,11 +181,13 @@ impl Format {
             (b'\t', "\\N")
         };
         let quote = options.byte("quote")?.unwrap_or(b'"');
-        let charset = options
-            .text("encoding")?
-            .as_deref()
-            .map(Charset::named)
-            .transpose()?;
+        let named = |name: String| {
+            let what = "argument to option \"encoding\" must be a valid encoding name";
+            Charset::named(&name)
+                .ok_or_else(|| invalid(what.to_owned()))?
+                .supported()
+        };
+        let charset = options.text("encoding")?.map(named).transpose()?;
         let format = Self {
             kind,
             delimiter: options.byte("delimiter")?.unwrap_or(delimiter),
@@ -190,7 +196,10 @@ impl Format {
             header: options.header(to)?,
             quote,
             escape: options.byte("escape")?.unwrap_or(quote),
-            charset: charset.flatten().filter(|_| kind != FormatKind::Binary),
+            // The texts in binary values are always in the client's encoding.
+            charset: charset
+                .filter(|_| kind != FormatKind::Binary)
+                .unwrap_or(client_encoding),
             force_quote: options.positions("force_quote", columns)?,
             force_not_null: options.positions("force_not_null", columns)?,
             force_null: options.positions("force_null", columns)?,

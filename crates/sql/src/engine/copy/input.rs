@@ -44,6 +44,8 @@ pub(in crate::engine) struct CopyIn {
     pub(super) table: String,
     /// Data that is not a whole row yet.
     pub(super) buffer: Vec<u8>,
+    /// The bytes of a character that is not whole yet.
+    pub(super) undecoded: Vec<u8>,
     pub(super) lines: Lines,
     /// The rows that are not written yet, and the size of their data.
     pub(super) rows: Vec<Row>,
@@ -102,10 +104,21 @@ impl CopyIn {
     /// Takes the next data, and reads the rows that are whole with it.
     pub(super) fn read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
-        match &self.format.charset {
-            _ if self.has_ended && self.format.kind != FormatKind::Binary => return Ok(()),
-            Some(charset) => buffer.extend_from_slice(&charset.decode(data)?),
-            None => buffer.extend_from_slice(data),
+        let charset = self.format.charset;
+        match self.format.kind {
+            FormatKind::Binary => buffer.extend_from_slice(data),
+            _ if self.has_ended => return Ok(()),
+            _ if charset.is_plain() => buffer.extend_from_slice(data),
+            // First, because the second byte of a character may look like a backslash.
+            _ => {
+                self.undecoded.extend_from_slice(data);
+                let whole = match is_last {
+                    true => self.undecoded.len(),
+                    false => charset.whole_length(&self.undecoded),
+                };
+                let whole = self.undecoded.drain(..whole);
+                buffer.extend_from_slice(charset.decode(whole.as_slice())?.as_bytes());
+            }
         }
         let used = match self.format.kind {
             FormatKind::Binary => self.read_binary(&buffer, is_last)?,
@@ -332,7 +345,12 @@ impl CopyIn {
             fields.push(Some(bytes));
         }
         let value = |(field, ty): (Option<&[u8]>, &Type)| match field {
-            Some(bytes) => self.frame.env.catalog.read_binary(bytes, *ty),
+            Some(bytes) => {
+                let (env, charset) = (&self.frame.env, self.format.charset);
+                charset.read_binary(bytes, *ty, &env.context, |bytes| {
+                    env.catalog.read_binary(bytes, *ty)
+                })
+            }
             None => Ok(Datum::Null),
         };
         let row = fields

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
 use meridian_sql_types::progress::Shown;
-use meridian_sql_types::types::{binary, text};
+use meridian_sql_types::types::text;
 use meridian_sql_types::{Context, Datum, SqlResult, Type};
 
 use super::format::{Format, FormatKind, Header, SIGNATURE};
@@ -39,7 +39,7 @@ impl CopyOut {
         for row in batch {
             self.count += 1;
             out.push(if is_binary {
-                self.binary_row(&row)?
+                self.binary_row(&row, context)?
             } else {
                 self.text_row(&row, context)?
             });
@@ -51,7 +51,7 @@ impl CopyOut {
         Ok((out, None))
     }
 
-    fn binary_row(&self, row: &[Datum]) -> SqlResult<Bytes> {
+    fn binary_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
         let mut bytes = Vec::new();
         bytes.put_i16(row.len().try_into().unwrap_or(i16::MAX));
         for (value, ty) in row.iter().zip(&self.types) {
@@ -60,7 +60,9 @@ impl CopyOut {
                 continue;
             }
             let mut field = Vec::new();
-            binary::write(value, *ty, &mut field)?;
+            self.format
+                .charset
+                .write_binary(value, *ty, context, &mut field)?;
             bytes.put_i32(field.len().try_into().unwrap_or(i32::MAX));
             bytes.extend(field);
         }
@@ -131,9 +133,12 @@ impl CopyOut {
             }
         }
         line.push(b'\n');
-        Ok(match &self.format.charset {
-            Some(charset) => charset.encode(&String::from_utf8_lossy(&line))?.into(),
-            None => line.into(),
+        Ok(match self.format.charset {
+            charset if charset.is_plain() => line.into(),
+            charset => charset
+                .encode(&String::from_utf8_lossy(&line))?
+                .into_owned()
+                .into(),
         })
     }
 }

@@ -1,0 +1,127 @@
+//! What a transaction has asked of LISTEN, UNLISTEN and NOTIFY. It takes effect at the commit.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_types::context::backend_pid;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::Notification;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+use crate::Run;
+use crate::run::lock;
+use crate::waiting::{WaitingFunction, declare, void};
+
+/// The limits of PostgreSQL.
+const MAX_CHANNEL_BYTES: usize = 63;
+const MAX_PAYLOAD_BYTES: usize = 7_999;
+/// The notifications of a transaction must fit into one commit of the store.
+const MAX_BYTES: usize = 8 << 20;
+
+/// One request.
+#[derive(Clone, Debug)]
+pub enum Signal {
+    /// LISTEN
+    Listen(String),
+    /// UNLISTEN. There is no channel for `*`.
+    Unlisten(Option<String>),
+    /// NOTIFY
+    Notify(Arc<Notification>),
+}
+
+impl Signal {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Notify(notification) => notification.bytes(),
+            Self::Listen(_) | Self::Unlisten(_) => size_of::<Self>() + MAX_CHANNEL_BYTES,
+        }
+    }
+}
+
+/// The requests of a transaction, in their order. Of equal notifications it has only the first.
+#[derive(Default)]
+pub struct Signals {
+    all: Vec<Signal>,
+    notified: HashSet<Arc<Notification>>,
+    bytes: usize,
+}
+
+impl Signals {
+    /// All of them.
+    pub fn all(&self) -> &[Signal] {
+        &self.all
+    }
+
+    /// A point for [`Self::truncate`].
+    pub fn mark(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Undoes the requests since a mark.
+    pub fn truncate(&mut self, mark: usize) {
+        for signal in self.all.drain(mark.min(self.all.len())..) {
+            self.bytes -= signal.bytes();
+            if let Signal::Notify(notification) = signal {
+                self.notified.remove(&notification);
+            }
+        }
+    }
+
+    fn add(&mut self, signal: Signal) -> SqlResult<()> {
+        if matches!(&signal, Signal::Notify(notification) if self.notified.contains(notification)) {
+            return Ok(());
+        }
+        if self.bytes + signal.bytes() > MAX_BYTES {
+            let what = format!("a transaction can send {} MiB of notifications", MAX_BYTES >> 20);
+            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+                .hint("Notify once for many rows, and let the listeners read them from their table."));
+        }
+        if let Signal::Notify(notification) = &signal {
+            self.notified.insert(notification.clone());
+        }
+        self.bytes += signal.bytes();
+        self.all.push(signal);
+        Ok(())
+    }
+}
+
+impl Run {
+    /// LISTEN
+    pub fn listen(&self, channel: &str) -> SqlResult<()> {
+        self.require_extended_sql("LISTEN")?;
+        lock(&self.transaction.signals).add(Signal::Listen(channel.to_owned()))
+    }
+
+    /// UNLISTEN
+    pub fn unlisten(&self, channel: Option<&str>) -> SqlResult<()> {
+        lock(&self.transaction.signals).add(Signal::Unlisten(channel.map(str::to_owned)))
+    }
+
+    /// NOTIFY
+    pub fn notify(&self, channel: &str, payload: &str, context: &Context) -> SqlResult<()> {
+        let invalid = |what: &str| Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        match channel.len() {
+            0 => return invalid("channel name cannot be empty"),
+            length if length > MAX_CHANNEL_BYTES => return invalid("channel name too long"),
+            _ if payload.len() > MAX_PAYLOAD_BYTES => return invalid("payload string too long"),
+            _ => self.require_extended_sql("NOTIFY")?,
+        }
+        lock(&self.transaction.signals).add(Signal::Notify(Arc::new(Notification {
+            pid: backend_pid(context.session_id),
+            channel: channel.to_owned(),
+            payload: payload.to_owned(),
+        })))
+    }
+}
+
+const PG_NOTIFY: Descriptor = declare("pg_notify", &[Oid::TEXT, Oid::TEXT], Oid::VOID).with_nulls();
+
+pub(crate) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
+    descriptor: PG_NOTIFY,
+    call: |run, env, args| {
+        let text = |position: usize| args.get(position).and_then(Datum::as_text).unwrap_or_default();
+        let sent = run.notify(text(0), text(1), &env.context);
+        Box::pin(std::future::ready(sent.map(|()| void())))
+    },
+}];

@@ -1,0 +1,237 @@
+//! LISTEN and NOTIFY between the sessions of two SQL nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use futures::future::{join_all, poll_fn};
+use meridian_client::{Builder, Key};
+use meridian_sql::catalog::keys;
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql::store::{Begin, Store, read_range};
+use meridian_sql_gateway::ClientStore;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio_postgres::{AsyncMessage, Client, NoTls};
+
+use crate::nodes::{answer, code};
+use crate::server::rows;
+use crate::two_nodes::secured::Secured;
+
+/// A session, with its notifications as `channel:payload`, and the error that ends it.
+struct Session {
+    client: Client,
+    events: UnboundedReceiver<String>,
+}
+
+impl Session {
+    async fn open(config: &str) -> Self {
+        let (client, mut connection) = tokio_postgres::connect(config, NoTls).await.unwrap();
+        let (sender, events) = unbounded_channel();
+        tokio::spawn(async move {
+            while let Some(message) = poll_fn(|task| connection.poll_message(task)).await {
+                let _ = match message {
+                    Ok(AsyncMessage::Notification(got)) => {
+                        sender.send(format!("{}:{}", got.channel(), got.payload()))
+                    }
+                    Ok(_) => continue,
+                    Err(error) if error.code().is_some() => return drop(sender.send(code(&error))),
+                    Err(_) => return,
+                };
+            }
+        });
+        Self { client, events }
+    }
+
+    /// Runs statements, and returns the notifications that the session has got by their end.
+    async fn run(&mut self, text: &str) -> Vec<String> {
+        rows(&self.client, text).await;
+        std::iter::from_fn(|| self.events.try_recv().ok()).collect()
+    }
+
+    async fn next(&mut self) -> String {
+        self.events.recv().await.unwrap()
+    }
+}
+
+/// One session on each node.
+async fn open() -> (Secured, Session, Session) {
+    let cluster = Secured::open(&["me"]).await;
+    let a = Session::open(&cluster.config(0, "me")).await;
+    let b = Session::open(&cluster.config(1, "me")).await;
+    (cluster, a, b)
+}
+
+/// `session: statements => notifications`. PostgreSQL 15 gives the same.
+const SCRIPT: &str = "
+    b: NOTIFY x, 'before'
+    a: LISTEN x; LISTEN \"Y\"; NOTIFY x, 'own' => x:own
+    b: BEGIN; NOTIFY x, '1'; SELECT pg_notify('Y', NULL); NOTIFY y; NOTIFY x, '2'; NOTIFY x, '1'
+    a: SELECT
+    b: COMMIT
+    a: SELECT => x:1 Y: x:2
+    b: BEGIN; NOTIFY x, 'never'; ROLLBACK
+    b: BEGIN; NOTIFY x, '3'; SAVEPOINT s; NOTIFY x, '4'; NOTIFY x, '5'; ROLLBACK TO s; NOTIFY x, '5'; COMMIT
+    a: SELECT => x:3 x:5
+    a: BEGIN
+    b: BEGIN READ ONLY; NOTIFY x, '6'; COMMIT
+    b: BEGIN; NOTIFY x, '6'; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; COMMIT
+    a: SELECT
+    a: ROLLBACK => x:6 x:6
+    a: BEGIN; UNLISTEN x; LISTEN z; ROLLBACK
+    b: NOTIFY z; NOTIFY x, '7'
+    a: SELECT => x:7
+    a: BEGIN; LISTEN z
+    b: NOTIFY x, 'unheard'; NOTIFY \"Y\", '8'
+    a: UNLISTEN x; SAVEPOINT s; UNLISTEN *; ROLLBACK TO s; COMMIT => Y:8
+    b: NOTIFY x; NOTIFY z, '9'
+    a: SELECT => z:9
+    a: DISCARD ALL
+    b: NOTIFY z, 'after'
+    a: LISTEN z";
+
+#[tokio::test]
+async fn notifications_follow_the_transactions_of_both_ends() {
+    let (_cluster, mut a, mut b) = open().await;
+    if let Ok(config) = std::env::var("POSTGRES") {
+        (a, b) = (Session::open(&config).await, Session::open(&config).await);
+    }
+    for line in SCRIPT.trim().lines().map(str::trim) {
+        let (name, rest) = line.split_once(": ").unwrap();
+        let (text, expected) = rest.split_once(" => ").unwrap_or((rest, ""));
+        let session = if name == "a" { &mut a } else { &mut b };
+        assert_eq!(session.run(text).await.join(" "), expected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn an_idle_session_gets_each_notification_once_in_the_order_of_the_commits() {
+    let (cluster, mut listener, mut sender) = open().await;
+    let table = "CREATE TABLE counter (id int PRIMARY KEY, n int); INSERT INTO counter VALUES (1, 0)";
+    sender.run(table).await;
+    listener.run("LISTEN counted").await;
+    // The commits conflict, and run again.
+    let count = async |node: usize| {
+        let client = cluster.connect(node % 2, "me").await;
+        let text =
+            "BEGIN; UPDATE counter SET n = n + 1; SELECT pg_notify('counted', n::text) FROM counter; COMMIT";
+        for _ in 0..10 {
+            rows(&client, text).await;
+        }
+    };
+    join_all((0..6).map(count)).await;
+    for number in 1..=60 {
+        assert_eq!(listener.next().await, format!("counted:{number}"));
+    }
+    assert_eq!(listener.run("SELECT").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn the_commit_decides_the_order_and_a_replay_repeats_nothing() {
+    let (cluster, mut listener, mut first) = open().await;
+    let second = cluster.connect(0, "me").await;
+    first
+        .run("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)")
+        .await;
+    listener.run("LISTEN x").await;
+    first
+        .run("BEGIN; NOTIFY x, 'began first'; UPDATE t SET n = 1; LISTEN x")
+        .await;
+    rows(&second, "UPDATE t SET n = 2; NOTIFY x, 'committed first'").await;
+    assert_eq!(first.run("COMMIT").await, ["x:began first"]);
+    assert_eq!(
+        listener.run("SELECT").await,
+        ["x:committed first", "x:began first"]
+    );
+}
+
+#[tokio::test]
+async fn a_large_transaction_notifies_when_its_rows_are_there() {
+    let (_cluster, mut listener, mut sender) = open().await;
+    sender
+        .run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)")
+        .await;
+    listener.run("LISTEN x").await;
+    let insert = "INSERT INTO t SELECT generate_series(1, 10500) RETURNING pg_notify('x', id::text)";
+    let listen = async {
+        assert_eq!(listener.next().await, "x:1");
+        assert_eq!(answer(&listener.client, "SELECT count(*) FROM t").await, "10501");
+        for number in 2..=10_500 {
+            assert_eq!(listener.next().await, format!("x:{number}"));
+        }
+    };
+    tokio::join!(sender.run(insert), listen);
+}
+
+#[tokio::test]
+async fn each_database_has_its_own_channels() {
+    let (cluster, mut listener, mut sender) = open().await;
+    rows(&cluster.connect(0, "admin").await, "CREATE DATABASE other").await;
+    let config = |node| cluster.config(node, "me") + " dbname=other";
+    let mut others = [Session::open(&config(0)).await, Session::open(&config(1)).await];
+    listener.run("LISTEN x").await;
+    others[0].run("LISTEN x").await;
+    sender.run("NOTIFY x, 'first'").await;
+    others[1].run("NOTIFY x, 'other'").await;
+    assert_eq!(listener.run("SELECT").await, ["x:first"]);
+    assert_eq!(others[0].run("SELECT").await, ["x:other"]);
+}
+
+#[tokio::test]
+async fn a_listener_that_falls_far_behind_is_closed_and_delays_no_other() {
+    let (cluster, mut slow, mut sender) = open().await;
+    let mut fast = Session::open(&cluster.config(0, "me")).await;
+    slow.run("LISTEN x; COMMIT; BEGIN").await;
+    fast.run("LISTEN x").await;
+    let send = |count| {
+        format!("SELECT count(pg_notify('x', n || repeat('.', 7990))) FROM generate_series(1, {count}) n")
+    };
+    assert_eq!(answer(&sender.client, &send(1_100)).await, "error 54000");
+    for _ in 0..5 {
+        sender.run(&send(900)).await;
+        for _ in 0..900 {
+            assert!(fast.next().await.starts_with("x:"));
+        }
+    }
+    rows(&slow.client, "COMMIT").await;
+    assert_eq!(slow.next().await, "error 54000");
+}
+
+#[tokio::test]
+async fn old_notifications_are_deleted_and_a_node_that_has_missed_some_says_so() {
+    let (cluster, mut listener, mut sender) = open().await;
+    let client = cluster.store.client_with(Builder::default().changes_tables());
+    let (store, now) = (
+        Arc::new(ClientStore::new(client.clone())),
+        Arc::new(AtomicI64::new(0)),
+    );
+    let clock = now.clone();
+    let clock = Arc::new(move || clock.load(Ordering::Relaxed));
+    let engine = Engine::new(store.clone(), clock, Options::default());
+    let stored_after = async |seconds: i64| {
+        now.fetch_add(seconds * 1_000_000, Ordering::Relaxed);
+        engine.collect_garbage().await.unwrap();
+        let txn = store.begin(Begin::default()).await.unwrap();
+        let queue = (keys::notifications(), keys::prefix_end(&keys::notifications()));
+        let stored = read_range(&*txn, queue).await.unwrap();
+        stored
+            .iter()
+            .filter(|(key, _)| *key != keys::notifications())
+            .count()
+    };
+    listener.run("LISTEN x").await;
+    sender.run("NOTIFY x, '1'").await;
+    assert_eq!(stored_after(0).await, 1);
+    sender.run("NOTIFY x, '2'").await;
+    assert_eq!(stored_after(60).await, 2);
+    assert_eq!(listener.run("SELECT").await, ["x:1", "x:2"]);
+    assert_eq!(stored_after(60).await, 1);
+    sender.run("NOTIFY x, '3'").await;
+    assert_eq!(listener.run("SELECT").await, ["x:3"]);
+    assert_eq!((stored_after(120).await, stored_after(120).await), (1, 0));
+
+    // As if they were deleted up to a snapshot that the listener's node has not reached.
+    client
+        .put(Key(keys::notifications()), vec![0xff; 8])
+        .await
+        .unwrap();
+    assert_eq!(listener.next().await, "error 08006");
+}

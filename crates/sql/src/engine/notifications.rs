@@ -1,0 +1,123 @@
+//! LISTEN, UNLISTEN and NOTIFY.
+//!
+//! ```text
+//! NOTIFY ─> signals of the transaction ─commit─> queue ─> hub of each process ─> inbox ─> client
+//! ```
+//!
+//! Only `queue` knows how notifications get from a commit to other processes.
+
+mod hub;
+mod queue;
+
+use std::sync::Arc;
+
+use meridian_sql_executor::Signal;
+use meridian_sql_parser::ast::Statement;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::session::Prepared;
+
+pub(super) use self::hub::{Hub, Listener};
+pub(super) use self::queue::{Lane, Queue};
+use super::client::EngineSession;
+use super::frame::Frame;
+use super::replay::Step;
+use super::transaction::TransactionState;
+use super::{Engine, lock};
+use crate::syntax;
+
+/// Whether a step is LISTEN, UNLISTEN or NOTIFY. It reads nothing.
+pub(super) fn is_signal(step: &Step) -> bool {
+    matches!(
+        syntax::tree(&step.prepared.statement),
+        Some(Statement::Listen(_) | Statement::Unlisten(_) | Statement::Notify { .. })
+    )
+}
+
+impl Frame {
+    /// Runs LISTEN, UNLISTEN or NOTIFY, and returns its tag. `None`: it is another statement.
+    pub(crate) fn signal(&self, statement: &Statement) -> Option<SqlResult<&'static str>> {
+        let run = &self.run;
+        Some(match statement {
+            Statement::Listen(channel) => run.listen(&channel.value).map(|()| "LISTEN"),
+            Statement::Unlisten(channel) => {
+                let channel = channel.as_ref().map(|channel| channel.value.as_str());
+                run.unlisten(channel).map(|()| "UNLISTEN")
+            }
+            Statement::Notify { channel, payload } => {
+                let payload = payload.as_deref().unwrap_or_default();
+                let sent = run.notify(&channel.value, payload, &self.env.context);
+                sent.map(|()| "NOTIFY")
+            }
+            _ => return None,
+        })
+    }
+
+    /// The same for its own statement.
+    pub(super) fn own_signal(&self) -> SqlResult<&'static str> {
+        let tree = syntax::tree(&self.prepared.statement);
+        tree.and_then(|tree| self.signal(tree)).unwrap_or(Ok(""))
+    }
+}
+
+impl EngineSession {
+    /// Runs LISTEN, UNLISTEN or NOTIFY, and logs it for a replay.
+    pub(super) async fn signal(&mut self, prepared: &Arc<Prepared>) -> SqlResult<&'static str> {
+        // Pools send it whenever they take a connection back.
+        let is_unlisten = matches!(syntax::tree(&prepared.statement), Some(Statement::Unlisten(_)));
+        if is_unlisten && self.listener.is_none() && self.open.is_none() && self.pending_locks.is_empty() {
+            return Ok("UNLISTEN");
+        }
+        let frame = self.frame(prepared, Vec::new()).await?;
+        let tag = frame.own_signal()?;
+        self.record(Step::of(&frame), 0, &frame.run);
+        Ok(tag)
+    }
+
+    /// Applies LISTEN and UNLISTEN of a transaction that is committed.
+    pub(super) fn commit_listening(&mut self, open: &TransactionState) {
+        if let Some(listener) = &mut self.listener {
+            listener.apply(lock(&open.scope.signals).all());
+        }
+    }
+
+    /// After a transaction: ends the subscriptions that it has given up, or has not committed.
+    pub(super) fn settle_listening(&mut self) {
+        self.listener.take_if(|listener| !listener.settle());
+    }
+}
+
+impl TransactionState {
+    /// Subscribes to the channels of LISTEN before the commit, so that the session misses nothing
+    /// that commits after it.
+    pub(super) async fn prepare_listening(
+        &self,
+        listener: &mut Option<Listener>,
+        new: impl FnOnce() -> Listener,
+    ) -> SqlResult<()> {
+        let channel = |signal: &Signal| match signal {
+            Signal::Listen(channel) => Some(channel.clone()),
+            Signal::Unlisten(_) | Signal::Notify(_) => None,
+        };
+        let channels = Vec::from_iter(lock(&self.scope.signals).all().iter().filter_map(channel));
+        if channels.is_empty() {
+            return Ok(());
+        }
+        Box::pin(listener.get_or_insert_with(new).subscribe(channels)).await
+    }
+}
+
+impl Engine {
+    /// Writes the notifications of a transaction that is about to commit, and returns their lane.
+    pub(super) async fn write_notifications(&self, open: &TransactionState) -> SqlResult<Option<Lane>> {
+        let sent = |signal: &Signal| match signal {
+            Signal::Notify(notification) => Some(notification.clone()),
+            Signal::Listen(_) | Signal::Unlisten(_) => None,
+        };
+        let notifications = Vec::from_iter(lock(&open.scope.signals).all().iter().filter_map(sent));
+        if notifications.is_empty() {
+            return Ok(None);
+        }
+        let written = Box::pin(self.queue.append(&*open.workspace, &notifications));
+        written.await.map(Some)
+    }
+}

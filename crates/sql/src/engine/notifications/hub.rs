@@ -1,0 +1,203 @@
+//! The listeners of one database in one process. They share a reader of the queue, which runs only
+//! while there are any.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use futures::future::BoxFuture;
+use meridian_sql_executor::Signal;
+use meridian_sql_ir::store::Store;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{Notification, SessionObjects};
+use meridian_sql_types::{Context, SqlError, SqlResult};
+
+use super::queue::Reader;
+use crate::engine::lock;
+
+/// The pause between two reads of the queue, and that after an error.
+const PAUSE_MS: u64 = 50;
+const ERROR_PAUSE_MS: u64 = 500;
+/// Bounds the memory of a session.
+const MAX_CHANNELS: usize = 100_000;
+
+/// Sessions by their ids.
+type Subscribers = BTreeMap<u64, Arc<SessionObjects>>;
+
+/// Hands notifications to the sessions that listen on their channels.
+pub(in crate::engine) struct Hub {
+    store: Arc<dyn Store>,
+    /// No channel is without subscribers. They are added only while `reading` is locked.
+    channels: Mutex<BTreeMap<String, Subscribers>>,
+    /// How many reads have begun.
+    begun: AtomicU64,
+    reading: futures::lock::Mutex<Reading>,
+}
+
+#[derive(Default)]
+struct Reading {
+    reader: Option<Reader>,
+    /// The number of the last read that has succeeded.
+    done: u64,
+    /// Whether [`Hub::follow`] runs.
+    is_followed: bool,
+}
+
+impl Hub {
+    pub(in crate::engine) fn new(store: Arc<dyn Store>) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            channels: Mutex::default(),
+            begun: AtomicU64::new(0),
+            reading: futures::lock::Mutex::default(),
+        })
+    }
+
+    /// Delivers all that was committed before this call. Concurrent calls share a read.
+    async fn catch_up(&self) -> SqlResult<futures::lock::MutexGuard<'_, Reading>> {
+        let too_old = self.begun.load(Ordering::SeqCst);
+        let mut reading = self.reading.lock().await;
+        if reading.done <= too_old || reading.reader.is_none() {
+            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            self.read(&mut reading.reader).await?;
+            reading.done = number;
+        }
+        Ok(reading)
+    }
+
+    /// Afterwards there is a reader. Nothing is lost if the future is dropped.
+    async fn read(&self, reader: &mut Option<Reader>) -> SqlResult<()> {
+        if let Some(open) = reader {
+            let is_wanted = |channel: &str| lock(&self.channels).contains_key(channel);
+            if let Some(notifications) = open.next(&*self.store, &is_wanted).await? {
+                self.deliver(notifications);
+                return Ok(());
+            }
+            for session in lock(&self.channels).values().flat_map(Subscribers::values) {
+                session.inbox.miss();
+            }
+        }
+        *reader = Some(Reader::at_end(&*self.store).await?);
+        Ok(())
+    }
+
+    fn deliver(&self, notifications: Vec<Notification>) {
+        let channels = lock(&self.channels);
+        for notification in notifications.into_iter().map(Arc::new) {
+            let sessions = channels.get(&notification.channel).into_iter().flatten();
+            sessions.for_each(|(_, session)| session.inbox.push(&notification));
+        }
+    }
+
+    /// Reads the queue until no session listens.
+    async fn follow(self: Arc<Self>) -> SqlResult<()> {
+        let mut pause_ms = PAUSE_MS;
+        loop {
+            self.store.sleep(pause_ms).await;
+            {
+                let mut reading = self.reading.lock().await;
+                if lock(&self.channels).is_empty() {
+                    (reading.reader, reading.is_followed) = (None, false);
+                    return Ok(());
+                }
+            }
+            // The next read begins where a failed one did, and notices if that is too late.
+            pause_ms = self.catch_up().await.map_or(ERROR_PAUSE_MS, |_| PAUSE_MS);
+        }
+    }
+}
+
+/// The subscriptions of a session. They end when it is dropped.
+pub(in crate::engine) struct Listener {
+    hub: Arc<Hub>,
+    session: u64,
+    objects: Arc<SessionObjects>,
+    /// The channels to which it may be subscribed though its inbox does not have them.
+    unsettled: BTreeSet<String>,
+}
+
+impl Listener {
+    pub(in crate::engine) fn new(hub: Arc<Hub>, context: &Context) -> Self {
+        Self {
+            hub,
+            session: context.session_id,
+            objects: context.objects.clone(),
+            unsettled: BTreeSet::new(),
+        }
+    }
+
+    /// Its inbox gets what is committed on these channels from now on, and nothing older.
+    pub(super) async fn subscribe(&mut self, mut wanted: Vec<String>) -> SqlResult<()> {
+        let inbox = &self.objects.inbox;
+        wanted.retain(|channel| !inbox.has_channel(channel));
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        if inbox.channel_count() + wanted.len() > MAX_CHANNELS {
+            let what = format!("a session can listen on {MAX_CHANNELS} channels");
+            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Use UNLISTEN."));
+        }
+        let mut reading = self.hub.catch_up().await?;
+        for channel in wanted {
+            self.unsettled.insert(channel.clone());
+            let mut channels = lock(&self.hub.channels);
+            let subscribers = channels.entry(channel).or_default();
+            subscribers.insert(self.session, self.objects.clone());
+        }
+        if !std::mem::replace(&mut reading.is_followed, true) {
+            drop(self.hub.store.spawn(Box::pin(self.hub.clone().follow())));
+        }
+        Ok(())
+    }
+
+    /// Applies the requests of a committed transaction, to whose channels it has subscribed.
+    pub(super) fn apply(&mut self, signals: &[Signal]) {
+        let inbox = &self.objects.inbox;
+        for signal in signals {
+            let ended = match signal {
+                Signal::Listen(channel) => {
+                    inbox.listen(channel);
+                    continue;
+                }
+                Signal::Unlisten(Some(channel)) => vec![channel.clone()],
+                Signal::Unlisten(None) => inbox.channels(),
+                Signal::Notify(_) => continue,
+            };
+            ended.iter().for_each(|channel| inbox.unlisten(channel));
+            self.unsettled.extend(ended);
+        }
+    }
+
+    /// Ends the subscriptions that its inbox does not have. Returns whether any are left.
+    pub(super) fn settle(&mut self) -> bool {
+        let inbox = &self.objects.inbox;
+        let mut ended = std::mem::take(&mut self.unsettled);
+        ended.retain(|channel| !inbox.has_channel(channel));
+        for channel in &ended {
+            let mut channels = lock(&self.hub.channels);
+            if let Some(subscribers) = channels.get_mut(channel) {
+                subscribers.remove(&self.session);
+                if subscribers.is_empty() {
+                    channels.remove(channel);
+                }
+            }
+        }
+        if !ended.is_empty() {
+            inbox.drop_unwanted();
+        }
+        inbox.channel_count() > 0
+    }
+
+    /// Fills the inbox with what is committed by now. After an error, that arrives later.
+    pub(in crate::engine) fn receive(&self) -> BoxFuture<'static, ()> {
+        let hub = self.hub.clone();
+        Box::pin(async move { drop(hub.catch_up().await) })
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.apply(&[Signal::Unlisten(None)]);
+        self.settle();
+    }
+}

@@ -1,0 +1,381 @@
+//! The notifications of a database, as keys that their transactions write.
+//!
+//! A key has a *lane* and a number. One commit at a time uses a lane, so senders never conflict,
+//! and the keys of a lane appear in the order of their numbers. A reader remembers its place in
+//! each lane, and scans only what lies between these places and the next lanes. Storage tells it
+//! when each key was committed, which orders those of different lanes.
+//!
+//! Keys are deleted after some minutes. The queue then records the snapshot in which they all
+//! existed, and a reader that has not got that far knows that it may have missed some.
+//!
+//! A value has the byte 1, the sender's number in four bytes, and then channels and payloads in
+//! turn, each followed by the byte 0.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::{BufMut, Bytes};
+use futures::future::try_join_all;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{Begin, Scan, Store, Transaction, Validation};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{INBOX_BYTES, Notification};
+use meridian_sql_types::{SqlError, SqlResult, random};
+
+use crate::engine::lock;
+
+const FORMAT: u8 = 1;
+/// A value is full at this size.
+const VALUE_BYTES: usize = 64 << 10;
+/// For how long readers can get a notification, at least.
+const KEPT_MICROS: i64 = 100_000_000;
+/// The most that one read returns.
+const READ_BYTES: usize = 4 * INBOX_BYTES;
+/// For how many keys at once a reader asks when they were committed.
+const CONCURRENT_LOOKUPS: usize = 64;
+/// A reader with more lanes forgets those that are deleted.
+const REMEMBERED_LANES: usize = 100;
+
+/// The last number of each lane.
+type Ends = BTreeMap<u64, u64>;
+
+/// The right to append to a lane.
+pub(in crate::engine) struct Lane {
+    id: u64,
+    last: u64,
+}
+
+/// What a process needs to write and to trim the queue.
+#[derive(Default)]
+pub(in crate::engine) struct Queue {
+    free: Mutex<Vec<Lane>>,
+    look: Mutex<Option<Look>>,
+}
+
+/// What the queue had when the process last looked.
+#[derive(Clone)]
+struct Look {
+    micros: i64,
+    snapshot: u64,
+    ends: Ends,
+}
+
+impl Queue {
+    /// Writes notifications, of which there must be some.
+    pub(super) async fn append(
+        &self,
+        txn: &dyn Transaction,
+        notifications: &[Arc<Notification>],
+    ) -> SqlResult<Lane> {
+        let free = lock(&self.free).pop();
+        let mut lane = free.unwrap_or_else(|| Lane {
+            id: random::identifier(),
+            last: 0,
+        });
+        for value in encode(notifications) {
+            lane.last += 1;
+            txn.put(key(lane.id, lane.last), value.into()).await?;
+        }
+        Ok(lane)
+    }
+
+    /// Frees a lane. The outcome of its commit must be known: otherwise its keys could appear
+    /// behind a reader.
+    pub(in crate::engine) fn release(&self, lane: Option<Lane>) {
+        if let Some(lane) = lane {
+            lock(&self.free).push(lane);
+        }
+    }
+
+    /// Deletes what an earlier call has found, if that is long enough ago.
+    pub(in crate::engine) async fn trim(&self, store: &dyn Store, now: i64) -> SqlResult<()> {
+        let earlier = lock(&self.look).clone();
+        match earlier {
+            Some(look) if now - look.micros < KEPT_MICROS => return Ok(()),
+            Some(look) => delete(store, &look).await?,
+            None => {}
+        }
+        let txn = begin_reading(store, None).await?;
+        let ends = ends(&*txn).await?;
+        let look = match ends.is_empty() {
+            true => None,
+            false => Some(Look {
+                micros: now,
+                snapshot: snapshot(&*txn)?,
+                ends,
+            }),
+        };
+        *lock(&self.look) = look;
+        txn.rollback().await;
+        Ok(())
+    }
+}
+
+async fn delete(store: &dyn Store, look: &Look) -> SqlResult<()> {
+    let txn = store.begin(Begin::default()).await?;
+    let trimmed = txn.get(vec![keys::notifications()], true).await?.pop().flatten();
+    if trimmed.is_some_and(|value| trimmed_through(&value) >= look.snapshot) {
+        txn.rollback().await;
+        return Ok(());
+    }
+    for (lane, last) in &look.ends {
+        if !txn
+            .clear(key(*lane, 0), key(*lane, last.saturating_add(1)))
+            .await?
+        {
+            return Err(SqlError::internal("this store cannot delete ranges of keys"));
+        }
+    }
+    let through = Bytes::copy_from_slice(&look.snapshot.to_be_bytes());
+    txn.put(keys::notifications(), through).await?;
+    match txn.commit().await {
+        // Another process is at it.
+        Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(()),
+        result => result,
+    }
+}
+
+/// Reads each notification once, in the order of the commits.
+pub(super) struct Reader {
+    /// It has read all that was committed up to this snapshot.
+    through: u64,
+    places: BTreeMap<u64, Place>,
+}
+
+/// The last number that was read in a lane, and in which snapshot.
+struct Place {
+    last: u64,
+    snapshot: u64,
+}
+
+/// The notifications of one key.
+struct Entry {
+    lane: u64,
+    key: Bytes,
+    notifications: Vec<Notification>,
+}
+
+impl Reader {
+    /// A reader of what is committed from now on.
+    pub(super) async fn at_end(store: &dyn Store) -> SqlResult<Self> {
+        let txn = begin_reading(store, None).await?;
+        let ends = ends(&*txn).await?;
+        let mut reader = Self {
+            through: 0,
+            places: BTreeMap::new(),
+        };
+        reader.advance(snapshot(&*txn)?, ends, 0);
+        txn.rollback().await;
+        Ok(reader)
+    }
+
+    /// What was committed on the wanted channels since the last call. `None`: some of it is lost.
+    /// After an error, and if the future is dropped, the reader is as it was.
+    pub(super) async fn next(
+        &mut self,
+        store: &dyn Store,
+        is_wanted: &(dyn Fn(&str) -> bool + Sync),
+    ) -> SqlResult<Option<Vec<Notification>>> {
+        let txn = begin_reading(store, Some(self.through)).await?;
+        let mut pages = txn.scan_ranges(self.unread()).await?;
+        let (mut entries, mut ends, mut trimmed, mut bytes) = (Vec::new(), Ends::new(), 0, 0);
+        loop {
+            let page = pages.next().await?;
+            if page.is_empty() {
+                break;
+            }
+            for (key, value) in page {
+                let Some((lane, number)) = split(&key) else {
+                    trimmed = trimmed_through(&value);
+                    continue;
+                };
+                ends.insert(lane, number);
+                let Some(mut notifications) = decode(&value) else {
+                    return Ok(None);
+                };
+                notifications.retain(|notification| is_wanted(&notification.channel));
+                bytes += notifications.iter().map(Notification::bytes).sum::<usize>();
+                if !notifications.is_empty() {
+                    // The key may share its memory with a whole page.
+                    let key = Bytes::copy_from_slice(&key);
+                    entries.push(Entry {
+                        lane,
+                        key,
+                        notifications,
+                    });
+                }
+            }
+            if trimmed > self.through || bytes > READ_BYTES {
+                return Ok(None);
+            }
+        }
+        drop(pages);
+        let entries = match self.in_commit_order(&*txn, entries).await {
+            Err(error) if error.code == state::SNAPSHOT_TOO_OLD => return Ok(None),
+            entries => entries?,
+        };
+        let snapshot = snapshot(&*txn)?;
+        txn.rollback().await;
+        self.advance(snapshot, ends, trimmed);
+        let notifications = entries.into_iter().flat_map(|entry| entry.notifications);
+        Ok(Some(notifications.collect()))
+    }
+
+    /// The whole queue without the keys that it has read.
+    fn unread(&self) -> Vec<(Bytes, Bytes)> {
+        let (mut ranges, mut start) = (Vec::new(), keys::notifications());
+        for (lane, place) in &self.places {
+            ranges.push((start, key(*lane, 0)));
+            start = key(*lane, place.last.saturating_add(1));
+        }
+        ranges.push((start, keys::prefix_end(&keys::notifications())));
+        ranges
+    }
+
+    fn advance(&mut self, snapshot: u64, ends: Ends, trimmed: u64) {
+        if self.places.len() > REMEMBERED_LANES {
+            self.places.retain(|_, place| place.snapshot > trimmed);
+        }
+        let places = ends
+            .into_iter()
+            .map(|(lane, last)| (lane, Place { last, snapshot }));
+        self.places.extend(places);
+        self.through = snapshot;
+    }
+
+    /// `entries`: in the order of their keys, which also decides between equal timestamps.
+    async fn in_commit_order(&self, txn: &dyn Transaction, entries: Vec<Entry>) -> SqlResult<Vec<Entry>> {
+        if entries.first().map(|first| first.lane) == entries.last().map(|last| last.lane) {
+            return Ok(entries);
+        }
+        let (validation, mut commits) = (validation(txn)?, Vec::new());
+        for some in entries.chunks(CONCURRENT_LOOKUPS) {
+            let mut lookups = Vec::new();
+            for entry in some {
+                lookups.push(validation.first_change(self.through, vec![entry.key.clone()], Vec::new()));
+            }
+            commits.extend(try_join_all(lookups).await?);
+        }
+        let mut timed = Vec::from_iter(commits.into_iter().zip(entries));
+        timed.sort_by_key(|(commit, _)| commit.as_ref().map(|(_, timestamp)| *timestamp));
+        Ok(timed.into_iter().map(|(_, entry)| entry).collect())
+    }
+}
+
+async fn begin_reading(store: &dyn Store, min_start: Option<u64>) -> SqlResult<Box<dyn Transaction>> {
+    let begin = Begin {
+        read_only: true,
+        min_start,
+        ..Begin::default()
+    };
+    store.begin(begin).await
+}
+
+fn validation(txn: &dyn Transaction) -> SqlResult<&dyn Validation> {
+    txn.validation()
+        .ok_or_else(|| SqlError::unsupported("LISTEN with this store"))
+}
+
+/// That of a transaction that has read.
+fn snapshot(txn: &dyn Transaction) -> SqlResult<u64> {
+    validation(txn)?.snapshot().ok_or_else(|| {
+        SqlError::new(state::CANNOT_CONNECT_NOW, "the cluster version is not known yet").hint("Try again.")
+    })
+}
+
+/// Reads one key of each lane.
+async fn ends(txn: &dyn Transaction) -> SqlResult<Ends> {
+    let (mut ends, mut end) = (Ends::new(), keys::prefix_end(&keys::notifications()));
+    loop {
+        let scan = Scan {
+            start: keys::notifications(),
+            end,
+            limit: 1,
+            reverse: true,
+            for_update: false,
+        };
+        let page = txn.scan(scan).await?.next().await?;
+        let Some((lane, last)) = page.first().and_then(|(key, _)| split(key)) else {
+            return Ok(ends);
+        };
+        ends.insert(lane, last);
+        end = key(lane, 0);
+    }
+}
+
+/// Numbers begin at 1.
+fn key(lane: u64, number: u64) -> Bytes {
+    let parts = [
+        &keys::notifications()[..],
+        &lane.to_be_bytes(),
+        &number.to_be_bytes(),
+    ];
+    parts.concat().into()
+}
+
+fn split(key: &[u8]) -> Option<(u64, u64)> {
+    let (lane, number) = key
+        .strip_prefix(&keys::notifications()[..])?
+        .split_first_chunk()?;
+    Some((
+        u64::from_be_bytes(*lane),
+        u64::from_be_bytes(*number.first_chunk()?),
+    ))
+}
+
+fn trimmed_through(value: &[u8]) -> u64 {
+    value.first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// The notifications have one sender.
+fn encode(notifications: &[Arc<Notification>]) -> Vec<Vec<u8>> {
+    let (mut values, mut value) = (Vec::new(), Vec::new());
+    for notification in notifications {
+        if value.is_empty() {
+            value.put_u8(FORMAT);
+            value.put_i32(notification.pid);
+        }
+        for text in [&notification.channel, &notification.payload] {
+            value.put_slice(text.as_bytes());
+            value.put_u8(0);
+        }
+        if value.len() >= VALUE_BYTES {
+            values.push(std::mem::take(&mut value));
+        }
+    }
+    values.extend((!value.is_empty()).then_some(value));
+    values
+}
+
+fn decode(value: &[u8]) -> Option<Vec<Notification>> {
+    let (pid, texts) = value.strip_prefix(&[FORMAT])?.split_first_chunk()?;
+    let mut texts = std::str::from_utf8(texts).ok()?.split_terminator('\0');
+    let mut notifications = Vec::new();
+    while let Some(channel) = texts.next() {
+        notifications.push(Notification {
+            pid: i32::from_be_bytes(*pid),
+            channel: channel.to_owned(),
+            payload: texts.next()?.to_owned(),
+        });
+    }
+    Some(notifications)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_stays() {
+        let notifications = [("jobs", "7"), ("é", "")].map(|(channel, payload)| Notification {
+            pid: 258,
+            channel: channel.to_owned(),
+            payload: payload.to_owned(),
+        });
+        let stored = b"\x01\0\0\x01\x02jobs\x007\0\xc3\xa9\0\0";
+        assert_eq!(encode(&notifications.clone().map(Arc::new)), [stored]);
+        assert_eq!(decode(stored), Some(notifications.to_vec()));
+        assert_eq!(key(1, 2), &b"\xffSl\x06\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02"[..]);
+        assert_eq!(split(&key(1, 2)), Some((1, 2)));
+    }
+}

@@ -177,6 +177,7 @@ built_in! {
     REGTYPE = 2206 "regtype" "regtype" 2211 Numeric false 4;
     REGNAMESPACE = 4089 "regnamespace" "regnamespace" 4090 Numeric false 4;
     REGROLE = 4096 "regrole" "regrole" 4097 Numeric false 4;
+    REGCOLLATION = 4191 "regcollation" "regcollation" 4192 Numeric false 4;
     RECORD = 2249 "record" "record" 2287 Pseudo false -1;
     ANY = 2276 "any" "\"any\"" 0 Pseudo false 4;
     ANYARRAY = 2277 "anyarray" "anyarray" 0 Pseudo false -1;
@@ -262,6 +263,7 @@ impl Oid {
                 | Self::REGOPERATOR
                 | Self::REGCLASS
                 | Self::REGTYPE
+                | Self::REGCOLLATION
                 | Self::REGNAMESPACE
                 | Self::REGROLE
         )

@@ -32,6 +32,7 @@ mod procedures;
 mod progress;
 mod roles;
 mod sequences;
+mod server;
 mod session;
 mod statistics;
 pub(crate) mod triggers;
@@ -73,6 +74,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         progress::RELATIONS,
         roles::RELATIONS,
         sequences::RELATIONS,
+        server::RELATIONS,
         session::RELATIONS,
         statistics::RELATIONS,
         triggers::RELATIONS,
@@ -104,6 +106,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         procedures::FUNCTIONS,
         roles::FUNCTIONS,
         sequences::FUNCTIONS,
+        server::FUNCTIONS,
         session::FUNCTIONS,
         statistics::FUNCTIONS,
         triggers::FUNCTIONS,

@@ -25,6 +25,7 @@ mod notifications;
 mod ordered_sequences;
 mod orphans;
 mod progress;
+mod reference;
 mod round_trips;
 mod row_locks;
 mod sequences;

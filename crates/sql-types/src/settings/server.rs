@@ -18,7 +18,7 @@ const ABSENT: &str = "\
     log_autovacuum_min_duration log_checkpoints log_connections log_destination log_directory \
     log_disconnections log_file_mode log_filename log_hostname log_line_prefix \
     log_recovery_conflict_waits log_rotation_age log_rotation_size log_startup_progress_interval \
-    log_timezone log_truncate_on_rotation logging_collector max_connections max_files_per_process \
+    log_timezone log_truncate_on_rotation logging_collector max_files_per_process \
     max_locks_per_transaction max_logical_replication_workers max_pred_locks_per_page \
     max_pred_locks_per_relation max_pred_locks_per_transaction max_slot_wal_keep_size \
     max_standby_archive_delay max_standby_streaming_delay max_sync_workers_per_subscription \
@@ -32,7 +32,7 @@ const ABSENT: &str = "\
     shared_memory_type ssl ssl_ca_file ssl_cert_file ssl_ciphers ssl_crl_dir ssl_crl_file \
     ssl_dh_params_file ssl_ecdh_curve ssl_key_file ssl_library ssl_max_protocol_version \
     ssl_min_protocol_version ssl_passphrase_command ssl_passphrase_command_supports_reload \
-    ssl_prefer_server_ciphers superuser_reserved_connections synchronous_standby_names \
+    ssl_prefer_server_ciphers synchronous_standby_names \
     syslog_facility syslog_ident syslog_sequence_numbers syslog_split_messages \
     trace_recovery_messages track_activity_query_size unix_socket_directories unix_socket_group \
     unix_socket_permissions vacuum_defer_cleanup_age wal_block_size wal_buffers \

@@ -166,6 +166,8 @@ pub static SETTINGS: &[Setting] = &[
     integer("logical_decoding_work_mem", "65536", 64, MAX).unit(Kilobytes).hint(),
     integer("maintenance_io_concurrency", "10", 0, 1_000).hint(),
     integer("maintenance_work_mem", "65536", 1_024, MAX).unit(Kilobytes).hint(),
+    // Of each node: the default of the protocol server's limits.
+    integer("max_connections", "5000", 5_000, 5_000).internal(),
     integer("max_function_args", "100", 100, 100).internal(),
     integer("max_identifier_length", "63", 63, 63).internal(),
     integer("max_index_keys", "32", 32, 32).internal(),
@@ -214,6 +216,7 @@ pub static SETTINGS: &[Setting] = &[
     switch("standard_conforming_strings", "on").reported(),
     integer("statement_timeout", "0", 0, MAX).unit(Milliseconds),
     choice("stats_fetch_consistency", "cache", &["none", "cache", "snapshot"]).hint(),
+    integer("superuser_reserved_connections", "0", 0, 0).internal(),
     switch("synchronize_seqscans", "on").hint(),
     choice("synchronous_commit", "on", COMMIT_MODES).hint(),
     integer("tcp_keepalives_count", "0", 0, MAX).hint(),

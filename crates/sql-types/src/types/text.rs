@@ -129,6 +129,7 @@ fn parse_object(text: &str, ty: Oid) -> SqlResult<Datum> {
     let (code, kind) = match ty {
         Oid::REGCLASS => (state::UNDEFINED_TABLE, "relation"),
         Oid::REGTYPE => (state::UNDEFINED_OBJECT, "type"),
+        Oid::REGCOLLATION => (state::UNDEFINED_OBJECT, "collation"),
         Oid::REGROLE => (state::UNDEFINED_OBJECT, "role"),
         Oid::REGNAMESPACE => (state::INVALID_SCHEMA_NAME, "schema"),
         Oid::REGOPER | Oid::REGOPERATOR => (state::UNDEFINED_FUNCTION, "operator"),

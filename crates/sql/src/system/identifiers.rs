@@ -5,6 +5,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
 use meridian_sql_ir::system::Lookup;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::array;
 use meridian_sql_types::value::Array;
@@ -32,6 +33,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     }),
     Descriptor::catalog("to_regnamespace", &[Oid::TEXT], Oid::REGNAMESPACE, |env, args| {
         find(env, args, Oid::REGNAMESPACE)
+    }),
+    Descriptor::catalog("to_regcollation", &[Oid::TEXT], Oid::REGCOLLATION, |env, args| {
+        find(env, args, Oid::REGCOLLATION)
     }),
     Descriptor::catalog("to_regrole", &[Oid::TEXT], Oid::REGROLE, |env, args| {
         find(env, args, Oid::REGROLE)
@@ -97,6 +101,18 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
         Oid::REGTYPE => Ok(names::binder(lookup)
             .data_type(&meridian_sql_parser::parse_type_name(text)?)?
             .oid),
+        Oid::REGCOLLATION => {
+            let name = names::parse(text)?;
+            let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
+            let found = Collation::named(&name.name).filter(|_| is_searched);
+            found.map(Collation::oid).ok_or_else(|| {
+                let what = format!(
+                    "collation \"{}\" for encoding \"UTF8\" does not exist",
+                    name.dotted()
+                );
+                SqlError::new(state::UNDEFINED_OBJECT, what)
+            })
+        }
         Oid::REGNAMESPACE => lookup.catalog.schema(&plain_name()?),
         Oid::REGROLE => {
             let name = plain_name()?;
@@ -215,6 +231,7 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
             .catalog
             .type_descriptor(oid)
             .map(|_| names::type_name(env, oid)),
+        Oid::REGCOLLATION => Some(quoted(env, Collation::from_oid(oid)?.name())),
         Oid::REGNAMESPACE => Some(quoted(env, &env.catalog.object(oid)?.as_schema()?.name)),
         Oid::REGROLE => role_name(&env.context, &env.catalog, oid).map(|name| quoted(env, name)),
         _ => {

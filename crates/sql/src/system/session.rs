@@ -2,13 +2,23 @@
 
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::settings::{Access, SETTINGS, Setting, Source, ValueType};
 use meridian_sql_types::{Datum, Oid};
 
+use super::arguments::rows_of;
 use super::declare::{NULL, relation};
 
+/// The position of `pg_settings` among the relations.
+const PG_SETTINGS: usize = 0;
+
 pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog_set(
+        "pg_show_all_settings",
+        &[],
+        RELATIONS[PG_SETTINGS].columns,
+        |env, _| (RELATIONS[PG_SETTINGS].rows)(env, &Scope::ALL).map(rows_of),
+    ),
     Descriptor::catalog_set(
         "pg_listening_channels",
         &[],

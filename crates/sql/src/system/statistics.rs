@@ -9,7 +9,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use crate::system::declare::{NULL, relation};
 use crate::system::keys;
-use crate::system::{classes, indexes};
+use crate::system::{classes, indexes, sequences};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -169,6 +169,24 @@ pub(super) static RELATIONS: &[Relation] = &[
         idx_blks_hit: int8 = NULL,
     },
     relation! {
+        PG_CATALOG.pg_statio_all_sequences = 12209, keys = &[keys::oid("relid"), keys::name("relname")];
+        |env, scope| for sequence in sequences::all(env, scope);
+        relid: oid = sequence.oid,
+        schemaname: name = env.catalog.schema_name(sequence.schema),
+        relname: name = &sequence.name,
+        blks_read: int8 = NULL,
+        blks_hit: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_statio_user_sequences = 12218, keys = &[keys::oid("relid"), keys::name("relname")];
+        |env, scope| for sequence in sequences::all(env, scope);
+        relid: oid = sequence.oid,
+        schemaname: name = env.catalog.schema_name(sequence.schema),
+        relname: name = &sequence.name,
+        blks_read: int8 = NULL,
+        blks_hit: int8 = NULL,
+    },
+    relation! {
         PG_CATALOG.pg_stat_database = 12266, needs = Needs::Databases;
         |env| for database in &env.catalog.databases;
         datid: oid = database.oid(),
@@ -223,9 +241,20 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_table_size", &[Oid::REGCLASS], Oid::INT8, unknown),
     Descriptor::catalog("pg_total_relation_size", &[Oid::REGCLASS], Oid::INT8, unknown),
     Descriptor::catalog("pg_relation_size", &[Oid::REGCLASS], Oid::INT8, unknown),
+    Descriptor::catalog(
+        "pg_relation_size",
+        &[Oid::REGCLASS, Oid::TEXT],
+        Oid::INT8,
+        unknown,
+    ),
     Descriptor::catalog("pg_indexes_size", &[Oid::REGCLASS], Oid::INT8, unknown),
     Descriptor::catalog("pg_database_size", &[Oid::NAME], Oid::INT8, unknown),
     Descriptor::catalog("pg_database_size", &[Oid::OID], Oid::INT8, unknown),
+    Descriptor::catalog("pg_tablespace_size", &[Oid::NAME], Oid::INT8, unknown),
+    Descriptor::catalog("pg_tablespace_size", &[Oid::OID], Oid::INT8, unknown),
+    Descriptor::catalog("pg_stat_get_numscans", &[Oid::OID], Oid::INT8, unknown),
+    Descriptor::catalog("pg_stat_get_live_tuples", &[Oid::OID], Oid::INT8, unknown),
+    Descriptor::catalog("pg_stat_get_dead_tuples", &[Oid::OID], Oid::INT8, unknown),
     Descriptor::pure("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),
     Descriptor::pure("pg_size_pretty", &[Oid::NUMERIC], Oid::TEXT, size_text),
 ];

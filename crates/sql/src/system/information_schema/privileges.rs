@@ -74,6 +74,19 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         is_grantable: yes_or_no = grant.is_grantable,
     },
     relation! {
+        INFORMATION_SCHEMA.role_usage_grants = 13459, keys = &[keys::name("object_name")];
+        |env, scope| for grant in
+            grants(env, scope, Class::Sequence, false).filter(|it| it.privilege == Privilege::Usage);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        object_catalog: name = &env.context.database,
+        object_schema: name = env.catalog.schema_name(grant.object.schema()),
+        object_name: name = grant.object.name(),
+        object_type: varchar = "SEQUENCE",
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    },
+    relation! {
         INFORMATION_SCHEMA.enabled_roles = 13325;
         |env| for role in roles::all(env).into_iter().filter(|role| is_enabled(env, &role.name));
         role_name: name = role.name,

@@ -108,6 +108,28 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         collation_name: name = collation.name(),
         pad_attribute: varchar = "NO PAD",
     },
+    relation! {
+        INFORMATION_SCHEMA.collation_character_set_applicability = 13270;
+        |env| for collation in Collation::all();
+        collation_catalog: name = &env.context.database,
+        collation_schema: name = "pg_catalog",
+        collation_name: name = collation.name(),
+        character_set_catalog: name = NULL,
+        character_set_schema: name = NULL,
+        character_set_name: name = "UTF8",
+    },
+    relation! {
+        INFORMATION_SCHEMA.character_sets = 13250;
+        |env| for collation in [Collation::named(env.context.settings.text("lc_collate"))];
+        character_set_catalog: name = NULL,
+        character_set_schema: name = NULL,
+        character_set_name: name = "UTF8",
+        character_repertoire: name = "UCS",
+        form_of_use: name = "UTF8",
+        default_collate_catalog: name = &env.context.database,
+        default_collate_schema: name = collation.map(|_| "pg_catalog"),
+        default_collate_name: name = collation.map(Collation::name),
+    },
 ];
 
 fn schemas(env: &Env) -> impl Iterator<Item = &Object> {

@@ -94,7 +94,7 @@ pub(crate) fn parameters(bind: &Bind, prepared: &Prepared, context: &Context) ->
 
 fn parameter(value: &Bytes, format: Format, oid: Oid, context: &Context) -> SqlResult<Datum> {
     // Types that users have made are known to the engine only.
-    let is_made = oid.built_in().is_none() && oid.element().is_none();
+    let is_made = oid.element().unwrap_or(oid).built_in().is_none();
     let (charset, ty) = (context.client_encoding, Type::from(oid));
     match format {
         _ if is_plain(oid) => Ok(Datum::text(&*charset.decode(value)?)),

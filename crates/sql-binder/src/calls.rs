@@ -4,13 +4,14 @@ mod aggregates;
 mod hypothetical;
 mod intrinsics;
 mod lookup;
+mod ranges;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_parser::ast::{self, ExprKind, Location, QualifiedName};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{SqlError, SqlResult, Type};
 
 use crate::{Binder, Clause};
 use lookup::Arguments;
@@ -183,7 +184,7 @@ impl Binder<'_> {
         }
         let (mut values, mut names) = (Vec::new(), Vec::new());
         for ast::Argument { name, value } in written {
-            values.push(self.expr(value)?);
+            values.push(self.unsettled(value)?);
             match name {
                 Some(name) if names.contains(&name.value.as_str()) => {
                     let message = format!("argument name \"{}\" used more than once", name.value);
@@ -257,10 +258,15 @@ impl Binder<'_> {
         {
             return Ok(Some(value));
         }
+        if overloads.is_empty()
+            && let Some(value) = self.range_constructor(name, args)?
+        {
+            return Ok(Some(value));
+        }
         let [arg] = args else { return Ok(None) };
         let given = arg.ty.oid;
         // `name(t)` looks too much like a field to be a cast.
-        if given == Oid::RECORD && !self.is_lenient() {
+        if given.is_row() && !self.is_lenient() {
             let has_function = overloads
                 .iter()
                 .any(|found| found.args.len() == 1 && self.instance(found.args, &[given]).is_some());
@@ -270,6 +276,7 @@ impl Binder<'_> {
         }
         if !overloads.iter().any(|function| function.args == [given])
             && let Ok(Some(ty)) = self.find_type(name)
+            && !ty.is_composite()
             && self.cast_context(given, ty).is_some()
         {
             self.mention_type(&ast::TypeName::new(name.clone()), ty.into());

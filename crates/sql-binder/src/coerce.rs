@@ -1,20 +1,57 @@
 //! Casts, written or not, and the common type of several values.
 
+use meridian_sql_ir::catalog::FIRST_OID;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::Location;
 use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{cast_node, let_in, not, null_when, oid_constant};
+use crate::expr::{cast_node, each, is_missing, let_in, null_when, oid_constant};
 use crate::records::field;
 
 impl Binder<'_> {
     /// Converts an expression to a type. Fails with 42846 if the context allows no such cast.
+    /// For a domain, the result has its base type.
     pub fn coerce(&mut self, expr: Expr, to: Type, context: CastContext) -> SqlResult<Expr> {
+        match to.oid.0 >= FIRST_OID && self.catalog.has_domains() {
+            true => self.coerce_checked(expr, to, context),
+            false => self.convert_to_base(expr, to, context),
+        }
+    }
+
+    /// The same for a type that is no domain, without the checks of domains within it.
+    pub(crate) fn convert_to_base(
+        &mut self,
+        mut expr: Expr,
+        to: Type,
+        context: CastContext,
+    ) -> SqlResult<Expr> {
         let from = expr.ty;
+        if from.oid == Oid::RECORD {
+            if to.oid.is_composite() {
+                return self.record_as(expr, to, context);
+            }
+            expr = self.settled(expr)?;
+        }
+        let element = |ty: Type| ty.oid.element().filter(|element| element.is_row());
+        match (element(from), element(to)) {
+            // A composite value is a record already, and keeps what is known of its fields.
+            (None, None) if from.oid.is_composite() && to.oid == Oid::RECORD => return Ok(expr),
+            (Some(_), Some(Oid::RECORD)) => return Ok(expr),
+            (Some(Oid::RECORD), Some(element)) => {
+                let operand = Expr::new(Kind::Operand, Oid::RECORD);
+                let properties = self.properties(&expr);
+                let body = self.with_operand(properties, |binder| {
+                    binder.record_as(operand, element.into(), context)
+                })?;
+                return Ok(each(expr, body, to));
+            }
+            _ => {}
+        }
         if from.oid == to.oid && (to.modifier == -1 || to.modifier == from.modifier) {
             return Ok(expr);
         }
@@ -29,10 +66,10 @@ impl Binder<'_> {
             }
             Kind::Param(index) if is_unknown => {
                 let parameter = self.typed_parameter(index, to.oid)?;
-                self.coerce(parameter, to, context)
+                self.convert_to_base(parameter, to, context)
             }
             Kind::Collate(input, collation) => {
-                let value = self.coerce(*input, to, context)?;
+                let value = self.convert_to_base(*input, to, context)?;
                 Ok(match self.is_collatable(to.oid) {
                     true => Expr::new(Kind::Collate(Box::new(value), collation), to),
                     false => value,
@@ -44,15 +81,21 @@ impl Binder<'_> {
             {
                 self.cast(expr, to, is_explicit)
             }
-            _ => {
-                let (from, to) = (self.type_name(from.oid), self.type_name(to.oid));
-                let manner = if is_explicit { "" } else { " implicitly" };
-                Err(SqlError::new(
-                    state::CANNOT_COERCE,
-                    format!("cannot cast type {from} to {to}{manner}"),
-                ))
-            }
+            _ => Err(self.no_cast(from.oid, to.oid, context)),
         }
+    }
+
+    pub(crate) fn no_cast(&self, from: Oid, to: Oid, context: CastContext) -> SqlError {
+        let (from, to) = (self.type_name(from), self.type_name(to));
+        let manner = if context == CastContext::Explicit {
+            ""
+        } else {
+            " implicitly"
+        };
+        SqlError::new(
+            state::CANNOT_COERCE,
+            format!("cannot cast type {from} to {to}{manner}"),
+        )
     }
 
     /// Converts an expression by an implicit cast.
@@ -68,7 +111,7 @@ impl Binder<'_> {
             _ => cast_node(expr, Oid::TEXT.into(), true),
         };
         let from = expr.ty.oid;
-        if self.catalog.enum_type(base(to.oid)).is_some() {
+        if to.oid.0 >= FIRST_OID && !base(from).is_range() {
             Ok(Expr::new(Kind::ToEnum(Box::new(as_text(expr))), to))
         } else if names_objects(to.oid) && base(from).is_text() {
             self.internal_call("reg_in", vec![as_text(expr), oid_constant(to.oid)], to)
@@ -79,7 +122,7 @@ impl Binder<'_> {
             } else {
                 cast_node(name, to, is_explicit)
             })
-        } else if from == Oid::RECORD {
+        } else if from.is_row() {
             Ok(cast_node(self.printable(expr)?, to, is_explicit))
         } else {
             Ok(cast_node(expr, to, is_explicit))
@@ -88,6 +131,7 @@ impl Binder<'_> {
 
     /// The weakest context in which a cast is applied; `None` if there is no such cast.
     pub fn cast_context(&self, from: Oid, to: Oid) -> Option<CastContext> {
+        let (from, to) = (self.base_of(from), self.base_of(to));
         cast::context(from, to).or_else(|| {
             let elements = cast::context(self.element_of(from)?, self.element_of(to)?);
             elements.filter(|_| self.is_true_array(to))
@@ -95,7 +139,16 @@ impl Binder<'_> {
     }
 
     pub(crate) fn is_implicit(&self, from: Oid, to: Oid) -> bool {
-        cast::context(from, to) == Some(CastContext::Implicit)
+        cast::context(self.base_of(from), self.base_of(to)) == Some(CastContext::Implicit)
+    }
+
+    /// The base type of a domain or of an array of one, and otherwise the type itself.
+    #[inline]
+    pub(crate) fn base_of(&self, ty: Oid) -> Oid {
+        match ty.0 < FIRST_OID {
+            true => ty,
+            false => self.catalog.base_type(ty.into()).oid,
+        }
     }
 
     /// The type that the inputs of a construct such as CASE or UNION have in common.
@@ -179,12 +232,14 @@ impl Binder<'_> {
 
     /// Resolves a type that is still unknown as text.
     pub fn settled(&mut self, mut expr: Expr) -> SqlResult<Expr> {
-        let values = match &mut expr.kind {
-            Kind::Row(fields) => fields.as_mut_slice(),
-            _ => std::slice::from_mut(&mut expr),
-        };
-        for value in values.iter_mut().filter(|value| value.ty.oid == Oid::UNKNOWN) {
-            *value = self.implicitly(value.take(), Oid::TEXT)?;
+        match &mut expr.kind {
+            _ if expr.ty.oid == Oid::UNKNOWN => return self.implicitly(expr, Oid::TEXT),
+            Kind::Row(fields) => {
+                for field in fields {
+                    *field = with_stack(|| self.settled(field.take()))?;
+                }
+            }
+            _ => {}
         }
         Ok(expr)
     }
@@ -194,8 +249,8 @@ impl Binder<'_> {
         let ty = expr.ty;
         match names_objects(ty.oid) {
             true => self.internal_call("reg_out", vec![expr, oid_constant(ty.oid)], ty),
-            false if ty.oid == Oid::RECORD => self.printable(expr),
-            false => Ok(expr),
+            false if ty.oid.is_row() => Ok(self.with_field_types(self.printable(expr)?)),
+            false => Ok(self.with_field_types(expr)),
         }
     }
 
@@ -205,7 +260,8 @@ impl Binder<'_> {
             && fields.iter().any(|field| names_objects(field.ty.oid))
             && !self.is_lenient()
         {
-            let record = || Expr::new(Kind::Operand, Oid::RECORD);
+            let ty = expr.ty;
+            let record = || Expr::new(Kind::Operand, ty);
             let values =
                 fields
                     .iter()
@@ -215,15 +271,8 @@ impl Binder<'_> {
                         value => Ok(value),
                     });
             let names = fields.iter().map(|field| field.name.clone()).collect();
-            let printed = Expr::new(
-                Kind::NamedRow(values.collect::<SqlResult<_>>()?, names),
-                Oid::RECORD,
-            );
-            let is_present = Kind::IsDistinct(Box::new(record()), Box::new(Expr::null(Oid::RECORD)));
-            return Ok(let_in(
-                expr,
-                null_when(not(Expr::new(is_present, Oid::BOOL)), printed),
-            ));
+            let printed = Expr::new(Kind::NamedRow(values.collect::<SqlResult<_>>()?, names), ty);
+            return Ok(let_in(expr, null_when(is_missing(record()), printed)));
         }
         match self.category(expr.ty.oid) {
             _ if !names_objects(expr.ty.oid) => Ok(expr),

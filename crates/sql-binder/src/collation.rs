@@ -114,7 +114,7 @@ impl Binder<'_> {
     }
 
     pub(crate) fn is_collatable(&self, ty: Oid) -> bool {
-        ty == Oid::UNKNOWN || ty.is_collatable()
+        ty == Oid::UNKNOWN || self.base_of(ty).is_collatable()
     }
 
     /// The collation of a value, if it has one other than the default.
@@ -131,7 +131,10 @@ impl Binder<'_> {
     /// Refuses a node whose inputs have different explicit collations.
     pub(crate) fn check_collations(&self, expr: &Expr) -> SqlResult<()> {
         if self.exprs.last_collate.is_none()
-            || matches!(expr.kind, Kind::Row(_) | Kind::NamedRow(..) | Kind::Let { .. })
+            || matches!(
+                expr.kind,
+                Kind::Row(_) | Kind::NamedRow(..) | Kind::Let { .. } | Kind::Each { .. }
+            )
         {
             return Ok(());
         }
@@ -192,7 +195,7 @@ impl Binder<'_> {
         if let Derivation::Indeterminate(a, b) = properties.collation {
             return Err(implicit_mismatch(a, b));
         }
-        if value.ty.oid == Oid::RECORD {
+        if value.ty.oid.is_row() {
             return Ok(record_key(value, &self.field_collations(&properties)));
         }
         Ok(match self.sort_collation(std::slice::from_ref(&value))? {

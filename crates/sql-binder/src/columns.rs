@@ -73,26 +73,31 @@ impl Binder<'_> {
     }
 
     fn whole_row(&mut self, range: &Range, location: Location) -> Expr {
-        let (mut names, mut values): (Vec<_>, Vec<_>) =
+        let (mut names, mut values): (Vec<String>, Vec<Expr>) =
             self.star_columns(range, location).into_iter().unzip();
         // The row type of a table does not change with the aliases of its columns.
-        if let Some(table) = range
+        if let Some(columns) = range
             .relation
-            .and_then(|oid| self.catalog.table(oid))
+            .and_then(|oid| self.catalog.attributes(oid.row_type()))
             .filter(|_| !self.is_lenient())
         {
-            let visible = table.columns.iter().filter(|column| !column.is_hidden);
-            for (name, column) in names.iter_mut().zip(visible) {
+            for (name, column) in names.iter_mut().zip(columns) {
                 name.clone_from(&column.name);
             }
         }
-        match values.pop_if(|_| range.is_scalar) {
-            Some(result) => result,
-            None => self.unless_missing(
-                range,
-                Expr::new(Kind::NamedRow(values, names.into()), Oid::RECORD),
-            ),
+        if let Some(result) = values.pop_if(|_| range.is_scalar) {
+            return result;
         }
+        // The columns of a view of an earlier release may have other types than it has stored.
+        let ty = range.relation.map(Oid::row_type).filter(|ty| {
+            let types = self
+                .catalog
+                .attributes(*ty)
+                .map(|all| all.map(|column| column.ty.oid));
+            !self.is_lenient() && types.is_some_and(|types| types.eq(values.iter().map(|value| value.ty.oid)))
+        });
+        let row = Expr::new(Kind::NamedRow(values, names.into()), ty.unwrap_or(Oid::RECORD));
+        self.unless_missing(range, row)
     }
 
     /// The value, or NULL if an outer join has found no row of the range.

@@ -322,7 +322,12 @@ impl<'a> Binder<'a> {
         self.define(|binder| {
             binder.with_table_row(table, clause, |binder| {
                 binder.mention_table_row();
-                let value = binder.expr(expr)?;
+                let is_composite = ty.is_some_and(|ty| ty.oid.is_composite());
+                let value = if is_composite {
+                    binder.unsettled(expr)
+                } else {
+                    binder.expr(expr)
+                }?;
                 // A length is checked when a row gets the value, but the fields of an interval
                 // decide how its text is read.
                 let ty = ty.map(|ty| {
@@ -332,7 +337,9 @@ impl<'a> Binder<'a> {
                         ty.oid.into()
                     }
                 });
-                let value = match ty.filter(|_| value.ty.oid == Oid::UNKNOWN) {
+                let value = match ty
+                    .filter(|_| value.ty.oid == Oid::UNKNOWN || is_composite && value.ty.oid == Oid::RECORD)
+                {
                     Some(ty) => binder.coerce(value, ty, CastContext::Assignment),
                     None => binder.settled(value),
                 }?;

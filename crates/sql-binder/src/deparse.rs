@@ -17,6 +17,7 @@ mod precedence;
 mod predicates;
 mod query;
 mod select;
+mod user_types;
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -19,7 +19,7 @@ use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 pub(crate) use properties::{Field, Properties};
 
-use crate::records::has_no_null;
+use crate::records::{has_no_null, has_only_nulls};
 use crate::{BOOL, Binder};
 
 /// The operators of which programs write long chains.
@@ -66,7 +66,10 @@ impl Binder<'_> {
         } else {
             self.nested(bind)
         };
-        let bound = bound.map_err(|error| self.at(error, expr.location))?;
+        let mut bound = bound.map_err(|error| self.at(error, expr.location))?;
+        if self.catalog.has_domains() {
+            bound.ty = self.catalog.base_type(bound.ty);
+        }
         self.check_collations(&bound)?;
         self.mention_expression(expr, &bound);
         Ok(bound)
@@ -200,9 +203,10 @@ impl Binder<'_> {
             IsTest::Unknown if !self.is_lenient() => ("UNKNOWN", None),
             IsTest::Null | IsTest::Unknown => {
                 let operand = self.expr(operand)?;
-                return Ok(match negated && operand.ty.oid == Oid::RECORD {
-                    true => has_no_null(operand),
-                    false => negate(is_null(operand), negated),
+                return Ok(match negated {
+                    true if operand.ty.oid.is_row() => has_no_null(operand),
+                    false if operand.ty.oid.is_composite() => has_only_nulls(operand),
+                    _ => negate(is_null(operand), negated),
                 });
             }
         };
@@ -217,10 +221,12 @@ impl Binder<'_> {
 
     fn written_cast(&mut self, operand: &ast::Expr, type_name: &ast::TypeName) -> SqlResult<Expr> {
         let ty = self.data_type(type_name)?;
-        let value = match (&operand.kind, self.element_of(ty.oid)) {
+        let base = self.catalog.base_type(ty);
+        let value = match (&operand.kind, self.element_of(base.oid)) {
             (ExprKind::Array(elements), Some(_)) => self.node(operand, &mut |binder| {
-                binder.array_constructor(elements, Some(ty))
+                binder.array_constructor(elements, Some(base))
             })?,
+            _ if base.oid.is_composite() => self.unsettled(operand)?,
             _ => self.expr(operand)?,
         };
         if matches!(ty.oid, Oid::ANY | Oid::ANYELEMENT | Oid::ANYCOMPATIBLE)
@@ -228,9 +234,14 @@ impl Binder<'_> {
         {
             return Ok(value);
         }
-        let value = self.coerce(value, ty, CastContext::Explicit)?;
-        // A cast to the same type without a modifier drops that of the value.
+        let value = match operand.kind {
+            // The elements have been converted and checked.
+            ExprKind::Array(_) if base == ty && value.ty == ty => value,
+            _ => self.coerce(value, ty, CastContext::Explicit)?,
+        };
+        // A cast to the same type without a modifier drops that of the value, and its domain.
         Ok(match value.kind {
+            _ if base == ty && self.domain_of(&value).is_some() => cast_node(value, ty, true),
             _ if value.ty.oid != ty.oid || value.ty == ty => value,
             Kind::Var(_) | Kind::Column(_) | Kind::Const(_) => Expr::new(value.kind, ty),
             _ => cast_node(value, ty, true),
@@ -276,6 +287,18 @@ fn negate(operand: Expr, negated: bool) -> Expr {
 
 pub(crate) fn is_null(operand: Expr) -> Expr {
     Expr::new(Kind::IsNull(Box::new(operand)), BOOL)
+}
+
+/// Whether a value is NULL itself. A row of NULLs is not.
+pub(crate) fn is_missing(value: Expr) -> Expr {
+    let null = Box::new(Expr::null(value.ty));
+    not(Expr::new(Kind::IsDistinct(Box::new(value), null), BOOL))
+}
+
+/// The array of type `ty` that has `body` for each element of `array`.
+pub(crate) fn each(array: Expr, body: Expr, ty: Type) -> Expr {
+    let (array, body) = (Box::new(array), Box::new(body));
+    Expr::new(Kind::Each { array, body }, ty)
 }
 
 /// `CASE WHEN condition THEN NULL ELSE value END`

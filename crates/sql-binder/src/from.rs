@@ -197,6 +197,10 @@ impl Binder<'_> {
                 Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
             }
             Object::Sequence(sequence) => self.sequence_state(sequence),
+            Object::Type(_) => {
+                let what = format!("\"{}\" is a composite type", name.name);
+                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+            }
             Object::Schema(_) | Object::Enum(_) => Err(undefined_table(&name.name)),
         }
     }
@@ -212,6 +216,7 @@ impl Binder<'_> {
         let new = |column: &Column| {
             let id = self.new_column();
             self.set_column_collation(id, column.collation.as_deref().and_then(Collation::named));
+            self.set_column_domain(id, column.domain);
             (id, Expr::var(id, column.ty))
         };
         columns.iter().map(new).unzip()

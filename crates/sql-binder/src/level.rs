@@ -78,6 +78,8 @@ pub(crate) struct ColumnInfo {
     /// Where the call stands whose result it is.
     pub(crate) location: Location,
     pub(crate) collation: Option<Collation>,
+    /// The domain, or the array of one, that its values were declared with.
+    pub(crate) domain: Option<Oid>,
     /// Whether a select list says COLLATE, which still counts in a set operation.
     pub(crate) has_explicit_collation: bool,
 }
@@ -192,6 +194,7 @@ impl Binder<'_> {
             info.has_explicit_collation = matches!(derivation, Derivation::Explicit(_));
         }
         self.describe_column(id, value);
+        self.set_column_domain(id, self.domain_of(value));
         Ok(id)
     }
 
@@ -224,6 +227,12 @@ impl Binder<'_> {
     pub(crate) fn set_column_collation(&mut self, id: ColumnId, collation: Option<Collation>) {
         if let Some(info) = self.columns.get_mut(id.0 as usize) {
             info.collation = collation;
+        }
+    }
+
+    pub(crate) fn set_column_domain(&mut self, id: ColumnId, domain: Option<Oid>) {
+        if let Some(info) = self.columns.get_mut(id.0 as usize) {
+            info.domain = domain;
         }
     }
 

@@ -12,6 +12,7 @@
 //! | `access` | privileges |
 //! | `expr`, `operators`, `calls`, `subqueries`, `subscripts`, `windows` | expressions |
 //! | `coerce`, `collation` | casts and collations |
+//! | `records`, `composites`, `domains` | rows as values; the constraints of domains |
 //! | `query`, `sets`, `values` | queries, set operations, VALUES |
 //! | `with` | common table expressions |
 //! | `select`, `select_list`, `grouping`, `order`, `set_functions` | SELECT |
@@ -31,8 +32,10 @@ mod clause;
 mod coerce;
 mod collation;
 mod columns;
+mod composites;
 pub mod definitions;
 pub mod deparse;
+mod domains;
 mod expr;
 mod from;
 mod grouping;
@@ -80,6 +83,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
 pub use access::Checks;
 pub use clause::Clause;
 pub use coerce::names_objects;
+pub use domains::Constraints as DomainConstraints;
 pub use locks::TableLocks;
 pub use names::{Found, undefined_table};
 pub use output::output_name;

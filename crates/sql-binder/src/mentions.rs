@@ -36,6 +36,8 @@ pub(crate) struct Mentions {
     untyped: HashMap<usize, Untyped>,
     literals: HashMap<u32, Expr>,
     types: HashMap<u32, Type>,
+    /// The object and the id of the attribute that a field selection names.
+    attributes: HashMap<u32, (Oid, u32)>,
     items: HashMap<(u32, bool), Item>,
     pub(crate) ranges: HashMap<usize, RangeInfo>,
     /// The columns that USING or NATURAL finds by their names.
@@ -156,6 +158,10 @@ impl Mentions {
 
     pub(crate) fn data_type(&self, name: &ast::QualifiedName) -> Option<Type> {
         self.types.get(&name.location.0).copied()
+    }
+
+    pub(crate) fn attribute(&self, name: &ast::Ident) -> Option<(Oid, u32)> {
+        self.attributes.get(&name.location.0).copied()
     }
 
     pub(crate) fn item(&self, item: &FromItem) -> Option<&Item> {
@@ -422,6 +428,20 @@ impl Binder<'_> {
             mentions
                 .types
                 .extend((location != Location::NONE.0).then_some((location, ty)))
+        });
+    }
+
+    /// Records that a field of a value of this type is selected.
+    pub(crate) fn mention_field(&self, name: &ast::Ident, of: Oid) {
+        self.note(|mentions| {
+            let mut attributes = self.catalog.attributes(of).into_iter().flatten();
+            let id = attributes
+                .find(|found| found.name == name.value)
+                .map(|found| found.id);
+            let attribute = of.defining_object().zip(id);
+            mentions
+                .attributes
+                .extend(attribute.map(|found| (name.location.0, found)));
         });
     }
 

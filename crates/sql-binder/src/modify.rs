@@ -9,6 +9,7 @@ mod views;
 
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::Timing;
 use meridian_sql_ir::logical::{ColumnId, JoinKind, Modify, Operation, Plan, Query, TableRules};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -113,12 +114,23 @@ impl Binder<'_> {
     ) -> SqlResult<Query> {
         let (columns, stored) = self.table_row(&target.table);
         let (range, conditions) = self.target_row(target, stored)?;
+        let mut rules = self.rules(&target.table)?;
+        // A trigger may change any column.
+        if let Operation::Update { old: _, set } = &operation
+            && target
+                .table
+                .triggers
+                .iter()
+                .all(|trigger| trigger.timing != Timing::Before)
+        {
+            rules.skip_unchanged_domains(set);
+        }
         let plan = Plan::Modify(Box::new(Modify {
             table: target.table.clone(),
             rules: Arc::new(TableRules {
                 assigned,
                 trigger_conditions: self.trigger_conditions(&target.table)?,
-                ..self.rules(&target.table)?
+                ..rules
             }),
             input,
             operation,

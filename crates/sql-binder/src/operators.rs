@@ -30,16 +30,29 @@ pub(crate) struct Resolved {
 }
 
 impl Binder<'_> {
-    /// The name under which an operator is looked up. Only `pg_catalog` has operators.
+    /// The name under which an operator is looked up. Only `pg_catalog` and the schemas of
+    /// extensions have operators.
     pub(crate) fn symbol<'o>(&self, operator: &'o ast::Operator) -> SqlResult<Cow<'o, str>> {
         let ast::Operator { schema, name } = operator;
         match schema {
             Some(schema) if schema != "pg_catalog" && !self.is_lenient() => {
-                self.catalog.schema_for(schema, self.context)?;
-                Ok(format!("{schema}.{name}").into())
+                let oid = self.catalog.schema_for(schema, self.context)?;
+                let mut overloads = self.builtins.functions.named(name).iter();
+                Ok(
+                    match overloads.any(|operator| self.extension_schema(operator) == Some(oid)) {
+                        true => name.into(),
+                        false => format!("{schema}.{name}").into(),
+                    },
+                )
             }
             _ => Ok(name.into()),
         }
+    }
+
+    /// The schema of the extension that has the type of an argument, if it was created.
+    pub(crate) fn extension_schema(&self, function: &Descriptor) -> Option<Oid> {
+        let name = function.args.iter().find_map(|ty| ty.extension())?;
+        self.catalog.extension_schema(name)
     }
 
     pub(crate) fn unary(&mut self, operator: &ast::Operator, operand: &ast::Expr) -> SqlResult<Expr> {
@@ -102,6 +115,9 @@ impl Binder<'_> {
             operands = operands.map(unpadded);
         }
         if let Some(comparison) = operator.function.comparison {
+            for operand in operands.iter().filter(|operand| operand.ty.oid.is_composite()) {
+                self.require_equality(operand.ty)?;
+            }
             if let Some(collation) = self
                 .sort_collation(&operands)?
                 .filter(|_| comparison.is_ordering())

@@ -207,8 +207,16 @@ impl Binder<'_> {
         self.require_comparable(ty, "an equality")
     }
 
+    /// Whether neither a type nor any of its parts lacks comparisons.
+    pub fn has_order(&self, ty: Oid) -> bool {
+        let nested = self.catalog.nested_types([ty]).into_iter();
+        let attributes = nested.filter_map(|ty| self.catalog.attributes(ty)).flatten();
+        let mut types = attributes.map(|column| column.ty.oid).chain([ty]);
+        !types.any(|ty| [Oid::JSON, Oid::VOID].contains(&ty.element().unwrap_or(ty)))
+    }
+
     fn require_comparable(&self, ty: Type, operator: &str) -> SqlResult<()> {
-        if [Oid::JSON, Oid::VOID].contains(&ty.oid.element().unwrap_or(ty.oid)) && !self.is_lenient() {
+        if !self.has_order(ty.oid) && !self.is_lenient() {
             let what = format!(
                 "could not identify {operator} operator for type {}",
                 self.type_name(ty.oid)

@@ -30,6 +30,7 @@ pub(crate) enum NoMatch {
 pub(crate) struct Instance {
     element: Option<Oid>,
     array: Option<Oid>,
+    range: Option<Oid>,
     compatible: Option<Oid>,
 }
 
@@ -120,6 +121,14 @@ impl Binder<'_> {
                     agree(&mut instance.element, self.element_of(given)?)?;
                     agree(&mut instance.array, given)?;
                 }
+                Oid::ANYRANGE | Oid::ANYMULTIRANGE => {
+                    let range = match declared {
+                        Oid::ANYRANGE => Some(given).filter(|ty| ty.is_range()),
+                        _ => given.range(),
+                    };
+                    agree(&mut instance.range, range?)?;
+                    agree(&mut instance.element, self.catalog.subtype(given)?)?;
+                }
                 Oid::ANYCOMPATIBLE => compatible.push(given),
                 Oid::ANYCOMPATIBLEARRAY => compatible.push(self.element_of(given)?),
                 _ if self.is_implicit(given, declared) => {}
@@ -143,18 +152,21 @@ impl Binder<'_> {
     /// The actual type for a declared one.
     pub(crate) fn instantiate(&self, declared: Oid, instance: Instance) -> SqlResult<Oid> {
         let compatible = instance.compatible.or(instance.element).unwrap_or(Oid::TEXT);
+        let undetermined = || {
+            let message = "could not determine polymorphic type because input has type unknown";
+            SqlError::new(state::DATATYPE_MISMATCH, message)
+        };
         let element = || {
             instance
                 .element
                 .or(self.is_lenient().then_some(compatible))
-                .ok_or_else(|| {
-                    let message = "could not determine polymorphic type because input has type unknown";
-                    SqlError::new(state::DATATYPE_MISMATCH, message)
-                })
+                .ok_or_else(undetermined)
         };
         match declared {
             Oid::ANYELEMENT | Oid::ANYNONARRAY | Oid::ANYENUM => element(),
             Oid::ANYARRAY => instance.array.map_or_else(|| self.array_type(element()?), Ok),
+            Oid::ANYRANGE => instance.range.ok_or_else(undetermined),
+            Oid::ANYMULTIRANGE => instance.range.and_then(Oid::multirange).ok_or_else(undetermined),
             Oid::ANYCOMPATIBLE => Ok(compatible),
             Oid::ANYCOMPATIBLEARRAY => self.array_type(compatible),
             concrete => Ok(concrete),

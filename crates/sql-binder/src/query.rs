@@ -186,6 +186,7 @@ impl Binder<'_> {
         }
         for column in &mut query.columns {
             column.collation = self.collation_of(&value_of(column))?;
+            column.domain = self.column_info(column.id).domain;
         }
         Ok(())
     }

@@ -23,6 +23,15 @@ static HAS_NO_NULL: Descriptor = Descriptor::pure("has_no_null", &[Oid::RECORD],
 })
 .with_nulls();
 
+static HAS_ONLY_NULLS: Descriptor =
+    Descriptor::pure("has_only_nulls", &[Oid::RECORD], Oid::BOOL, |_, args| {
+        Ok(Datum::Bool(match args {
+            [Datum::Record(fields)] => fields.iter().all(Datum::is_null),
+            _ => true,
+        }))
+    })
+    .with_nulls();
+
 impl Binder<'_> {
     /// ROW(…). The types of its fields may still be unknown.
     pub(crate) fn row_constructor(&mut self, fields: &[ast::Expr]) -> SqlResult<Expr> {
@@ -30,7 +39,7 @@ impl Binder<'_> {
         for field in fields {
             match self.expanded(field)? {
                 Some(columns) => values.extend(columns.into_iter().map(|(_, value)| value)),
-                None => values.push(self.expr(field)?),
+                None => values.push(self.unsettled(field)?),
             }
             if values.len() > MAX_FIELDS {
                 return Err(SqlError::new(
@@ -89,9 +98,7 @@ impl Binder<'_> {
 
     /// The fields of a record, if they are known.
     pub(crate) fn fields_of(&self, record: &Expr) -> Option<Arc<[Field]>> {
-        self.properties(record)
-            .fields
-            .filter(|_| record.ty.oid == Oid::RECORD)
+        self.properties(record).fields.filter(|_| record.ty.oid.is_row())
     }
 
     /// The field with this name, if the value is a record that has one.
@@ -119,6 +126,10 @@ impl Binder<'_> {
                     state::UNDEFINED_COLUMN,
                     format!("could not identify column \"{name}\" in record data type"),
                 ),
+                _ if ty.is_composite() => SqlError::new(
+                    state::UNDEFINED_COLUMN,
+                    format!("column \"{name}\" not found in data type {}", self.type_name(ty)),
+                ),
                 _ => {
                     let message = format!(
                         "column notation .{name} applied to type {}, which is not a composite type",
@@ -141,4 +152,9 @@ pub(crate) fn field(record: Expr, index: usize, ty: Type) -> Expr {
 /// IS NOT NULL for a record, which is not the opposite of IS NULL.
 pub(crate) fn has_no_null(record: Expr) -> Expr {
     Expr::call(&HAS_NO_NULL, vec![record], BOOL)
+}
+
+/// IS NULL for a composite value.
+pub(crate) fn has_only_nulls(record: Expr) -> Expr {
+    Expr::call(&HAS_ONLY_NULLS, vec![record], BOOL)
 }

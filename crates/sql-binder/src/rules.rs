@@ -8,6 +8,7 @@ use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::definitions::styles;
+use crate::domains::Constraints;
 use crate::{BOOL, Binder, Clause};
 
 impl Binder<'_> {
@@ -21,6 +22,10 @@ impl Binder<'_> {
                     .push((position, self.repeatable(text, table, Some(column.ty))?));
             }
         }
+        let of_domains = self.domain_checks(table, Constraints::All)?.into_iter();
+        rules
+            .checks
+            .extend(of_domains.map(|(_, condition)| (String::new(), condition)));
         for check in &table.checks {
             let condition = self.row_expression(&check.condition, table, Some(BOOL))?;
             rules.checks.push((check.name.clone(), condition));
@@ -111,15 +116,17 @@ impl Binder<'_> {
         Ok(value)
     }
 
-    /// The default of a column of a table or view with this owner.
+    /// The default of a column of a table or view with this owner, or else that of its domain.
     pub fn default_of(&mut self, owner: &str, column: &Column) -> SqlResult<Expr> {
-        let Some(text) = &column.default else {
+        let domain = column.domain.filter(|_| column.generated.is_none());
+        let of_domain = domain.and_then(|ty| self.catalog.domain(ty)?.default.as_ref());
+        let Some(text) = column.default.as_ref().or(of_domain) else {
             return Ok(Expr::null(column.ty));
         };
         self.isolated(None, Some(owner.to_owned()), |binder| {
             binder.with_stored_expression(text, None, |binder, expr| {
                 let clause = Clause::Standalone("DEFAULT expressions");
-                let value = binder.with_table_row(None, clause, |binder| binder.expr(expr))?;
+                let value = binder.with_table_row(None, clause, |binder| binder.unsettled(expr))?;
                 binder.coerce(value, column.ty, CastContext::Assignment)
             })
         })

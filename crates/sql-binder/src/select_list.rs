@@ -225,6 +225,7 @@ impl Binder<'_> {
                 name: item.name?,
                 ty: item.expr.ty,
                 source: item.source,
+                domain: None,
                 collation: None,
             }),
             _ => None,

@@ -151,6 +151,7 @@ impl Binder<'_> {
                 name: first.name.clone(),
                 ty: self.column_type(&types, keyword(operator))?,
                 source: COMPUTED,
+                domain: None,
                 collation: None,
             });
         }
@@ -187,6 +188,7 @@ impl Binder<'_> {
         properties.collation = properties.collation.implicit();
         let id = self.new_column();
         self.exprs.columns.insert(id, properties);
+        self.set_column_domain(id, self.common_domain(values));
         Ok(id)
     }
 

@@ -11,6 +11,8 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use crate::Binder;
 use crate::expr::oid_constant;
 
+const MAX_ASSIGNED_NODES: usize = 200_000;
+
 static JSONB_SUBSCRIPT: Descriptor = Descriptor::of_function(&json::SUBSCRIPT);
 static JSONB_ASSIGN: Descriptor = Descriptor::of_function(&json::ASSIGN);
 static SET_ELEMENT: Descriptor =
@@ -34,6 +36,7 @@ impl Binder<'_> {
             None => return Ok(value),
             Some((Indirection::Star, _)) => return Err(misplaced_star()),
             Some((Indirection::Field(name), rest)) => {
+                self.mention_field(name, value.ty.oid);
                 (self.select_field(value, &name.value, location)?, rest)
             }
             Some(_) => {
@@ -147,8 +150,8 @@ impl Binder<'_> {
         keys.collect()
     }
 
-    /// The new value of a column after `SET column[…] = value`.
-    pub(crate) fn assign_subscripts(
+    /// The new value of a column after `SET column[…] = value` or `SET column.field = value`.
+    pub fn assign_subscripts(
         &mut self,
         column: &str,
         old: Expr,
@@ -156,9 +159,30 @@ impl Binder<'_> {
         value: Expr,
     ) -> SqlResult<Expr> {
         let ty = old.ty;
-        let (path, rest) = leading_subscripts(path);
+        // A part of a part needs the old value twice, so repeated assignments double in size.
+        let mut nodes = 0;
+        if old.any(&mut |_| {
+            nodes += 1;
+            nodes > MAX_ASSIGNED_NODES
+        }) {
+            let what = format!("there are too many assignments to parts of \"{column}\"");
+            return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what).hint("Assign a whole value."));
+        }
+        let (path, rest) = match leading_subscripts(path) {
+            ([], [Indirection::Field(name), rest @ ..]) => {
+                return self.assign_field(column, old, (&name.value, rest), value);
+            }
+            ([], _) => return Err(misplaced_star()),
+            split => split,
+        };
+        let value = match rest {
+            [] => value,
+            _ => {
+                let part = self.subscripted(old.clone(), path)?;
+                self.nested(|binder| binder.assign_subscripts(column, part, rest, value))?
+            }
+        };
         let (function, subscripts, part) = match ty.oid {
-            _ if path.is_empty() => return Err(self.not_composite(column, ty, rest)),
             Oid::JSONB => (&JSONB_ASSIGN, self.jsonb_subscripts(path)?, ty),
             _ => {
                 let (subscripts, part) = self.array_subscripts(ty, path)?;
@@ -171,9 +195,6 @@ impl Binder<'_> {
                 )
             }
         };
-        if !rest.is_empty() {
-            return Err(self.not_composite(column, part, rest));
-        }
         if !self.is_assignable(value.ty.oid, part.oid) {
             let (to, from) = (self.type_name(part.oid), self.type_name(value.ty.oid));
             let message = format!(
@@ -185,18 +206,6 @@ impl Binder<'_> {
         let mut args = vec![old, self.coerce(value, part, CastContext::Assignment)?];
         args.extend(subscripts);
         Ok(Expr::call(function, args, ty))
-    }
-
-    /// The error for an assignment to a field: no column can have a composite type.
-    fn not_composite(&self, column: &str, ty: Type, path: &[Indirection]) -> SqlError {
-        let Some(Indirection::Field(field)) = path.first() else {
-            return misplaced_star();
-        };
-        let (field, ty) = (&field.value, self.type_name(ty.oid));
-        let message = format!(
-            "cannot assign to field \"{field}\" of column \"{column}\" because its type {ty} is not a composite type"
-        );
-        SqlError::new(state::DATATYPE_MISMATCH, message)
     }
 }
 

@@ -171,6 +171,9 @@ impl Binder<'_> {
             _ if has_out_parameters(&call) => {
                 "a column definition list is redundant for a function with OUT parameters"
             }
+            ty if ty.is_composite() => {
+                "a column definition list is redundant for a function returning a named composite type"
+            }
             Oid::RECORD => return self.add_records(call, definitions, all),
             _ => "a column definition list is only allowed for functions returning \"record\"",
         };
@@ -179,7 +182,7 @@ impl Binder<'_> {
 
     /// Adds a call with a column for each field of its rows, or with one of this name.
     fn add_function(&mut self, call: Expr, name: String, all: &mut Functions) -> SqlResult<()> {
-        if call.ty.oid != Oid::RECORD || (self.is_lenient() && !has_out_parameters(&call)) {
+        if !call.ty.oid.is_row() || (self.is_lenient() && !has_out_parameters(&call)) {
             let result = self.add_call(call, all)?;
             all.columns.push(ScopeColumn::new(name, result));
             return Ok(());

@@ -1,10 +1,10 @@
 //! Types: their names, their modifiers, and what the catalog says about them.
 
-use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, PG_CATALOG};
+use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, PG_CATALOG};
 use meridian_sql_parser::ast::{self, ExprKind, IntervalField, Literal};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::fields;
-use meridian_sql_types::types::{BUILT_IN, Category, TypeKind};
+use meridian_sql_types::types::{Category, TypeKind};
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type, missing};
 
 use crate::Binder;
@@ -47,6 +47,12 @@ impl Binder<'_> {
                 .map(modifier_value)
                 .collect::<SqlResult<Vec<_>>>();
             let base = self.element_of(oid).unwrap_or(oid);
+            if base != oid
+                && self.catalog.domain(base).is_some()
+                && self.element_of(self.base_of(base)).is_some()
+            {
+                return Err(SqlError::unsupported("an array of a domain over an array"));
+            }
             let modifier =
                 match numbers.and_then(|numbers| type_modifier(base, name, &numbers, *interval_fields)) {
                     Err(_) if self.is_lenient() => -1,
@@ -89,7 +95,7 @@ impl Binder<'_> {
         let name = written.name.as_str();
         let schema = self.qualifying_schema(written)?;
         let found = match schema {
-            Some(schema) => self.type_in(schema, name),
+            Some(schema) => self.catalog.find_type(schema, name),
             None => {
                 let implied =
                     Some(PG_CATALOG).filter(|schema| self.is_lenient() || !self.search_path.contains(schema));
@@ -101,7 +107,7 @@ impl Binder<'_> {
                 implied
                     .into_iter()
                     .chain(path)
-                    .find_map(|schema| self.type_in(schema, name))
+                    .find_map(|schema| self.catalog.find_type(schema, name))
             }
         };
         match name {
@@ -114,9 +120,14 @@ impl Binder<'_> {
             {
                 Err(SqlError::unsupported(format!("the domain {}", written.dotted())))
             }
-            _ if self.relation_oid(written.schema.as_deref(), name).is_some() => Err(SqlError::unsupported(
-                format!("the composite type of the relation \"{name}\""),
-            )),
+            _ if self
+                .relation_oid(written.schema.as_deref(), name)
+                .is_some_and(|oid| oid.0 < FIRST_OID) =>
+            {
+                Err(SqlError::unsupported(format!(
+                    "the composite type of the system relation \"{name}\""
+                )))
+            }
             _ if schema.is_none_or(|schema| schema == PG_CATALOG)
                 && missing::is_type(name.strip_prefix('_').unwrap_or(name)) =>
             {
@@ -124,14 +135,6 @@ impl Binder<'_> {
             }
             _ => Ok(None),
         }
-    }
-
-    fn type_in(&self, schema: Oid, name: &str) -> Option<Oid> {
-        let find = |name: &str| match schema {
-            PG_CATALOG => BUILT_IN.iter().find(|ty| ty.name == name).map(|ty| ty.oid),
-            _ => self.catalog.type_in(schema, name),
-        };
-        find(name).or_else(|| self.array_of(find(name.strip_prefix('_')?)?))
     }
 
     /// The type of arrays of a type.
@@ -164,7 +167,7 @@ impl Binder<'_> {
     pub fn element_of(&self, array: Oid) -> Option<Oid> {
         match self.catalog.type_descriptor(array)?.kind {
             TypeKind::Array { element } => Some(element),
-            TypeKind::Base | TypeKind::Pseudo | TypeKind::Enum => None,
+            _ => None,
         }
     }
 
@@ -194,8 +197,8 @@ impl Binder<'_> {
             return format!("{}[]", self.type_name(element));
         }
         self.catalog
-            .enum_type(oid)
-            .map_or_else(|| format!("type {oid}"), |found| found.name.clone())
+            .type_name(oid)
+            .map_or_else(|| format!("type {oid}"), |(_, name)| name.to_owned())
     }
 }
 

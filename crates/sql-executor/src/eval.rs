@@ -112,6 +112,18 @@ impl<'a> Evaluator<'a> {
                 scratch.add(size::owned(operand))?;
                 Evaluator { operand, ..self }.value(body).await
             }),
+            Kind::Each { array, body } => Box::pin(async move {
+                let Datum::Array(array) = self.value(array).await? else {
+                    return Ok(Datum::Null);
+                };
+                let (mut values, mut scratch) = (Vec::new(), self.env.context.memory.scratch());
+                for operand in &array.values {
+                    let value = Evaluator { operand, ..self }.value(body).await?;
+                    scratch.add(size::owned(&value) + size::slot::<Datum>())?;
+                    values.push(value);
+                }
+                Ok(body.gathered(&array, values))
+            }),
             _ => Box::pin(self.combined(expr)),
         }
     }

@@ -222,6 +222,11 @@ pub fn add_labels(value: &mut Datum, catalog: &Catalog) {
                 .iter_mut()
                 .for_each(|value| add_labels(value, catalog));
         }
+        Datum::Record(record) => {
+            let mut values = record.to_vec();
+            values.iter_mut().for_each(|value| add_labels(value, catalog));
+            *record = record.with_values(values);
+        }
         _ => {}
     }
 }

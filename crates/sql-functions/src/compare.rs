@@ -80,6 +80,7 @@ pub const OPERATORS: &[Operator] = comparisons! {
     BPCHAR padded_order,
     NAME order,
     CHAR order,
+    CITEXT order,
     BYTEA order,
     DATE order,
     TIME order,
@@ -95,5 +96,7 @@ pub const OPERATORS: &[Operator] = comparisons! {
     TID order,
     ANYENUM order,
     ANYARRAY order,
+    ANYRANGE order,
+    ANYMULTIRANGE order,
     RECORD order,
 };

@@ -18,6 +18,7 @@
 //! | `ids` | identifiers |
 //! | `extensions` | functions of `uuid-ossp` and `pgcrypto` |
 //! | `network` | addresses of networks |
+//! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | `sets` | functions that return rows |
 //! | `aggregates`, `statistics`, `collect` | aggregate functions |
 //! | [`datetime`], [`json`] | dates, times and intervals; json and jsonb |
@@ -30,6 +31,7 @@ mod array_assign;
 mod array_search;
 mod arrays;
 mod bytes;
+mod citext;
 pub mod collation;
 mod collect;
 mod compare;
@@ -47,6 +49,7 @@ mod number_parse;
 mod number_pattern;
 pub mod numeric;
 pub mod quote;
+pub mod ranges;
 mod regex;
 mod regex_search;
 mod regex_syntax;
@@ -323,6 +326,9 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         ids::FUNCTIONS,
         extensions::FUNCTIONS,
         network::FUNCTIONS,
+        ranges::FUNCTIONS,
+        ranges::CONSTRUCTORS,
+        citext::FUNCTIONS,
         datetime::FUNCTIONS,
         json::FUNCTIONS,
     ];
@@ -344,6 +350,9 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         datetime::OPERATORS,
         json::OPERATORS,
         network::OPERATORS,
+        ranges::TESTS,
+        ranges::OPERATORS,
+        citext::OPERATORS,
         network::TESTS,
     ];
     arithmetic::OPERATORS.iter().copied().chain(tables).flatten()
@@ -354,7 +363,7 @@ pub fn sets() -> impl Iterator<Item = &'static SetFunction> {
     sets::SETS
         .iter()
         .copied()
-        .chain([regex::SETS, json::SETS])
+        .chain([regex::SETS, json::SETS, ranges::SETS, citext::SETS])
         .flatten()
 }
 
@@ -368,6 +377,7 @@ pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
         collect::LISTS,
         collect::BOOLEANS,
         collect::BITS,
+        ranges::AGGREGATES,
         json::AGGREGATES,
     ]
     .into_iter()

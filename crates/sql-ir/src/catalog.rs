@@ -1,4 +1,4 @@
-//! The catalog: descriptors of schemas, tables, indexes, sequences, views and enums.
+//! The catalog: descriptors of schemas, tables, indexes, sequences, views and types.
 //!
 //! Each object is one record in the store. A [`Catalog`] is the state of all of them in one
 //! snapshot; it never changes, so statements share it without locks. Objects refer to each other by
@@ -23,6 +23,9 @@ mod sequence;
 mod stored;
 mod table;
 mod trigger;
+mod types;
+mod user_type;
+mod values;
 mod view;
 mod view_options;
 
@@ -42,10 +45,11 @@ pub use object::{EnumType, Extension, Object, Schema};
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
 pub use trigger::{Enabled, Event, Timing, Trigger, TriggerConstraint, TriggerFunction};
+pub use user_type::{Composite, Domain, DomainCheck, RangeType, TypeDefinition, UserType};
+pub use values::Completion;
 pub use view::View;
 
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::TypeDescriptor;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use crate::acl::{self, Acl, DATABASE_OWNER, Granted, Privilege};
@@ -85,8 +89,9 @@ pub struct Catalog {
     relations: BTreeMap<(Oid, String), Oid>,
     types: BTreeMap<(Oid, String), Oid>,
     schemas: BTreeMap<String, Oid>,
-    /// The element types of the array types that users have created.
+    /// The element types of the arrays of enums and domains.
     elements: BTreeMap<Oid, Oid>,
+    domains: BTreeSet<Oid>,
     /// Each index, constraint and extension with the object that has it.
     parts: BTreeSet<(Oid, Oid)>,
     /// Each table with those whose foreign keys refer to it.
@@ -199,6 +204,22 @@ impl Catalog {
                 self.types.insert((found.schema, found.name.clone()), oid);
                 self.elements.insert(found.array, oid);
             }
+            Object::Type(found) => {
+                let names = found
+                    .names()
+                    .map(|(name, ty)| ((found.schema, name.to_owned()), ty));
+                self.types.extend(names);
+                match &found.definition {
+                    TypeDefinition::Composite(_) => {
+                        self.relations.insert((found.schema, found.name.clone()), oid);
+                    }
+                    TypeDefinition::Domain(domain) => {
+                        self.elements.insert(domain.array, oid);
+                        self.domains.insert(oid);
+                    }
+                    TypeDefinition::Range(_) => {}
+                }
+            }
             Object::Table(table) => {
                 // The index of a hidden key has no name that statements could use.
                 let hidden = table.columns.iter().any(|column| column.is_hidden);
@@ -223,7 +244,9 @@ impl Catalog {
         parts(&removed).for_each(|part| _ = self.parts.remove(&part));
         references(&removed).for_each(|reference| _ = self.referrers.remove(&reference));
         self.schemas.retain(|_, known| *known != oid);
-        self.types.retain(|_, known| *known != oid);
+        self.types
+            .retain(|_, known| known.defining_object().unwrap_or(*known) != oid);
+        self.domains.remove(&oid);
         self.elements.retain(|_, known| *known != oid);
         let indexes: Vec<Oid> = match &*removed {
             Object::Table(table) => table.indexes.iter().map(|index| index.oid).collect(),
@@ -280,17 +303,6 @@ impl Catalog {
         match &**self.objects.get(&oid)? {
             Object::Enum(found) => Some(found),
             _ => None,
-        }
-    }
-
-    /// The descriptor of a built-in or user-defined type.
-    pub fn type_descriptor(&self, oid: Oid) -> Option<TypeDescriptor> {
-        if oid.0 < FIRST_OID {
-            return TypeDescriptor::built_in(oid);
-        }
-        match self.enum_type(oid) {
-            Some(found) => Some(TypeDescriptor::enumeration(oid, found.array)),
-            None => Some(TypeDescriptor::array(oid, *self.elements.get(&oid)?)),
         }
     }
 
@@ -380,8 +392,10 @@ fn parts(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
         .as_schema()
         .into_iter()
         .flat_map(|schema| &schema.extensions);
+    let checks = object.as_type().into_iter().flat_map(UserType::checks);
     of_table
         .chain(object.triggers().iter().map(|trigger| trigger.oid))
+        .chain(checks.map(|check| check.oid))
         .chain(extensions.map(|extension| extension.oid))
         .map(|part| (part, object.oid()))
 }

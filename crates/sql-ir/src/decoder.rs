@@ -8,7 +8,7 @@ use meridian_sql_types::value::EnumValue;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, FIRST_OID, Index, Table, keys, split_covering};
+use crate::catalog::{Catalog, Completion, FIRST_OID, Index, Table, keys, split_covering};
 use crate::expr::Row;
 use crate::plan::TableScan;
 
@@ -31,9 +31,9 @@ pub struct RowDecoder {
     indexed: Vec<KeyColumn>,
     /// What is taken from the primary key in its value.
     primary: Vec<KeyColumn>,
-    /// Storage compares enums without their labels.
+    /// By position. Storage compares enums without their labels.
     #[serde(skip)]
-    labels: Vec<Labels>,
+    completions: Vec<(usize, Completion)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,13 +57,6 @@ struct KeyColumn {
     element: Option<u32>,
 }
 
-/// The labels for a column of an enum type, or of arrays of one.
-#[derive(Clone, Debug)]
-struct Labels {
-    position: usize,
-    labels: Vec<(i64, Arc<str>)>,
-}
-
 impl RowDecoder {
     /// For what a scan reads: rows, or with `is_index_only` the entries of its index.
     pub fn new(scan: &TableScan, catalog: &Catalog) -> Self {
@@ -77,10 +70,11 @@ impl RowDecoder {
             let columns = table.columns.iter().enumerate();
             columns.filter(|(position, _)| is_projected(projection, *position))
         };
-        let labels = wanted().filter_map(|(position, column)| Labels::new(position, column.ty.oid, catalog));
+        let completions = wanted()
+            .filter_map(|(position, column)| Some((position, Completion::new(column.ty.oid, catalog)?)));
         let mut decoder = Self {
             width: table.columns.len(),
-            labels: labels.collect(),
+            completions: completions.collect(),
             ..Self::default()
         };
         if index == 0 {
@@ -157,8 +151,8 @@ impl RowDecoder {
         if !self.primary.is_empty() {
             decode_key(&self.primary, primary, row)?;
         }
-        for labels in &self.labels {
-            labels.add_to(slot(row, labels.position)?);
+        for (position, completion) in &self.completions {
+            completion.apply(slot(row, *position)?);
         }
         Ok(())
     }
@@ -210,13 +204,14 @@ fn is_restorable(ty: Type) -> bool {
     key::is_exact(ty.oid) || ty.oid == Oid::NUMERIC && precision_and_scale(ty.modifier).is_some()
 }
 
-/// The position, type and direction of an index's columns before its first expression. Without the
-/// type of that, the rest of the key cannot be found.
+/// The position, type and direction of an index's columns before its first expression or
+/// composite value. Without the type of that, the rest of the key cannot be found.
 fn readable<'a>(table: &'a Table, index: Option<&'a Index>) -> impl Iterator<Item = (usize, Type, bool)> {
     let parts = index.into_iter().flat_map(|index| &index.columns);
     parts.map_while(|part| {
         let position = table.position(part.column)?;
-        Some((position, table.columns.get(position)?.ty, part.is_descending))
+        let ty = table.columns.get(position)?.ty;
+        key::is_readable(ty.oid).then_some((position, ty, part.is_descending))
     })
 }
 
@@ -285,30 +280,4 @@ fn enum_of(ty: Oid, catalog: &Catalog) -> Option<Oid> {
     }
     let found = catalog.enum_type(ty).map(|found| found.oid);
     found.or_else(|| catalog.enum_array(ty))
-}
-
-impl Labels {
-    fn new(position: usize, ty: Oid, catalog: &Catalog) -> Option<Self> {
-        let labels = catalog.enum_type(enum_of(ty, catalog)?)?.labels.iter();
-        let labels = labels.map(|(ordinal, label)| (*ordinal, label.as_str().into()));
-        Some(Self {
-            position,
-            labels: labels.collect(),
-        })
-    }
-
-    fn add_to(&self, value: &mut Datum) {
-        match value {
-            Datum::Enum(value) => {
-                if let Some((_, label)) = self.labels.iter().find(|(ordinal, _)| *ordinal == value.ordinal) {
-                    value.label = label.clone();
-                }
-            }
-            Datum::Array(array) => {
-                let values = &mut Arc::make_mut(array).values;
-                values.iter_mut().for_each(|value| self.add_to(value));
-            }
-            _ => {}
-        }
-    }
 }

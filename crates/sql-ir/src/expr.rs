@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, Type};
 
 pub use arrays::check_dimensions;
@@ -86,12 +87,19 @@ pub enum Kind {
         /// The result, which refers to the value as [`Kind::Operand`].
         body: Box<Expr>,
     },
-    /// The value of the nearest [`Kind::Let`] whose body contains this node.
+    /// An array with the result of an expression for each element of another.
+    Each {
+        /// The array.
+        array: Box<Expr>,
+        /// The new element, which refers to the old one as [`Kind::Operand`].
+        body: Box<Expr>,
+    },
+    /// The value of the nearest [`Kind::Let`] or [`Kind::Each`] whose body contains this node.
     Operand,
     /// COLLATE. The value is that of its input: the binder has already chosen the operations that
     /// honor the collation.
     Collate(Box<Expr>, Collation),
-    /// A string converted to an enum, or to an array of one.
+    /// A string converted to a type of a user, such as an enum, or to an array of one.
     ToEnum(Box<Expr>),
     /// A cast to the type of the expression.
     Cast {
@@ -106,7 +114,8 @@ pub enum Kind {
     Or(Vec<Expr>),
     /// NOT
     Not(Box<Expr>),
-    /// IS NULL, which is also true for a row whose fields are all NULL.
+    /// IS NULL, which is also true for a `record` whose fields are all NULL. For composite types
+    /// it is not, so that the optimizer can treat their columns like all others.
     IsNull(Box<Expr>),
     /// IS TRUE, IS FALSE
     Is(Box<Expr>, bool),
@@ -189,6 +198,15 @@ impl Expr {
     /// A call whose arguments already have the right types.
     pub fn call(function: &'static Descriptor, args: Vec<Self>, ty: impl Into<Type>) -> Self {
         Self::new(Kind::Call { function, args }, ty)
+    }
+
+    /// The value of a [`Kind::Each`] with this body, given its array and the new elements.
+    pub fn gathered(&self, array: &Array, values: Vec<Datum>) -> Datum {
+        Datum::Array(Arc::new(Array {
+            element: self.ty.oid,
+            dimensions: array.dimensions.clone(),
+            values,
+        }))
     }
 
     /// The conjunction of these conditions; `None` if there are none.

@@ -53,6 +53,8 @@ pub struct QueryColumn {
     pub ty: Type,
     /// The table and column that it comes from; both 0 for an expression.
     pub source: (Oid, i16),
+    /// The domain, or the array of one, that its values were declared with.
+    pub domain: Option<Oid>,
     /// Its collation, if it has one.
     pub collation: Option<Collation>,
 }

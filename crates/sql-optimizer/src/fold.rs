@@ -85,6 +85,10 @@ impl Folder<'_> {
                 .fold(body)?;
                 Ok(operand.map(|_| body.take()))
             }
+            Kind::Each { array, body } => {
+                self.fold(array)?;
+                expression(body, self.env).map(|()| None)
+            }
             Kind::Subquery(subquery) => {
                 subquery
                     .operands_mut()

@@ -220,6 +220,10 @@ fn inlined(body: &Expr, value: &Expr) -> Expr {
             let (value, body) = (Box::new(with_stack(|| inlined(inner, value))), body.clone());
             Some(Expr::new(Kind::Let { value, body }, node.ty))
         }
+        Kind::Each { array, body } => {
+            let (array, body) = (Box::new(with_stack(|| inlined(array, value))), body.clone());
+            Some(Expr::new(Kind::Each { array, body }, node.ty))
+        }
         _ => None,
     });
     body

@@ -17,6 +17,7 @@ mod statement;
 mod table;
 mod triggers;
 mod unsupported;
+mod user_types;
 mod utility;
 
 use meridian_sql_types::stack::with_stack;
@@ -29,6 +30,7 @@ pub use query::*;
 pub use statement::*;
 pub use table::*;
 pub use triggers::*;
+pub use user_types::*;
 pub use utility::*;
 
 /// Implements `Clone` and `PartialEq` for the nodes through which trees nest, so that a deep tree

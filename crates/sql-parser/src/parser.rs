@@ -22,6 +22,7 @@ mod statement;
 mod triggers;
 mod types;
 mod unsupported;
+mod user_types;
 mod utility;
 mod windows;
 

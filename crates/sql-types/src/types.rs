@@ -11,12 +11,14 @@
 //! | [`datetime`] | dates, times and intervals |
 //! | [`json`] | json and jsonb |
 //! | [`inet`] | addresses of networks |
+//! | [`range`], [`record`] | ranges and multiranges; the input of composite values |
 //! | [`opaque`] | types that need nothing but their input and output functions |
 
 pub mod array;
 pub mod binary;
 pub mod cast;
 pub mod datetime;
+mod derived;
 mod descriptor;
 pub mod float;
 pub mod inet;
@@ -24,8 +26,11 @@ pub mod json;
 pub mod numeric;
 pub mod opaque;
 pub mod order;
+pub mod range;
+pub mod record;
 pub mod text;
 
+pub use derived::{MAX_OBJECTS, MAX_RANGE_OBJECTS};
 pub use descriptor::{TypeDescriptor, TypeKind};
 
 use std::fmt;
@@ -75,6 +80,8 @@ pub enum Category {
     Numeric,
     /// P
     Pseudo,
+    /// R
+    Range,
     /// S
     String,
     /// T
@@ -162,6 +169,7 @@ built_in! {
     ACLITEM = 1033 "aclitem" "aclitem" 1034 User false 12;
     BPCHAR = 1042 "bpchar" "character" 1014 String false -1;
     VARCHAR = 1043 "varchar" "character varying" 1015 String false -1;
+    CITEXT = 16000 "citext" "citext" 16001 String false -1 opaque::citext::CODEC;
     DATE = 1082 "date" "date" 1182 DateTime false 4;
     TIME = 1083 "time" "time without time zone" 1183 DateTime false 8;
     TIMESTAMP = 1114 "timestamp" "timestamp without time zone" 1115 DateTime false 8;
@@ -178,6 +186,18 @@ built_in! {
     REGNAMESPACE = 4089 "regnamespace" "regnamespace" 4090 Numeric false 4;
     REGROLE = 4096 "regrole" "regrole" 4097 Numeric false 4;
     REGCOLLATION = 4191 "regcollation" "regcollation" 4192 Numeric false 4;
+    INT4RANGE = 3904 "int4range" "int4range" 3905 Range false -1;
+    NUMRANGE = 3906 "numrange" "numrange" 3907 Range false -1;
+    TSRANGE = 3908 "tsrange" "tsrange" 3909 Range false -1;
+    TSTZRANGE = 3910 "tstzrange" "tstzrange" 3911 Range false -1;
+    DATERANGE = 3912 "daterange" "daterange" 3913 Range false -1;
+    INT8RANGE = 3926 "int8range" "int8range" 3927 Range false -1;
+    INT4MULTIRANGE = 4451 "int4multirange" "int4multirange" 6150 Range false -1;
+    NUMMULTIRANGE = 4532 "nummultirange" "nummultirange" 6151 Range false -1;
+    TSMULTIRANGE = 4533 "tsmultirange" "tsmultirange" 6152 Range false -1;
+    TSTZMULTIRANGE = 4534 "tstzmultirange" "tstzmultirange" 6153 Range false -1;
+    DATEMULTIRANGE = 4535 "datemultirange" "datemultirange" 6155 Range false -1;
+    INT8MULTIRANGE = 4536 "int8multirange" "int8multirange" 6157 Range false -1;
     RECORD = 2249 "record" "record" 2287 Pseudo false -1;
     ANY = 2276 "any" "\"any\"" 0 Pseudo false 4;
     ANYARRAY = 2277 "anyarray" "anyarray" 0 Pseudo false -1;
@@ -185,6 +205,8 @@ built_in! {
     ANYELEMENT = 2283 "anyelement" "anyelement" 0 Pseudo false 4;
     ANYNONARRAY = 2776 "anynonarray" "anynonarray" 0 Pseudo false 4;
     ANYENUM = 3500 "anyenum" "anyenum" 0 Pseudo false 4;
+    ANYRANGE = 3831 "anyrange" "anyrange" 0 Pseudo false -1;
+    ANYMULTIRANGE = 4537 "anymultirange" "anymultirange" 0 Pseudo false -1;
     ANYCOMPATIBLE = 5077 "anycompatible" "anycompatible" 0 Pseudo false 4;
     ANYCOMPATIBLEARRAY = 5078 "anycompatiblearray" "anycompatiblearray" 0 Pseudo false -1;
     CSTRING = 2275 "cstring" "cstring" 1263 Pseudo false -2;
@@ -197,8 +219,8 @@ built_in! {
 
 /// The position in [`BUILT_IN`] by the number of a type or of its array type. Overload resolution
 /// looks types up for every candidate.
-static POSITIONS: [u8; 8_192] = {
-    let mut positions = [u8::MAX; 8_192];
+static POSITIONS: [u8; 16_384] = {
+    let mut positions = [u8::MAX; 16_384];
     let mut position = 0;
     while position < BUILT_IN.len() {
         positions[BUILT_IN[position].oid.0 as usize] = position as u8;
@@ -216,12 +238,21 @@ impl Oid {
             .filter(|found| found.oid == self)
     }
 
-    /// The type of the elements, if this is a built-in array type.
+    /// The extension without which a built-in type, or an array of it, has no name.
+    pub fn extension(self) -> Option<&'static str> {
+        match self.element().unwrap_or(self) {
+            Self::CITEXT => Some("citext"),
+            _ => None,
+        }
+    }
+
+    /// The type of the elements, if this is an array of a built-in, composite or range type.
     pub fn element(self) -> Option<Self> {
         match self {
             Self::INT2VECTOR => Some(Self::INT2),
             Self::OIDVECTOR => Some(Self::OID),
             Self(0) => None,
+            Self(MAX_OBJECTS..) => self.derived_element(),
             _ => BUILT_IN
                 .get(usize::from(*POSITIONS.get(self.0 as usize)?))
                 .filter(|found| found.array == self)
@@ -229,11 +260,12 @@ impl Oid {
         }
     }
 
-    /// The type of arrays of this built-in type.
+    /// The type of arrays of this built-in, composite or range type.
     pub fn array(self) -> Option<Self> {
         self.built_in()
             .map(|found| found.array)
             .filter(|array| array.0 != 0)
+            .or_else(|| self.derived_array())
     }
 
     /// Whether values of the type are [`Datum::Text`](crate::Datum::Text).
@@ -274,6 +306,8 @@ impl Oid {
         match self.built_in() {
             Some(found) => found.category,
             None if self.element().is_some() => Category::Array,
+            None if self.is_composite() => Category::Composite,
+            None if self.is_range() || self.is_multirange() => Category::Range,
             None => Category::User,
         }
     }

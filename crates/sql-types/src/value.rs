@@ -6,6 +6,7 @@ use bigdecimal::BigDecimal;
 use bytes::Bytes;
 
 use crate::types::Oid;
+pub use crate::types::range::{Range, Span};
 
 /// A value of any type. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +61,8 @@ pub enum Datum {
     Array(Arc<Array>),
     /// A row
     Record(Record),
+    /// A range or a multirange
+    Range(Arc<Range>),
     /// A value of an [opaque](crate::types::opaque) type
     Opaque(Oid, Arc<[u8]>),
 }
@@ -77,6 +80,8 @@ struct Shape {
     names: Option<Arc<[String]>>,
     /// The positions of the fields of type `character`, in ascending order.
     padded: Vec<usize>,
+    /// The types of the fields, where a composite type declares them.
+    types: Vec<Oid>,
 }
 
 impl Record {
@@ -86,9 +91,22 @@ impl Record {
             values: values.into(),
             shape: Some(Arc::new(Shape {
                 names: Some(names),
-                padded: Vec::new(),
+                ..Shape::default()
             })),
         }
+    }
+
+    /// A record without values, whose [copies](Self::with_values) have these names and types.
+    #[must_use]
+    pub fn of_type(names: Arc<[String]>, types: Vec<Oid>) -> Self {
+        let mut record = Self::named(Vec::new(), names);
+        Arc::make_mut(record.shape.get_or_insert_default()).types = types;
+        record
+    }
+
+    /// The declared type of a field, if the record knows it.
+    pub fn field_type(&self, position: usize) -> Option<Oid> {
+        self.shape.as_ref()?.types.get(position).copied()
     }
 
     /// The names of the fields; `None` for `ROW(…)`.
@@ -272,6 +290,7 @@ impl Datum {
             Self::Enum(value) => value.oid,
             Self::Array(array) => array.element.array().unwrap_or(Oid::ANYARRAY),
             Self::Record(_) => Oid::RECORD,
+            Self::Range(range) => range.ty,
             Self::Opaque(ty, _) => *ty,
         }
     }

@@ -8,9 +8,11 @@
 //! before any row is read and before anything is changed.
 
 mod comment;
+mod composite;
 mod database;
 mod default_privileges;
 mod definitions;
+mod domain;
 mod drop;
 mod enums;
 mod expressions;
@@ -26,6 +28,7 @@ mod sequence;
 mod table;
 mod trigger;
 mod truncate;
+mod user_types;
 mod view;
 
 use std::collections::BTreeSet;
@@ -138,6 +141,7 @@ impl<'a> Ddl<'a> {
             ..Self::new(frame, numbers, &statement.text, frame.env.catalog.clone())
         };
         let tag = Box::pin(ddl.statement(tree)).await?;
+        Box::pin(ddl.follow_types()).await?;
         ddl.store().await?;
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,
@@ -172,6 +176,7 @@ impl<'a> Ddl<'a> {
             ast::Ddl::AlterObject(alter) => self.alter_object(alter).await,
             ast::Ddl::AlterSequence(alter) => self.alter_sequence(alter).await,
             ast::Ddl::AlterEnum(alter) => self.alter_enum(alter),
+            ast::Ddl::Type(statement) => Box::pin(self.type_statement(statement)).await,
             ast::Ddl::AlterDatabase(alter) => self.alter_database(alter).await,
             ast::Ddl::AlterRole(alter) => self.alter_role(alter).await,
             ast::Ddl::AlterDefaultPrivileges(alter) => self.alter_default_privileges(alter),

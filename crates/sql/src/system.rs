@@ -16,6 +16,7 @@ mod databases;
 mod declare;
 pub(crate) mod dependencies;
 mod distributions;
+mod domains;
 pub(crate) mod encodings;
 mod environment;
 pub(crate) mod expressions;
@@ -84,6 +85,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         information_schema::privileges::RELATIONS,
         information_schema::relations::RELATIONS,
         information_schema::routines::RELATIONS,
+        information_schema::user_types::RELATIONS,
     ];
     topics.into_iter().flatten().collect()
 });

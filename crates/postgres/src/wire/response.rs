@@ -317,7 +317,7 @@ fn copy_formats(format: CopyFormat) -> SqlResult<(i8, i16, Vec<i16>)> {
 fn length(oid: Oid) -> i16 {
     match oid.built_in() {
         Some(found) => found.length,
-        None if oid.element().is_some() => -1,
+        None if oid.element().or(oid.defining_object()).is_some() => -1,
         // An enum.
         None => 4,
     }

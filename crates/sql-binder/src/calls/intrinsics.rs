@@ -13,6 +13,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
 use crate::collation::Derivation;
+use crate::composites::JSON_FUNCTIONS;
 use crate::expr::{let_in, oid_constant, text_constant};
 use crate::type_names::MAX_TIME_PRECISION;
 
@@ -65,7 +66,13 @@ impl Binder<'_> {
     pub(super) fn intrinsic(&mut self, name: &str, args: &mut [Expr]) -> SqlResult<Option<Expr>> {
         let is_enum = |arg: &Expr| self.catalog.enum_type(arg.ty.oid).is_some();
         let (result, arg) = match (name, args) {
-            ("pg_typeof", [arg]) => (Expr::constant(Datum::Oid(arg.ty.oid), Oid::REGTYPE), arg),
+            ("pg_typeof", [arg]) => (
+                Expr::constant(Datum::Oid(self.declared_type(arg)), Oid::REGTYPE),
+                arg,
+            ),
+            (name, [base, json]) if JSON_FUNCTIONS.contains(&name) => {
+                return self.populate_call(name, base, json);
+            }
             ("pg_collation_for", [arg]) => (self.collation_name(arg)?, arg),
             ("enum_first", [arg]) if is_enum(arg) => (
                 Expr::call(&ENUM_FIRST, vec![oid_constant(arg.ty.oid)], arg.ty),

@@ -82,7 +82,13 @@ impl Binder<'_> {
             _ if function.is_operator => false,
             _ if self.is_lenient() => true,
             _ if function.is_internal => false,
-            Some(schema) => schema == function.schema || is_relocatable(function.name),
+            Some(schema) => {
+                schema == function.schema
+                    || is_relocatable(function.name)
+                    || self
+                        .extension_schema(function)
+                        .is_some_and(|own| self.catalog.schema_name(own) == schema)
+            }
             None => {
                 function.schema == "pg_catalog"
                     || self
@@ -223,6 +229,7 @@ impl Binder<'_> {
             .all(|function| function.is_internal)
             && (missing::is_function(bare) || args.values.len() == 1 && missing::is_type(bare))
             && !intrinsics::NAMES.contains(&bare)
+            && !crate::composites::JSON_FUNCTIONS.contains(&bare)
             && !BUILT_IN.iter().any(|ty| ty.name == bare)
         {
             return SqlError::unsupported(format!("the function {bare}"));

@@ -10,6 +10,7 @@ use meridian_sql_types::{Datum, Oid};
 use super::literals::have_common_operators;
 use super::precedence::Fragment;
 use super::{Names, Style};
+use crate::domains::marked_domain;
 
 const STYLE: Style = Style::Parenthesized;
 
@@ -68,6 +69,9 @@ impl Printer<'_> {
 
     fn node(&self, expr: &Expr) -> Option<Fragment> {
         let names = self.names;
+        if let Some(domain) = marked_domain(expr) {
+            return Some(STYLE.cast(self.expr(expr.children().first()?)?, &names.type_name(domain)));
+        }
         Some(match &expr.kind {
             Kind::Const(Datum::Null) => names.constant(None, expr.ty),
             Kind::Const(value) => names.constant(Some(&names.value_text(value, expr.ty.oid)?), expr.ty),
@@ -93,6 +97,7 @@ impl Printer<'_> {
                 }
                 .expr(body)?
             }
+            Kind::Each { array, .. } => STYLE.cast(self.expr(array)?, &names.type_name(expr.ty)),
             Kind::Operand => self.operand.clone()?,
             Kind::Collate(input, collation) => STYLE.postfix(
                 self.expr(input)?,

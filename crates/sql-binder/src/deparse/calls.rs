@@ -50,9 +50,21 @@ impl<'a> Deparser<'a> {
             let rest = texts.split_off(first);
             texts.push(format!("VARIADIC ARRAY[{}]", list(rest)));
         }
+        let types = match self.mentions.operation(expr).map(|bound| &bound.kind) {
+            Some(Kind::Call { function, .. }) => function.args,
+            _ => &[],
+        };
+        let name = match (
+            self.mentions.data_type(name),
+            self.hidden_extension(types.iter().copied()),
+        ) {
+            // The constructor of a range type.
+            (Some(_), _) => self.type_name(&ast::TypeName::new(name.clone())),
+            (None, Some(schema)) => format!("{schema}.{}", self.quoted(&name.name)),
+            (None, None) => self.function_name(name),
+        };
         let mut text = format!(
-            "{}({}{}{}",
-            self.function_name(name),
+            "{name}({}{}{}",
             when(*distinct, "DISTINCT "),
             when(*star, "*"),
             list(texts)

@@ -1,5 +1,6 @@
 //! References to columns and whole rows, and the expansion of stars.
 
+use meridian_sql_ir::catalog::Domain;
 use meridian_sql_parser::ast::{self, ExprKind, Indirection, JoinKind};
 use meridian_sql_types::stack::with_stack;
 
@@ -62,6 +63,12 @@ impl Deparser<'_> {
     pub(super) fn column(&mut self, column: RangeColumn) -> Fragment {
         let column = self.mentions.origin(column);
         self.depend_on_column(column);
+        if self
+            .source(column)
+            .is_some_and(|(table, _)| table == Domain::VALUE_TABLE)
+        {
+            return Fragment::new("VALUE".to_owned(), Class::Column);
+        }
         let name = self.column_name(column);
         if let Some(JoinInput::Merged(left, kind, right)) = self.mentions.input(column)
             && !self.range_names.contains_key(&column.0)

@@ -29,7 +29,6 @@ impl Deparser<'_> {
         with_stack(|| self.node(expr))
     }
 
-    /// All operators and collations are in `pg_catalog`, so none needs its schema.
     fn node(&mut self, expr: &ast::Expr) -> Fragment {
         let style = self.names.style;
         match &expr.kind {
@@ -44,7 +43,10 @@ impl Deparser<'_> {
                 left,
                 operator,
                 right,
-            } => self.binary(expr, left, &operator.name, right),
+            } => {
+                let symbol = self.symbol(expr, &[left, right], &operator.name);
+                self.binary(expr, left, &symbol, right)
+            }
             ExprKind::And(operands) => style.connected(self.conditions(operands), true),
             ExprKind::Or(operands) => style.connected(self.conditions(operands), false),
             ExprKind::Not(operand) => style.negated(self.coerced(operand, Some(Oid::BOOL))),
@@ -80,8 +82,9 @@ impl Deparser<'_> {
                 quantifier,
                 array,
             } => {
+                let symbol = self.symbol(expr, &[left, array], &operator.name);
                 let [left, array] = self.pair(expr, left, array);
-                style.quantified(left, &operator.name, *quantifier == Quantifier::All, array)
+                style.quantified(left, &symbol, *quantifier == Quantifier::All, array)
             }
             ExprKind::QuantifiedSubquery {
                 left,
@@ -177,7 +180,8 @@ impl Deparser<'_> {
             text += &match step {
                 Indirection::Field(name) => {
                     let renamed = self.renamed_fields.iter().find(|(old, _)| *old == name.value);
-                    format!(".{}", self.quoted(renamed.map_or(&name.value, |(_, new)| new)))
+                    let current = self.attribute_name(name).or(renamed.map(|(_, new)| *new));
+                    format!(".{}", self.quoted(current.unwrap_or(&name.value)))
                 }
                 Indirection::Star => ".*".to_owned(),
                 Indirection::Index(index) => format!("[{}]", self.text(index)),

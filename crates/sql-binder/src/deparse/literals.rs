@@ -80,7 +80,10 @@ impl Deparser<'_> {
             false => {
                 oid == Oid::UNKNOWN
                     || !self.is_stored()
-                    || matches!(value, Datum::Array(_) | Datum::Enum(_) | Datum::Oid(_))
+                    || matches!(
+                        value,
+                        Datum::Array(_) | Datum::Enum(_) | Datum::Oid(_) | Datum::Record(_) | Datum::Range(_)
+                    )
             }
         };
         let text = is_rewritten.then(|| self.names.value_text(value, oid)).flatten();
@@ -100,8 +103,8 @@ impl Deparser<'_> {
     }
 
     fn depend_on_type(&mut self, oid: Oid) {
-        if oid.built_in().is_none() {
-            self.depend_on(self.names.catalog.enum_array(oid).unwrap_or(oid), 0);
+        if let Some(holder) = self.names.catalog.type_holder(oid) {
+            self.depend_on(holder, 0);
         }
     }
 
@@ -160,7 +163,7 @@ impl Deparser<'_> {
     /// The cast of an ARRAY constructor is one of its elements.
     fn cast_elements(&mut self, elements: &[ast::Expr], ty: Type) -> Option<Fragment> {
         let catalog = self.names.catalog;
-        let element_of = |oid: Oid| oid.element().or_else(|| catalog.enum_array(oid));
+        let element_of = |oid: Oid| catalog.element_type(oid);
         let element = Type {
             oid: element_of(ty.oid)?,
             ..ty
@@ -186,7 +189,9 @@ impl Deparser<'_> {
     /// An operand that its context converts to this type without being told to.
     pub(super) fn coerced(&mut self, expr: &ast::Expr, ty: Option<Oid>) -> Fragment {
         let from = self.type_of(expr).map(|ty| ty.oid);
-        let Some(ty) = ty.filter(|ty| !self.is_stored() && from.is_some_and(|from| from != *ty)) else {
+        let Some(ty) =
+            ty.filter(|ty| !self.is_stored() && *ty != Oid::RECORD && from.is_some_and(|from| from != *ty))
+        else {
             return self.expr(expr);
         };
         match &expr.kind {

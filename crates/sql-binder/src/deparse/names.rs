@@ -16,7 +16,7 @@ use super::precedence::{Class, Fragment};
 /// The name of a type in SQL, with its schema if the search path does not find it.
 pub fn format_type(catalog: &Catalog, search_path: &[Oid], ty: Type) -> String {
     let Type { oid, modifier } = ty;
-    if let Some(found) = oid.built_in() {
+    if let Some(found) = oid.built_in().filter(|_| oid.extension().is_none()) {
         let name = found.sql_name;
         return match oid {
             Oid::VARCHAR | Oid::BPCHAR if modifier > 4 => format!("{name}({})", modifier - 4),
@@ -33,24 +33,20 @@ pub fn format_type(catalog: &Catalog, search_path: &[Oid], ty: Type) -> String {
             _ => name.to_owned(),
         };
     }
-    if let Some(oid) = oid.element().or_else(|| catalog.enum_array(oid)) {
+    if let Some(oid) = catalog.element_type(oid) {
         return format!("{}[]", format_type(catalog, search_path, Type { oid, modifier }));
     }
-    let Some(found) = catalog.enum_type(oid) else {
+    let Some((schema, name)) = catalog.type_name(oid) else {
         return "???".to_owned();
     };
-    let name = quote_identifier(&found.name);
-    let is_hidden = meridian_sql_types::types::BUILT_IN
-        .iter()
-        .any(|known| known.name == found.name);
-    match !is_hidden
-        && search_path
-            .iter()
-            .find_map(|schema| catalog.type_in(*schema, &found.name))
-            == Some(oid)
-    {
-        true => name,
-        false => format!("{}.{name}", quote_identifier(catalog.schema_name(found.schema))),
+    let mut path = [PG_CATALOG].into_iter().chain(search_path.iter().copied());
+    match path.find_map(|schema| catalog.find_type(schema, name)) == Some(oid) {
+        true => quote_identifier(name),
+        false => format!(
+            "{}.{}",
+            quote_identifier(catalog.schema_name(schema)),
+            quote_identifier(name)
+        ),
     }
 }
 
@@ -145,7 +141,21 @@ impl<'a> Names<'a> {
                 return Some(labels.find(|(ordinal, _)| *ordinal == value.ordinal)?.1.clone());
             }
             Datum::Oid(object) if oid != Oid::OID => return self.object_name(*object, oid),
-            value => (value.clone(), oid),
+            value => {
+                let label = |ty: Oid, ordinal: i64| {
+                    let mut labels = self
+                        .catalog
+                        .enum_type(ty)
+                        .into_iter()
+                        .flat_map(|found| &found.labels);
+                    Arc::from(
+                        labels
+                            .find(|(known, _)| *known == ordinal)
+                            .map_or("", |(_, label)| label),
+                    )
+                };
+                (value.clone().with_labels(&label), oid)
+            }
         };
         let mut written = String::new();
         match self.style {

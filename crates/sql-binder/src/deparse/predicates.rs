@@ -121,6 +121,8 @@ impl Deparser<'_> {
         symmetric: bool,
     ) -> Fragment {
         let style = self.names.style;
+        let symbols = if negated { ["<", ">"] } else { [">=", "<="] };
+        let [above, below] = &symbols.map(|symbol| self.symbol(expr, &operands, symbol));
         let operands: [Fragment; 3] = fixed(self.sides(expr, &operands));
         if self.is_stored() || operands.iter().any(|operand| operand.text.len() > MAX_REPEATED) {
             let [value, low, high] = operands.map(|operand| style.at(operand, OPERAND));
@@ -131,8 +133,7 @@ impl Deparser<'_> {
             );
         }
         let [value, low, high] = &operands;
-        let (above, below) = if negated { ("<", ">") } else { (">=", "<=") };
-        let compared = |symbol, bound: &Fragment| style.infix(value.clone(), symbol, bound.clone());
+        let compared = |symbol: &String, bound: &Fragment| style.infix(value.clone(), symbol, bound.clone());
         let range = |low, high| style.connected(vec![compared(above, low), compared(below, high)], !negated);
         match symmetric {
             true => style.connected(vec![range(low, high), range(high, low)], negated),
@@ -148,7 +149,8 @@ impl Deparser<'_> {
         negated: bool,
         list: &[ast::Expr],
     ) -> Fragment {
-        let (style, symbol) = (self.names.style, if negated { "<>" } else { "=" });
+        let style = self.names.style;
+        let symbol = &self.symbol(expr, &[operand], if negated { "<>" } else { "=" });
         let (constants, others): (Vec<_>, Vec<_>) = list.iter().partition(|value| {
             let bound = self.mentions.bound(value);
             bound.is_some_and(|bound| {
@@ -158,7 +160,7 @@ impl Deparser<'_> {
         let types = self.operand_types(expr, &[&constants[..], &others, &[operand]].concat());
         let element = types.first().copied().flatten().filter(|ty| {
             let has_arrays =
-                *ty != Oid::RECORD && (ty.array().is_some() || self.names.catalog.enum_type(*ty).is_some());
+                !ty.is_row() && (ty.array().is_some() || self.names.catalog.enum_type(*ty).is_some());
             has_arrays
                 && constants.len() > 1
                 && list.len() < MAX_OPERANDS

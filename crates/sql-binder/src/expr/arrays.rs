@@ -22,6 +22,7 @@ impl Binder<'_> {
                 ExprKind::Array(inner) => {
                     self.node(element, &mut |binder| binder.array_constructor(inner, target))?
                 }
+                _ if target.is_some() => self.unsettled(element)?,
                 _ => self.expr(element)?,
             };
             values.push((value, element.start()));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_ir::catalog::FIRST_OID;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::{Literal, Location};
@@ -98,7 +99,16 @@ impl Binder<'_> {
         if self.params.len() <= index {
             self.params.resize(index + 1, Oid::UNKNOWN);
         }
-        Ok(Expr::new(Kind::Param(index), self.parameter_type(index)))
+        let value = Expr::new(Kind::Param(index), self.parameter_type(index));
+        match self
+            .params
+            .get(index)
+            .copied()
+            .filter(|_| self.catalog.has_domains())
+        {
+            Some(declared) if declared.0 >= FIRST_OID => self.checked(value, declared),
+            _ => Ok(value),
+        }
     }
 
     pub(crate) fn parameter_type(&self, index: usize) -> Oid {
@@ -106,7 +116,7 @@ impl Binder<'_> {
             .get(index)
             .copied()
             .filter(|ty| ty.0 != 0)
-            .unwrap_or(Oid::UNKNOWN)
+            .map_or(Oid::UNKNOWN, |ty| self.base_of(ty))
     }
 
     /// Gives a parameter its type.

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::stack::with_stack;
@@ -12,6 +12,7 @@ use meridian_sql_types::{Oid, Type};
 
 use crate::Binder;
 use crate::collation::Derivation;
+use crate::domains::marked_domain;
 
 /// The properties of a value, or of the elements of an array.
 #[derive(Clone, Default)]
@@ -70,6 +71,22 @@ impl Binder<'_> {
     }
 
     fn derive(&self, expr: &Expr, operand: &Properties) -> Properties {
+        if let Some(attributes) = self
+            .catalog
+            .attributes(expr.ty.oid.element().unwrap_or(expr.ty.oid))
+        {
+            let field = |column: &Column| Field {
+                name: column.name.clone(),
+                ty: column.ty,
+                properties: collated(Derivation::of_column(
+                    column.collation.as_deref().and_then(Collation::named),
+                )),
+            };
+            return Properties {
+                collation: Derivation::Default,
+                fields: Some(attributes.map(field).collect()),
+            };
+        }
         let has_fields = holds_records(expr.ty.oid);
         if !has_fields && !self.is_collatable(expr.ty.oid) {
             return Properties::default();
@@ -80,6 +97,9 @@ impl Binder<'_> {
     }
 
     fn derive_kind(&self, expr: &Expr, operand: &Properties) -> Properties {
+        if let Some(collation) = marked_domain(expr).and_then(|domain| self.domain_collation(domain)) {
+            return collated(Derivation::Implicit(collation));
+        }
         match &expr.kind {
             Kind::Var(id) => self.column_properties(*id),
             Kind::Column(index) => collated(Derivation::of_column(
@@ -87,7 +107,9 @@ impl Binder<'_> {
             )),
             Kind::Collate(_, collation) => collated(Derivation::Explicit(*collation)),
             Kind::Operand => operand.clone(),
-            Kind::Let { value, body } => self.derive(body, &self.derive(value, operand)),
+            Kind::Let { value, body } | Kind::Each { array: value, body } => {
+                self.derive(body, &self.derive(value, operand))
+            }
             Kind::Subquery(subquery) => {
                 let column = subquery.query.columns.first();
                 let mut properties = column.map(|id| self.column_properties(*id)).unwrap_or_default();

@@ -4,7 +4,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_types::{Oid, SqlResult};
 
-use super::{let_in, row};
+use super::{Properties, let_in, row};
 use crate::Binder;
 use crate::records::field;
 
@@ -34,10 +34,16 @@ impl Binder<'_> {
         }
         let shared = row(shared);
         let properties = self.properties(&shared);
+        let body = self.with_operand(properties, |binder| body(binder, &values))?;
+        Ok(let_in(shared, body))
+    }
+
+    /// Runs `work`, which binds a body whose [`Kind::Operand`] has these properties.
+    pub(crate) fn with_operand<T>(&mut self, properties: Properties, work: impl FnOnce(&mut Self) -> T) -> T {
         let enclosing = std::mem::replace(&mut self.exprs.operand, properties);
-        let body = body(self, &values);
+        let result = work(self);
         self.exprs.operand = enclosing;
-        Ok(let_in(shared, body?))
+        result
     }
 
     /// Another use of an operand. An earlier one may have decided the type of a parameter.

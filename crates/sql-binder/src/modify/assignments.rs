@@ -140,7 +140,7 @@ impl Binder<'_> {
     fn given(&mut self, written: &ast::Expr) -> SqlResult<Given> {
         let is_default = matches!(written.kind, ast::ExprKind::Default);
         Ok((
-            (!is_default).then(|| self.expr(written)).transpose()?,
+            (!is_default).then(|| self.unsettled(written)).transpose()?,
             written.start(),
         ))
     }
@@ -240,7 +240,10 @@ impl Binder<'_> {
             let from = value.ty.oid;
             self.coerce(value, old.ty, CastContext::Assignment)
                 .map_err(|error| match error.code {
-                    state::CANNOT_COERCE => self.at(self.wrong_type(name, old.ty.oid, from), location),
+                    state::CANNOT_COERCE if error.detail.is_none() => self.at(
+                        self.wrong_type(name, destination.stored.declared().oid, from),
+                        location,
+                    ),
                     _ => self.at(error, location),
                 })?
         } else {

@@ -89,9 +89,7 @@ impl Binder<'_> {
             .ok()
             .map(|ty| ty.oid)
             .filter(|common| {
-                types().count() > 2
-                    && *common != Oid::RECORD
-                    && types().all(|ty| self.is_implicit(ty.oid, *common))
+                types().count() > 2 && !common.is_row() && types().all(|ty| self.is_implicit(ty.oid, *common))
             });
         let Some((common, array)) = common.and_then(|common| Some((common, self.array_of(common)?))) else {
             return Ok(None);
@@ -124,11 +122,12 @@ impl Binder<'_> {
         if operator.result != Oid::BOOL {
             return Err(requires("operator to yield boolean"));
         }
-        let array_type = if operator.right == element {
-            array.ty.oid
-        } else {
-            self.array_type(operator.right)?
-        };
+        let array_type =
+            if operator.right == element || element.is_composite() && operator.right == Oid::RECORD {
+                array.ty.oid
+            } else {
+                self.array_type(operator.right)?
+            };
         let mut operands = [
             self.operand_as(operator.function, left, operator.left)?,
             self.implicitly(array, array_type)?,

@@ -35,7 +35,7 @@ impl Dissimilarity {
 
 impl Binder<'_> {
     pub(super) fn dissimilarity(&self, [left, right]: &[Expr; 2]) -> Option<Dissimilarity> {
-        if left.ty.oid != Oid::RECORD || self.is_lenient() {
+        if !left.ty.oid.is_row() || self.is_lenient() {
             return None;
         }
         let (left, right) = (self.fields_of(left)?, self.fields_of(right)?);

@@ -82,6 +82,15 @@ impl Binder<'_> {
     /// The value of a key, as the input function of a type reads it.
     fn json_field(&mut self, object: Expr, key: &str, ty: Type) -> SqlResult<Expr> {
         let is_json = |oid| matches!(oid, Oid::JSON | Oid::JSONB);
+        let base = self.catalog.base_type(ty);
+        if base.oid.element().unwrap_or(base.oid).is_composite() {
+            let value = self.operator("->", Some(object), text_constant(key))?;
+            return self.composite_from_json(value, ty);
+        }
+        if base != ty {
+            let value = self.json_field(object, key, base)?;
+            return self.checked(value, ty.oid);
+        }
         let (json, element) = (object.ty, self.element_of(ty.oid));
         let symbol = if is_json(ty.oid) || element.is_some() {
             "->"
@@ -119,11 +128,11 @@ impl Binder<'_> {
         args.extend(
             types
                 .iter()
-                .map(|ty| Expr::constant(Datum::Oid(ty.oid), Oid::OID)),
+                .map(|ty| Expr::constant(Datum::Oid(self.base_of(ty.oid)), Oid::OID)),
         );
         let record = Expr::call(&CHECKED, args, Oid::RECORD);
         for (position, (definition, ty)) in definitions.iter().zip(types).enumerate() {
-            let value = field(record.clone(), position, ty.oid.into());
+            let value = field(record.clone(), position, self.base_of(ty.oid).into());
             let value = self.coerce(value, ty, CastContext::Assignment)?;
             self.add_field(definition, value, all)?;
         }
@@ -274,6 +283,7 @@ fn checked(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     };
     let fits = |(field, ty): (&Datum, &Datum)| match (field, ty) {
         (Datum::Null, _) | (Datum::Text(_), Datum::Oid(Oid::VARCHAR | Oid::NAME)) => true,
+        (Datum::Record(_), Datum::Oid(ty)) => ty.is_row(),
         (_, ty) => matches!(ty, Datum::Oid(ty) if *ty == field.type_of()),
     };
     if fields.len() != types.len() || !fields.iter().zip(types).all(fits) {

@@ -246,6 +246,7 @@ impl Binder<'_> {
             name: name.to_owned(),
             ty: value.ty,
             source: COMPUTED,
+            domain: None,
             collation: None,
         };
         *plan = plan.take().project(vec![(column.id, value)]);

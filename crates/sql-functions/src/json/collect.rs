@@ -43,7 +43,7 @@ impl Accumulator for Values {
         for (at, value) in self.values.iter().enumerate() {
             if at > 0 {
                 out.push_str(", ");
-                if self.ty == Oid::RECORD || matches!(value, Datum::Array(_)) {
+                if self.ty.is_row() || matches!(value, Datum::Array(_)) {
                     out.push_str("\n ");
                 }
             }

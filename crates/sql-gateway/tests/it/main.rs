@@ -36,5 +36,6 @@ mod shortcuts;
 mod system_keys;
 mod time_zones;
 mod two_nodes;
+mod user_types;
 mod waits;
 mod without_locks;

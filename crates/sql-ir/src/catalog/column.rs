@@ -1,7 +1,7 @@
 //! The descriptor of a column.
 
-use meridian_sql_types::Type;
 use meridian_sql_types::types::text::truncate_name;
+use meridian_sql_types::{Oid, Type};
 use serde::{Deserialize, Serialize};
 
 use super::StorageParameters;
@@ -14,7 +14,7 @@ pub struct Column {
     pub id: u32,
     /// Its name.
     pub name: String,
-    /// Its type.
+    /// The type of its values, which is never a domain.
     #[serde(with = "type_as_numbers")]
     pub ty: Type,
     /// Whether NULL is refused.
@@ -35,6 +35,9 @@ pub struct Column {
     /// Whether users see it. A table without a primary key has a hidden column for one.
     #[serde(default)]
     pub is_hidden: bool,
+    /// The domain, or the array of one, that it was declared with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<Oid>,
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
@@ -78,6 +81,11 @@ pub fn stored_name<'a>(written: &'a str, names: impl Iterator<Item = &'a str>) -
 }
 
 impl Column {
+    /// The type that it was declared with.
+    pub fn declared(&self) -> Type {
+        self.domain.map_or(self.ty, Type::from)
+    }
+
     /// A column without default and constraints.
     pub fn new(id: u32, name: String, ty: Type) -> Self {
         Self {
@@ -90,6 +98,7 @@ impl Column {
             generated: None,
             missing: None,
             is_hidden: false,
+            domain: None,
             comment: None,
             collation: None,
             statistics_target: None,

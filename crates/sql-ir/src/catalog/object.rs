@@ -4,7 +4,7 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Column, FIRST_AHEAD, Sequence, Table, View};
+use super::{Column, FIRST_AHEAD, Sequence, Table, TypeDefinition, UserType, View};
 use crate::acl::{Acl, DefaultGrant, Protected};
 
 /// An object of the catalog.
@@ -21,6 +21,8 @@ pub enum Object {
     Sequence(Sequence),
     /// An enum type.
     Enum(EnumType),
+    /// A composite type, a domain or a range type.
+    Type(UserType),
 }
 
 /// A schema.
@@ -125,7 +127,7 @@ impl Object {
             Self::Table(_) => "table",
             Self::View(_) => "view",
             Self::Sequence(_) => "sequence",
-            Self::Enum(_) => "type",
+            Self::Enum(_) | Self::Type(_) => "type",
         }
     }
 
@@ -137,6 +139,7 @@ impl Object {
             Self::View(found) => found.name = name,
             Self::Sequence(found) => found.name = name,
             Self::Enum(found) => found.name = name,
+            Self::Type(found) => found.name = name,
         }
     }
 
@@ -148,6 +151,7 @@ impl Object {
             Self::View(found) => &found.owner,
             Self::Sequence(found) => &found.owner,
             Self::Enum(found) => &found.owner,
+            Self::Type(found) => &found.owner,
         }
     }
 
@@ -163,6 +167,7 @@ impl Object {
             Self::View(found) => found.owner = owner,
             Self::Sequence(found) => found.owner = owner,
             Self::Enum(found) => found.owner = owner,
+            Self::Type(found) => found.owner = owner,
         }
     }
 
@@ -174,6 +179,7 @@ impl Object {
             Self::View(found) => Some(&found.acl),
             Self::Sequence(found) => Some(&found.acl),
             Self::Enum(found) => Some(&found.acl),
+            Self::Type(found) => Some(&found.acl),
         }
     }
 
@@ -185,6 +191,7 @@ impl Object {
             Self::View(found) => Some(&mut found.acl),
             Self::Sequence(found) => Some(&mut found.acl),
             Self::Enum(found) => Some(&mut found.acl),
+            Self::Type(found) => Some(&mut found.acl),
         }
     }
 
@@ -196,6 +203,7 @@ impl Object {
             Self::View(found) => found.comment = comment,
             Self::Sequence(found) => found.comment = comment,
             Self::Enum(found) => found.comment = comment,
+            Self::Type(found) => found.comment = comment,
         }
     }
 
@@ -207,6 +215,7 @@ impl Object {
             Self::View(found) => found.oid,
             Self::Sequence(found) => found.oid,
             Self::Enum(found) => found.oid,
+            Self::Type(found) => found.oid,
         }
     }
 
@@ -224,6 +233,10 @@ impl Object {
             Self::View(_) => {}
             Self::Sequence(sequence) => all.extend(Some(sequence.generation).filter(|number| *number > 0)),
             Self::Enum(found) => all.push(found.array.0),
+            Self::Type(found) => {
+                all.extend(found.as_domain().map(|domain| domain.array.0));
+                all.extend(found.checks().iter().map(|check| check.oid.0));
+            }
         }
         all
     }
@@ -236,6 +249,7 @@ impl Object {
             Self::View(found) => &found.name,
             Self::Sequence(found) => &found.name,
             Self::Enum(found) => &found.name,
+            Self::Type(found) => &found.name,
         }
     }
 
@@ -247,6 +261,7 @@ impl Object {
             Self::View(found) => found.schema,
             Self::Sequence(found) => found.schema,
             Self::Enum(found) => found.schema,
+            Self::Type(found) => found.schema,
         }
     }
 
@@ -258,13 +273,15 @@ impl Object {
             Self::View(found) => found.comment.as_deref(),
             Self::Sequence(found) => found.comment.as_deref(),
             Self::Enum(found) => found.comment.as_deref(),
+            Self::Type(found) => found.comment.as_deref(),
         }
     }
 
-    /// The columns that users see of a table or view.
+    /// The columns that users see of a table or view, or the attributes of a composite type.
     pub fn columns(&self) -> impl Iterator<Item = &Column> {
         let all = match self {
             Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns.as_slice(),
+            Self::Type(found) => found.attributes(),
             Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => &[],
         };
         all.iter().filter(|column| !column.is_hidden)
@@ -276,6 +293,12 @@ impl Object {
             Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => {
                 columns.iter_mut().find(|column| column.id == id)
             }
+            Self::Type(found) => match &mut found.definition {
+                TypeDefinition::Composite(found) => {
+                    found.attributes.iter_mut().find(|column| column.id == id)
+                }
+                TypeDefinition::Domain(_) | TypeDefinition::Range(_) => None,
+            },
             Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => None,
         }
     }

@@ -31,6 +31,7 @@ fn same_kind(this: &Expr, other: &Expr) -> bool {
             f == g && a == b
         }
         (Kind::Let { value: a, body: x }, Kind::Let { value: b, body: y })
+        | (Kind::Each { array: a, body: x }, Kind::Each { array: b, body: y })
         | (Kind::IsDistinct(a, x), Kind::IsDistinct(b, y)) => a == b && x == y,
         (Kind::Collate(a, x), Kind::Collate(b, y)) => x == y && a == b,
         // Without a modifier, an explicit cast does the same as an implicit one.
@@ -90,6 +91,10 @@ fn identical(a: &Datum, b: &Datum) -> bool {
         (Datum::Json(a), Datum::Json(b)) => a == b,
         (Datum::Jsonb(a), Datum::Jsonb(b)) => a == b && same_scales(a, b),
         (Datum::Array(a), Datum::Array(b)) => a.dimensions == b.dimensions && all(&a.values, &b.values),
+        (Datum::Opaque(_, a), Datum::Opaque(_, b)) => a == b,
+        (Datum::Range(a), Datum::Range(b)) => {
+            a.compare(b).is_eq() && a.bounds().zip(b.bounds()).all(|(a, b)| identical(a, b))
+        }
         (Datum::Record(a), Datum::Record(b)) => {
             a.names() == b.names()
                 && all(a, b)

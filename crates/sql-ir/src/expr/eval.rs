@@ -84,8 +84,8 @@ impl Expr {
     }
 
     /// The value of this node, given those of its [children](Self::children). Not for leaves, for
-    /// nodes that wait, or for those that choose what to evaluate: AND, OR, CASE, COALESCE and
-    /// [`Kind::Let`].
+    /// nodes that wait, or for those that choose what to evaluate: AND, OR, CASE, COALESCE,
+    /// [`Kind::Let`] and [`Kind::Each`].
     pub fn apply(&self, mut values: Vec<Datum>, env: &Env) -> SqlResult<Datum> {
         Ok(match (&self.kind, values.as_slice()) {
             (Kind::Call { function, .. }, args) => call(function, args, self.ty.oid, env)?,
@@ -114,7 +114,9 @@ impl Expr {
 
     fn apply_unary(&self, value: Datum, env: &Env) -> SqlResult<Datum> {
         Ok(match (&self.kind, value) {
-            (Kind::IsNull(_), Datum::Record(fields)) => Datum::Bool(fields.iter().all(Datum::is_null)),
+            (Kind::IsNull(input), Datum::Record(fields)) if !input.ty.oid.is_composite() => {
+                Datum::Bool(fields.iter().all(Datum::is_null))
+            }
             (Kind::IsNull(_), value) => Datum::Bool(value.is_null()),
             (Kind::Is(_, wanted), value) => Datum::Bool(value.as_bool() == Some(*wanted)),
             (Kind::Not(_), Datum::Bool(value)) => Datum::Bool(!value),
@@ -239,6 +241,15 @@ impl Evaluator<'_> {
                 let (value, mut scratch) = (self.value(value)?, env.context.memory.scratch());
                 scratch.add(size::owned(&value))?;
                 body.eval_with_operand(row, env, &value)
+            }
+            Kind::Each { array, body } => {
+                let Datum::Array(array) = self.value(array)? else {
+                    return Ok(Datum::Null);
+                };
+                let mut scratch = env.context.memory.scratch();
+                scratch.add(size::buffer(&array.values))?;
+                let each = |operand| Evaluator { row, env, operand }.counted(body, &mut scratch);
+                Ok(body.gathered(&array, array.values.iter().map(each).collect::<SqlResult<_>>()?))
             }
             Kind::And(_) | Kind::Or(_) => Ok(self.computed_truth(expr)?.map_or(Datum::Null, Datum::Bool)),
             Kind::Case(branches, otherwise) => {

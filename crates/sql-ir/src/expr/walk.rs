@@ -38,6 +38,7 @@ macro_rules! each_child {
             | Kind::Field(input, _) => $visit(input),
             Kind::IsDistinct(a, b)
             | Kind::Let { value: a, body: b }
+            | Kind::Each { array: a, body: b }
             | Kind::Quantified {
                 left: a, array: b, ..
             } => {

@@ -147,7 +147,8 @@ pub struct CheckOption {
 pub struct TableRules {
     /// The positions of generated columns with their values.
     pub generated: Vec<(usize, Expr)>,
-    /// The names of CHECK constraints with their conditions.
+    /// The names of CHECK constraints with their conditions. Those for the domains of a column have
+    /// no name, and raise their own errors.
     pub checks: Vec<(String, Expr)>,
     /// The numbers of triggers with their WHEN conditions, over the old row followed by the new one.
     pub trigger_conditions: Vec<(Oid, Expr)>,

@@ -10,6 +10,14 @@ impl TableRules {
         assigned.contains(&position) || self.generated.iter().any(|(at, _)| *at == position)
     }
 
+    /// Removes the checks of domains for the columns that an UPDATE with this SET leaves alone.
+    /// Their values may be older than a constraint that is NOT VALID.
+    pub fn skip_unchanged_domains(&mut self, set: &[(usize, Expr)]) {
+        let is_changed = |position: &usize| set.iter().chain(&self.generated).any(|(at, _)| at == position);
+        self.checks
+            .retain(|(name, condition)| !name.is_empty() || condition.columns().iter().any(is_changed));
+    }
+
     /// Whether it may change a row's entry in the index at this position.
     pub fn changes_entry(&self, table: &Table, assigned: &[usize], index: usize) -> bool {
         let mut is_changed =

@@ -250,7 +250,7 @@ impl<'a> Writer<'a> {
             _ => 1,
         };
         // The names and types of a record's fields are not encoded.
-        let is_record = expr.ty.oid.element().unwrap_or(expr.ty.oid) == Oid::RECORD;
+        let is_record = expr.ty.oid.element().unwrap_or(expr.ty.oid).is_row();
         if self.nodes > MAX_NODES || depth > MAX_DEPTH || is_record {
             return None;
         }

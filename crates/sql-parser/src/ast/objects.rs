@@ -10,6 +10,7 @@ pub enum ObjectKind {
     View,
     Sequence,
     Type,
+    Domain,
     Schema,
     Database,
     Extension,
@@ -24,6 +25,7 @@ impl ObjectKind {
             Self::View => "view",
             Self::Sequence => "sequence",
             Self::Type => "type",
+            Self::Domain => "domain",
             Self::Schema => "schema",
             Self::Database => "database",
             Self::Extension => "extension",
@@ -222,6 +224,7 @@ pub enum CommentTarget {
     Column { relation: QualifiedName, name: Ident },
     Constraint { table: QualifiedName, name: Ident },
     Trigger(TriggerName),
+    DomainConstraint { domain: QualifiedName, name: Ident },
 }
 
 #[derive(Debug, Clone, PartialEq)]

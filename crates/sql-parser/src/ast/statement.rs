@@ -80,6 +80,8 @@ pub enum Ddl {
     AlterObject(AlterObject),
     AlterSequence(AlterSequence),
     AlterEnum(AlterEnum),
+    /// `CREATE` or `ALTER` of another type than an enum.
+    Type(TypeStatement),
     AlterDatabase(AlterDatabase),
     AlterRole(AlterRole),
     /// `ALTER EXTENSION name UPDATE [TO version]`

@@ -30,7 +30,6 @@ impl Unsupported {
             let error = SqlError::unsupported(format!("the {kind} {name}"));
             return Err(match *kind {
                 "materialized view" => error.hint("Use a view, or CREATE TABLE AS."),
-                "domain" => error.hint("Use its type, and a CHECK constraint of each table."),
                 "collation" => error.hint("Use one of those in pg_collation."),
                 _ => error,
             });

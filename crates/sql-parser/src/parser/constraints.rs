@@ -61,8 +61,14 @@ pub(super) const GENERATED: &[(&str, bool)] = &[("generated always", true), ("ge
 
 impl Parser<'_> {
     pub(super) fn column_definition(&mut self) -> SqlResult<ColumnDefinition> {
+        let name = self.name()?;
+        self.column_named(name)
+    }
+
+    /// The definition of a column after its name.
+    pub(super) fn column_named(&mut self, name: Ident) -> SqlResult<ColumnDefinition> {
         let mut column = ColumnDefinition {
-            name: self.name()?,
+            name,
             type_name: self.type_name()?,
             compression: self.after("compression", Self::compression)?,
             collation: None,

@@ -8,6 +8,7 @@ use super::options::option;
 use super::query::select_from;
 use super::statement::ddl;
 use super::unsupported::{about, feature};
+use super::user_types::type_statement;
 use crate::ast::*;
 
 impl Parser<'_> {
@@ -68,16 +69,16 @@ impl Parser<'_> {
             let labels = self.list_until(")", Self::string)?;
             return Ok(ddl(Ddl::CreateEnum(CreateEnum { name, labels })));
         }
-        let kind = if self.eat_phrase("as (") {
-            self.list_until(")", Self::typed_column)?;
-            "composite type"
-        } else if self.after("as range", Self::skip_parentheses)?.is_some() {
-            "range type"
-        } else {
-            self.when(self.at("("), Self::skip_parentheses)?;
-            "base type"
-        };
-        Ok(about("CREATE TYPE", kind, name.dotted()))
+        if self.eat_phrase("as (") {
+            let attributes = self.list_until(")", Self::typed_column)?;
+            return Ok(type_statement(name, TypeAction::CreateComposite(attributes)));
+        }
+        if self.eat_phrase("as range") {
+            let options = self.tuple(Self::range_option)?;
+            return Ok(type_statement(name, TypeAction::CreateRange(options)));
+        }
+        self.when(self.at("("), Self::skip_parentheses)?;
+        Ok(about("CREATE TYPE", "base type", name.dotted()))
     }
 
     pub(super) fn create_schema(&mut self) -> SqlResult<Ddl> {
@@ -143,9 +144,11 @@ impl Parser<'_> {
 
     fn object_kind(&mut self) -> Option<ObjectKind> {
         use ObjectKind::*;
-        [Table, Index, View, Sequence, Type, Schema, Database, Extension]
-            .into_iter()
-            .find(|kind| self.eat(kind.name()))
+        [
+            Table, Index, View, Sequence, Type, Domain, Schema, Database, Extension,
+        ]
+        .into_iter()
+        .find(|kind| self.eat(kind.name()))
     }
 
     /// The rule for the names of a kind of objects.
@@ -159,7 +162,7 @@ impl Parser<'_> {
 
     /// `DROP` and `COMMENT` allow every spelling of a type.
     fn target_rule(kind: ObjectKind) -> fn(&mut Self) -> SqlResult<QualifiedName> {
-        if kind != ObjectKind::Type {
+        if !matches!(kind, ObjectKind::Type | ObjectKind::Domain) {
             return Self::name_rule(kind);
         }
         |parser| {
@@ -196,6 +199,9 @@ impl Parser<'_> {
                 if_exists: false,
                 action,
             })));
+        }
+        if kind == ObjectKind::Domain {
+            return self.alter_domain(name);
         }
         if kind == ObjectKind::Type {
             return self.alter_type(name);
@@ -256,10 +262,10 @@ impl Parser<'_> {
         } else if self.after("set", Self::skip_parentheses)?.is_some() {
             return Ok(feature("ALTER TYPE for a base type"));
         } else {
-            self.expect_any(&["add", "drop", "alter", "rename"])?;
-            self.expect("attribute")?;
-            self.skip_statement()?;
-            return Ok(feature("ALTER TYPE for a composite type"));
+            return Ok(type_statement(
+                name,
+                TypeAction::AlterComposite(self.attribute_actions()?),
+            ));
         };
         Ok(ddl(Ddl::AlterEnum(AlterEnum { name, action })))
     }
@@ -327,12 +333,10 @@ impl Parser<'_> {
             CommentTarget::Trigger(self.trigger_name()?)
         } else if let Some(name) = self.after("constraint", Self::name)? {
             self.expect("on")?;
-            if self.at("domain") && self.is_name(1) {
-                return self.comment_on_unsupported();
-            }
-            CommentTarget::Constraint {
-                table: self.qualified_name()?,
-                name,
+            let is_of_domain = self.is_name(1) && self.eat("domain");
+            match self.qualified_name()? {
+                domain if is_of_domain => CommentTarget::DomainConstraint { domain, name },
+                table => CommentTarget::Constraint { table, name },
             }
         } else if let Some(kind) = self.object_kind() {
             CommentTarget::Object {

@@ -8,11 +8,10 @@ use super::unsupported::feature;
 use crate::ast::*;
 
 /// The kinds of objects for which Meridian has no privileges.
-const UNSUPPORTED: [&str; 10] = [
+const UNSUPPORTED: &[&str] = &[
     "function",
     "procedure",
     "routine",
-    "domain",
     "language",
     "large object",
     "parameter",
@@ -70,7 +69,7 @@ impl Parser<'_> {
                 schemas: self.list(Self::name)?,
             });
         }
-        let mut kinds = [Table, Sequence, Type, Schema, Database].into_iter();
+        let mut kinds = [Table, Sequence, Type, Domain, Schema, Database].into_iter();
         let kind = kinds
             .find(|kind| has_kind && self.eat(kind.name()))
             .unwrap_or(Table);

@@ -99,6 +99,7 @@ impl Parser<'_> {
             _ if or_replace => self.create_unsupported(),
             "index" | "unique" => self.create_index().map(ddl),
             "type" => self.create_type(),
+            "domain" => self.create_domain(),
             "schema" => self.create_schema().map(ddl),
             "extension" => self.create_extension().map(ddl),
             "database" => self.create_database(),

@@ -34,7 +34,6 @@ const KINDS: &[(&str, Naming)] = &[
     ("cast", Naming::Cast),
     ("collation", Naming::Qualified),
     ("conversion", Naming::Qualified),
-    ("domain", Naming::Qualified),
     ("event trigger", Naming::Plain),
     ("foreign data wrapper", Naming::Plain),
     ("foreign table", Naming::Qualified),

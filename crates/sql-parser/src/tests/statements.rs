@@ -94,18 +94,18 @@ fn outcomes(text: &str) -> Vec<String> {
 fn statements_of_missing_features_name_their_objects() {
     let text = "create or replace function public.f(a int, b numeric(1,2)) returns int language sql
                 begin atomic select 1; select case when true then 2 end; end;
-            create type address as (street text);
+            create type address (input = i, output = o);
             drop rule if exists x on t; drop function if exists f(int[], text) cascade;
             create rule r as on delete to t do (select 1; select 2);
-            comment on domain \"E mail\" is 'x'; refresh materialized view concurrently s.v;
+            comment on collation \"E mail\" is 'x'; refresh materialized view concurrently s.v;
             create type mood as enum ('sad')";
     let expected = [
         "the function public.f(a int, b numeric(1, 2)) is not supported",
-        "the composite type \"address\" is not supported",
+        "the base type \"address\" is not supported",
         "DROP RULE: rule \"x\" for relation \"t\" does not exist, skipping",
         "DROP FUNCTION: function f(int[], text) does not exist, skipping",
         "the rule \"r\" is not supported",
-        "domain \"E mail\" does not exist",
+        "collation \"E mail\" does not exist",
         "materialized view \"s.v\" does not exist",
         "another statement",
     ];

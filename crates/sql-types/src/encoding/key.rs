@@ -18,6 +18,9 @@
 //! | inet, cidr | 4 or 6, the bytes of the network, the length of the mask, the bytes of the address |
 //! | numeric, jsonb | see the modules `number` and `json` |
 //! | array | for each element `01` and its value; `00`, the number of dimensions, their lengths if there are several, their lower bounds: integers |
+//! | composite value | for each field `01` and its value; `00` |
+//! | range, multirange | see the module `range` |
+//! | citext | like bytea, in lower case |
 //!
 //! Integers have the highest byte first. Descending values have all bits inverted, so that NULL
 //! comes first.
@@ -27,6 +30,7 @@
 
 mod json;
 mod number;
+mod range;
 
 use std::sync::Arc;
 
@@ -34,6 +38,7 @@ use num_traits::ToPrimitive;
 
 use super::corrupt;
 use crate::types::inet::{from_octets, octets};
+use crate::types::opaque::citext::sort_key;
 use crate::types::order::{interval_length, utc_time};
 use crate::value::{Array, EnumValue, Interval};
 use crate::{Datum, Oid, SqlResult};
@@ -57,10 +62,19 @@ pub fn is_indexable(ty: Oid) -> bool {
 /// equal one: the scale of a numeric is lost (1.50 becomes 1.5), the sign of -0, and the parts of
 /// an interval.
 pub fn is_exact(ty: Oid) -> bool {
-    !matches!(
-        ty.element().unwrap_or(ty),
-        Oid::NUMERIC | Oid::FLOAT4 | Oid::FLOAT8 | Oid::INTERVAL | Oid::JSON | Oid::JSONB | Oid::RECORD
-    )
+    let ty = ty.element().unwrap_or(ty);
+    is_readable(ty)
+        && ty != Oid::CITEXT
+        && !matches!(
+            ty.subtype().unwrap_or(ty),
+            Oid::NUMERIC | Oid::FLOAT4 | Oid::FLOAT8 | Oid::INTERVAL | Oid::JSON | Oid::JSONB | Oid::RECORD
+        )
+}
+
+/// Whether [`take`] can read values of an indexable type. Only the catalog knows the parts of
+/// composite types and of users' range types.
+pub fn is_readable(ty: Oid) -> bool {
+    ty.defining_object().is_none()
 }
 
 /// Appends a value. Its type must be [indexable](is_indexable): [`take`] cannot read others.
@@ -124,10 +138,11 @@ fn append_ascending(value: &Datum, out: &mut Vec<u8>) {
             out.push(PRESENT);
             append_bytes(bytes, out);
         }
-        Datum::Opaque(_, bytes) => {
+        Datum::Opaque(ty, bytes) => {
             out.push(PRESENT);
-            append_bytes(bytes, out);
+            append_bytes(&sort_key(*ty, bytes), out);
         }
+        Datum::Range(value) => range::append(value, out),
         Datum::Uuid(bytes) => {
             out.push(PRESENT);
             out.extend(bytes);
@@ -303,6 +318,8 @@ impl Reader<'_> {
                 Datum::Inet(found.ok_or_else(|| corrupt("an address in a key"))?)
             }
             Oid::JSONB => Datum::Jsonb(json::take(self)?.into()),
+            _ if !is_readable(ty) => return Err(corrupt("a type that is not read from keys")),
+            _ if ty.subtype().is_some() => range::take(self, ty)?,
             _ if ty.is_text() => Datum::text(self.text()?),
             _ if ty.is_oid() || matches!(ty, Oid::XID | Oid::CID) => Datum::Oid(Oid(self.integer()?)),
             _ => match ty.element() {

@@ -26,6 +26,7 @@
 //! | 25 | inet, cidr | length; the length of the mask, the bytes of the address |
 //! | 26 | opaque types | length; unsigned type, the bytes |
 //! | 27 | the row's [`large`] values, only at its beginning | length; see there |
+//! | 28 | range, multirange | length; unsigned type; for each bound 1 if it is inclusive or else 0, and an element, NULL if there is none |
 //!
 //! Unsigned integers, lengths among them, have seven bits in each byte, the lowest first, and the
 //! highest bit marks that another one follows. Signed ones are mapped to them: 0, -1, 1, -2, … An
@@ -38,6 +39,7 @@ mod integer;
 mod json;
 pub mod large;
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bigdecimal::BigDecimal;
@@ -46,7 +48,7 @@ use num_bigint::BigInt;
 use self::integer::{append_signed, append_unsigned, take_signed, take_unsigned, unsigned};
 use super::corrupt;
 use crate::types::inet::{from_octets, octets};
-use crate::value::{Array, EnumValue, Interval, Numeric};
+use crate::value::{Array, EnumValue, Interval, Numeric, Range, Span};
 use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// Numbers of kinds are below this one.
@@ -112,11 +114,11 @@ pub fn copy_columns(mut bytes: &[u8], ids: &[u32], out: &mut Vec<u8>) -> SqlResu
 }
 
 /// An upper bound for how deeply a value of a row is nested. Each level within a value begins with
-/// the kind of an array or a record, or with that of an array or an object of jsonb.
+/// the kind of an array, a record or a range, or with that of an array or an object of jsonb.
 pub fn max_nesting(bytes: &[u8]) -> usize {
     1 + bytes
         .iter()
-        .filter(|byte| matches!(byte, 5 | 6 | 23 | 24))
+        .filter(|byte| matches!(byte, 5 | 6 | 23 | 24 | 28))
         .count()
 }
 
@@ -258,6 +260,7 @@ fn kind(value: &Datum) -> u8 {
         Datum::Record(_) => 24,
         Datum::Inet(_) => 25,
         Datum::Opaque(..) => 26,
+        Datum::Range(_) => 28,
     }
 }
 
@@ -310,6 +313,7 @@ fn append_value(value: &Datum, out: &mut Vec<u8>) {
             append_elements(&array.values, out);
         }),
         Datum::Record(values) => append_part(out, |out| append_elements(values, out)),
+        Datum::Range(range) => append_part(out, |out| append_range(range, out)),
     }
 }
 
@@ -332,6 +336,19 @@ fn append_elements(values: &[Datum], out: &mut Vec<u8>) {
     for value in values {
         out.push(kind(value));
         append_value(value, out);
+    }
+}
+
+fn append_range(range: &Range, out: &mut Vec<u8>) {
+    append_unsigned(range.ty.0.into(), out);
+    for bound in range.spans.iter().flat_map(|span| [&span.lower, &span.upper]) {
+        out.push(matches!(bound, Bound::Included(_)).into());
+        match bound {
+            Bound::Included(value) | Bound::Excluded(value) => {
+                append_elements(std::slice::from_ref(value), out);
+            }
+            Bound::Unbounded => out.push(kind(&Datum::Null)),
+        }
     }
 }
 
@@ -452,6 +469,7 @@ fn take_value(kind: u8, bytes: &mut &[u8]) -> SqlResult<Datum> {
             let mut part = take_part(bytes)?;
             Datum::Opaque(take_oid(&mut part)?, part.into())
         }
+        28 => take_range(take_part(bytes)?)?.into(),
         _ => return Err(corrupt("the kind of a value")),
     })
 }
@@ -466,6 +484,21 @@ fn take_array(mut part: &[u8]) -> SqlResult<Array> {
         dimensions,
         values: take_elements(part)?,
     })
+}
+
+fn take_range(mut part: &[u8]) -> SqlResult<Range> {
+    fn bound(part: &mut &[u8]) -> SqlResult<Bound<Datum>> {
+        let [is_inclusive, kind] = take_fixed(part)?;
+        Ok(Span::bound(take_value(kind, part)?, is_inclusive != 0))
+    }
+    let (ty, mut spans) = (take_oid(&mut part)?, Vec::new());
+    while !part.is_empty() {
+        spans.push(Span {
+            lower: bound(&mut part)?,
+            upper: bound(&mut part)?,
+        });
+    }
+    Ok(Range { ty, spans })
 }
 
 fn take_elements(mut part: &[u8]) -> SqlResult<Vec<Datum>> {
@@ -497,7 +530,7 @@ fn after_value(kind: u8, mut bytes: &[u8]) -> Option<&[u8]> {
         7 | 15 | 16 => 8,
         9 => 1,
         18 => 16,
-        8 | 10 | 11 | 19 | 20 | 23..=26 => usize::try_from(unsigned(&mut bytes)?).ok()?,
+        8 | 10 | 11 | 19 | 20 | 23..=26 | 28 => usize::try_from(unsigned(&mut bytes)?).ok()?,
         _ => return None,
     };
     bytes.get(length..)

@@ -64,7 +64,7 @@ pub fn heap(value: &Datum) -> usize {
         Datum::Bytea(bytes) => allocated(bytes.len()),
         Datum::Opaque(_, bytes) => allocated(COUNTERS + bytes.len()),
         Datum::Numeric(number) => numeric(number),
-        Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) => Walk::of(value, None),
+        Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) | Datum::Range(_) => Walk::of(value, None),
         _ => 0,
     }
 }
@@ -95,6 +95,8 @@ pub fn written(value: &Datum, quotings: u32) -> usize {
         | Datum::Numeric(_)
         | Datum::Jsonb(_)
         | Datum::Array(_)
+        | Datum::Range(_)
+        | Datum::Opaque(Oid::CITEXT, _)
         | Datum::Record(_) => Walk::of(value, Some(quotings)),
         _ => size_of::<Datum>(),
     }
@@ -277,6 +279,10 @@ impl Walk {
                         + buffer(&array.values),
                 );
                 self.values(&array.values, quotings);
+            }
+            Datum::Range(range) => {
+                self.add(allocated(COUNTERS + size_of_val(&**range)) + buffer(&range.spans));
+                range.bounds().for_each(|value| self.value(value, quotings + 1));
             }
             Datum::Record(fields) => {
                 self.add(allocated(COUNTERS + size_of_val(&**fields)));

@@ -391,7 +391,7 @@ fn write_dimension(
 }
 
 /// Appends a text in quotes. A quote within it is preceded by `quote_escape`.
-fn write_quoted(text: &str, quote_escape: &str, out: &mut String) {
+pub(super) fn write_quoted(text: &str, quote_escape: &str, out: &mut String) {
     out.push('"');
     for c in text.chars() {
         match c {

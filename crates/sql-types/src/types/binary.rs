@@ -2,7 +2,7 @@
 
 mod numeric;
 
-use super::{inet, json, text};
+use super::{inet, json, range, text};
 use crate::error::state;
 use crate::value::{Array, Interval};
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
@@ -10,7 +10,7 @@ use crate::{Datum, Oid, SqlError, SqlResult, Type};
 /// The timestamps from 4714-11-24 BC to 294276-12-31, in microseconds since 2000.
 const TIMESTAMPS: std::ops::Range<i64> = -211_813_488_000_000_000..9_223_371_331_200_000_000;
 /// The dates from 4714-11-24 BC to 5874897-12-31, in days since 2000.
-const DATES: std::ops::Range<i32> = -2_451_545..2_145_031_949;
+pub(super) const DATES: std::ops::Range<i32> = -2_451_545..2_145_031_949;
 const DAY_MICROS: i64 = 86_400_000_000;
 /// The version of jsonb's format.
 const JSONB_VERSION: u8 = 1;
@@ -18,19 +18,15 @@ const JSONB_VERSION: u8 = 1;
 /// Reads a value as PostgreSQL's receive function of the type does.
 pub fn parse(mut bytes: &[u8], ty: Type) -> SqlResult<Datum> {
     let value = read(&mut bytes, ty)?;
-    if bytes.is_empty() {
-        Ok(value)
-    } else {
-        Err(malformed("incorrect binary data format"))
-    }
+    require_end(bytes).map(|()| value)
 }
 
-fn malformed(message: impl Into<String>) -> SqlError {
+pub(super) fn malformed(message: impl Into<String>) -> SqlError {
     SqlError::new(state::INVALID_BINARY_REPRESENTATION, message)
 }
 
 /// Takes the next bytes of a message.
-fn take<const N: usize>(bytes: &mut &[u8]) -> SqlResult<[u8; N]> {
+pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> SqlResult<[u8; N]> {
     let (taken, rest) = bytes.split_first_chunk::<N>().ok_or_else(insufficient)?;
     *bytes = rest;
     Ok(*taken)
@@ -40,7 +36,7 @@ fn insufficient() -> SqlError {
     SqlError::new(state::PROTOCOL_VIOLATION, "insufficient data left in message")
 }
 
-fn take_i32(bytes: &mut &[u8]) -> SqlResult<i32> {
+pub(super) fn take_i32(bytes: &mut &[u8]) -> SqlResult<i32> {
     take(bytes).map(i32::from_be_bytes)
 }
 
@@ -131,6 +127,9 @@ fn read(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
         }
         Oid::VOID => Datum::text(""),
         Oid::RECORD => read_record(bytes)?,
+        oid if oid.subtype().is_some() => {
+            range::receive(std::mem::take(bytes), oid, oid.subtype().unwrap_or(oid))?
+        }
         oid if oid.is_oid() || matches!(oid, Oid::XID | Oid::CID) => {
             Datum::Oid(Oid(u32::from_be_bytes(take(bytes)?)))
         }
@@ -138,13 +137,13 @@ fn read(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
             text::parse_string(take_text(bytes)?, ty)?
         }
         oid => match oid.element() {
-            Some(element) => read_array(
-                bytes,
-                Type {
+            Some(element) => {
+                let ty = Type {
                     oid: element,
                     modifier: ty.modifier,
-                },
-            )?,
+                };
+                read_array(bytes, element, &|part| parse(part, ty))?
+            }
             None => match oid.codec() {
                 Some(codec) if (codec.is_valid)(bytes) => Datum::Opaque(oid, std::mem::take(bytes).into()),
                 Some(_) => return Err(malformed("incorrect binary data format")),
@@ -163,21 +162,48 @@ fn take_time(bytes: &mut &[u8]) -> SqlResult<i64> {
     }
 }
 
-/// Reads a length and as many bytes, which hold one value. -1 stands for NULL.
-fn read_part(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
+/// Takes a length and as many bytes, which hold one value. -1 stands for NULL.
+pub(super) fn take_part<'a>(bytes: &mut &'a [u8]) -> SqlResult<Option<&'a [u8]>> {
     let length = take_i32(bytes)?;
     if length == -1 {
-        return Ok(Datum::Null);
+        return Ok(None);
     }
     let (part, rest) = usize::try_from(length)
         .ok()
         .and_then(|length| bytes.split_at_checked(length))
         .ok_or_else(insufficient)?;
     *bytes = rest;
-    parse(part, ty)
+    Ok(Some(part))
 }
 
-fn read_array(bytes: &mut &[u8], element: Type) -> SqlResult<Datum> {
+pub(super) fn read_part(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
+    take_part(bytes)?.map_or(Ok(Datum::Null), |part| parse(part, ty))
+}
+
+/// Refuses bytes that are left after a value.
+pub(super) fn require_end(bytes: &[u8]) -> SqlResult<()> {
+    match bytes {
+        [] => Ok(()),
+        _ => Err(malformed("incorrect binary data format")),
+    }
+}
+
+/// Reads one value from its binary form.
+pub type ReadValue<'a> = &'a dyn Fn(&[u8]) -> SqlResult<Datum>;
+
+/// Reads an array of a type that only the catalog knows. The bytes may give that type any number,
+/// since they can come from another database.
+pub fn parse_array(bytes: &[u8], element: Oid, read_element: ReadValue<'_>) -> SqlResult<Datum> {
+    let mut own = bytes.to_vec();
+    if let Some(written) = own.get_mut(8..12) {
+        written.copy_from_slice(&element.0.to_be_bytes());
+    }
+    let mut rest = own.as_slice();
+    let array = read_array(&mut rest, element, read_element)?;
+    require_end(rest).map(|()| array)
+}
+
+fn read_array(bytes: &mut &[u8], element: Oid, read_element: ReadValue<'_>) -> SqlResult<Datum> {
     let count = take_i32(bytes)?;
     if !(0..=6).contains(&count) {
         return Err(malformed(format!("invalid number of dimensions: {count}")));
@@ -187,7 +213,7 @@ fn read_array(bytes: &mut &[u8], element: Type) -> SqlResult<Datum> {
         return Err(malformed("invalid array flags"));
     }
     let sent = Oid(u32::from_be_bytes(take(bytes)?));
-    if sent != element.oid {
+    if sent != element {
         let name = |oid: Oid| match oid.built_in() {
             Some(found) => format!("{oid} ({})", found.sql_name),
             None => oid.to_string(),
@@ -197,7 +223,7 @@ fn read_array(bytes: &mut &[u8], element: Type) -> SqlResult<Datum> {
             format!(
                 "binary data has array element type {} instead of expected {}",
                 name(sent),
-                name(element.oid)
+                name(element)
             ),
         ));
     }
@@ -214,14 +240,14 @@ fn read_array(bytes: &mut &[u8], element: Type) -> SqlResult<Datum> {
             .ok_or_else(insufficient)?;
     }
     let values = (0..size)
-        .map(|_| read_part(bytes, element))
+        .map(|_| take_part(bytes)?.map_or(Ok(Datum::Null), read_element))
         .collect::<SqlResult<Vec<_>>>()?;
     if values.is_empty() {
         dimensions.clear();
     }
     Ok(Datum::Array(
         Array {
-            element: element.oid,
+            element,
             dimensions,
             values,
         }
@@ -289,10 +315,11 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
                 write_part(value, array.element.into(), out)?;
             }
         }
+        Datum::Range(value) => range::send(value, out)?,
         Datum::Record(values) => {
             write_count(values.len(), out)?;
-            for value in values.iter() {
-                let ty = value.type_of();
+            for (position, value) in values.iter().enumerate() {
+                let ty = values.field_type(position).unwrap_or_else(|| value.type_of());
                 out.extend(ty.0.to_be_bytes());
                 write_part(value, ty.into(), out)?;
             }
@@ -301,7 +328,7 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
     Ok(())
 }
 
-fn write_count(count: usize, out: &mut Vec<u8>) -> SqlResult<()> {
+pub(super) fn write_count(count: usize, out: &mut Vec<u8>) -> SqlResult<()> {
     let count = i32::try_from(count).map_err(|_| {
         SqlError::new(
             state::PROGRAM_LIMIT_EXCEEDED,
@@ -313,7 +340,7 @@ fn write_count(count: usize, out: &mut Vec<u8>) -> SqlResult<()> {
 }
 
 /// Appends a value after its length, or -1 for NULL.
-fn write_part(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
+pub(super) fn write_part(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
     if value.is_null() {
         out.extend((-1i32).to_be_bytes());
         return Ok(());

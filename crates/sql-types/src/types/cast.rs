@@ -5,9 +5,10 @@ mod table;
 
 pub use table::{context, is_immutable, listed};
 
+use super::opaque::citext;
 use super::{datetime, inet, json, numeric, text};
 use crate::error::state;
-use crate::value::Array;
+use crate::value::{Array, Range};
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 /// When a conversion happens without being written.
@@ -58,7 +59,18 @@ pub fn cast(value: Datum, from: Type, to: Type, is_explicit: bool, context: &Con
 
 /// Converts to the type without its modifier.
 fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Datum> {
+    if let Some(text) = citext::as_text(&value) {
+        return convert(text, Oid::TEXT, to, context);
+    }
     match (&value, to.oid) {
+        (_, Oid::CITEXT) => {
+            let text = convert(value, from, Oid::TEXT.into(), context)?;
+            return text::parse(text.as_text().unwrap_or_default(), to, context);
+        }
+        (Datum::Range(range), ty) if ty.is_multirange() => {
+            let spans = range.spans.clone();
+            return Ok(Range { ty, spans }.into());
+        }
         // An interval's modifier also says which unit a number without one has.
         (Datum::Text(text), Oid::INTERVAL) => return text::parse(text, to, context),
         (Datum::Text(text), Oid::INT4) if from == Oid::CHAR => {

@@ -16,6 +16,20 @@ pub enum TypeKind {
     },
     /// An enum.
     Enum,
+    /// A composite type, or the row type of a table or view.
+    Composite,
+    /// A domain.
+    Domain,
+    /// A range type.
+    Range {
+        /// The type of its bounds.
+        subtype: Oid,
+    },
+    /// A multirange type.
+    Multirange {
+        /// The type of its bounds.
+        subtype: Oid,
+    },
 }
 
 /// What coercion and overload resolution need to know about a type.
@@ -42,6 +56,9 @@ impl TypeDescriptor {
                 ..Self::array(oid, element)
             });
         }
+        if let Some(subtype) = oid.subtype() {
+            return Some(Self::range(oid, subtype));
+        }
         let found = oid.built_in()?;
         Some(Self {
             oid,
@@ -63,6 +80,31 @@ impl TypeDescriptor {
             category: Category::Enum,
             is_preferred: false,
             array: Some(array),
+        }
+    }
+
+    /// A composite type.
+    pub fn composite(oid: Oid) -> Self {
+        Self {
+            oid,
+            kind: TypeKind::Composite,
+            category: Category::Composite,
+            is_preferred: false,
+            array: oid.array(),
+        }
+    }
+
+    /// A range or multirange type.
+    pub fn range(oid: Oid, subtype: Oid) -> Self {
+        Self {
+            oid,
+            kind: match oid.is_range() {
+                true => TypeKind::Range { subtype },
+                false => TypeKind::Multirange { subtype },
+            },
+            category: Category::Range,
+            is_preferred: false,
+            array: oid.array(),
         }
     }
 

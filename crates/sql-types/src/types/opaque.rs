@@ -3,6 +3,7 @@
 //! Such a type only says how its values are read and written. Comparison, hashing, rows, index
 //! keys, arrays, JSON and casts through text follow from the bytes.
 
+pub mod citext;
 pub(super) mod macaddr;
 
 use crate::{Datum, Oid, SqlResult};

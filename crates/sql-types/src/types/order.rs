@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
+use super::opaque::citext::sort_key;
 use super::{json, numeric};
 use crate::value::{Array, Interval};
 use crate::{Datum, Oid};
@@ -33,7 +34,8 @@ pub fn compare(a: &Datum, b: &Datum) -> Ordering {
             (utc_time(*a, *a_zone), a_zone).cmp(&(utc_time(*b, *b_zone), b_zone))
         }
         (Datum::Interval(a), Datum::Interval(b)) => interval_length(a).cmp(&interval_length(b)),
-        (Datum::Opaque(_, a), Datum::Opaque(_, b)) => a.cmp(b),
+        (Datum::Opaque(ty, a), Datum::Opaque(_, b)) => sort_key(*ty, a).cmp(&sort_key(*ty, b)),
+        (Datum::Range(a), Datum::Range(b)) => a.compare(b),
         (Datum::Uuid(a), Datum::Uuid(b)) => a.cmp(b),
         (Datum::Inet(a), Datum::Inet(b)) => a.compare(*b),
         (Datum::Jsonb(a), Datum::Jsonb(b)) => json::compare(a, b),
@@ -128,7 +130,8 @@ pub fn hash(value: &Datum, state: &mut impl Hasher) {
         Datum::Time(value) | Datum::Timestamp(value) | Datum::TimestampTz(value) => value.hash(state),
         Datum::TimeTz(micros, zone) => (utc_time(*micros, *zone), zone).hash(state),
         Datum::Interval(value) => interval_length(value).hash(state),
-        Datum::Opaque(_, bytes) => bytes.hash(state),
+        Datum::Opaque(ty, bytes) => sort_key(*ty, bytes).hash(state),
+        Datum::Range(range) => range.bounds().for_each(|value| hash(value, state)),
         Datum::Uuid(value) => value.hash(state),
         Datum::Inet(value) => value.hash(state),
         Datum::Jsonb(value) => json::hash(value, state),

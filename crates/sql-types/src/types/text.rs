@@ -11,7 +11,7 @@ use std::fmt::Write;
 
 pub use string::{char_byte, fit_char, fit_varchar, truncate_name};
 
-use super::{array, datetime, float, inet, json, numeric, opaque};
+use super::{array, datetime, float, inet, json, numeric, opaque, range};
 use crate::error::state;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -44,6 +44,7 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
                 "input of anonymous composite types is not implemented",
             ));
         }
+        oid if oid.subtype().is_some() => range::parse(text, oid, oid.subtype().unwrap_or(oid), context)?,
         oid if oid.is_oid() => parse_object(text, oid)?,
         oid if oid.is_text() || matches!(oid, Oid::PG_NODE_TREE | Oid::REFCURSOR | Oid::ACLITEM) => {
             parse_string(text, ty)?
@@ -193,6 +194,7 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
         }
         Datum::Array(array) => array::write(array, context, out),
         Datum::Record(values) => array::write_record(values, context, out),
+        Datum::Range(value) => range::write(value, context, out),
     }
 }
 

@@ -33,6 +33,9 @@ impl Ddl<'_> {
                     }
                 });
             }
+            CommentTarget::DomainConstraint { domain, name } => {
+                self.comment_on_domain_check(domain, &name.value, text)?
+            }
             CommentTarget::Constraint { table, name } => {
                 let found = self.catalog.table(self.owned_number(table)?);
                 let found =
@@ -61,12 +64,12 @@ impl Ddl<'_> {
                 self.require_kind(self.relation_named(name)?, &name.name, kind)?;
                 self.owned_number(name)?
             }
-            ObjectKind::Type if self.catalog.enum_type(self.type_named(name)?).is_none() => {
+            ObjectKind::Type if self.own_object(self.type_named(name)?).is_none() => {
                 return Err(SqlError::unsupported(
                     "a comment on a built-in, array or row type",
                 ));
             }
-            ObjectKind::Type => self.owned_enum(name)?,
+            ObjectKind::Type | ObjectKind::Domain => self.owned_type(name, kind)?,
             ObjectKind::Schema => self.owned_schema(name)?,
             ObjectKind::Index => {
                 let (table, oid) = self.owned_index(name)?;

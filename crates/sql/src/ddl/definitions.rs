@@ -1,18 +1,20 @@
 //! Rewrites the stored definitions whose objects a statement has renamed, or whose tables it has
 //! given other columns.
 
-use meridian_sql_ir::catalog::{Column, Object, Table, View, is_legacy_definition};
+use meridian_sql_ir::catalog::{Column, Object, Table, TypeDefinition, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use super::Ddl;
+use crate::system::dependencies::may_name_type;
 use crate::system::views::inspector;
 
 fn columns_of(object: &Object) -> &[Column] {
     match object {
         Object::Table(table) => &table.columns,
         Object::View(view) => &view.columns,
+        Object::Type(found) => found.attributes(),
         Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) => &[],
     }
 }
@@ -33,7 +35,15 @@ fn is_renamed(old: &Object, new: &Object) -> bool {
     old.name() != new.name()
         || old.schema() != new.schema()
         || is_relabeled
+        || has_lost_extension(old, new)
         || renamed_columns(old, new).next().is_some()
+}
+
+/// The types of an extension move with it to another schema.
+fn has_lost_extension(old: &Object, new: &Object) -> bool {
+    old.as_schema()
+        .zip(new.as_schema())
+        .is_some_and(|(old, new)| old.extensions.len() > new.extensions.len())
 }
 
 fn has_other_columns(old: &Object, new: &Object) -> bool {
@@ -72,12 +82,23 @@ impl Ddl<'_> {
             return Ok(());
         }
         // Any definition can name a type or a schema.
-        let affects_all = renamed
+        let mut all = renamed
             .iter()
+            .chain(&reshaped)
+            .filter_map(|oid| before.object(*oid));
+        let affects_all = all.any(|object| {
+            matches!(**object, Object::Schema(_) | Object::Enum(_) | Object::Type(_))
+                || before.is_used_as_type(object.oid())
+        });
+        // A cast to the row type of a table has its name.
+        let names: Vec<_> = renamed
+            .iter()
+            .chain(&reshaped)
             .filter_map(|oid| before.object(*oid))
-            .any(|object| matches!(**object, Object::Schema(_) | Object::Enum(_)));
+            .collect();
         let mut views = Vec::new();
         for old in before.objects() {
+            let affects_all = affects_all || names.iter().any(|named| may_name_type(old, named));
             if affects_all || renamed.contains(&old.oid()) || !renamed.is_empty() && may_have_subquery(old) {
                 self.rewrite_expressions(old);
             }
@@ -209,6 +230,21 @@ impl Ddl<'_> {
                 &mut table.columns
             }
             Object::View(view) => &mut view.columns,
+            Object::Type(found) => {
+                let table = old.as_type().and_then(|old| self.before.value_table(old));
+                if let TypeDefinition::Domain(domain) = &mut found.definition {
+                    let ty = self.before.base_type(domain.over);
+                    domain
+                        .default
+                        .iter_mut()
+                        .for_each(|text| rewrite(text, None, Some(ty)));
+                    domain
+                        .checks
+                        .iter_mut()
+                        .for_each(|check| rewrite(&mut check.condition, table.as_ref(), None));
+                }
+                &mut Vec::new()
+            }
             Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) => return,
         };
         for column in columns {

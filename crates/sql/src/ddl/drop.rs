@@ -3,7 +3,7 @@
 mod cascade;
 
 use meridian_sql_binder::deparse::format_type;
-use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, Object, PG_CATALOG, Table, keys};
+use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table, TypeDefinition, keys};
 use meridian_sql_parser::ast::{self, ObjectKind, QualifiedName};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -48,6 +48,7 @@ impl Ddl<'_> {
             ObjectKind::Schema => "DROP SCHEMA",
             ObjectKind::Sequence => "DROP SEQUENCE",
             ObjectKind::Type => "DROP TYPE",
+            ObjectKind::Domain => "DROP DOMAIN",
             ObjectKind::Extension => "DROP EXTENSION",
             ObjectKind::Database => "DROP DATABASE",
         })
@@ -78,12 +79,17 @@ impl Ddl<'_> {
                 PG_CATALOG | INFORMATION_SCHEMA => return built_in(name.name.clone()),
                 oid => oid,
             },
-            ObjectKind::Type => match self.type_named(name)? {
-                oid if oid.0 < FIRST_OID => return built_in(type_name(oid)),
-                oid if self.catalog.enum_type(oid).is_some() => oid,
-                oid if self.catalog.object(oid).is_some() => return part(name.name.clone(), oid),
-                oid => return part(type_name(oid), self.catalog.enum_array(oid).unwrap_or(oid)),
-            },
+            ObjectKind::Type | ObjectKind::Domain => {
+                let ty = self.type_of_kind(name, kind)?;
+                match (self.own_object(ty), self.catalog.type_holder(ty), ty.extension()) {
+                    (Some(oid), ..) => oid,
+                    (None, None, _) => return built_in(type_name(ty)),
+                    (None, Some(oid), None) => return part(type_name(ty), oid),
+                    (None, _, Some(name)) => {
+                        return refuse(type_name(ty), format!("extension {name} requires it"));
+                    }
+                }
+            }
             ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence | ObjectKind::Index => {
                 let oid = self.relation_named(name).map_err(|error| {
                     if error.code != state::UNDEFINED_TABLE {
@@ -140,6 +146,11 @@ impl Ddl<'_> {
                 }
             }),
             Target::Constraint(table, oid) => self.change(table, |object| {
+                if let Object::Type(found) = object
+                    && let TypeDefinition::Domain(domain) = &mut found.definition
+                {
+                    domain.checks.retain(|check| check.oid != oid);
+                }
                 if let Object::Table(table) = object {
                     table.checks.retain(|check| check.oid != oid);
                     table.foreign_keys.retain(|key| key.oid != oid);

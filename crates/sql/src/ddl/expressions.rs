@@ -39,8 +39,11 @@ impl Ddl<'_> {
                 false => error,
             }
         })?;
-        // PostgreSQL keeps a NULL that has to be converted, even if only to a length.
-        let is_null = matches!(value.kind, Kind::Const(Datum::Null)) && value.ty == column.ty;
+        // PostgreSQL keeps a NULL that has to be converted, even if only to a length. It also
+        // overrides the default of a domain.
+        let is_null = matches!(value.kind, Kind::Const(Datum::Null))
+            && value.ty == column.ty
+            && column.domain.is_none();
         self.require_assignable(value.ty, column)?;
         (!is_null).then(|| stored(&definition)).transpose()
     }

@@ -7,6 +7,7 @@ use meridian_sql_ir::catalog::{Extension, Object, PG_CATALOG};
 use meridian_sql_ir::privileges::{Privilege, refusal};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
@@ -46,6 +47,9 @@ impl Ddl<'_> {
         if !available.is_implemented {
             let warning = SqlError::new(state::WARNING, format!("the extension {name} is not supported"));
             self.warn(warning.detail("Its types, functions and operators do not exist."));
+        }
+        for ty in BUILT_IN.iter().filter(|ty| ty.oid.extension() == Some(name)) {
+            self.check_type_name(schema, ty.name)?;
         }
         let extension = available.install(self.oid().await?, &self.context.user);
         self.put_extension(schema, extension);

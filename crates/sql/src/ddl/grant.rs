@@ -144,9 +144,12 @@ impl Ddl<'_> {
     fn grant_target(&self, kind: ObjectKind, name: &QualifiedName) -> SqlResult<Oid> {
         match kind {
             ObjectKind::Schema => self.catalog.schema(&name.name),
-            ObjectKind::Type => match self.type_named(name)? {
-                oid if self.catalog.enum_type(oid).is_some() => Ok(oid),
-                oid if oid.element().or(self.catalog.enum_array(oid)).is_some() => {
+            ObjectKind::Type | ObjectKind::Domain => match self
+                .type_of_kind(name, kind)
+                .map(|ty| (ty, self.own_object(ty)))?
+            {
+                (_, Some(oid)) => Ok(oid),
+                (ty, None) if self.catalog.element_type(ty).is_some() => {
                     Err(invalid("cannot set privileges of array types")
                         .hint("Name the type of the elements."))
                 }
@@ -156,6 +159,7 @@ impl Ddl<'_> {
             },
             ObjectKind::Table | ObjectKind::Sequence => {
                 let oid = self.relation_named(name)?;
+                self.refuse_composite(oid)?;
                 if kind == ObjectKind::Sequence || self.catalog.index(oid).is_some() {
                     self.require_kind(oid, &name.name, kind)?;
                 }

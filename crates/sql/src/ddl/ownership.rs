@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, PG_CATALOG, Table};
+use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
 use meridian_sql_ir::privileges::{Privilege, Protected, owns, refusal, require, require_owner};
 use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::{ObjectKind, QualifiedName};
@@ -92,15 +92,18 @@ impl Ddl<'_> {
 
     /// Refuses users who may not give a column this type.
     pub(super) fn require_type(&self, ty: Oid) -> SqlResult<()> {
-        let element = self.catalog.enum_array(ty).unwrap_or(ty);
-        self.require(element, Privilege::Usage)
+        match self.catalog.type_object(ty) {
+            Some(object @ (Object::Enum(_) | Object::Type(_))) => {
+                self.require(object.oid(), Privilege::Usage)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Refuses users who may not look up this name of a type.
     pub(super) fn require_type_name(&self, ty: Oid) -> SqlResult<()> {
-        let element = self.catalog.enum_array(ty).unwrap_or(ty);
-        let found = self.catalog.enum_type(element);
-        found.map_or(Ok(()), |found| self.binder().require_schema(found.schema))
+        let found = self.catalog.type_object(ty);
+        found.map_or(Ok(()), |found| self.binder().require_schema(found.schema()))
     }
 
     fn lookup(&self) -> Lookup<'_> {
@@ -117,7 +120,7 @@ impl Ddl<'_> {
         names::relation(&self.lookup(), name)
     }
 
-    /// The type with this name. For the rows of a table or view, that is the relation.
+    /// The type with this name.
     pub(super) fn type_named(&self, name: &QualifiedName) -> SqlResult<Oid> {
         names::named_type(&self.lookup(), name)
     }
@@ -185,8 +188,8 @@ impl Ddl<'_> {
     /// The enum type with this name, which the user must own.
     pub(super) fn owned_enum(&self, name: &QualifiedName) -> SqlResult<Oid> {
         let oid = self.type_named(name)?;
-        if oid.0 >= FIRST_OID {
-            self.require_owner(self.catalog.enum_array(oid).unwrap_or(oid))?;
+        if let Some(object) = self.catalog.type_object(oid) {
+            self.require_owner(object.oid())?;
         }
         match self.catalog.enum_type(oid) {
             Some(_) => Ok(oid),

@@ -122,6 +122,10 @@ impl Ddl<'_> {
             .relation_in(schema, name)
             .and_then(|oid| self.catalog.object(oid));
         if self.catalog.type_in(schema, name).is_some()
+            || self
+                .catalog
+                .find_type(schema, name)
+                .is_some_and(|ty| ty.built_in().is_some())
             || relation.is_some_and(|found| found.as_sequence().is_none())
         {
             return Err(SqlError::new(

@@ -22,6 +22,7 @@ impl Ddl<'_> {
             ObjectKind::View => "ALTER VIEW",
             ObjectKind::Sequence => "ALTER SEQUENCE",
             ObjectKind::Type => "ALTER TYPE",
+            ObjectKind::Domain => "ALTER DOMAIN",
             ObjectKind::Schema => "ALTER SCHEMA",
             ObjectKind::Database => "ALTER DATABASE",
             ObjectKind::Extension => "ALTER EXTENSION",
@@ -37,11 +38,12 @@ impl Ddl<'_> {
                 return Err(SqlError::unsupported(format!("{tag} … RENAME")));
             }
             (ObjectKind::Schema, _) => self.owned_schema(name)?,
-            (ObjectKind::Type, _) => self.owned_enum(name)?,
+            (ObjectKind::Type | ObjectKind::Domain, _) => self.owned_type(name, *kind)?,
             (ObjectKind::Table | ObjectKind::Index | ObjectKind::View | ObjectKind::Sequence, _) => {
                 let Some(oid) = self.owned_if_exists(name, *if_exists)? else {
                     return Ok(tag);
                 };
+                self.refuse_composite(oid)?;
                 // These two forms accept every kind of relation.
                 if !matches!(
                     (kind, action),
@@ -94,6 +96,7 @@ impl Ddl<'_> {
                 self.require_on_database(Privilege::Create)?;
             }
             Object::Enum(found) => self.check_type_name(found.schema, &new)?,
+            Object::Type(found) => self.check_free(object, found.schema, &new)?,
             Object::Table(_) | Object::View(_) | Object::Sequence(_) => {
                 self.require_create(object.schema())?;
                 self.check_free(object, object.schema(), &new)?;
@@ -128,7 +131,11 @@ impl Ddl<'_> {
 
     /// Refuses a name that a relation or type cannot have in this schema.
     fn check_free(&mut self, object: &Object, schema: Oid, name: &str) -> SqlResult<()> {
-        if object.as_enum().is_none() {
+        if object.as_enum().is_none()
+            && object
+                .as_type()
+                .is_none_or(|found| found.as_composite().is_some())
+        {
             self.exists(schema, name, false)?;
         }
         if object.as_sequence().is_none() {
@@ -196,6 +203,9 @@ impl Ddl<'_> {
                 continue;
             };
             self.check_free(&moved, schema, moved.name())?;
+            if let Some(range) = moved.as_type().and_then(|found| found.as_range()) {
+                self.check_type_name(schema, &range.multirange)?;
+            }
             let table = moved.as_table();
             for index in table.into_iter().flat_map(crate::system::shown_indexes) {
                 self.exists(schema, &index.name, false)?;
@@ -205,6 +215,7 @@ impl Ddl<'_> {
                 Object::View(found) => found.schema = schema,
                 Object::Sequence(found) => found.schema = schema,
                 Object::Enum(found) => found.schema = schema,
+                Object::Type(found) => found.schema = schema,
                 Object::Schema(_) => {}
             });
         }

@@ -23,6 +23,7 @@ mod reindex;
 mod remove;
 mod retype;
 mod triggers;
+mod typed_values;
 mod validate;
 
 use meridian_sql_ir::catalog::{Column, Object, Table};
@@ -31,6 +32,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 pub(super) use self::columns::{MAX_COLUMNS, stored_collation};
+pub(super) use self::names::generate as generate_name;
 pub(super) use self::names::require_unused_constraint;
 use super::Ddl;
 
@@ -53,7 +55,7 @@ impl Ddl<'_> {
     }
 
     /// Fails, or only tells the client if the statement says IF EXISTS.
-    fn fail_unless(&mut self, if_exists: bool, error: SqlError) -> SqlResult<()> {
+    pub(super) fn fail_unless(&mut self, if_exists: bool, error: SqlError) -> SqlResult<()> {
         if !if_exists {
             return Err(error);
         }

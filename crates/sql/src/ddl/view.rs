@@ -3,7 +3,7 @@
 use meridian_sql_binder::deparse::format_type;
 use meridian_sql_binder::{Checks, has_modifying_cte};
 use meridian_sql_ir::catalog::stored_name;
-use meridian_sql_ir::catalog::{Column, Object, View, is_legacy_definition};
+use meridian_sql_ir::catalog::{Column, FIRST_OID, Object, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::ast::{self, ColumnAction, Parameter, Persistence, TableAction};
 use meridian_sql_types::error::state;
@@ -117,7 +117,7 @@ impl Ddl<'_> {
         let (mut names, mut columns) = (names.iter(), Vec::new());
         for (result, id) in bound.columns.iter().zip(1..) {
             let (name, ty) = (names.next().map_or(&result.name, |name| &name.value), result.ty);
-            // The row of a table has a type of its own in PostgreSQL, and is a record here.
+            // The row of a system relation has a type of its own in PostgreSQL, and is a record.
             let is_row = ty.oid.element().unwrap_or(ty.oid) == Oid::RECORD
                 && (definition.uses_whole_row() || result.source.1 != 0);
             if !is_row {
@@ -128,6 +128,7 @@ impl Ddl<'_> {
                 .and_then(|collation| stored_collation(collation, ty.oid));
             columns.push(Column {
                 collation,
+                domain: result.domain,
                 ..Column::new(id, name.clone(), ty)
             });
         }
@@ -182,8 +183,12 @@ impl Ddl<'_> {
                     new.name
                 ));
             }
-            if new.ty.oid != old.ty.oid || is_exact && new.ty != old.ty {
-                let [from, to] = [old.ty, new.ty].map(|ty| format_type(&self.catalog, self.search_path, ty));
+            // Earlier releases have given whole rows the type `record`.
+            let is_row = |ty: Oid| ty.element().unwrap_or(ty).is_row();
+            let has_type = old.ty.oid.0 < FIRST_OID && is_row(old.ty.oid) && is_row(new.ty.oid);
+            if !has_type && (new.declared().oid != old.declared().oid || is_exact && new.ty != old.ty) {
+                let [from, to] = [old.declared(), new.declared()]
+                    .map(|ty| format_type(&self.catalog, self.search_path, ty));
                 return refused(format!(
                     "cannot change data type of view column \"{name}\" from {from} to {to}"
                 ));

@@ -232,6 +232,8 @@ impl Checksum {
                     | Datum::TimeTz(..)
                     | Datum::Jsonb(_)
                     | Datum::Array(_)
+                    | Datum::Range(_)
+                    | Datum::Opaque(..)
                     | Datum::Record(_) => {
                         // It cannot fail.
                         let _ = write!(self, "{value:?};");

@@ -315,6 +315,7 @@ fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::CreateExtension(_) => "CREATE EXTENSION",
         ast::Ddl::AlterSequence(_) => "ALTER SEQUENCE",
         ast::Ddl::AlterEnum(_) => "ALTER TYPE",
+        ast::Ddl::Type(statement) => statement.command(),
         ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
         ast::Ddl::AlterRole(_) => "ALTER ROLE",
         ast::Ddl::UpdateExtension { .. } => "ALTER EXTENSION",

@@ -121,12 +121,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         pubname: name, schemaname: name, tablename: name, attnames: name_array, rowfilter: text,
     },
     relation! {
-        PG_CATALOG.pg_range = 3541;
-        empty;
-        rngtypid: oid, rngsubtype: oid, rngmultitypid: oid, rngcollation: oid, rngsubopc: oid,
-        rngcanonical: regproc, rngsubdiff: regproc,
-    },
-    relation! {
         PG_CATALOG.pg_replication_slots = 12257;
         empty;
         slot_name: name, plugin: name, slot_type: text, datoid: oid, database: name,
@@ -221,50 +215,10 @@ pub(super) static RELATIONS: &[Relation] = &[
         umid: oid, srvid: oid, srvname: name, umuser: oid, usename: name, umoptions: text_array,
     },
     relation! {
-        INFORMATION_SCHEMA.domains = 13320;
-        empty;
-        domain_catalog: name, domain_schema: name, domain_name: name, data_type: varchar,
-        character_maximum_length: int4, character_octet_length: int4, character_set_catalog: name,
-        character_set_schema: name, character_set_name: name, collation_catalog: name,
-        collation_schema: name, collation_name: name, numeric_precision: int4,
-        numeric_precision_radix: int4, numeric_scale: int4, datetime_precision: int4,
-        interval_type: varchar, interval_precision: int4, domain_default: varchar,
-        udt_catalog: name, udt_schema: name, udt_name: name, scope_catalog: name,
-        scope_schema: name, scope_name: name, maximum_cardinality: int4, dtd_identifier: name,
-    },
-    relation! {
-        INFORMATION_SCHEMA.domain_constraints = 13310;
-        empty;
-        constraint_catalog: name, constraint_schema: name, constraint_name: name,
-        domain_catalog: name, domain_schema: name, domain_name: name, is_deferrable: yes_or_no,
-        initially_deferred: yes_or_no,
-    },
-    relation! {
-        INFORMATION_SCHEMA.column_domain_usage = 13280;
-        empty;
-        domain_catalog: name, domain_schema: name, domain_name: name, table_catalog: name,
-        table_schema: name, table_name: name, column_name: name,
-    },
-    relation! {
         INFORMATION_SCHEMA.foreign_tables = 13541;
         empty;
         foreign_table_catalog: name, foreign_table_schema: name, foreign_table_name: name,
         foreign_server_catalog: name, foreign_server_name: name,
-    },
-    relation! {
-        INFORMATION_SCHEMA.user_defined_types = 13463;
-        empty;
-        user_defined_type_catalog: name, user_defined_type_schema: name,
-        user_defined_type_name: name, user_defined_type_category: varchar,
-        is_instantiable: yes_or_no, is_final: yes_or_no, ordering_form: varchar,
-        ordering_category: varchar, ordering_routine_catalog: name, ordering_routine_schema: name,
-        ordering_routine_name: name, reference_type: varchar, data_type: varchar,
-        character_maximum_length: int4, character_octet_length: int4, character_set_catalog: name,
-        character_set_schema: name, character_set_name: name, collation_catalog: name,
-        collation_schema: name, collation_name: name, numeric_precision: int4,
-        numeric_precision_radix: int4, numeric_scale: int4, datetime_precision: int4,
-        interval_type: varchar, interval_precision: int4, source_dtd_identifier: name,
-        ref_dtd_identifier: name,
     },
 ];
 

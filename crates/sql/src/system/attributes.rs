@@ -21,13 +21,13 @@ pub(super) static RELATIONS: &[Relation] = &[
         |env, scope| for Attribute { relation, number, column, layout } in all(env, scope);
         attrelid: oid = relation,
         attname: name = &column.name,
-        atttypid: oid = column.ty.oid,
+        atttypid: oid = column.declared().oid,
         attstattarget: int4 = column.statistics_target.unwrap_or(-1),
         attlen: int2 = layout.length,
         attnum: int2 = number,
-        attndims: int4 = i32::from(layout.is_array),
+        attndims: int4 = i32::from(layout.is_array && env.catalog.domain(column.declared().oid).is_none()),
         attcacheoff: int4 = -1,
-        atttypmod: int4 = column.ty.modifier,
+        atttypmod: int4 = column.declared().modifier,
         attbyval: bool = layout.is_by_value(),
         attalign: char = layout.alignment,
         attstorage: char = column.storage.map_or_else(|| layout.storage.to_owned(), String::from),
@@ -112,15 +112,11 @@ fn required(id: u32, name: &str, ty: Oid) -> Column {
 /// The columns of a relation by their numbers, without gaps: a dropped one has no type.
 pub(super) fn columns_of(env: &Env, class: &Entry<'_>) -> Vec<Column> {
     match class.source {
-        Source::Table(table) => (1..=last_number(table))
-            .map(|id| match table.column(id).filter(|column| !column.is_hidden) {
-                Some(column) => column.clone(),
-                None => Column {
-                    statistics_target: Some(0),
-                    ..Column::new(id, format!("........pg.dropped.{id}........"), NO_OID.into())
-                },
-            })
-            .collect(),
+        Source::Table(table) => without_gaps(&table.columns, last_number(table) + 1),
+        Source::Composite(found) => without_gaps(
+            found.attributes(),
+            found.as_composite().map_or(1, |it| it.next_attribute),
+        ),
         Source::View(view) => view.columns.clone(),
         Source::Sequence(_) => vec![
             required(1, "last_value", Oid::INT8),
@@ -135,6 +131,17 @@ pub(super) fn columns_of(env: &Env, class: &Entry<'_>) -> Vec<Column> {
             .map(|((name, ty), id)| Column::new(id, (*name).to_owned(), (*ty).into()))
             .collect(),
     }
+}
+
+fn without_gaps(columns: &[Column], end: u32) -> Vec<Column> {
+    let numbered = |id| match columns.iter().find(|column| column.id == id && !column.is_hidden) {
+        Some(column) => column.clone(),
+        None => Column {
+            statistics_target: Some(0),
+            ..Column::new(id, format!("........pg.dropped.{id}........"), NO_OID.into())
+        },
+    };
+    (1..end).map(numbered).collect()
 }
 
 /// The highest number that a column of a table has had.
@@ -168,6 +175,9 @@ fn node_tree(column: &Column, text: &str) -> String {
 /// Where PostgreSQL has a node tree, the catalogs hold the stored text, which only this binds.
 fn expression(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let (tree, object) = (text_at(args, 0), env.catalog.object(oid_at(args, 1)));
+    if let Some(text) = super::domains::shown_tree(env, tree, is_true_at(args, 2)) {
+        return Ok(Datum::text(text));
+    }
     if object.is_none() && oid_at(args, 1) != NO_OID {
         return Ok(Datum::Null);
     }

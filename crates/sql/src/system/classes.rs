@@ -1,6 +1,8 @@
 //! Schemas, and the relations in them.
 
-use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Index, Object, PG_CATALOG, Sequence, Table, View};
+use meridian_sql_ir::catalog::{
+    INFORMATION_SCHEMA, Index, Object, PG_CATALOG, Sequence, Table, UserType, View,
+};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::DATABASE_OWNER;
@@ -31,7 +33,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid = class.oid,
         relname: name = class.name,
         relnamespace: oid = class.schema,
-        reltype: oid = NO_OID,
+        reltype: oid = env.catalog.object(class.oid).and_then(|object| object.ty()).unwrap_or(NO_OID),
         reloftype: oid = NO_OID,
         relowner: oid = role_oid(&env.context, class.owner(env)),
         relam: oid = class.access_method(),
@@ -59,7 +61,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         relrewrite: oid = NO_OID,
         relfrozenxid: text = NULL,
         relminmxid: text = NULL,
-        relacl: aclitem_array = env.catalog.object(class.oid).and_then(|object| acl::of_object(env, object)),
+        relacl: aclitem_array = env.catalog.object(class.oid)
+            .filter(|object| object.as_type().is_none())
+            .and_then(|object| acl::of_object(env, object)),
         reloptions: text_array = option_list(class.options()),
         relpartbound: text = NULL,
     },
@@ -205,6 +209,7 @@ pub(super) enum Source<'a> {
     Index(&'a Table, &'a Index),
     View(&'a View),
     Sequence(&'a Sequence),
+    Composite(&'a UserType),
     System(&'static Relation),
 }
 
@@ -247,7 +252,8 @@ impl<'a> Entry<'a> {
             Object::Table(table) => Source::Table(table),
             Object::View(view) => Source::View(view),
             Object::Sequence(sequence) => Source::Sequence(sequence),
-            Object::Schema(_) | Object::Enum(_) => return None,
+            Object::Type(found) if found.as_composite().is_some() => Source::Composite(found),
+            Object::Schema(_) | Object::Enum(_) | Object::Type(_) => return None,
         };
         Some(Self {
             oid: object.oid(),
@@ -278,6 +284,7 @@ impl<'a> Entry<'a> {
             Source::Table(_) | Source::System(_) => "r",
             Source::Index(..) => "i",
             Source::Sequence(_) => "S",
+            Source::Composite(_) => "c",
         }
     }
 
@@ -286,6 +293,7 @@ impl<'a> Entry<'a> {
             Source::Table(table) | Source::Index(table, _) => shown_owner(env, &table.owner),
             Source::View(view) => shown_owner(env, &view.owner),
             Source::Sequence(sequence) => shown_owner(env, &sequence.owner),
+            Source::Composite(found) => shown_owner(env, &found.owner),
             Source::System(_) => bootstrap_user(&env.context),
         }
     }
@@ -304,7 +312,7 @@ impl<'a> Entry<'a> {
             Source::Table(table) => Oid(table.storage),
             Source::Index(table, index) => dependencies::part_oid(Oid(table.storage), index.id),
             Source::Sequence(sequence) => Oid(sequence.generation).max(self.oid),
-            Source::View(_) | Source::System(_) => NO_OID,
+            Source::View(_) | Source::Composite(_) | Source::System(_) => NO_OID,
         }
     }
 
@@ -323,6 +331,9 @@ impl<'a> Entry<'a> {
             Source::Index(_, index) => index.columns.len() + index.included.len(),
             Source::View(view) => view.columns.len(),
             Source::Sequence(_) => 3,
+            Source::Composite(found) => found
+                .as_composite()
+                .map_or(0, |it| it.next_attribute as usize - 1),
             Source::System(relation) => relation.columns.len(),
         }
     }
@@ -332,7 +343,7 @@ impl<'a> Entry<'a> {
             Source::Table(table) => &table.options,
             Source::Index(_, index) => &index.options,
             Source::View(view) => &view.options,
-            Source::Sequence(_) | Source::System(_) => &[],
+            Source::Sequence(_) | Source::Composite(_) | Source::System(_) => &[],
         }
     }
 
@@ -357,7 +368,7 @@ impl<'a> Entry<'a> {
         match self.source {
             Source::Table(_) => Some(vec![true; self.width().max(1)]),
             Source::View(view) => names::inspector(env).view_updatability(view).ok()?.ok(),
-            Source::Index(..) | Source::Sequence(_) | Source::System(_) => None,
+            Source::Index(..) | Source::Sequence(_) | Source::Composite(_) | Source::System(_) => None,
         }
     }
 }

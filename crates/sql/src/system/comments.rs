@@ -74,6 +74,9 @@ fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
             Some(&part.text),
         );
     }
+    for check in object.as_type().into_iter().flat_map(|found| found.checks()) {
+        add(Target::Constraint(oid, check.oid), check.comment.as_deref());
+    }
     let extensions = object
         .as_schema()
         .map(|_| super::extensions::installed(&env.catalog));

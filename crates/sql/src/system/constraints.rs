@@ -1,6 +1,10 @@
-//! The constraints of tables.
+//! The constraints of tables and domains.
 
-use meridian_sql_ir::catalog::{Action, Catalog, Check, ForeignKey, Index, PG_CATALOG, Table};
+use std::sync::LazyLock;
+
+use meridian_sql_ir::catalog::{
+    Action, Catalog, Check, DomainCheck, ForeignKey, Index, Object, PG_CATALOG, Table, UserType,
+};
 use meridian_sql_ir::expr::{Env, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
@@ -8,6 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::arguments::{is_true_at, oid_at, text_or_null};
 use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::domains::{node_tree, shown_check};
 use crate::system::keys;
 use crate::system::{expressions, names};
 
@@ -15,20 +20,21 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_constraint = 2606,
         keys = &[
             keys::oid("oid"),
-            keys::oid("conrelid"),
+            keys::oid_or_none("conrelid"),
+            keys::oid_or_none("contypid"),
             keys::referenced_oid("confrelid"),
             keys::constraint_name("conname"),
         ];
-    |env, scope| for constraint in scope.tables(&env.catalog).flat_map(of_table);
+    |env, scope| for constraint in scope.objects(&env.catalog).flat_map(|object| of_object(object));
     oid: oid = constraint.oid,
     conname: name = constraint.name,
-    connamespace: oid = constraint.table.schema,
+    connamespace: oid = constraint.domain().map_or(constraint.table.schema, |(domain, _)| domain.schema),
     contype: char = constraint.kind().0,
     condeferrable: bool = constraint.initially_deferred().is_some(),
     condeferred: bool = constraint.initially_deferred() == Some(true),
     convalidated: bool = constraint.is_validated(),
     conrelid: oid = constraint.table.oid,
-    contypid: oid = NO_OID,
+    contypid: oid = constraint.domain().map_or(NO_OID, |(domain, _)| domain.oid),
     conindid: oid = constraint.index(env).map_or(NO_OID, |index| index.oid),
     conparentid: oid = NO_OID,
     confrelid: oid = constraint.foreign_key().map_or(NO_OID, |key| key.to),
@@ -38,7 +44,7 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
         constraint.foreign_key().map_or(" ", |key| if key.is_match_full { "f" } else { "s" }),
     conislocal: bool = true,
     coninhcount: int4 = 0,
-    connoinherit: bool = constraint.check().is_none_or(|check| check.is_no_inherit),
+    connoinherit: bool = constraint.domain().is_none() && constraint.check().is_none_or(|check| check.is_no_inherit),
     conkey: int2_array = non_empty(constraint.columns(env)),
     confkey: int2_array = constraint.foreign_key().map(|key| key.to_columns.clone()),
     conpfeqop: oid_array = NULL,
@@ -47,7 +53,8 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     confdelsetcols: int2_array =
         constraint.foreign_key().and_then(|key| non_empty(key.on_delete_columns.clone())),
     conexclop: oid_array = NULL,
-    conbin: text = constraint.check().map(|check| &check.condition),
+    conbin: text = constraint.check().map(|check| check.condition.clone())
+        .or_else(|| constraint.domain().map(|(domain, check)| node_tree(domain, &check.condition))),
 }];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
@@ -75,6 +82,22 @@ enum Source<'a> {
     Check(&'a Check),
     ForeignKey(&'a ForeignKey),
     Trigger,
+    Domain(&'a UserType, &'a DomainCheck),
+}
+
+/// The table of the constraints of domains. Its number is 0.
+static NO_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(NO_OID, NO_OID, String::new(), String::new()));
+
+fn of_object(object: &Object) -> impl Iterator<Item = Constraint<'_>> {
+    let of_domain = object.as_type().into_iter().flat_map(|domain| {
+        domain.checks().iter().map(move |check| Constraint {
+            table: &NO_TABLE,
+            oid: check.oid,
+            name: &check.name,
+            source: Source::Domain(domain, check),
+        })
+    });
+    object.as_table().into_iter().flat_map(of_table).chain(of_domain)
 }
 
 pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
@@ -110,7 +133,7 @@ impl<'a> Constraint<'a> {
         match self.source {
             Source::Key { is_primary: true, .. } => ("p", "PRIMARY KEY"),
             Source::Key { .. } => ("u", "UNIQUE"),
-            Source::Check(_) => ("c", "CHECK"),
+            Source::Check(_) | Source::Domain(..) => ("c", "CHECK"),
             Source::ForeignKey(_) => ("f", "FOREIGN KEY"),
             Source::Trigger => ("t", "TRIGGER"),
         }
@@ -119,6 +142,13 @@ impl<'a> Constraint<'a> {
     pub(super) fn check(&self) -> Option<&'a Check> {
         match self.source {
             Source::Check(check) => Some(check),
+            _ => None,
+        }
+    }
+
+    fn domain(&self) -> Option<(&'a UserType, &'a DomainCheck)> {
+        match self.source {
+            Source::Domain(domain, check) => Some((domain, check)),
             _ => None,
         }
     }
@@ -135,7 +165,7 @@ impl<'a> Constraint<'a> {
         match self.source {
             Source::Key { index, .. } => Some(index),
             Source::ForeignKey(key) => referenced_index(&env.catalog, key),
-            Source::Check(_) | Source::Trigger => None,
+            Source::Check(_) | Source::Trigger | Source::Domain(..) => None,
         }
     }
 
@@ -146,6 +176,7 @@ impl<'a> Constraint<'a> {
 
     fn is_validated(&self) -> bool {
         self.check().is_none_or(|check| !check.is_unchecked)
+            && self.domain().is_none_or(|(_, check)| !check.is_unchecked)
             && self.foreign_key().is_none_or(|key| !key.is_unchecked)
     }
 
@@ -155,6 +186,7 @@ impl<'a> Constraint<'a> {
             Source::ForeignKey(key) => key.columns.clone(),
             Source::Trigger => Vec::new(),
             Source::Check(check) => columns_read(env, self.table, &check.condition),
+            Source::Domain(..) => Vec::new(),
         }
     }
 
@@ -187,6 +219,9 @@ impl<'a> Constraint<'a> {
             }
             Source::ForeignKey(key) => references(env, self.table, key),
             Source::Trigger => String::new(),
+            Source::Domain(domain, check) => {
+                format!("({})", shown_check(env, domain, &check.condition, is_pretty))
+            }
         };
         text += match self.initially_deferred() {
             None => "",
@@ -265,8 +300,7 @@ fn definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let found = env
         .catalog
         .holders(oid_at(args, 0))
-        .filter_map(|object| object.as_table())
-        .flat_map(of_table)
+        .flat_map(of_object)
         .find(|found| found.oid == oid_at(args, 0));
     Ok(text_or_null(found.map(|found| {
         let text = format!(

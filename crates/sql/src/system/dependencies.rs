@@ -5,14 +5,14 @@
 mod graph;
 mod target;
 
-use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, Trigger, View};
+use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, Trigger, UserType, View};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-pub(crate) use self::graph::Graph;
 pub(super) use self::graph::may_depend;
+pub(crate) use self::graph::{Graph, may_name_type};
 pub(crate) use self::target::Target;
 pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
 use crate::system::arguments::{int_at, oid_at, text_or_null};
@@ -75,6 +75,22 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
                 kind,
             )
         })
+        .chain(
+            scope
+                .objects(&env.catalog)
+                .filter_map(|object| of_row_type(object)),
+        )
+}
+
+/// A row type is a part of its table or view, and the relation of a composite type a part of that.
+/// From this, dumps learn in which order to create types.
+fn of_row_type(object: &Object) -> Option<(Address, Address, &'static str)> {
+    let ty = (target::PG_TYPE, object.ty().filter(|ty| ty.is_composite())?, 0);
+    let relation = (PG_CLASS, object.oid(), 0);
+    Some(match object.as_type() {
+        Some(_) => (relation, ty, "i"),
+        None => (ty, relation, "i"),
+    })
 }
 
 fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
@@ -153,6 +169,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
                 );
             }
         }
+        Object::Type(own) => found.domain(own),
         Object::Enum(_) => {}
     }
     found.all
@@ -232,22 +249,38 @@ impl Collector<'_> {
         )
     }
 
+    fn uses_type(&mut self, dependent: Target, ty: Oid) {
+        if let Some(holder) = self.env.catalog.type_holder(ty) {
+            self.uses(dependent, &[(holder, 0)], Kind::Normal);
+        }
+    }
+
+    fn domain(&mut self, found: &UserType) {
+        let (catalog, own) = (&self.env.catalog, Target::Object(found.oid));
+        let Some(domain) = found.as_domain() else { return };
+        self.uses_type(own, domain.over.oid);
+        if let Some(text) = &domain.default {
+            let mut used = self.used_by(text, Some(catalog.base_type(domain.over)));
+            used.retain(|(oid, _)| *oid != found.oid);
+            self.uses(own, &used, Kind::Normal);
+        }
+        let table = catalog.value_table(found);
+        for check in &domain.checks {
+            let mut used =
+                expressions::dependencies(catalog, &self.env.context, table.as_ref(), &check.condition, None);
+            used.push((found.oid, 0));
+            self.uses(Target::Constraint(found.oid, check.oid), &used, Kind::Automatic);
+        }
+    }
+
     fn column(&mut self, column: &Column) {
         let oid = self.object.oid();
         let (own, default) = (Target::Column(oid, column.id), Target::Default(oid, column.id));
-        let ty = self
-            .env
-            .catalog
-            .enum_array(column.ty.oid)
-            .unwrap_or(column.ty.oid);
-        if self.env.catalog.enum_type(ty).is_some() {
-            // A view cannot lose a column.
-            self.add(
-                self.object.as_view().map_or(own, |_| Target::Query(oid)),
-                Target::Object(ty),
-                Kind::Normal,
-            );
-        }
+        // A view cannot lose a column.
+        self.uses_type(
+            self.object.as_view().map_or(own, |_| Target::Query(oid)),
+            column.declared().oid,
+        );
         if let Some(text) = super::attributes::expression_of(column) {
             self.add(
                 default,

@@ -109,7 +109,11 @@ static AVAILABLE: &[Available] = &[
     ),
     tolerated("btree_gin", "1.3"),
     tolerated("btree_gist", "1.7"),
-    tolerated("citext", "1.6"),
+    implemented(
+        "citext",
+        "1.6",
+        "data type for case-insensitive character strings",
+    ),
     tolerated("fuzzystrmatch", "1.1"),
     tolerated("hstore", "1.8"),
     tolerated("pg_stat_statements", "1.10"),

@@ -188,7 +188,14 @@ fn of_identified(env: &Env, args: &[Datum], class: Class, ty: Oid) -> SqlResult<
     };
     let list = Acl::default();
     let found = identifiers::name_of(env, oid, ty).map(|_| {
-        match env.catalog.object(env.catalog.enum_array(oid).unwrap_or(oid)) {
+        let object = match ty {
+            Oid::REGTYPE => env
+                .catalog
+                .type_object(oid)
+                .filter(|object| Class::of(object) == class),
+            _ => env.catalog.object(oid).map(|object| &**object),
+        };
+        match object {
             Some(object) => Protected::object(object),
             None => Protected::new(class, ADMINISTRATOR, &list),
         }

@@ -45,6 +45,37 @@ pub(super) const fn name(column: &'static str) -> Key {
     })
 }
 
+/// The name of a type that it defines, or of their arrays.
+pub(super) const fn type_name(column: &'static str) -> Key {
+    cheap(column, |catalog, wanted| {
+        let Wanted::Values(_, names) = wanted else {
+            return Scope::ALL;
+        };
+        // The name of an array may have been truncated.
+        if names.iter().any(|name| name.starts_with('_') && name.len() >= 60) {
+            return Scope::ALL;
+        }
+        let names = names.iter().flat_map(|name| {
+            name.char_indices().map_while(|(at, _)| {
+                name.get(at..)
+                    .filter(|_| name.bytes().take(at).all(|byte| byte == b'_'))
+            })
+        });
+        let types = names.flat_map(|name| catalog.types_named(name));
+        types.flat_map(|ty| owners(catalog, ty)).collect()
+    })
+}
+
+/// The identifier of that object, or 0 for the rows of all others.
+pub(super) const fn oid_or_none(column: &'static str) -> Key {
+    cheap(column, |catalog, wanted| {
+        match wanted.oids().any(|oid| oid.0 == 0) {
+            true => Scope::ALL,
+            false => wanted.oids().flat_map(|oid| owners(catalog, oid)).collect(),
+        }
+    })
+}
+
 /// The identifier of that table, or of one to which it refers.
 pub(super) const fn referenced_oid(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
@@ -74,7 +105,13 @@ pub(super) const fn constraint_name(column: &'static str) -> Key {
         let not_null = names
             .iter()
             .filter_map(|name| name.split('_').nth(1)?.parse().ok());
-        tables.map(|table| table.oid).chain(not_null.map(Oid)).collect()
+        let types = catalog.objects().filter_map(|object| object.as_type());
+        let domains = types.filter(|found| found.checks().iter().any(|check| names.contains(&check.name)));
+        tables
+            .map(|table| table.oid)
+            .chain(domains.map(|found| found.oid))
+            .chain(not_null.map(Oid))
+            .collect()
     })
 }
 
@@ -84,7 +121,10 @@ pub(super) const fn needed_oid(column: &'static str) -> Key {
     const MOST: usize = 16;
     costly(column, |catalog, wanted| {
         let needed: Option<Vec<_>> = wanted.oids().map(|oid| catalog.object(oid)).collect();
-        let Some(needed) = needed.filter(|needed| needed.len() <= MOST) else {
+        let is_few = |needed: &Vec<&std::sync::Arc<Object>>| {
+            needed.len() <= MOST && !needed.iter().any(|on| catalog.is_used_as_type(on.oid()))
+        };
+        let Some(needed) = needed.filter(is_few) else {
             return Scope::ALL;
         };
         let dependents = catalog
@@ -100,7 +140,13 @@ pub(super) const fn needed_oid(column: &'static str) -> Key {
 /// What an identifier may name or be a part of. The built-in extension is one of `pg_catalog`.
 pub(super) fn owners(catalog: &Catalog, oid: Oid) -> impl Iterator<Item = Oid> {
     let built_in = (oid.0 < FIRST_OID).then_some(PG_CATALOG);
-    catalog.holders(oid).map(Object::oid).chain([oid]).chain(built_in)
+    let of_type = catalog.type_object(oid).map(Object::oid);
+    catalog
+        .holders(oid)
+        .map(Object::oid)
+        .chain([oid])
+        .chain(of_type)
+        .chain(built_in)
 }
 
 /// The objects and system relations that have the wanted names, or whose indexes do.

@@ -11,7 +11,6 @@ use meridian_sql_ir::privileges::context_may;
 use meridian_sql_ir::system::{Lookup, SYS};
 use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::system::{builtins, search_path};
@@ -157,19 +156,7 @@ pub(super) fn relation_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<
 }
 
 pub(super) fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
-    let with_array = |name: &str| match schema {
-        PG_CATALOG => BUILT_IN
-            .iter()
-            .find(|found| found.name == name)
-            .map(|found| (found.oid, found.array)),
-        _ => catalog
-            .enum_type(catalog.type_in(schema, name)?)
-            .map(|found| (found.oid, found.array)),
-    };
-    let found = with_array(name).map(|(oid, _)| oid);
-    found
-        .or_else(|| Some(with_array(name.strip_prefix('_')?)?.1))
-        .filter(|oid| oid.0 != 0)
+    catalog.find_type(schema, name)
 }
 
 /// The table, view, sequence, index or system relation with this name.
@@ -201,19 +188,11 @@ pub(super) fn relation_of(env: &Env, argument: Option<&Datum>) -> SqlResult<Oid>
     }
 }
 
-/// The type with this name. For the rows of a table or view, that is the relation.
+/// The type with this name.
 pub(crate) fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
-    let catalog = lookup.catalog;
-    let has_rows = |oid: &Oid| {
-        catalog
-            .object(*oid)
-            .is_some_and(|found| found.as_sequence().is_none())
-    };
-    let within = |schema| {
-        type_in(catalog, schema, &name.name)
-            .or_else(|| catalog.relation_in(schema, &name.name).filter(has_rows))
-    };
-    let found = schemas(lookup, name)?.into_iter().find_map(within);
+    let found = schemas(lookup, name)?
+        .into_iter()
+        .find_map(|schema| type_in(lookup.catalog, schema, &name.name));
     found.ok_or_else(|| {
         SqlError::new(
             state::UNDEFINED_OBJECT,
@@ -242,6 +221,7 @@ pub(super) fn no_column(relation: &str, name: &str) -> SqlError {
 pub(super) fn locate(catalog: &Catalog, oid: Oid) -> Option<(Oid, &str)> {
     match catalog.object(oid).map(|object| &**object) {
         Some(Object::Schema(_) | Object::Enum(_)) => None,
+        Some(Object::Type(found)) if found.as_composite().is_none() => None,
         Some(object) => Some((object.schema(), object.name())),
         None if oid.0 < FIRST_OID => builtins()
             .relation_by_oid(oid)

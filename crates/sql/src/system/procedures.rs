@@ -155,6 +155,8 @@ pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
     let registered = builtins().functions.all().iter();
     let listed =
         registered.filter(|found| !found.is_operator && !found.is_internal && found.schema == "pg_catalog");
+    // Those for the types of extensions are not in `pg_catalog`.
+    let listed = listed.filter(|found| found.args.iter().all(|ty| ty.extension().is_none()));
     super::types::IO_FUNCTIONS.iter().chain(listed)
 }
 

@@ -2,36 +2,48 @@
 
 mod io;
 
-use meridian_sql_ir::catalog::{Catalog, EnumType, PG_CATALOG};
+use meridian_sql_ir::catalog::operator_classes::OperatorClass;
+use meridian_sql_ir::catalog::{Catalog, Domain, EnumType, Object, PG_CATALOG, UserType};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::Class;
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
-use meridian_sql_ir::system::Relation;
-use meridian_sql_types::types::{BUILT_IN, Category};
+use meridian_sql_ir::system::{Relation, Scope};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::types::text::truncate_name;
+use meridian_sql_types::types::{BUILT_IN, Category, TypeKind};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
 pub(super) use self::io::IO_FUNCTIONS;
 use crate::system::arguments::{int_at, oid_at};
-use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::collations::default_collation;
+use crate::system::declare::{NO_OID, relation};
 use crate::system::roles::owner_oid;
-use crate::system::{acl, dependencies, names, search_path};
+use crate::system::{acl, dependencies, domains, keys, names, search_path};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_type = 1247;
-        |env| for ty in all(&env.catalog);
+        PG_CATALOG.pg_type = 1247,
+            keys = &[
+                keys::oid("oid"),
+                keys::type_name("typname"),
+                keys::oid_or_none("typrelid"),
+                keys::oid_or_none("typelem"),
+                keys::oid_or_none("typarray"),
+            ];
+        |env, scope| for ty in all(&env.catalog, scope);
         oid: oid = ty.oid,
         typname: name = &ty.name,
         typnamespace: oid = ty.schema,
-        typowner: oid = ty.stored.map_or(BOOTSTRAP, |found| owner_oid(env, &found.owner)),
+        typowner: oid = ty.object.map_or(BOOTSTRAP, |found| owner_oid(env, found.owner())),
         typlen: int2 = ty.layout.length,
         typbyval: bool = ty.layout.is_by_value(),
-        typtype: char = match ty.category { "E" => "e", "P" | "X" => "p", _ => "b" },
+        typtype: char = ty.kind,
         typcategory: char = ty.category,
         typispreferred: bool = ty.oid.built_in().is_some_and(|found| found.is_preferred),
         typisdefined: bool = true,
         typdelim: char = ",",
-        typrelid: oid = NO_OID,
+        typrelid: oid = ty.object.filter(|_| ty.oid.is_composite()).map_or(NO_OID, Object::oid),
         typsubscript: regproc = NO_OID,
         typelem: oid = if ty.oid == Oid::NAME { Oid::CHAR } else { ty.element.unwrap_or(NO_OID) },
         typarray: oid = ty.array,
@@ -44,14 +56,29 @@ pub(super) static RELATIONS: &[Relation] = &[
         typanalyze: regproc = NO_OID,
         typalign: char = ty.layout.alignment,
         typstorage: char = ty.layout.storage,
-        typnotnull: bool = false,
-        typbasetype: oid = NO_OID,
-        typtypmod: int4 = -1,
-        typndims: int4 = 0,
-        typcollation: oid = super::collations::default_collation(ty.oid),
-        typdefaultbin: text = NULL,
-        typdefault: text = NULL,
-        typacl: aclitem_array = env.catalog.object(ty.oid).and_then(|object| acl::of_object(env, object)),
+        typnotnull: bool = ty.domain().is_some_and(|(_, domain)| domain.not_null),
+        typbasetype: oid = ty.domain().map_or(NO_OID, |(_, domain)| domain.over.oid),
+        typtypmod: int4 = ty.domain().map_or(-1, |(_, domain)| domain.over.modifier),
+        typndims: int4 =
+            i32::from(ty.domain().is_some_and(|(_, it)| env.catalog.element_type(it.over.oid).is_some())),
+        typcollation: oid = ty.collation(&env.catalog),
+        typdefaultbin: text =
+            ty.domain().and_then(|(found, it)| Some(domains::node_tree(found, it.default.as_ref()?))),
+        typdefault: text = ty.domain().and_then(|(found, _)| domains::shown_default(env, found, false)),
+        typacl: aclitem_array = ty.object
+            .filter(|object| Class::of(object) == Class::Type && object.ty() == Some(ty.oid))
+            .and_then(|object| acl::of_object(env, object)),
+    },
+    relation! {
+        PG_CATALOG.pg_range = 3541;
+        |env| for (range, subtype) in ranges(&env.catalog);
+        rngtypid: oid = range,
+        rngsubtype: oid = subtype,
+        rngmultitypid: oid = range.multirange(),
+        rngcollation: oid = default_collation(subtype),
+        rngsubopc: oid = OperatorClass::default_for(&env.catalog, "btree", subtype).map(|class| class.oid),
+        rngcanonical: regproc = NO_OID,
+        rngsubdiff: regproc = NO_OID,
     },
     relation! {
         PG_CATALOG.pg_enum = 3501;
@@ -90,7 +117,8 @@ pub(super) struct Layout {
 
 impl Layout {
     pub(super) fn of(catalog: &Catalog, ty: Oid) -> Self {
-        let Some(found) = ty.built_in() else {
+        let ty = catalog.base_type(ty.into()).oid;
+        let Some(found) = ty.built_in().filter(|_| ty.subtype().is_none()) else {
             if ty == NO_OID || catalog.enum_type(ty).is_some() {
                 return Self {
                     length: 4,
@@ -99,14 +127,14 @@ impl Layout {
                     is_array: false,
                 };
             }
-            let is_wide = ty
-                .element()
-                .is_some_and(|element| Self::of(catalog, element).alignment == "d");
+            let element = catalog.element_type(ty);
+            let part = element.or_else(|| catalog.subtype(ty));
+            let is_wide = part.is_none_or(|part| Self::of(catalog, part).alignment == "d");
             return Self {
                 length: -1,
                 alignment: if is_wide { "d" } else { "i" },
                 storage: "x",
-                is_array: true,
+                is_array: element.is_some(),
             };
         };
         let alignment = match (ty, found.length) {
@@ -141,45 +169,47 @@ pub(super) struct Entry<'a> {
     pub(super) schema: Oid,
     pub(super) element: Option<Oid>,
     array: Oid,
+    kind: &'static str,
     category: &'static str,
     layout: Layout,
     functions: [Oid; 4],
-    /// The enum that it is, or that its elements are.
-    stored: Option<&'a EnumType>,
+    /// What defines it, or its elements.
+    object: Option<&'a Object>,
 }
 
 impl<'a> Entry<'a> {
     pub(super) fn of(catalog: &'a Catalog, oid: Oid) -> Option<Self> {
-        let (layout, element) = (
-            Layout::of(catalog, oid),
-            oid.element().or_else(|| catalog.enum_array(oid)),
-        );
-        let base = element.filter(|_| layout.is_array).unwrap_or(oid);
-        let stored = catalog.enum_type(base);
-        let (name, schema, array, category) = match stored {
-            Some(found) => (found.name.as_str(), found.schema, found.array, Category::Enum),
-            None => base
-                .built_in()
-                .map(|found| (found.name, PG_CATALOG, found.array, found.category))?,
-        };
+        let (found, element) = (catalog.type_descriptor(oid)?, catalog.element_type(oid));
+        // The vectors of the catalog have elements, and names of their own.
+        let is_array = element.is_some() && oid.built_in().is_none();
+        let base = element.filter(|_| is_array).unwrap_or(oid);
+        let (schema, name) = catalog.type_name(base)?;
         let mut name = name.to_owned();
-        if layout.is_array {
+        let is_taken = |name: &str| {
+            catalog
+                .type_in(schema, name)
+                .or(catalog.relation_in(schema, name))
+                .is_some()
+        };
+        if is_array {
             name.insert(0, '_');
-            while catalog.type_in(schema, &name).is_some() {
+            while is_taken(&name) {
                 name.insert(0, '_');
             }
+            name.truncate(truncate_name(&name).len());
         }
-        let category = match category {
-            Category::Pseudo if !layout.is_array || base == Oid::RECORD => "P",
-            _ if layout.is_array => "A",
+        let category = match found.category {
+            _ if base == Oid::RECORD => "P",
             _ if matches!(oid, Oid::CHAR | Oid::PG_NODE_TREE) => "Z",
-            Category::Array | Category::Pseudo => "A",
+            Category::Array => "A",
             Category::Boolean => "B",
             Category::Composite => "C",
             Category::DateTime => "D",
             Category::Enum => "E",
             Category::Network => "I",
             Category::Numeric => "N",
+            Category::Pseudo => "P",
+            Category::Range => "R",
             Category::String => "S",
             Category::Timespan => "T",
             Category::User => "U",
@@ -190,12 +220,36 @@ impl<'a> Entry<'a> {
             name,
             schema,
             element,
-            array: if layout.is_array { NO_OID } else { array },
+            array: found.array.unwrap_or(NO_OID),
+            kind: match found.kind {
+                _ if base == Oid::RECORD => "p",
+                TypeKind::Base | TypeKind::Array { .. } => "b",
+                TypeKind::Composite => "c",
+                TypeKind::Domain => "d",
+                TypeKind::Enum => "e",
+                TypeKind::Multirange { .. } => "m",
+                TypeKind::Pseudo => "p",
+                TypeKind::Range { .. } => "r",
+            },
             category,
-            functions: io::functions_of(oid, layout.is_array),
-            layout,
-            stored,
+            functions: io::functions_of(catalog, oid),
+            layout: Layout::of(catalog, oid),
+            object: catalog.type_object(oid),
         })
+    }
+
+    fn domain(&self) -> Option<(&'a UserType, &'a Domain)> {
+        let found = self.object?.as_type().filter(|found| found.oid == self.oid)?;
+        Some((found, found.as_domain()?))
+    }
+
+    fn collation(&self, catalog: &Catalog) -> Oid {
+        let domain = self.object.and_then(|object| object.as_type()?.as_domain());
+        let named = domain.and_then(|domain| Collation::named(domain.collation.as_ref()?));
+        named.map_or_else(
+            || default_collation(catalog.base_type(self.oid.into()).oid),
+            Collation::oid,
+        )
     }
 }
 
@@ -217,11 +271,29 @@ fn enums(catalog: &Catalog) -> impl Iterator<Item = &EnumType> {
     catalog.objects().filter_map(|object| object.as_enum())
 }
 
-fn all(catalog: &Catalog) -> impl Iterator<Item = Entry<'_>> {
-    let built_in = BUILT_IN.iter().flat_map(|found| [found.oid, found.array]);
-    built_in
-        .chain(enums(catalog).flat_map(|found| [found.oid, found.array]))
-        .filter_map(|oid| Entry::of(catalog, oid))
+fn all<'a>(catalog: &'a Catalog, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
+    let built_in = BUILT_IN
+        .iter()
+        .filter(|_| scope.has(PG_CATALOG))
+        .map(|found| found.oid);
+    let defined = scope.objects(catalog).filter_map(|object| object.ty());
+    let types = built_in.chain(defined.flat_map(|ty| [Some(ty), ty.multirange()]).flatten());
+    let with_arrays = types.flat_map(|ty| {
+        [
+            Some(ty),
+            catalog.type_descriptor(ty).and_then(|found| found.array),
+        ]
+    });
+    with_arrays.flatten().filter_map(|oid| Entry::of(catalog, oid))
+}
+
+/// The range types with their subtypes.
+fn ranges(catalog: &Catalog) -> impl Iterator<Item = (Oid, Oid)> {
+    let defined = catalog.objects().filter_map(|object| object.ty());
+    let types = BUILT_IN.iter().map(|found| found.oid).chain(defined);
+    types
+        .filter(|ty| ty.is_range())
+        .filter_map(|ty| Some((ty, catalog.subtype(ty)?)))
 }
 
 /// The labels with their positions and sort orders. Those are fractions for inserted labels, unless

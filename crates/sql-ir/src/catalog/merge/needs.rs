@@ -13,8 +13,7 @@ use crate::catalog::{Catalog, Column, Index, Object, Table};
 pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentioned<'_>) -> BTreeSet<Oid> {
     let mut all = mentioned(catalog, object);
     all.push(object.schema());
-    let types = object.columns().map(|column| column.ty.oid);
-    all.extend(types.map(|ty| catalog.enum_array(ty).unwrap_or(ty)));
+    all.extend(type_objects(catalog, object));
     match object {
         Object::Table(table) => {
             all.extend(table.foreign_keys.iter().map(|key| key.to));
@@ -22,11 +21,17 @@ pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentione
         }
         Object::View(view) => all.extend(&view.uses),
         Object::Sequence(sequence) => all.extend(sequence.owned_by.map(|(table, _)| table)),
-        Object::Schema(_) | Object::Enum(_) => {}
+        Object::Schema(_) | Object::Enum(_) | Object::Type(_) => {}
     }
     let found = all.into_iter().filter_map(|oid| catalog.object(oid));
     let with_schemas = found.flat_map(|needed| [needed.oid(), needed.schema()]);
     with_schemas.filter(|oid| *oid != object.oid()).collect()
+}
+
+/// The objects that define the types of which the values in an object consist.
+fn type_objects(catalog: &Catalog, object: &Object) -> Vec<Oid> {
+    let nested = catalog.nested_types(object.used_types()).into_iter();
+    nested.filter_map(|ty| catalog.type_holder(ty)).collect()
 }
 
 /// Whether `dependent`, which was defined with the object `needed` of the catalog `assumed`, is
@@ -41,6 +46,12 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
     {
         return false;
     }
+    // Values hold their fields by position, so even a further one matters.
+    if !old.columns().map(shape).eq(new.columns().map(shape))
+        && type_objects(assumed, dependent).contains(&needed)
+    {
+        return false;
+    }
     match (&**old, &**new) {
         (Object::Schema(old), Object::Schema(new)) => old.extensions.iter().all(|old| {
             let mut kept = new.extensions.iter();
@@ -52,6 +63,7 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
         }
         (Object::Sequence(old), Object::Sequence(new)) => old.owned_by == new.owned_by,
         (Object::Enum(old), Object::Enum(new)) => old.labels.iter().all(|label| new.labels.contains(label)),
+        (Object::Type(old), Object::Type(new)) => old.definition == new.definition,
         _ => false,
     }
 }
@@ -78,10 +90,11 @@ fn shape(column: &Column) -> impl PartialEq {
         id,
         name,
         ty,
+        domain,
         collation,
         ..
     } = column;
-    (id, name, ty, collation)
+    (id, name, ty, domain, collation)
 }
 
 /// Foreign keys need unique indexes, and GROUP BY needs primary keys.

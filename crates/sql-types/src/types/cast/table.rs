@@ -10,6 +10,9 @@ pub fn context(from: Oid, to: Oid) -> Option<CastContext> {
     if from == to || from == Oid::UNKNOWN {
         return Some(Implicit);
     }
+    if from.is_row() && to.is_row() {
+        return (from == Oid::RECORD || to == Oid::RECORD).then_some(Implicit);
+    }
     if let Some(listed) = listed(from, to) {
         return Some(listed);
     }
@@ -45,6 +48,7 @@ pub fn is_immutable(from: Oid, to: Oid) -> bool {
     // The others go through the text form.
     let has_stable_text = |ty: Oid| {
         ty.built_in().is_none()
+            || ty.subtype().is_some()
             || ty.is_oid() && ty != Oid::OID
             || matches!(
                 ty,
@@ -82,6 +86,7 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
         (Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR, Oid::CHAR) => Assignment,
         (Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR, Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR) => Implicit,
         (Oid::PG_NODE_TREE, Oid::TEXT) => Implicit,
+        (Oid::CITEXT, Oid::TEXT | Oid::VARCHAR) => Implicit,
 
         (Oid::DATE, Oid::TIMESTAMP | Oid::TIMESTAMPTZ) => Implicit,
         (Oid::TIMESTAMP, Oid::TIMESTAMPTZ) => Implicit,
@@ -96,6 +101,7 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
         (Oid::JSON, Oid::JSONB) | (Oid::JSONB, Oid::JSON) => Assignment,
         (Oid::JSONB, Oid::BOOL) => Explicit,
         (Oid::JSONB, to) if is_number(to) || is_exact_or_float(to) => Explicit,
+        (from, to) if to.range() == Some(from) => Explicit,
         _ => return None,
     })
 }

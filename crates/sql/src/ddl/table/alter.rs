@@ -77,6 +77,7 @@ impl Ddl<'_> {
         let Some(oid) = self.owned_if_exists(name, *if_exists)? else {
             return Ok(tag);
         };
+        self.refuse_composite(oid)?;
         // These two take any kind of relation.
         if *kind != ObjectKind::Table && !matches!(actions.as_slice(), [TableAction::RenameColumn { .. }]) {
             self.require_kind(oid, &name.name, *kind)?;

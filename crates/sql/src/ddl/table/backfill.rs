@@ -92,6 +92,9 @@ impl Ddl<'_> {
         retyped: BTreeSet<u32>,
     ) -> SqlResult<()> {
         let mut table = self.current_table(old.oid)?;
+        self.catalog
+            .object(old.oid)
+            .map_or(Ok(()), |object| self.check_nesting(object))?;
         let key = |table: &Table| table.primary().map(|index| index.oid);
         let mut retyped = Retyped {
             columns: retyped,

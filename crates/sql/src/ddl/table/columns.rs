@@ -65,7 +65,7 @@ impl Ddl<'_> {
         let mut column = self.new_column(table, &name.value, ty)?;
         column.collation = self.column_collation(collation.as_ref(), ty.oid)?;
         if let Some(method) = compression {
-            column.compression = self.compression_method(ty.oid, method)?;
+            column.compression = self.compression_method(column.ty.oid, method)?;
         }
         let (not_null, source) = combine(properties, serial.is_some()).map_err(|(conflict, location)| {
             let what = format!(
@@ -122,7 +122,9 @@ impl Ddl<'_> {
         }
         self.require_storable(name, ty.oid)?;
         table.next_column += 1;
-        Ok(Column::new(table.next_column - 1, name.to_owned(), ty))
+        Ok(self
+            .catalog
+            .declare_column(table.next_column - 1, name.to_owned(), ty))
     }
 
     /// The integer type that `serial` or one of its relatives stands for.
@@ -147,7 +149,7 @@ impl Ddl<'_> {
     }
 
     /// The type that a statement names for a column.
-    pub(super) fn column_type(&self, column: &str, written: &TypeName) -> SqlResult<Type> {
+    pub(in crate::ddl) fn column_type(&self, column: &str, written: &TypeName) -> SqlResult<Type> {
         if written.setof {
             let what = format!("column \"{column}\" cannot be declared SETOF");
             return Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what));
@@ -172,8 +174,8 @@ impl Ddl<'_> {
         self.require_type(ty)
     }
 
-    /// What the descriptor of a column stores for its COLLATE clause.
-    pub(super) fn column_collation(
+    /// What the descriptor of a column stores for its COLLATE clause, or else for its domain.
+    pub(in crate::ddl) fn column_collation(
         &self,
         name: Option<&QualifiedName>,
         ty: Oid,
@@ -181,7 +183,11 @@ impl Ddl<'_> {
         let collation = name
             .map(|name| self.binder().collation_for(name, ty))
             .transpose()?;
-        Ok(collation.and_then(|collation| stored_collation(collation, ty)))
+        let collation = collation.or_else(|| self.binder().domain_collation(ty));
+        Ok(
+            collation
+                .and_then(|collation| stored_collation(collation, self.catalog.base_type(ty.into()).oid)),
+        )
     }
 }
 

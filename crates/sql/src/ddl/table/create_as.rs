@@ -83,7 +83,7 @@ impl Ddl<'_> {
         }
         for (position, result) in results.iter().enumerate() {
             let name = names.get(position).map_or(&result.name, |name| &name.value);
-            let mut column = self.new_column(table, name, result.ty)?;
+            let mut column = self.new_column(table, name, result.domain.map_or(result.ty, Into::into))?;
             column.collation = result
                 .collation
                 .and_then(|collation| stored_collation(collation, result.ty.oid));

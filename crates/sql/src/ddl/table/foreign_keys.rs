@@ -117,7 +117,12 @@ impl Ddl<'_> {
 
     fn can_reference(&self, from: Oid, to: Oid) -> bool {
         let class_of = |ty| OperatorClass::default_for(&self.catalog, "btree", ty);
-        match class_of(to).filter(|class| !matches!(class.input, Oid::ANYARRAY | Oid::ANYENUM)) {
+        match class_of(to).filter(|class| {
+            !matches!(
+                class.input,
+                Oid::ANYARRAY | Oid::ANYENUM | Oid::ANYRANGE | Oid::ANYMULTIRANGE | Oid::RECORD
+            )
+        }) {
             Some(class) => {
                 class_of(from).is_some_and(|other| other.family == class.family)
                     || cast::context(from, class.input) == Some(CastContext::Implicit)

@@ -66,7 +66,7 @@ impl Ddl<'_> {
         identity: &ast::Identity,
     ) -> SqlResult<()> {
         let ast::Identity { always, options } = identity;
-        require_integer(column.ty.oid)?;
+        require_integer(column.declared().oid)?;
         let obstacles = [
             (
                 !column.not_null,

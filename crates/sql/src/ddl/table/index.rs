@@ -139,7 +139,7 @@ impl Ddl<'_> {
         {
             return Ok(IndexColumn::new(column.id));
         }
-        if matches!(bound.kind, Kind::NamedRow(..)) {
+        if matches!(bound.kind, Kind::NamedRow(..)) && !matches!(expr.kind, ExprKind::Cast { .. }) {
             return Err(SqlError::unsupported("an index on a whole row").hint("List its columns instead."));
         }
         if matches!(expr.kind, ExprKind::Literal(Literal::String(_) | Literal::Null)) {
@@ -187,7 +187,8 @@ impl Ddl<'_> {
         ty: Oid,
     ) -> SqlResult<Option<String>> {
         let shown = || self.binder().type_name(ty);
-        let default = OperatorClass::default_for(&self.catalog, method, ty).filter(|_| is_indexable(ty));
+        let default = OperatorClass::default_for(&self.catalog, method, ty)
+            .filter(|_| is_indexable(ty) && self.binder().has_order(ty));
         let Some(name) = name else {
             return default.map(|_| None).ok_or_else(|| {
                 let what = format!(

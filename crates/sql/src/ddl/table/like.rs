@@ -90,7 +90,7 @@ impl Ddl<'_> {
         } = including;
         let mut source = self.template(name, table)?;
         for column in source.visible() {
-            let mut copy = self.new_column(table, &column.name, column.ty)?;
+            let mut copy = self.new_column(table, &column.name, column.declared())?;
             copy.not_null = column.not_null;
             copy.collation.clone_from(&column.collation);
             copy.generated = column.generated.clone().filter(|_| generated);
@@ -156,6 +156,10 @@ impl Ddl<'_> {
         let table = match &*object {
             Object::Table(table) => table.clone(),
             Object::View(view) => with_columns(view.columns.clone(), &view.owner),
+            Object::Type(found) => {
+                self.require_type(found.ty())?;
+                return Ok(with_columns(found.attributes().to_vec(), &found.owner));
+            }
             _ => {
                 let what = format!("relation \"{}\" is invalid in LIKE clause", name.name);
                 return Err(self

@@ -102,7 +102,7 @@ pub(in crate::ddl) fn require_unused_constraint(table: &Table, name: &str) -> Sq
 }
 
 /// `relation_columns_label`, with a number after it if that is taken.
-pub(super) fn generate(
+pub(in crate::ddl) fn generate(
     relation: &str,
     columns: &str,
     label: &str,

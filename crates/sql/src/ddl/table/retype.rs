@@ -44,6 +44,8 @@ impl Ddl<'_> {
             self.change_sequence(sequence, &[SequenceOption::As(Box::new(type_name.clone()))])
                 .await?;
         }
+        let declared = self.catalog.declare_column(column.id, String::new(), ty);
+        let ty = declared.ty;
         if using.is_some() || !keeps_values(column.ty, ty) || self.is_in_index_expression(old, column.id) {
             alteration.values.insert(
                 column.id,
@@ -51,6 +53,7 @@ impl Ddl<'_> {
             );
         }
         alteration.retyped.insert(column.id);
+        column.domain = declared.domain;
         (column.ty, column.storage, column.compression) = (ty, None, None);
         Ok(())
     }

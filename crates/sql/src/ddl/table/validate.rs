@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use futures::TryStreamExt;
+use meridian_sql_binder::DomainConstraints;
 use meridian_sql_executor::{PendingCheck, Rows, constraint_names, encode_value};
 use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
@@ -36,6 +37,9 @@ impl Ddl<'_> {
         table: &Table,
         retyped: &Retyped,
     ) -> SqlResult<()> {
+        let is_new = |column: &Column| column.id >= old.next_column || retyped.columns.contains(&column.id);
+        self.validate_domains(table, DomainConstraints::All, &is_new)
+            .await?;
         for check in table.checks.iter().filter(|check| !check.is_unchecked) {
             let was_valid = old
                 .checks
@@ -163,7 +167,12 @@ impl Ddl<'_> {
         })
     }
 
-    fn rows_to_check<'s>(&'s self, scan: &'s TableScan, env: &Arc<Env>, for_update: bool) -> Rows<'s> {
+    pub(super) fn rows_to_check<'s>(
+        &'s self,
+        scan: &'s TableScan,
+        env: &Arc<Env>,
+        for_update: bool,
+    ) -> Rows<'s> {
         self.show_phase(&scan.table, "checking constraints");
         let rows = match for_update {
             true => self.run.scan(scan, env.clone(), true),

@@ -41,6 +41,7 @@ impl CursorPlan {
                         name: String::new(),
                         ty: value.ty,
                         source: (Oid(0), 0),
+                        domain: None,
                         collation: None,
                     });
                     keys.push((id, value.clone()));

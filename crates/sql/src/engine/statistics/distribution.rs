@@ -166,7 +166,7 @@ fn width(value: &Datum) -> usize {
                 .map(|value| width(value).max(1))
                 .sum::<usize>()
         }
-        Datum::Numeric(_) | Datum::Jsonb(_) | Datum::Record(_) => {
+        Datum::Numeric(_) | Datum::Jsonb(_) | Datum::Record(_) | Datum::Range(_) => {
             meridian_sql_executor::encode_value(value).len()
         }
         _ => 8,

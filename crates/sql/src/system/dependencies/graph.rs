@@ -36,8 +36,10 @@ impl<'a> Graph<'a> {
         if let Some(object) = self.object_of(target)
             && self.searched.insert(object.oid())
         {
+            // Any definition can select a field of such a value.
+            let is_type = self.env.catalog.is_used_as_type(object.oid());
             for other in self.env.catalog.objects() {
-                if !self.loaded.contains(&other.oid()) && may_depend(other, object) {
+                if !self.loaded.contains(&other.oid()) && (is_type || may_depend(other, object)) {
                     self.load(other);
                 }
             }
@@ -80,7 +82,23 @@ impl<'a> Graph<'a> {
     }
 }
 
-/// False only if no part of `object` depends on a part of `on`.
+/// False only if no definition in `object` has a cast to the row type of `on`.
+pub(crate) fn may_name_type(object: &Object, on: &Object) -> bool {
+    let cast = format!(".{}", meridian_sql_types::keywords::quote_identifier(on.name()));
+    let defaults = object
+        .columns()
+        .flat_map(|column| column.default.iter().chain(&column.generated));
+    let of_table = object.as_table().into_iter().flat_map(|table| {
+        let checks = table.checks.iter().map(|check| &check.condition);
+        checks.chain(table.indexes.iter().flat_map(index_expressions))
+    });
+    let mut texts = defaults
+        .chain(of_table)
+        .chain(object.as_view().map(|view| &view.query));
+    object.as_type().is_some() || texts.any(|text| text.contains(&cast))
+}
+
+/// False only if no part of `object` depends on a part of `on`, unless that is used as a type.
 pub(in crate::system) fn may_depend(object: &Object, on: &Object) -> bool {
     let oid = on.oid();
     // An expression reaches another relation only through a literal with its identifier or name.
@@ -102,7 +120,7 @@ pub(in crate::system) fn may_depend(object: &Object, on: &Object) -> bool {
     }
     match (object, on) {
         (_, Object::Schema(_)) => object.schema() == oid,
-        (_, Object::Enum(_)) => true,
+        (_, Object::Enum(_) | Object::Type(_)) | (Object::Type(_), _) => true,
         (Object::Schema(_) | Object::Enum(_), _) => false,
         (Object::Sequence(sequence), _) => sequence.owned_by.is_some_and(|(table, _)| table == oid),
         (Object::View(view), _) => {

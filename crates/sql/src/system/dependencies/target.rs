@@ -30,7 +30,7 @@ pub(crate) enum Target {
     /// The default or the generation expression of such a column.
     Default(Oid, u32),
     Index(Oid),
-    /// A table, and its constraint.
+    /// A table or a domain, and its constraint.
     Constraint(Oid, Oid),
     /// A table or view, and its trigger.
     Trigger(Oid, Oid),
@@ -57,6 +57,18 @@ pub(in crate::system) fn part_owners(catalog: &Catalog, part: Oid) -> impl Itera
             .flat_map(|object| object.columns());
         columns.any(|column| part_oid(*oid, column.id) == part)
     })
+}
+
+fn constraint_name(holder: &Object, oid: Oid) -> Option<&str> {
+    let checks = holder.as_type().into_iter().flat_map(|found| found.checks());
+    let of_table = holder
+        .as_table()
+        .into_iter()
+        .flat_map(|table| table.constraints());
+    let mut all = checks
+        .map(|check| (check.name.as_str(), check.oid))
+        .chain(of_table);
+    all.find_map(|(name, known)| (known == oid).then_some(name))
 }
 
 impl Target {
@@ -94,6 +106,7 @@ impl Target {
             Self::Object(oid) => match catalog.object(oid).map(|object| &**object) {
                 Some(Object::Schema(_)) => (PG_NAMESPACE, oid, 0),
                 Some(Object::Enum(_)) => (PG_TYPE, oid, 0),
+                Some(Object::Type(found)) => (PG_TYPE, found.ty(), 0),
                 _ => (PG_CLASS, oid, 0),
             },
             Self::Column(oid, id) => (PG_CLASS, oid, id),
@@ -110,14 +123,16 @@ impl Target {
     pub(in crate::system) fn at(catalog: &Catalog, address: (Oid, Oid, u32)) -> Option<Self> {
         let (class, oid, id) = address;
         let found = match (class, catalog.object(oid)) {
-            (PG_CONSTRAINT, _) => Self::Constraint(
-                catalog
-                    .tables()
-                    .find(|table| table.constraints().any(|(_, known)| known == oid))?
-                    .oid,
-                oid,
-            ),
             (PG_TRIGGER, _) => Self::Trigger(triggers::find(catalog, oid)?.0.oid(), oid),
+            (PG_CONSTRAINT, _) => {
+                let mut holders = catalog.holders(oid);
+                Self::Constraint(
+                    holders
+                        .find(|holder| constraint_name(holder, oid).is_some())?
+                        .oid(),
+                    oid,
+                )
+            }
             (PG_ATTRDEF, _) => catalog.objects().find_map(|object| {
                 let column = object
                     .columns()
@@ -145,6 +160,7 @@ impl Target {
             Self::Object(oid) => match env.catalog.object(oid).map(|object| &**object) {
                 Some(Object::Schema(schema)) => format!("schema {}", schema.name),
                 Some(Object::Enum(_)) => format!("type {}", names::type_name(env, oid)),
+                Some(Object::Type(found)) => format!("type {}", names::type_name(env, found.ty())),
                 other => format!("{} {}", other.map_or("table", Object::kind), relation(oid)),
             },
             Self::Column(oid, id) => {
@@ -152,24 +168,28 @@ impl Target {
                     .catalog
                     .object(oid)
                     .and_then(|object| object.columns().find(|column| column.id == id));
+                let is_type = env
+                    .catalog
+                    .object(oid)
+                    .is_some_and(|object| object.as_type().is_some());
                 format!(
-                    "column {} of {}",
+                    "column {} of {}{}",
                     column.map_or("", |column| &column.name),
+                    if is_type { "composite " } else { "" },
                     whole(oid)
                 )
             }
             Self::Default(oid, id) => format!("default value for {}", Self::Column(oid, id).describe(env)),
             Self::Index(oid) => format!("index {}", relation(oid)),
             Self::Constraint(table, oid) => {
-                let found = env
-                    .catalog
-                    .table(table)
-                    .and_then(|table| table.constraints().find(|(_, known)| *known == oid));
-                format!(
-                    "constraint {} on {}",
-                    found.map_or("", |(name, _)| name),
-                    whole(table)
-                )
+                let holder = env.catalog.object(table);
+                let name = holder
+                    .and_then(|holder| constraint_name(holder, oid))
+                    .unwrap_or_default();
+                match holder.and_then(|holder| holder.as_type()) {
+                    Some(_) => format!("constraint {name}"),
+                    None => format!("constraint {name} on {}", whole(table)),
+                }
             }
             Self::Trigger(relation, oid) => {
                 let name = triggers::find(&env.catalog, oid).map_or("", |(_, trigger)| &trigger.name);

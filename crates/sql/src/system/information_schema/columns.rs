@@ -1,6 +1,6 @@
 //! Columns and their types.
 
-use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Identity, Sequence};
+use meridian_sql_ir::catalog::{Column, Domain, INFORMATION_SCHEMA, Identity, Sequence};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
@@ -27,8 +27,8 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         column_name: name = &column.name,
         ordinal_position: int4 = position(&class, &column),
         column_default: varchar = expression(env, &class, &column, false),
-        is_nullable: yes_or_no = !column.not_null,
-        data_type: varchar = data_type(env, column.ty.oid),
+        is_nullable: yes_or_no = !column.not_null && !domain(env, &column).is_some_and(|it| it.not_null),
+        data_type: varchar = data_type(env, underlying(env, &column)),
         character_maximum_length: int4 = char_max_length(column.ty),
         character_octet_length: int4 = char_octet_length(column.ty),
         numeric_precision: int4 = numeric_precision(column.ty),
@@ -43,12 +43,12 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         collation_catalog: name = column.collation.as_ref().map(|_| &env.context.database),
         collation_schema: name = column.collation.as_ref().map(|_| "pg_catalog"),
         collation_name: name = column.collation.as_ref(),
-        domain_catalog: name = NULL,
-        domain_schema: name = NULL,
-        domain_name: name = NULL,
+        domain_catalog: name = domain(env, &column).map(|_| &env.context.database),
+        domain_schema: name = domain(env, &column).and_then(|_| type_schema(env, column.declared().oid)),
+        domain_name: name = domain(env, &column).and_then(|_| type_name(env, column.declared().oid)),
         udt_catalog: name = &env.context.database,
-        udt_schema: name = type_schema(env, column.ty.oid),
-        udt_name: name = type_name(env, column.ty.oid),
+        udt_schema: name = type_schema(env, underlying(env, &column)),
+        udt_name: name = type_name(env, underlying(env, &column)),
         scope_catalog: name = NULL,
         scope_schema: name = NULL,
         scope_name: name = NULL,
@@ -167,8 +167,17 @@ pub(in crate::system) static FUNCTIONS: &[Descriptor] = &[
     .in_schema("information_schema"),
 ];
 
+fn domain<'a>(env: &'a Env, column: &Column) -> Option<&'a Domain> {
+    env.catalog.domain(column.domain?)
+}
+
+/// The type of a column, or that over which its domain was declared.
+fn underlying(env: &Env, column: &Column) -> Oid {
+    domain(env, column).map_or(column.declared().oid, |found| found.over.oid)
+}
+
 /// Each column with its relation, and whether it can be assigned.
-fn all<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> Vec<(Entry<'a>, Column, bool)> {
+pub(super) fn all<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> Vec<(Entry<'a>, Column, bool)> {
     let mut all = Vec::new();
     for class in shown_relations(env, scope, needed) {
         let updatable = class
@@ -236,7 +245,10 @@ fn identity<'a>(env: &'a Env, column: &Column) -> Option<&'a Sequence> {
 pub(super) fn data_type(env: &Env, ty: Oid) -> &'static str {
     match ty.element().or_else(|| env.catalog.enum_array(ty)) {
         Some(_) => "ARRAY",
-        None => ty.built_in().map_or("USER-DEFINED", |found| found.sql_name),
+        None => ty
+            .built_in()
+            .filter(|_| ty.extension().is_none())
+            .map_or("USER-DEFINED", |found| found.sql_name),
     }
 }
 
@@ -259,11 +271,11 @@ fn figure(args: &[Datum], of: fn(Type) -> Option<i32>) -> Datum {
         .map_or(Datum::Null, Datum::Int4)
 }
 
-fn char_max_length(ty: Type) -> Option<i32> {
+pub(super) fn char_max_length(ty: Type) -> Option<i32> {
     (matches!(ty.oid, Oid::VARCHAR | Oid::BPCHAR) && ty.modifier > 4).then(|| ty.modifier - 4)
 }
 
-fn char_octet_length(ty: Type) -> Option<i32> {
+pub(super) fn char_octet_length(ty: Type) -> Option<i32> {
     matches!(ty.oid, Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR)
         .then(|| char_max_length(ty).map_or(1 << 30, |length| length.saturating_mul(4)))
 }
@@ -280,7 +292,7 @@ pub(super) fn numeric_precision(ty: Type) -> Option<i32> {
     }
 }
 
-fn numeric_precision_radix(ty: Type) -> Option<i32> {
+pub(super) fn numeric_precision_radix(ty: Type) -> Option<i32> {
     if ty.oid == Oid::NUMERIC {
         Some(10)
     } else {
@@ -288,7 +300,7 @@ fn numeric_precision_radix(ty: Type) -> Option<i32> {
     }
 }
 
-fn numeric_scale(ty: Type) -> Option<i32> {
+pub(super) fn numeric_scale(ty: Type) -> Option<i32> {
     match ty.oid {
         Oid::INT2 | Oid::INT4 | Oid::INT8 => Some(0),
         Oid::NUMERIC if ty.modifier >= 4 => Some((ty.modifier - 4) & 0xffff),
@@ -296,7 +308,7 @@ fn numeric_scale(ty: Type) -> Option<i32> {
     }
 }
 
-fn datetime_precision(ty: Type) -> Option<i32> {
+pub(super) fn datetime_precision(ty: Type) -> Option<i32> {
     match ty.oid {
         Oid::DATE => Some(0),
         Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP | Oid::TIMESTAMPTZ | Oid::INTERVAL => {
@@ -306,7 +318,7 @@ fn datetime_precision(ty: Type) -> Option<i32> {
     }
 }
 
-fn interval_type(ty: Type) -> Option<String> {
+pub(super) fn interval_type(ty: Type) -> Option<String> {
     let name = (ty.oid == Oid::INTERVAL).then(|| fields::type_name(ty.modifier))?;
     name.strip_prefix("interval ").map(str::to_uppercase)
 }

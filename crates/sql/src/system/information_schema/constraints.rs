@@ -3,6 +3,7 @@
 use meridian_sql_ir::catalog::{Column, ForeignKey, INFORMATION_SCHEMA, Index, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::{Relation, Scope};
+use meridian_sql_types::Oid;
 
 use super::{BEYOND_SELECT, FOR_COLUMNS, NONE, Needed, is_shown};
 use crate::system::constraints::{Constraint, action, of_table};
@@ -28,12 +29,11 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
     },
     relation! {
         INFORMATION_SCHEMA.check_constraints = 13260, keys = &[keys::constraint_name("constraint_name")];
-        |env, scope| for (table, name, constraint) in
-            with_not_null(env, scope, NONE).filter(|(.., it)| it.is_check());
+        |env, scope| for (schema, name, clause) in checks(env, scope);
         constraint_catalog: name = &env.context.database,
-        constraint_schema: name = env.catalog.schema_name(table.schema),
+        constraint_schema: name = env.catalog.schema_name(schema),
         constraint_name: name = name,
-        check_clause: varchar = constraint.clause(env),
+        check_clause: varchar = clause,
     },
     relation! {
         INFORMATION_SCHEMA.key_column_usage = 13329,
@@ -127,6 +127,22 @@ impl<'a> Listed<'a> {
             Self::NotNull(column) => format!("{} IS NOT NULL", column.name),
         }
     }
+}
+
+/// The schema, the name and the clause of each CHECK constraint of a table or a domain.
+fn checks(env: &Env, scope: &Scope) -> Vec<(Oid, String, String)> {
+    let of_tables = with_not_null(env, scope, NONE).filter(|(.., it)| it.is_check());
+    let mut all: Vec<_> = of_tables
+        .map(|(table, name, it)| (table.schema, name, it.clause(env)))
+        .collect();
+    let types = scope.objects(&env.catalog).filter_map(|object| object.as_type());
+    for domain in types.filter(|found| is_shown(env, found.oid, NONE)) {
+        for check in domain.checks() {
+            let condition = crate::system::domains::shown_check(env, domain, &check.condition, false);
+            all.push((domain.schema, check.name.clone(), format!("({condition})")));
+        }
+    }
+    all
 }
 
 fn tables<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> impl Iterator<Item = &'a Table> {

@@ -4,14 +4,17 @@
 
 use std::sync::LazyLock;
 
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::function::{Descriptor, FunctionId};
-use meridian_sql_types::types::BUILT_IN;
+use meridian_sql_types::types::{BUILT_IN, TypeKind};
 use meridian_sql_types::{Oid, SqlError};
 
 use super::has_modifier;
 
 /// PostgreSQL's identifier of `array_in`, which comes first.
 const FIRST_ID: u32 = 750;
+/// So many sets of functions serve a kind of types, and come before those of the built-in ones.
+const GENERIC: usize = 5;
 
 /// For each type: its input, output, receive and send functions, with their arguments and results.
 type Signatures = Vec<(Oid, [(String, Vec<Oid>, Oid); 4])>;
@@ -19,15 +22,23 @@ type Signatures = Vec<(Oid, [(String, Vec<Oid>, Oid); 4])>;
 static BY_TYPE: LazyLock<Signatures> = LazyLock::new(|| {
     let built_in = BUILT_IN
         .iter()
+        .filter(|found| found.oid.subtype().is_none())
         .map(|found| (found.oid, prefix(found.oid, found.name)));
-    let generic = [
+    let generic: [_; GENERIC] = [
         (Oid::ANYARRAY, "array_".to_owned()),
         (Oid::ANYENUM, "enum_".to_owned()),
+        (Oid::ANYRANGE, "range_".to_owned()),
+        (Oid::ANYMULTIRANGE, "multirange_".to_owned()),
+        (Oid::ANY, "domain_".to_owned()),
     ];
     let functions = |(ty, prefix): (Oid, String)| {
         let more: &[Oid] = match prefix.as_str() {
             "enum_" => &[Oid::OID],
-            name if has_modifier(ty) || ["array_", "record_"].contains(&name) => &[Oid::OID, Oid::INT4],
+            name if has_modifier(ty)
+                || ["array_", "record_", "range_", "multirange_", "domain_"].contains(&name) =>
+            {
+                &[Oid::OID, Oid::INT4]
+            }
             _ => &[],
         };
         let reads = |suffix, from| (format!("{prefix}{suffix}"), [&[from], more].concat(), ty);
@@ -61,19 +72,34 @@ pub(in crate::system) static IO_FUNCTIONS: LazyLock<Vec<Descriptor>> = LazyLock:
 
 /// The oldest types have no underscore in these names.
 fn prefix(ty: Oid, name: &str) -> String {
-    let is_old =
-        ty.0 < 100 || ty.is_oid() || ty.is_text() || matches!(ty, Oid::FLOAT4 | Oid::FLOAT8 | Oid::ACLITEM);
+    let is_old = ty.0 < 100
+        || ty.is_oid()
+        || ty.is_text()
+        || ty == Oid::CITEXT
+        || matches!(ty, Oid::FLOAT4 | Oid::FLOAT8 | Oid::ACLITEM);
     format!("{name}{}", if is_old { "" } else { "_" })
 }
 
 /// The input, output, receive and send functions of a type.
-pub(super) fn functions_of(ty: Oid, is_array: bool) -> [Oid; 4] {
-    let ty = if ty == Oid::REFCURSOR { Oid::TEXT } else { ty };
-    let own = BY_TYPE
-        .iter()
-        .zip(0..)
-        .skip(2)
-        .find(|((known, _), _)| *known == ty);
-    let index = own.map_or(u32::from(!is_array), |(_, index)| index);
-    [0, 1, 2, 3].map(|offset| Oid(FIRST_ID + 4 * index + offset))
+pub(super) fn functions_of(catalog: &Catalog, ty: Oid) -> [Oid; 4] {
+    let at = |index: u32| [0, 1, 2, 3].map(|offset| Oid(FIRST_ID + 4 * index + offset));
+    let own = |ty: Oid| {
+        let mut built_in = BY_TYPE.iter().zip(0..).skip(GENERIC);
+        at(built_in
+            .find(|((known, _), _)| *known == ty)
+            .map_or(0, |(_, index)| index))
+    };
+    match catalog.type_descriptor(ty).map(|found| found.kind) {
+        Some(TypeKind::Enum) => at(1),
+        Some(TypeKind::Range { .. }) => at(2),
+        Some(TypeKind::Multirange { .. }) => at(3),
+        Some(TypeKind::Domain) => {
+            let ([input, _, receive, _], base) = (at(4), catalog.base_type(ty.into()).oid);
+            let [_, output, _, send] = functions_of(catalog, base);
+            [input, output, receive, send]
+        }
+        Some(TypeKind::Composite) => own(Oid::RECORD),
+        _ if ty == Oid::REFCURSOR => own(Oid::TEXT),
+        _ => own(ty),
+    }
 }

@@ -1,0 +1,221 @@
+//! `json_populate_record` and its relatives, whose first argument tells the type of the result.
+
+use meridian_sql_functions::json;
+use meridian_sql_ir::expr::{Env, Expr, check_dimensions};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::json::{parse, write_jsonb};
+use meridian_sql_types::value::{Array, Json};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+
+use crate::Binder;
+use crate::expr::{oid_constant, text_constant};
+
+pub(crate) const NAMES: [&str; 4] = [
+    "json_populate_record",
+    "jsonb_populate_record",
+    "json_populate_recordset",
+    "jsonb_populate_recordset",
+];
+
+/// Takes the value whose fields remain, the JSON, the type of the result, and for errors the name
+/// of the function. That is empty for a field of `json_to_record`.
+static POPULATE: Descriptor = Descriptor::catalog(
+    "populate",
+    &[Oid::ANY, Oid::ANY, Oid::OID, Oid::TEXT],
+    Oid::ANY,
+    populate,
+)
+.with_nulls();
+
+impl Binder<'_> {
+    /// The call of one of [`NAMES`]. It takes the arguments only if they fit.
+    pub(crate) fn populate_call(
+        &mut self,
+        name: &str,
+        base: &mut Expr,
+        json: &mut Expr,
+    ) -> SqlResult<Option<Expr>> {
+        let (ty, declared) = (base.ty.oid, self.declared_type(base));
+        let json_type = if name.starts_with("jsonb") {
+            Oid::JSONB
+        } else {
+            Oid::JSON
+        };
+        if !self.is_implicit(json.ty.oid, json_type) {
+            return Ok(None);
+        }
+        if ty == Oid::RECORD {
+            return Err(SqlError::unsupported(format!("{name} for an anonymous record"))
+                .hint("Cast the first argument to a composite type, or use json_to_record."));
+        }
+        if !ty.is_composite() {
+            let what = format!("first argument of {name} must be a row type");
+            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+        }
+        let json = self.implicitly(json.take(), json_type)?;
+        if !name.ends_with("set") {
+            return self
+                .checked(populated(base.take(), json, ty, name), declared)
+                .map(Some);
+        }
+        let rows = populated(base.take(), json, self.array_type(ty)?, name);
+        let rows = self.checked(rows, self.array_type(declared)?)?;
+        self.function("unnest", vec![rows]).map(Some)
+    }
+
+    /// JSON as a value of a composite type, or of an array of one.
+    pub(crate) fn composite_from_json(&mut self, json: Expr, declared: Type) -> SqlResult<Expr> {
+        let ty = self.catalog.base_type(declared).oid;
+        self.checked(populated(Expr::null(ty), json, ty, ""), declared.oid)
+    }
+}
+
+fn populated(base: Expr, json: Expr, ty: Oid, name: &str) -> Expr {
+    Expr::call(
+        &POPULATE,
+        vec![base, json, oid_constant(ty), text_constant(name)],
+        ty,
+    )
+}
+
+fn populate(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let [base, json, Datum::Oid(ty), Datum::Text(name)] = args else {
+        return Err(SqlError::internal(
+            "json_populate_record has unexpected arguments",
+        ));
+    };
+    let invalid = |what: String| Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+    match (ty.element(), opening(json)) {
+        (None, _) if json.is_null() => Ok(base.clone()),
+        _ if name.is_empty() || json.is_null() => value_of(env, json, (*ty).into(), base),
+        (None, _) => record_of(env, json, *ty, base),
+        (Some(element), '[') => {
+            let mut rows = Vec::new();
+            for item in elements(env, json)? {
+                if opening(&item) != '{' {
+                    return invalid(format!("argument of {name} must be an array of objects"));
+                }
+                rows.push(record_of(env, &item, element, base)?);
+            }
+            Ok(Datum::Array(Array::new(element, rows).into()))
+        }
+        (Some(_), _) => invalid(format!("cannot call {name} on a non-array")),
+    }
+}
+
+/// The first character of a value of `json` or `jsonb`: `{`, `[`, `"`, `n` for null, or another.
+fn opening(json: &Datum) -> char {
+    match json {
+        Datum::Json(text) => text.trim_start().chars().next().unwrap_or('n'),
+        Datum::Jsonb(value) => match **value {
+            Json::Object(_) => '{',
+            Json::Array(_) => '[',
+            Json::String(_) => '"',
+            Json::Null => 'n',
+            Json::Bool(_) | Json::Number(_) => '0',
+        },
+        _ => 'n',
+    }
+}
+
+/// The rows of a function that takes JSON apart. Parts of `json` stay as they were written.
+fn parts(env: &Env, json: &Datum, [for_json, for_jsonb]: [&str; 2]) -> SqlResult<Vec<Vec<Datum>>> {
+    let name = if matches!(json, Datum::Json(_)) {
+        for_json
+    } else {
+        for_jsonb
+    };
+    let found = json::SETS.iter().find(|function| function.name == name);
+    let function = found.ok_or_else(|| SqlError::internal(format!("the function {name} is missing")))?;
+    (function.call)(&env.context, std::slice::from_ref(json))?.collect()
+}
+
+fn elements(env: &Env, json: &Datum) -> SqlResult<Vec<Datum>> {
+    let rows = parts(env, json, ["json_array_elements", "jsonb_array_elements"])?;
+    Ok(rows.into_iter().flatten().collect())
+}
+
+fn record_of(env: &Env, json: &Datum, ty: Oid, base: &Datum) -> SqlResult<Datum> {
+    if opening(json) != '{' {
+        let given = if opening(json) == '[' {
+            "an array"
+        } else {
+            "a scalar"
+        };
+        let what = format!("cannot make a composite value from {given} of JSON");
+        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+    }
+    let found = env.catalog.empty_record(ty).zip(env.catalog.attributes(ty));
+    let (empty, attributes) = found.ok_or_else(|| SqlError::internal("a composite type is missing"))?;
+    let (members, mut values) = (parts(env, json, ["json_each", "jsonb_each"])?, Vec::new());
+    for (position, attribute) in attributes.enumerate() {
+        let old = match base {
+            Datum::Record(fields) => fields.get(position).cloned().unwrap_or_default(),
+            _ => Datum::Null,
+        };
+        let mut named = members
+            .iter()
+            .filter(|pair| pair.first().and_then(Datum::as_text) == Some(&attribute.name));
+        values.push(match named.next_back().and_then(|pair| pair.last()) {
+            Some(member) => with_stack(|| value_of(env, member, attribute.ty, &old))?,
+            None => old,
+        });
+    }
+    Ok(Datum::Record(empty.with_values(values)))
+}
+
+fn value_of(env: &Env, json: &Datum, ty: Type, base: &Datum) -> SqlResult<Datum> {
+    let (first, element) = (opening(json), env.catalog.element_type(ty.oid));
+    match (first, element) {
+        ('n', _) => return Ok(Datum::Null),
+        ('"', _) => {}
+        (_, Some(oid)) => return array_of(env, json, Type { oid, ..ty }),
+        _ if ty.oid.is_composite() => return record_of(env, json, ty.oid, base),
+        _ => {}
+    }
+    let mut text = String::new();
+    match json {
+        Datum::Jsonb(value) => write_jsonb(value, &mut text),
+        Datum::Json(written) => text.push_str(written.trim()),
+        _ => {}
+    }
+    if first == '"'
+        && !matches!(ty.oid, Oid::JSON | Oid::JSONB)
+        && let Json::String(unquoted) = &parse(&text)?
+    {
+        text = unquoted.to_string();
+    }
+    env.catalog.read_text(&text, ty, &env.context)
+}
+
+/// The first element tells how many dimensions there are.
+fn array_of(env: &Env, json: &Datum, element: Type) -> SqlResult<Datum> {
+    let malformed = |what: &str| SqlError::new(state::INVALID_TEXT_REPRESENTATION, what);
+    let (mut level, mut dimensions) = (vec![json.clone()], Vec::new());
+    while dimensions.is_empty() || level.first().is_some_and(|first| opening(first) == '[') {
+        let (mut next, mut length) = (Vec::new(), None);
+        for array in &level {
+            if opening(array) != '[' {
+                return Err(malformed("expected JSON array"));
+            }
+            let items = elements(env, array)?;
+            if *length.get_or_insert(items.len()) != items.len() {
+                return Err(malformed("malformed JSON array").detail("Its inner arrays differ in length."));
+            }
+            next.extend(items);
+        }
+        dimensions.push((1, length.unwrap_or(0)));
+        check_dimensions(dimensions.len())?;
+        level = next;
+    }
+    let values = level
+        .iter()
+        .map(|item| with_stack(|| value_of(env, item, element, &Datum::Null)));
+    let mut array = Array::new(element.oid, values.collect::<SqlResult<_>>()?);
+    if !array.values.is_empty() {
+        array.dimensions = dimensions;
+    }
+    Ok(Datum::Array(array.into()))
+}

@@ -1,0 +1,229 @@
+//! What the catalog knows about types: their names, their parts, and what domains stand for.
+
+use std::collections::BTreeSet;
+
+use meridian_sql_types::types::{BUILT_IN, TypeDescriptor, TypeKind};
+use meridian_sql_types::{Oid, Type};
+
+use super::{Catalog, Column, Domain, Extension, FIRST_OID, Object, PG_CATALOG, Table, UserType};
+
+impl Object {
+    /// The type that it defines: for a table or view, that of its rows.
+    pub fn ty(&self) -> Option<Oid> {
+        match self {
+            Self::Table(_) | Self::View(_) => Some(self.oid().row_type()),
+            Self::Enum(found) => Some(found.oid),
+            Self::Type(found) => Some(found.ty()),
+            _ => None,
+        }
+    }
+
+    /// The composite type, domain or range type, if it is one.
+    pub fn as_type(&self) -> Option<&UserType> {
+        match self {
+            Self::Type(found) => Some(found),
+            _ => None,
+        }
+    }
+
+    /// The types of its columns or attributes, or that over which it is a domain.
+    pub fn used_types(&self) -> impl Iterator<Item = Oid> {
+        let over = self.as_type().and_then(UserType::as_domain);
+        let columns = self.columns().map(|column| column.declared().oid);
+        columns.chain(over.map(|domain| domain.over.oid))
+    }
+}
+
+impl Catalog {
+    /// The descriptor of a built-in or user-defined type.
+    pub fn type_descriptor(&self, oid: Oid) -> Option<TypeDescriptor> {
+        if oid.0 < FIRST_OID {
+            return TypeDescriptor::built_in(oid);
+        }
+        let object = self.type_object(oid)?;
+        if let Some(element) = self.element_type(oid) {
+            return Some(TypeDescriptor::array(oid, element));
+        }
+        Some(match (object.as_enum(), self.domain(oid)) {
+            (Some(found), _) => TypeDescriptor::enumeration(oid, found.array),
+            (_, Some(domain)) => TypeDescriptor {
+                oid,
+                kind: TypeKind::Domain,
+                category: self.type_descriptor(self.base_type(domain.over).oid)?.category,
+                is_preferred: false,
+                array: Some(domain.array),
+            },
+            _ if oid.is_composite() => TypeDescriptor::composite(oid),
+            _ => TypeDescriptor::range(oid, self.subtype(oid)?),
+        })
+    }
+
+    /// The type of the elements of any array type.
+    pub fn element_type(&self, array: Oid) -> Option<Oid> {
+        array.element().or_else(|| self.elements.get(&array).copied())
+    }
+
+    /// The object that defines a type, or the elements of an array.
+    pub fn type_object(&self, ty: Oid) -> Option<&Object> {
+        let ty = self.element_type(ty).unwrap_or(ty);
+        let object = self.object(ty.defining_object().unwrap_or(ty))?;
+        (object.ty()? == ty.range().unwrap_or(ty)).then_some(&**object)
+    }
+
+    /// The object or the extension without which a type would not exist.
+    pub fn type_holder(&self, ty: Oid) -> Option<Oid> {
+        match ty.extension() {
+            Some(name) => self.extension(name).map(|(_, found)| found.oid),
+            None => self.type_object(ty).map(Object::oid),
+        }
+    }
+
+    fn extension(&self, name: &str) -> Option<(Oid, &Extension)> {
+        self.schemas.values().find_map(|oid| {
+            let mut extensions = self.object(*oid)?.as_schema()?.extensions.iter();
+            Some((
+                *oid,
+                extensions.find(|found| found.name == name && !found.version.is_empty())?,
+            ))
+        })
+    }
+
+    /// The schema of an extension, if it was created.
+    pub fn extension_schema(&self, name: &str) -> Option<Oid> {
+        self.extension(name).map(|(schema, _)| schema)
+    }
+
+    /// The schema and the name of a type that is no array.
+    pub fn type_name(&self, ty: Oid) -> Option<(Oid, &str)> {
+        if let Some(found) = ty.built_in() {
+            let schema = ty
+                .extension()
+                .map_or(Some(PG_CATALOG), |name| self.extension_schema(name));
+            return Some((schema?, found.name));
+        }
+        let object = self.type_object(ty)?;
+        let range = object.as_type().and_then(UserType::as_range);
+        let multirange = range.filter(|_| ty.is_multirange());
+        Some((
+            object.schema(),
+            multirange.map_or(object.name(), |found| &found.multirange),
+        ))
+    }
+
+    /// The type of any kind with this name in a schema. `_name` is the array of `name`.
+    pub fn find_type(&self, schema: Oid, name: &str) -> Option<Oid> {
+        let find = |name: &str| {
+            let built_in = BUILT_IN
+                .iter()
+                .find(|found| found.name == name)
+                .map(|found| found.oid);
+            built_in
+                .filter(|ty| self.type_name(*ty).is_some_and(|(own, _)| own == schema))
+                .or_else(|| self.type_in(schema, name))
+                .or_else(|| self.object(self.relation_in(schema, name)?)?.ty())
+        };
+        find(name).or_else(|| self.type_descriptor(find(name.strip_prefix('_')?)?)?.array)
+    }
+
+    /// The types with this name in all schemas.
+    pub fn types_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Oid> {
+        self.schemas
+            .values()
+            .filter_map(move |schema| self.find_type(*schema, name))
+    }
+
+    /// The attributes of a composite type, or the columns of the table or view of a row type.
+    pub fn attributes(&self, ty: Oid) -> Option<impl Iterator<Item = &Column>> {
+        Some(
+            self.type_object(Some(ty).filter(|ty| ty.is_composite())?)?
+                .columns(),
+        )
+    }
+
+    /// The type of the bounds of a range or multirange type.
+    pub fn subtype(&self, ty: Oid) -> Option<Oid> {
+        let is_of_user = ty.0 >= FIRST_OID && (ty.is_range() || ty.is_multirange());
+        match is_of_user {
+            true => Some(self.type_object(ty)?.as_type()?.as_range()?.subtype),
+            false => ty.subtype(),
+        }
+    }
+
+    /// Whether there is any domain. Without one, nothing needs to look for them.
+    pub fn has_domains(&self) -> bool {
+        !self.domains.is_empty()
+    }
+
+    /// The domain with this number.
+    pub fn domain(&self, ty: Oid) -> Option<&Domain> {
+        self.object(*self.domains.get(&ty)?)?.as_type()?.as_domain()
+    }
+
+    /// The table over whose row the conditions of a domain are bound.
+    pub fn value_table(&self, of: &UserType) -> Option<Table> {
+        let domain = of.as_domain()?;
+        Some(domain.value_table(of, self.base_type(domain.over)))
+    }
+
+    /// The type that values of a domain have, or those of an array of one. Other types stay.
+    pub fn base_type(&self, mut ty: Type) -> Type {
+        let mut is_array = false;
+        while ty.oid.0 >= FIRST_OID {
+            let element = self.elements.get(&ty.oid).copied();
+            let Some(domain) = self.domain(element.unwrap_or(ty.oid)) else {
+                break;
+            };
+            (ty, is_array) = (domain.over, is_array || element.is_some());
+        }
+        if is_array {
+            let array = self.type_descriptor(ty.oid).and_then(|found| found.array);
+            ty.oid = array.unwrap_or(ty.oid);
+        }
+        ty
+    }
+
+    /// A column that is declared with a type, which may be a domain.
+    pub fn declare_column(&self, id: u32, name: String, declared: Type) -> Column {
+        let ty = self.base_type(declared);
+        Column {
+            domain: Some(declared.oid).filter(|oid| *oid != ty.oid),
+            ..Column::new(id, name, ty)
+        }
+    }
+
+    /// The types of users of which the values of a type directly consist.
+    pub fn type_parts(&self, ty: Oid) -> Vec<Oid> {
+        let mut parts = match self.element_type(ty) {
+            Some(element) => vec![element],
+            None => Vec::from_iter(self.type_object(ty).into_iter().flat_map(Object::used_types)),
+        };
+        parts.retain(|part| part.0 >= FIRST_OID);
+        parts
+    }
+
+    /// Those of these types that are users', and all of which their values consist.
+    pub fn nested_types(&self, types: impl IntoIterator<Item = Oid>) -> BTreeSet<Oid> {
+        let mut pending: Vec<Oid> = types.into_iter().filter(|ty| ty.0 >= FIRST_OID).collect();
+        let mut found = BTreeSet::new();
+        while let Some(ty) = pending.pop() {
+            if found.insert(ty) {
+                pending.extend(self.type_parts(ty));
+            }
+        }
+        found
+    }
+
+    /// The columns of tables whose values contain values of a type.
+    pub fn columns_holding(&self, ty: Oid) -> impl Iterator<Item = (&Table, &Column)> {
+        let columns = self
+            .tables()
+            .flat_map(|table| table.visible().map(move |column| (table, column)));
+        columns.filter(move |(_, column)| self.nested_types([column.declared().oid]).contains(&ty))
+    }
+
+    /// Whether a column, an attribute or a domain has the type of an object, or arrays of it.
+    pub fn is_used_as_type(&self, object: Oid) -> bool {
+        let mut used = self.objects().flat_map(|other| other.used_types());
+        used.any(|ty| ty.defining_object() == Some(object))
+    }
+}

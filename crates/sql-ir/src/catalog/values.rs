@@ -1,0 +1,173 @@
+//! Values of composite types, domains and users' range types, which only the catalog can read.
+//! The constraints of domains are left to the expressions that take the values.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::{array, binary, range, record};
+use meridian_sql_types::value::Record;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
+
+use super::{Catalog, Column, FIRST_OID};
+
+impl Catalog {
+    /// A record without values, whose copies have the names and types of a composite type.
+    pub fn empty_record(&self, ty: Oid) -> Option<Record> {
+        let attributes: Vec<&Column> = self.attributes(ty)?.collect();
+        let names = attributes.iter().map(|column| column.name.clone()).collect();
+        let declared = attributes.iter().map(|column| column.declared().oid).collect();
+        Some(Record::of_type(names, declared).with_types(attributes.iter().map(|column| column.ty.oid)))
+    }
+
+    fn composite(&self, ty: Oid) -> SqlResult<(Record, Vec<&Column>)> {
+        let found = self.empty_record(ty).zip(self.attributes(ty).map(Vec::from_iter));
+        found.ok_or_else(|| undefined(ty))
+    }
+
+    /// Reads the text form of a user's type.
+    pub(super) fn read_own_text(&self, text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
+        let read = |text: &str, ty: Type| with_stack(|| self.read_text(text, ty, context));
+        if let Some(base) = Some(self.base_type(ty)).filter(|base| base.oid != ty.oid) {
+            read(text, base)
+        } else if let Some(element) = self.element_type(ty.oid) {
+            let array = array::parse_with(text, element, context.array_nulls, &|text| {
+                read(text, element.into())
+            })?;
+            Ok(Datum::Array(array.into()))
+        } else if let Some(subtype) = self.subtype(ty.oid) {
+            range::parse(text, ty.oid, subtype, context)
+        } else if self.enum_type(ty.oid).is_some() {
+            self.enum_value(ty.oid, text)
+        } else {
+            let (empty, attributes) = self.composite(ty.oid)?;
+            let fields = record::parse(text, attributes.len())?.into_iter().zip(attributes);
+            let values =
+                fields.map(|(text, column)| text.map_or(Ok(Datum::Null), |text| read(&text, column.ty)));
+            Ok(Datum::Record(
+                empty.with_values(values.collect::<SqlResult<_>>()?),
+            ))
+        }
+    }
+
+    /// Reads the binary form of a user's type.
+    pub(super) fn read_own_binary(&self, bytes: &[u8], ty: Type) -> SqlResult<Datum> {
+        let read = |bytes: &[u8], ty: Type| with_stack(|| self.read_binary(bytes, ty));
+        if let Some(element) = self.element_type(ty.oid) {
+            let element = self.base_type(element.into());
+            binary::parse_array(bytes, element.oid, &|bytes| read(bytes, element))
+        } else if let Some(domain) = self.domain(ty.oid) {
+            read(bytes, domain.over)
+        } else if let Some(subtype) = self.subtype(ty.oid) {
+            range::receive(bytes, ty.oid, subtype)
+        } else if self.enum_type(ty.oid).is_some() {
+            let label = binary::parse(bytes, Oid::TEXT.into())?;
+            self.enum_value(ty.oid, label.as_text().unwrap_or_default())
+        } else {
+            let (empty, attributes) = self.composite(ty.oid)?;
+            let mut values = Vec::new();
+            for ((sent, bytes), column) in record::receive(bytes, attributes.len())?
+                .into_iter()
+                .zip(attributes)
+            {
+                let ty = column.declared();
+                // The types of users have other numbers in the database from which a dump comes.
+                if sent != ty.oid.0 && sent.max(ty.oid.0) < FIRST_OID && ty.oid.extension().is_none() {
+                    let what = format!(
+                        "binary data has type {sent} instead of expected {} in record column {}",
+                        ty.oid,
+                        values.len() + 1
+                    );
+                    return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+                }
+                values.push(bytes.map_or(Ok(Datum::Null), |bytes| read(bytes, ty))?);
+            }
+            Ok(Datum::Record(empty.with_values(values)))
+        }
+    }
+}
+
+fn undefined(ty: Oid) -> SqlError {
+    SqlError::new(
+        state::UNDEFINED_OBJECT,
+        format!("type with OID {ty} does not exist"),
+    )
+}
+
+/// Adds to the values of one type what rows do not store: the labels of enums, and the names and
+/// types of fields.
+#[derive(Clone, Debug)]
+pub struct Completion {
+    ty: Oid,
+    /// By their types. Domains have those of their base types.
+    parts: BTreeMap<Oid, Part>,
+}
+
+#[derive(Clone, Debug)]
+enum Part {
+    Labels(Vec<(i64, Arc<str>)>),
+    Elements(Oid),
+    Fields(Record),
+}
+
+impl Completion {
+    /// `None` if the type is built in, whose values lack nothing.
+    pub fn new(ty: Oid, catalog: &Catalog) -> Option<Self> {
+        let part = |mut ty: Oid| {
+            while let Some(domain) = catalog.domain(ty) {
+                ty = domain.over.oid;
+            }
+            let labels = catalog.enum_type(ty).map(|found| {
+                let labels = found.labels.iter();
+                Part::Labels(
+                    labels
+                        .map(|(ordinal, label)| (*ordinal, label.as_str().into()))
+                        .collect(),
+                )
+            });
+            labels
+                .or_else(|| catalog.element_type(ty).map(Part::Elements))
+                .or_else(|| catalog.empty_record(ty).map(Part::Fields))
+        };
+        let nested = catalog.nested_types([ty]).into_iter();
+        let parts: BTreeMap<Oid, Part> = nested.filter_map(|ty| Some((ty, part(ty)?))).collect();
+        (!parts.is_empty()).then_some(Self { ty, parts })
+    }
+
+    /// Completes a value.
+    pub fn apply(&self, value: &mut Datum) {
+        self.complete(value, self.ty, false);
+    }
+
+    /// The same for the binary protocol, in which an array of a domain names that.
+    pub fn apply_for_client(&self, value: &mut Datum) {
+        self.complete(value, self.ty, true);
+    }
+
+    fn complete(&self, value: &mut Datum, ty: Oid, names_domains: bool) {
+        let nested = |value: &mut Datum, ty: Oid| with_stack(|| self.complete(value, ty, names_domains));
+        match (self.parts.get(&ty), value) {
+            (Some(Part::Labels(labels)), Datum::Enum(value)) => {
+                if let Some((_, label)) = labels.iter().find(|(ordinal, _)| *ordinal == value.ordinal) {
+                    value.label = label.clone();
+                }
+            }
+            (Some(Part::Elements(element)), Datum::Array(array)) => {
+                let array = Arc::make_mut(array);
+                array.values.iter_mut().for_each(|value| nested(value, *element));
+                if names_domains {
+                    array.element = *element;
+                }
+            }
+            (Some(Part::Fields(empty)), Datum::Record(record)) => {
+                let mut values = record.to_vec();
+                for (position, value) in values.iter_mut().enumerate() {
+                    nested(value, empty.field_type(position).unwrap_or_default());
+                }
+                *record = empty.with_values(values);
+            }
+            _ => {}
+        }
+    }
+}

@@ -5,6 +5,8 @@ mod hypothetical;
 mod intrinsics;
 mod lookup;
 mod ranges;
+mod routines;
+mod user_aggregates;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Descriptor, Implementation};
@@ -15,7 +17,7 @@ use meridian_sql_types::{SqlError, SqlResult, Type};
 
 use crate::{Binder, Clause};
 use lookup::Arguments;
-pub(crate) use lookup::Resolved;
+pub(crate) use lookup::{Resolved, is_relocatable};
 
 const MAX_ARGUMENTS: usize = 100;
 
@@ -86,6 +88,10 @@ impl Binder<'_> {
             (Kind::Call { function, args }, None) if !function.columns.is_empty() => {
                 self.result_columns(function, args)?
             }
+            (Kind::Routine { callee, args: _ }, None) => {
+                let name = callee.routine.outputs().next().map(|output| output.name.clone());
+                vec![(name.filter(|name| !name.is_empty()), bound.ty)]
+            }
             _ => vec![(None, bound.ty)],
         };
         Ok((bound, columns))
@@ -131,7 +137,7 @@ impl Binder<'_> {
     }
 
     fn collect_set_function(&mut self, call: Expr, location: Location) -> SqlResult<Expr> {
-        if !matches!(call.kind, Kind::Call { function, .. } if function.returns_set()) {
+        if !call.returns_set() {
             return Ok(call);
         }
         let properties = self.properties(&call);
@@ -216,6 +222,12 @@ impl Binder<'_> {
         location: Location,
     ) -> SqlResult<Expr> {
         let overloads = self.overloads(name)?;
+        if let Some(call) = self.routine_call(name, &overloads, &mut args)? {
+            if matches!(&call.kind, Kind::Routine { callee, args: _ } if callee.routine.aggregate.is_some()) {
+                return self.user_aggregate(call, clauses, location);
+            }
+            return clauses.require_none(&name.name).map(|()| call);
+        }
         if let Some(function) = overloads
             .first()
             .and_then(|window| hypothetical::counterpart(window))

@@ -23,6 +23,9 @@ impl Binder<'_> {
         let Some((name, table)) = parts.split_last() else {
             return Err(SqlError::internal("a column without a name"));
         };
+        if let Some(variable) = self.named_variable(parts, false, location)? {
+            return Ok(variable);
+        }
         match self.resolve_column(parts) {
             Ok(Resolved::Column(column)) => {
                 self.note_reference(&column.value, location);
@@ -40,6 +43,9 @@ impl Binder<'_> {
 
     /// `t.*` where it is not expanded.
     pub(crate) fn star_reference(&mut self, parts: &[String], location: Location) -> SqlResult<Expr> {
+        if let Some(variable) = self.named_variable(parts, true, location)? {
+            return Ok(variable);
+        }
         let range = self.resolve_range(parts)?;
         Ok(self.whole_row(&range, location))
     }

@@ -15,13 +15,14 @@
 //! A definition of version 1 has no mark. It is read with the grammar of its time, and without the
 //! checks that came later. It stays at that version until it is replaced.
 
+mod bodies;
 pub(crate) mod styles;
 
 use std::borrow::Cow;
 use std::sync::{Mutex, PoisonError};
 
 use meridian_sql_ir::catalog::{
-    Catalog, DEFINITION_MARK, PG_CATALOG, PUBLIC, Table, View, is_legacy_definition,
+    Catalog, DEFINITION_MARK, PG_CATALOG, PUBLIC, Routine, Table, View, is_legacy_definition,
 };
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::Query;
@@ -66,6 +67,10 @@ enum Tree {
     Expr(ast::Expr, Oid),
     /// WHEN of a trigger.
     Condition(ast::Expr),
+    /// RETURN in the body of a routine.
+    Return(ast::Expr),
+    /// INSERT, UPDATE or DELETE there. Only the names of objects in its text are printed anew.
+    Change(String),
 }
 
 /// A query or an expression, with what its names and literals mean.
@@ -74,6 +79,8 @@ pub struct Definition<'a> {
     mentions: Mentions,
     names: Names<'a>,
     is_legacy: bool,
+    /// The routine whose body it belongs to.
+    routine: Option<&'a Routine>,
 }
 
 impl Definition<'_> {
@@ -150,7 +157,9 @@ impl Definition<'_> {
     }
 
     fn deparser<'d>(&'d self, names: Names<'d>) -> Deparser<'d> {
-        Deparser::new(&self.mentions, names, self.is_legacy)
+        let mut deparser = Deparser::new(&self.mentions, names, self.is_legacy);
+        deparser.routine = self.routine;
+        deparser
     }
 
     fn marked(&self, mut deparser: Deparser<'_>) -> String {
@@ -166,6 +175,8 @@ impl Definition<'_> {
                 deparser.keep_range_names();
                 deparser.table_expression(expr, Oid::BOOL)
             }
+            Tree::Return(expr) => deparser.returned(expr),
+            Tree::Change(text) => deparser.with_present_names(text),
         }
     }
 }
@@ -214,7 +225,9 @@ impl<'a> Binder<'a> {
         let search_path = std::mem::replace(&mut self.search_path, search_path);
         let statement = std::mem::take(&mut self.text);
         let mentions = self.definitions.mentions.take();
+        let variables = self.variables.take();
         let result = work(self);
+        self.variables = variables;
         self.definitions.mentions = mentions;
         self.text = statement;
         self.search_path = search_path;
@@ -299,6 +312,7 @@ impl<'a> Binder<'a> {
                 mentions,
                 names,
                 is_legacy: self.is_lenient(),
+                routine: None,
             },
             bound,
         ))

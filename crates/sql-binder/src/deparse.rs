@@ -16,6 +16,7 @@ mod names;
 mod precedence;
 mod predicates;
 mod query;
+mod routines;
 mod select;
 mod user_types;
 
@@ -49,6 +50,8 @@ pub(crate) struct Deparser<'a> {
     mentions: &'a Mentions,
     names: Names<'a>,
     is_legacy: bool,
+    /// The routine whose body is printed.
+    pub(crate) routine: Option<&'a meridian_sql_ir::catalog::Routine>,
     /// Whether the columns of relations get the names that they have in the catalog.
     pub(crate) renames_columns: bool,
     /// The old and new names of fields of rows.
@@ -75,6 +78,7 @@ impl<'a> Deparser<'a> {
             mentions,
             names,
             is_legacy,
+            routine: None,
             renames_columns: false,
             renamed_fields: &[],
             dependencies: BTreeSet::new(),

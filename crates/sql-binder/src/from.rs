@@ -201,7 +201,7 @@ impl Binder<'_> {
                 let what = format!("\"{}\" is a composite type", name.name);
                 Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
             }
-            Object::Schema(_) | Object::Enum(_) => Err(undefined_table(&name.name)),
+            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => Err(undefined_table(&name.name)),
         }
     }
 

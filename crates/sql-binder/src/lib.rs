@@ -9,6 +9,7 @@
 //! | `level`, `clause` | the state of each query level; what may stand in which clause |
 //! | `scope`, `resolve` | the names that FROM introduces, and their lookup |
 //! | `names`, `type_names` | relations and types in the catalog |
+//! | `routine_names`, `variables` | routines in the catalog; the variables of their bodies |
 //! | `access` | privileges |
 //! | `expr`, `operators`, `calls`, `subqueries`, `subscripts`, `windows` | expressions |
 //! | `coerce`, `collation` | casts and collations |
@@ -52,6 +53,7 @@ mod overloads;
 mod query;
 mod records;
 mod resolve;
+mod routine_names;
 mod rules;
 mod scope;
 mod select;
@@ -66,6 +68,7 @@ mod tests;
 mod triggers;
 mod type_names;
 mod values;
+mod variables;
 mod windows;
 mod with;
 
@@ -88,6 +91,8 @@ pub use locks::TableLocks;
 pub use names::{Found, undefined_table};
 pub use output::output_name;
 pub use query::has_modifying_cte;
+pub use routine_names::is_polymorphic;
+pub use variables::{Conflict, Inputs, Shape, Variables};
 
 /// Nested expressions and queries beyond this depth are refused, because each level needs stack.
 const MAX_DEPTH: usize = 150;
@@ -112,6 +117,10 @@ pub struct Binder<'a> {
     pub text: &'a str,
     /// The types of the parameters; UNKNOWN until one is used.
     pub params: Vec<Oid>,
+    /// In the body of a routine, what takes the place of parameters.
+    pub variables: Option<&'a dyn Variables>,
+    /// The slot and the type of the variable that each parameter of the plan stands for.
+    pub used_variables: Vec<(usize, Shape)>,
     /// The relations that the statement uses.
     pub uses: Vec<Oid>,
     /// Those of the trigger whose function runs the statement.
@@ -150,6 +159,8 @@ impl<'a> Binder<'a> {
             search_path: Cow::Borrowed(search_path),
             text,
             params,
+            variables: None,
+            used_variables: Vec::new(),
             uses: Vec::new(),
             transition_tables: None,
             level: level::Level::default(),

@@ -2,7 +2,7 @@
 //!
 //! Nodes are identified by their locations, because the binder copies parts of the tree.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{Discriminant, discriminant};
 use std::sync::{Arc, PoisonError};
 
@@ -35,9 +35,13 @@ pub(crate) struct Mentions {
     /// String literals by the address of their text. Holding the text keeps the address unique.
     untyped: HashMap<usize, Untyped>,
     literals: HashMap<u32, Expr>,
-    types: HashMap<u32, Type>,
     /// The object and the id of the attribute that a field selection names.
     attributes: HashMap<u32, (Oid, u32)>,
+    pub(crate) types: HashMap<u32, Type>,
+    /// The relations and routines that are named.
+    pub(crate) objects: BTreeMap<u32, Oid>,
+    /// The slot of each variable that is named, and how many parts its name has.
+    pub(crate) variables: HashMap<u32, (usize, usize)>,
     items: HashMap<(u32, bool), Item>,
     pub(crate) ranges: HashMap<usize, RangeInfo>,
     /// The columns that USING or NATURAL finds by their names.
@@ -443,6 +447,14 @@ impl Binder<'_> {
                 .attributes
                 .extend(attribute.map(|found| (name.location.0, found)));
         });
+    }
+
+    pub(crate) fn mention_object(&self, Location(location): Location, oid: Oid) {
+        self.note(|mentions| mentions.objects.extend([(location, oid)]));
+    }
+
+    pub(crate) fn mention_variable(&self, Location(location): Location, slot: usize, parts: usize) {
+        self.note(|mentions| mentions.variables.extend([(location, (slot, parts))]));
     }
 
     /// Records an item of FROM with the names that it introduces.

@@ -91,6 +91,7 @@ impl Binder<'_> {
             Ok(Some(found)) => {
                 if let Found::Object(object) = &found {
                     self.require_own_session(object)?;
+                    self.mention_object(*location, object.oid());
                 }
                 return Ok(found);
             }

@@ -12,8 +12,8 @@ use crate::Binder;
 
 /// A function that takes as many arguments as a call has.
 #[derive(Clone)]
-pub(crate) struct Candidate {
-    pub(crate) function: &'static Descriptor,
+pub(crate) struct Candidate<F = &'static Descriptor> {
+    pub(crate) function: F,
     /// The declared type for each argument of the call.
     pub(crate) args: Cow<'static, [Oid]>,
 }
@@ -36,7 +36,11 @@ pub(crate) struct Instance {
 
 impl Binder<'_> {
     /// The best candidate. Literals and parameters without a type are given as UNKNOWN.
-    pub(crate) fn choose(&self, mut candidates: Vec<Candidate>, given: &[Oid]) -> Result<Candidate, NoMatch> {
+    pub(crate) fn choose<F: Clone>(
+        &self,
+        mut candidates: Vec<Candidate<F>>,
+        given: &[Oid],
+    ) -> Result<Candidate<F>, NoMatch> {
         if let Some(exact) = candidates.iter().position(|candidate| *candidate.args == *given) {
             return Ok(candidates.swap_remove(exact));
         }
@@ -66,10 +70,10 @@ impl Binder<'_> {
 
     /// An unknown argument is a string if some candidate takes one, and otherwise of the category
     /// that all agree on. Within it, preferred types win.
-    fn narrow_by_category(&self, candidates: &mut Vec<Candidate>, given: &[Oid]) {
+    fn narrow_by_category<F: Clone>(&self, candidates: &mut Vec<Candidate<F>>, given: &[Oid]) {
         let mut narrowed = candidates.clone();
         for (index, _) in given.iter().enumerate().filter(|(_, ty)| **ty == Oid::UNKNOWN) {
-            let declared = |candidate: &Candidate| candidate.args.get(index).copied().unwrap_or_default();
+            let declared = |candidate: &Candidate<F>| candidate.args.get(index).copied().unwrap_or_default();
             let mut categories: Vec<_> = candidates
                 .iter()
                 .map(|found| self.category(declared(found)))
@@ -80,8 +84,8 @@ impl Binder<'_> {
                 several if several.contains(&Category::String) => Category::String,
                 _ => return,
             };
-            let fits = |found: &Candidate| self.category(declared(found)) == category;
-            let is_preferred = |found: &Candidate| fits(found) && self.is_preferred(declared(found));
+            let fits = |found: &Candidate<F>| self.category(declared(found)) == category;
+            let is_preferred = |found: &Candidate<F>| fits(found) && self.is_preferred(declared(found));
             match candidates.iter().any(is_preferred) {
                 true => narrowed.retain(is_preferred),
                 false => narrowed.retain(fits),
@@ -93,13 +97,13 @@ impl Binder<'_> {
     }
 
     /// If all known arguments have one type, the unknown ones are assumed to have it, too.
-    fn narrow_by_known_type(&self, candidates: &mut Vec<Candidate>, given: &[Oid]) {
+    fn narrow_by_known_type<F>(&self, candidates: &mut Vec<Candidate<F>>, given: &[Oid]) {
         let mut known = given.iter().filter(|ty| **ty != Oid::UNKNOWN);
         if let Some(first) = known.next()
             && known.all(|other| other == first)
         {
             let assumed = vec![*first; given.len()];
-            let fits = |candidate: &Candidate| self.instance(&candidate.args, &assumed).is_some();
+            let fits = |candidate: &Candidate<F>| self.instance(&candidate.args, &assumed).is_some();
             if candidates.iter().any(fits) {
                 candidates.retain(fits);
             }
@@ -184,9 +188,9 @@ impl Binder<'_> {
 }
 
 /// Keeps the candidates with the most arguments for which `counts(declared, given)` is true.
-fn keep_best(candidates: &mut Vec<Candidate>, given: &[Oid], counts: &dyn Fn(Oid, Oid) -> bool) {
+fn keep_best<F>(candidates: &mut Vec<Candidate<F>>, given: &[Oid], counts: &dyn Fn(Oid, Oid) -> bool) {
     if candidates.len() > 1 {
-        let score = |candidate: &Candidate| {
+        let score = |candidate: &Candidate<F>| {
             let pairs = candidate.args.iter().zip(given);
             pairs
                 .filter(|(declared, given)| counts(**declared, **given))

@@ -54,6 +54,9 @@ impl Binder<'_> {
     /// The names and values for which an item of a list stands, if it ends in `.*`.
     pub(crate) fn expanded(&mut self, item: &ast::Expr) -> SqlResult<Option<Vec<(String, Expr)>>> {
         let columns = match &item.kind {
+            ExprKind::Star(parts) if self.named_variable(parts, true, item.location)?.is_some() => {
+                self.all_fields(item, &[])?
+            }
             ExprKind::Star(parts) => {
                 let range = self
                     .resolve_range(parts)

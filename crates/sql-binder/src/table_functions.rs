@@ -63,6 +63,7 @@ fn unnested_arrays(function: &ast::TableFunction) -> Option<Vec<&ast::Expr>> {
 
 fn has_out_parameters(call: &Expr) -> bool {
     matches!(&call.kind, Kind::Call { function, args: _ } if function.columns.len() > 1)
+        || matches!(&call.kind, Kind::Routine { callee, args: _ } if callee.routine.returns_outputs())
 }
 
 impl Binder<'_> {

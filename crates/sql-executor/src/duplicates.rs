@@ -67,7 +67,7 @@ fn expression_name(stored: &str, expr: &Expr) -> String {
         Kind::Call { function, .. } => !function.is_operator,
         kind => matches!(
             kind,
-            Kind::VariadicCall { .. } | Kind::Coalesce(_) | Kind::Extreme(..)
+            Kind::VariadicCall { .. } | Kind::Routine { .. } | Kind::Coalesce(_) | Kind::Extreme(..)
         ),
     };
     let text = definition_text(stored);

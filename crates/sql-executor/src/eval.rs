@@ -154,6 +154,9 @@ impl<'a> Evaluator<'a> {
         {
             return waiting::call(index, self.run, self.env, &values).await;
         }
+        if let Kind::Routine { callee, .. } = &expr.kind {
+            return Box::pin(self.run.call_routine(callee, values, self.env)).await;
+        }
         expr.apply(values, self.env)
     }
 }

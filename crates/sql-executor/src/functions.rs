@@ -12,7 +12,14 @@ use meridian_sql_types::{Datum, SqlResult};
 
 use crate::batches::Batch;
 use crate::eval::is_plain;
+use crate::stream::Cursor;
 use crate::{Output, Rows, Run, produce};
+
+/// The results of one call.
+enum Running {
+    BuiltIn(std::iter::Fuse<Results>),
+    Routine(Cursor<'static>),
+}
 
 impl Run {
     pub(crate) fn function_scan<'a>(&'a self, scan: &'a FunctionScan, env: Arc<Env>) -> Rows<'a> {
@@ -57,7 +64,14 @@ impl Run {
     ) -> SqlResult<()> {
         let (mut running, mut held) = (Vec::new(), self.memory.hold());
         for call in &scan.calls {
-            running.push((call, self.results_of(call, input, env, &mut held).await?.fuse()));
+            let results = match &call.call.kind {
+                Kind::Routine { callee, args } if callee.routine.returns_set => {
+                    let args = self.eval_all(args, input, env).await?;
+                    Running::Routine(Cursor::new(Box::pin(self.routine_rows(callee, args, env)).await?))
+                }
+                _ => Running::BuiltIn(self.results_of(call, input, env, &mut held).await?.fuse()),
+            };
+            running.push((call, results));
         }
         let width = input.len() + scan.width();
         for ordinal in 1.. {
@@ -66,9 +80,13 @@ impl Run {
             let mut has_ended = true;
             for (call, results) in &mut running {
                 let end = row.len() + call.columns.len();
-                if let Some(values) = results.next() {
+                let values = match results {
+                    Running::BuiltIn(results) => results.next().transpose()?,
+                    Running::Routine(results) => results.next().await?,
+                };
+                if let Some(values) = values {
                     has_ended = false;
-                    append(&mut row, call, values?);
+                    append(&mut row, call, values);
                 }
                 row.resize(end, Datum::Null);
             }

@@ -18,6 +18,7 @@
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
 //! | `signals` | what LISTEN and NOTIFY will do at the commit |
+//! | `routines` | calls of the functions and procedures of users |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
 //! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
 //! | `large`, `limits` | values that are stored beside their rows; how much may be written |
@@ -65,6 +66,7 @@ mod prefetch;
 mod pushdown;
 mod referential_actions;
 mod referring;
+mod routines;
 mod rows;
 mod run;
 mod scan;
@@ -102,6 +104,7 @@ pub use locks::{
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
+pub use routines::Routines;
 pub use rows::{Entry, add_labels, entries, entry, rest_of_key, row_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};

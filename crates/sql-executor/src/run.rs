@@ -19,6 +19,7 @@ use crate::checks::PostponedChecks;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
 use crate::prefetch::Prefetched;
+use crate::routines::{Nesting, Routines, Targets};
 use crate::snapshot::Snapshot;
 use crate::spill::{Spill, TempSpace};
 use crate::triggers::{AfterEvents, TriggerScope};
@@ -53,6 +54,8 @@ pub struct SessionScope {
     pub temp_space: Option<Arc<TempSpace>>,
     /// Binds stored definitions.
     pub definitions: &'static dyn Definitions,
+    /// Runs the bodies of routines.
+    pub routines: Arc<dyn Routines>,
 }
 
 /// What the statements of a transaction share.
@@ -146,6 +149,7 @@ pub(crate) struct StatementScope {
     runs: AtomicU64,
     /// For the storage of each table that a nested run has written, the number of the newest one.
     nested_writers: Mutex<BTreeMap<u32, u64>>,
+    pub(crate) nested_reads: AtomicU64,
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
 
@@ -186,6 +190,8 @@ pub struct Run {
     /// What scans read instead of `txn`, once they must not see further writes.
     pub(crate) frozen: OnceLock<Arc<dyn Transaction>>,
     pub(crate) has_met_large: AtomicBool,
+    pub(crate) nesting: Nesting,
+    pub(crate) targets: Mutex<Targets>,
     pub(crate) ctes: Ctes,
     pub(crate) results: ResultCache,
     pub(crate) prefetched: Prefetched,
@@ -210,6 +216,7 @@ impl Run {
             write_locks: Mutex::default(),
             runs: AtomicU64::new(0),
             nested_writers: Mutex::default(),
+            nested_reads: AtomicU64::new(0),
             spill: OnceLock::new(),
         };
         Self::within(txn, session, transaction, Arc::new(statement), Arc::new(memory))
@@ -223,6 +230,7 @@ impl Run {
             attempt: self.attempt,
             locking: self.locking,
             committed: self.committed.clone(),
+            nesting: self.inner_nesting(),
             is_read_only: self.is_read_only,
             is_in_subtransaction: self.is_in_subtransaction,
             trigger: self.trigger.clone(),
@@ -264,6 +272,8 @@ impl Run {
             snapshot: Snapshot::default(),
             frozen: OnceLock::new(),
             has_met_large: AtomicBool::new(false),
+            nesting: Nesting::default(),
+            targets: Mutex::default(),
             ctes: Ctes::default(),
             results: ResultCache::default(),
             prefetched: Prefetched::default(),

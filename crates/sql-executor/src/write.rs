@@ -33,6 +33,7 @@ pub struct Writer<'r> {
     pub(crate) env: Arc<Env>,
     pub(crate) table: Arc<Table>,
     pub(crate) rules: Arc<TableRules>,
+    has_waiting_checks: bool,
     /// Those that fire for its rows.
     pub(crate) triggers: Option<Arc<Triggers>>,
     /// Checks of foreign keys at the end of the statement.
@@ -64,6 +65,7 @@ impl Unfinished {
             actions,
         } = self;
         Writer {
+            has_waiting_checks: false,
             run,
             env,
             table,
@@ -88,9 +90,11 @@ impl<'r> Writer<'r> {
     ) -> SqlResult<Self> {
         lock(&run.transaction.written_tables).insert(table.storage);
         run.note_writer(table.storage);
+        lock(&run.targets).add(table.oid);
         run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
         run.keep_definition(&table).await?;
         Ok(Self {
+            has_waiting_checks: rules.checks.iter().any(|(_, condition)| condition.can_wait()),
             run,
             env,
             table,
@@ -244,18 +248,38 @@ impl<'r> Writer<'r> {
             }
         }
         for (name, condition) in &self.rules.checks {
-            // A condition that is NULL does not refuse the row.
-            if condition.eval(row, &self.env)?.as_bool() == Some(false) {
-                let what = format!(
-                    "new row for relation \"{}\" violates check constraint \"{name}\"",
-                    self.table.name
-                );
-                return Err(self
-                    .failing(state::CHECK_VIOLATION, what, row)
-                    .names(self.names(Some(name))));
+            if !(self.has_waiting_checks && condition.can_wait()) {
+                self.require(name, &condition.eval(row, &self.env)?, row)?;
             }
         }
         Ok(())
+    }
+
+    /// Evaluates the checks that call routines, which [`Self::complete`] has left out.
+    async fn check_waiting(&self, row: &Row) -> SqlResult<()> {
+        for (name, condition) in self
+            .rules
+            .checks
+            .iter()
+            .filter(|(_, condition)| condition.can_wait())
+        {
+            self.require(name, &self.run.eval(condition, row, &self.env).await?, row)?;
+        }
+        Ok(())
+    }
+
+    /// Refuses a row for which a check is false. NULL is not.
+    fn require(&self, check: &str, result: &Datum, row: &Row) -> SqlResult<()> {
+        if result.as_bool() != Some(false) {
+            return Ok(());
+        }
+        let what = format!(
+            "new row for relation \"{}\" violates check constraint \"{check}\"",
+            self.table.name
+        );
+        Err(self
+            .failing(state::CHECK_VIOLATION, what, row)
+            .names(self.names(Some(check))))
     }
 
     pub(crate) fn names(&self, constraint: Option<&str>) -> ErrorNames {

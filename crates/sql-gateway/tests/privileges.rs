@@ -134,6 +134,52 @@ async fn passwords_are_those_of_the_cluster() {
 }
 
 #[tokio::test]
+async fn functions_run_as_their_callers_or_their_owners() {
+    let server = Server::open().await;
+    let admin = server.log_in("admin", "admin").await.unwrap();
+    let alice = server.log_in("alice", "alice").await.unwrap();
+    let bob = server.log_in("bob", "bob").await.unwrap();
+    assert_eq!(run(&admin, "GRANT CREATE ON SCHEMA public TO alice").await, "");
+    let create = "CREATE TABLE secret AS SELECT 42 AS n;
+        CREATE FUNCTION peek() RETURNS text RETURN (SELECT current_user || n FROM secret);
+        CREATE FUNCTION lend() RETURNS text SECURITY DEFINER RETURN peek();
+        CREATE VIEW lent AS SELECT lend(); GRANT SELECT ON lent TO bob";
+    assert_eq!(run(&alice, create).await, "");
+    assert_eq!(run(&bob, "SELECT lend(), current_user").await, "alice42|bob");
+    // The plan that was made for the owner does not serve the caller.
+    assert_eq!(
+        run(&bob, "SELECT peek()").await,
+        "42501 permission denied for table secret"
+    );
+    for statement in [
+        "DROP FUNCTION lend",
+        "ALTER FUNCTION lend SET search_path = pg_temp",
+        "ALTER FUNCTION lend OWNER TO bob",
+        "COMMENT ON FUNCTION lend IS ''",
+    ] {
+        assert_eq!(run(&bob, statement).await, "42501 must be owner of function lend");
+    }
+    assert_eq!(
+        run(&alice, "REVOKE ALL ON ALL FUNCTIONS IN SCHEMA public FROM PUBLIC").await,
+        ""
+    );
+    for statement in ["SELECT lend()", "TABLE lent"] {
+        assert_eq!(
+            run(&bob, statement).await,
+            "42501 permission denied for function lend"
+        );
+    }
+    let create = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
+        CREATE PROCEDURE later() BEGIN ATOMIC END; GRANT EXECUTE ON FUNCTION lend TO bob";
+    assert_eq!(run(&alice, create).await, "");
+    assert_eq!(run(&bob, "TABLE lent").await, "alice42");
+    assert_eq!(
+        run(&bob, "CALL later()").await,
+        "42501 permission denied for procedure later"
+    );
+}
+
+#[tokio::test]
 async fn owners_decide_what_others_may_do() {
     let server = Server::open().await;
     let admin = server.log_in("admin", "admin").await.unwrap();

@@ -43,7 +43,7 @@ pub enum Privilege {
     Temporary,
     /// Connect to a database.
     Connect,
-    /// Call a function. Everyone may call the built-in ones, and there are no others.
+    /// Call a function or procedure. Everyone may call the built-in ones.
     Execute,
 }
 

@@ -19,6 +19,7 @@ pub mod operator_classes;
 pub mod owned;
 mod protection;
 pub mod role_settings;
+pub mod routine;
 mod sequence;
 mod stored;
 mod table;
@@ -42,6 +43,7 @@ pub use jobs::{Job, JobState};
 pub use load::{Loaded, is_current, load, store, take_numbers, touch, touch_at, version_record};
 pub use merge::{Mentioned, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};
+pub use routine::Routine;
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
 pub use trigger::{Enabled, Event, Timing, Trigger, TriggerConstraint, TriggerFunction};
@@ -89,6 +91,8 @@ pub struct Catalog {
     relations: BTreeMap<(Oid, String), Oid>,
     types: BTreeMap<(Oid, String), Oid>,
     schemas: BTreeMap<String, Oid>,
+    /// The functions and procedures of all schemas.
+    routines: BTreeMap<String, BTreeSet<Oid>>,
     /// The element types of the arrays of enums and domains.
     elements: BTreeMap<Oid, Oid>,
     domains: BTreeSet<Oid>,
@@ -220,6 +224,9 @@ impl Catalog {
                     TypeDefinition::Range(_) => {}
                 }
             }
+            Object::Routine(routine) => {
+                self.routines.entry(routine.name.clone()).or_default().insert(oid);
+            }
             Object::Table(table) => {
                 // The index of a hidden key has no name that statements could use.
                 let hidden = table.columns.iter().any(|column| column.is_hidden);
@@ -243,6 +250,9 @@ impl Catalog {
         let removed = self.objects.remove(&oid)?;
         parts(&removed).for_each(|part| _ = self.parts.remove(&part));
         references(&removed).for_each(|reference| _ = self.referrers.remove(&reference));
+        if let Some(named) = self.routines.get_mut(removed.name()) {
+            named.remove(&oid);
+        }
         self.schemas.retain(|_, known| *known != oid);
         self.types
             .retain(|_, known| known.defining_object().unwrap_or(*known) != oid);

@@ -4,6 +4,7 @@
 //! replaces them by positions and physical plans. Only lowered expressions can be evaluated.
 
 mod arrays;
+mod callee;
 mod compare;
 mod equality;
 mod eval;
@@ -20,6 +21,7 @@ use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, Type};
 
 pub use arrays::check_dimensions;
+pub use callee::{Callee, DetachedCall, Fields, Fold};
 pub use eval::{Env, eval_all};
 pub use implication::implies;
 
@@ -71,6 +73,13 @@ pub enum Kind {
         /// The function.
         function: &'static Descriptor,
         /// The arguments.
+        args: Vec<Expr>,
+    },
+    /// A call of a user's function or procedure.
+    Routine {
+        /// The routine.
+        callee: Arc<Callee>,
+        /// One for each of its inputs.
         args: Vec<Expr>,
     },
     /// A call with VARIADIC.
@@ -207,6 +216,15 @@ impl Expr {
             dimensions: array.dimensions.clone(),
             values,
         }))
+    }
+
+    /// Whether it is the call of a set-returning function.
+    pub fn returns_set(&self) -> bool {
+        match &self.kind {
+            Kind::Call { function, .. } => function.returns_set(),
+            Kind::Routine { callee, .. } => callee.routine.returns_set,
+            _ => false,
+        }
     }
 
     /// The conjunction of these conditions; `None` if there are none.

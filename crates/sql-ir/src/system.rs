@@ -8,12 +8,12 @@ mod missing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_sql_types::{Context, Datum, Oid, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 pub use self::keys::{Key, Scope, Wanted};
 pub use self::missing::missing_relation;
 use crate::catalog::Catalog;
-use crate::expr::{Env, Row};
+use crate::expr::{DetachedCall, Env, Row};
 use crate::function::Registry;
 
 /// The schema of `sys.jobs`. It is not in the catalog, so that users may have one of that name.
@@ -114,6 +114,8 @@ pub struct Builtins {
     pub functions: Registry,
     /// Reads literals like `'public.t'::regclass`.
     pub read_identifier: ReadIdentifier,
+    /// Calls routines where nothing can wait. The engine sets it.
+    pub call_detached: DetachedCall,
     relations: BTreeMap<Oid, BTreeMap<&'static str, &'static Relation>>,
 }
 
@@ -130,6 +132,7 @@ impl Builtins {
         Self {
             functions,
             read_identifier,
+            call_detached: |_, _, _| Err(SqlError::internal("a routine was called without an engine")),
             relations,
         }
     }

@@ -79,6 +79,7 @@ impl<'a> Estimator<'a> {
     pub(crate) fn value(&self, expr: &Expr) -> Option<Datum> {
         let is_unknown = expr.any(&mut |node| match &node.kind {
             Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Subquery(_) | Kind::SubPlan(_) => true,
+            Kind::Routine { .. } => true,
             Kind::Param(number) => *number >= self.env.params.len(),
             Kind::Call { function, .. } if !matches!(function.implementation, Implementation::Pure(_)) => {
                 true

@@ -113,6 +113,11 @@ impl Folder<'_> {
             bytes += size_of::<Expr>() + value.map_or(0, size::heap);
         });
         result?;
+        // Its body may read tables, whatever it declares.
+        if let Kind::Routine { callee, .. } = &expr.kind {
+            let is_null = callee.routine.is_strict && has_null && !callee.routine.returns_set;
+            return Ok(is_null.then_some(Datum::Null));
+        }
         if let Kind::Call { function, .. } | Kind::VariadicCall { function, .. } = &expr.kind {
             if function.is_strict && has_null && !function.returns_set() {
                 return Ok(Some(Datum::Null));

@@ -17,6 +17,7 @@ mod options;
 mod primary;
 mod privileges;
 mod query;
+mod routines;
 mod settings;
 mod statement;
 mod triggers;

@@ -58,7 +58,7 @@ impl Source {
 }
 
 /// A call of `set_config()`, which the session applies when it has control again.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingRequest {
     /// The name of the setting, in lower case.
     pub name: String,
@@ -294,17 +294,20 @@ impl Context {
     pub fn set_config(&self, name: &str, value: Option<&str>, is_local: bool) -> SqlResult<String> {
         let key = name.to_ascii_lowercase();
         let value = self.check_setting(&key, value)?;
-        {
-            let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
-            // A call for each row of a large table must not accumulate.
-            requests.retain(|earlier| earlier.name != key || is_local && !earlier.is_local);
-            requests.push(SettingRequest {
-                name: key,
-                value,
-                is_local,
-            });
-        }
+        self.request(SettingRequest {
+            name: key,
+            value,
+            is_local,
+        });
         self.current_setting(name)
+    }
+
+    /// Asks the session for a change that has been checked.
+    pub fn request(&self, request: SettingRequest) {
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        // A call for each row of a large table must not accumulate.
+        requests.retain(|earlier| earlier.name != request.name || request.is_local && !earlier.is_local);
+        requests.push(request);
     }
 }
 

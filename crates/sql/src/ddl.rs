@@ -23,6 +23,7 @@ mod owned;
 mod ownership;
 mod placement;
 mod relocate;
+mod routine;
 mod schema;
 mod sequence;
 mod table;
@@ -172,6 +173,7 @@ impl<'a> Ddl<'a> {
             ast::Ddl::CreateEnum(create) => self.create_enum(create).await,
             ast::Ddl::CreateSchema(create) => self.create_schema(create).await,
             ast::Ddl::CreateExtension(create) => self.create_extension(create).await,
+            ast::Ddl::Routine(statement) => Box::pin(self.routine(statement)).await,
             ast::Ddl::AlterTable(alter) => self.alter_table(alter).await,
             ast::Ddl::AlterObject(alter) => self.alter_object(alter).await,
             ast::Ddl::AlterSequence(alter) => self.alter_sequence(alter).await,
@@ -270,6 +272,7 @@ impl<'a> Ddl<'a> {
         let missing = [
             state::UNDEFINED_TABLE,
             state::UNDEFINED_OBJECT,
+            state::UNDEFINED_FUNCTION,
             state::INVALID_SCHEMA_NAME,
         ];
         if !if_exists || !missing.contains(&error.code) {

@@ -5,6 +5,7 @@
 //! | `client` | [`Session`](crate::session::Session): what a client has open |
 //! | `describe`, `statement`, `portal` | describes statements, runs them, returns their rows |
 //! | `frame` | the environment of a running statement; nested statements |
+//! | `routines` | the functions and procedures of users |
 //! | `plans` | binder, optimizer and plan cache |
 //! | `statistics` | samples tables for the optimizer |
 //! | `point_query` | queries for single rows, without a transaction |
@@ -64,6 +65,7 @@ mod presence;
 mod removals;
 mod replay;
 mod retained;
+pub(crate) mod routines;
 mod schema_change;
 mod set;
 mod snapshots;

@@ -32,6 +32,7 @@ mod operators;
 mod procedures;
 mod progress;
 mod roles;
+pub(crate) mod routines;
 mod sequences;
 mod server;
 mod session;
@@ -126,7 +127,9 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
 pub fn builtins() -> &'static Builtins {
     static BUILTINS: LazyLock<Builtins> = LazyLock::new(|| {
         let functions = functions().chain(meridian_sql_executor::waiting_functions());
-        Builtins::new(Registry::new(functions.collect()), &RELATIONS, identifiers::read)
+        let mut builtins = Builtins::new(Registry::new(functions.collect()), &RELATIONS, identifiers::read);
+        builtins.call_detached = crate::engine::routines::call_detached;
+        builtins
     });
     &BUILTINS
 }

@@ -157,7 +157,11 @@ impl Binder<'_> {
         })
     }
 
-    fn candidates(&self, overloads: &[&'static Descriptor], args: &Arguments<'_>) -> Vec<Candidate> {
+    pub(super) fn candidates(
+        &self,
+        overloads: &[&'static Descriptor],
+        args: &Arguments<'_>,
+    ) -> Vec<Candidate> {
         let mut candidates: Vec<Candidate> = Vec::new();
         for &function in overloads {
             let Some(parameters) = args.parameters(function, self.is_lenient()) else {
@@ -254,7 +258,7 @@ impl Binder<'_> {
 
 /// The functions of extensions are always there, in whichever schema a dump expects them. So are
 /// the helpers of `information_schema`.
-fn is_relocatable(name: &str) -> bool {
+pub(crate) fn is_relocatable(name: &str) -> bool {
     name == "gen_random_uuid"
         || name.starts_with("_pg_")
         || extensions::FUNCTIONS.iter().any(|function| function.name == name)

@@ -101,7 +101,11 @@ impl<'a> Deparser<'a> {
         match &**self.names.catalog.object(oid)? {
             Object::Table(table) => Some(&table.columns),
             Object::View(view) => Some(&view.columns),
-            Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) | Object::Type(_) => None,
+            Object::Schema(_)
+            | Object::Routine(_)
+            | Object::Sequence(_)
+            | Object::Enum(_)
+            | Object::Type(_) => None,
         }
     }
 

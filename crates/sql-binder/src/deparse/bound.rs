@@ -87,6 +87,7 @@ impl Printer<'_> {
                 [operand] if function.is_operator => STYLE.prefix(function.name, self.expr(operand)?),
                 _ => STYLE.call(&names.quoted(function.name), self.all(args)?),
             },
+            Kind::Routine { callee, args } => STYLE.call(&names.routine(&callee.routine), self.all(args)?),
             Kind::Let { value, body } => {
                 let value = Some(self.expr(value)?)
                     .filter(|value| value.text.len() <= super::predicates::MAX_REPEATED);

@@ -25,6 +25,9 @@ impl<'a> Deparser<'a> {
             over,
             sql_syntax,
         } = call;
+        if let Some(text) = self.routine_call(expr, call) {
+            return Fragment::atom(text);
+        }
         let values: Vec<&ast::Expr> = arguments.iter().map(|argument| &argument.value).collect();
         if *sql_syntax && let Some(text) = self.keyword_call(&name.name, &values) {
             return Fragment::atom(text);
@@ -117,6 +120,11 @@ impl<'a> Deparser<'a> {
 
     fn function_name(&mut self, written: &ast::QualifiedName) -> String {
         let names = self.names;
+        let named = self.mentions.objects.get(&written.location.0);
+        if let Some(aggregate) = named.and_then(|oid| names.catalog.routine(*oid)) {
+            self.depend_on(aggregate.oid, 0);
+            return names.routine(aggregate);
+        }
         let mut name = self.quoted(&written.name);
         if self.is_stored()
             && keywords::lookup(&written.name).is_some_and(|word| word.category == Category::TypeFunctionName)

@@ -18,6 +18,9 @@ pub(super) struct Output {
 
 impl Deparser<'_> {
     pub(super) fn reference(&mut self, expr: &ast::Expr, parts: &[String]) -> Fragment {
+        if let Some(variable) = self.variable(expr, parts) {
+            return variable;
+        }
         let text = match self.mentions.reference(expr) {
             Some(Reference::Column(column)) if self.mentions.column(column).is_some() => {
                 return self.column(column);

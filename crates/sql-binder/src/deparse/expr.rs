@@ -141,8 +141,9 @@ impl Deparser<'_> {
                 let precision = precision.map_or_else(String::new, |digits| format!("({digits})"));
                 Fragment::atom(function.name().to_uppercase() + &precision)
             }
+            ExprKind::Parameter(number) => self.input((*number as usize).saturating_sub(1)),
             // No definition that binds has one of these.
-            ExprKind::Parameter(_) | ExprKind::Default | ExprKind::Unsupported { feature: _, text: _ } => {
+            ExprKind::Default | ExprKind::Unsupported { feature: _, text: _ } => {
                 Fragment::atom(expr.to_string())
             }
         }

@@ -97,7 +97,9 @@ impl Deparser<'_> {
                 .iter()
                 .for_each(|value| self.depend_on_value(value, ty)),
             (Datum::Oid(oid), Oid::REGTYPE) => self.depend_on_type(*oid),
-            (Datum::Oid(oid), Oid::REGCLASS | Oid::REGNAMESPACE) => self.depend_on(*oid, 0),
+            (Datum::Oid(oid), Oid::REGCLASS | Oid::REGNAMESPACE | Oid::REGPROC | Oid::REGPROCEDURE) => {
+                self.depend_on(*oid, 0)
+            }
             _ => {}
         }
     }

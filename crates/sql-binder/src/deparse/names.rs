@@ -171,6 +171,12 @@ impl<'a> Names<'a> {
         match ty {
             Oid::REGCLASS if self.style == Style::Stored => Some(object.0.to_string()),
             Oid::REGCLASS => self.relation(object, &[]),
+            Oid::REGPROC => Some(self.routine(self.catalog.routine(object)?)),
+            Oid::REGPROCEDURE => {
+                let routine = self.catalog.routine(object)?;
+                let types: Vec<String> = routine.inputs().map(|input| self.type_name(input.ty)).collect();
+                Some(format!("{}({})", self.routine(routine), types.join(",")))
+            }
             Oid::REGTYPE => self
                 .catalog
                 .type_descriptor(object)

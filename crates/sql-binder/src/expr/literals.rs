@@ -86,6 +86,9 @@ impl Binder<'_> {
     }
 
     pub(super) fn parameter(&mut self, number: u32) -> SqlResult<Expr> {
+        if let Some(variables) = self.variables {
+            return self.numbered_variable(variables, number);
+        }
         // The protocol counts parameters in 16 bits.
         let index = u16::try_from(number)
             .ok()

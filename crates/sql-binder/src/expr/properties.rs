@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Column, Table};
-use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
+use meridian_sql_ir::catalog::{Catalog, Column, Table};
+use meridian_sql_ir::expr::{ColumnId, Expr, Fields, Kind};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Oid, Type};
@@ -124,6 +124,10 @@ impl Binder<'_> {
                     .and_then(|fields| Some(fields.get(*index)?.properties.clone()))
                     .unwrap_or_default()
             }
+            Kind::Param(index) => with_fields(self.catalog, self.variable_fields(*index)),
+            Kind::Routine { callee, args: _ } if callee.routine.result == Oid::RECORD => {
+                with_fields(self.catalog, callee.columns.as_ref())
+            }
             Kind::Call { function, args } if function.columns.len() > 1 => {
                 let field = |(name, ty): (Option<String>, Type)| Field {
                     name: name.unwrap_or_default(),
@@ -175,6 +179,18 @@ impl Binder<'_> {
         }
         result.fields.take_if(|_| !fields_agree);
         result
+    }
+}
+
+fn with_fields(catalog: &Catalog, fields: Option<&Fields>) -> Properties {
+    let field = |(name, ty): &(String, Type)| Field {
+        name: name.clone(),
+        ty: catalog.base_type(*ty),
+        properties: Properties::default(),
+    };
+    Properties {
+        fields: fields.map(|fields| fields.iter().map(field).collect()),
+        ..Properties::default()
     }
 }
 

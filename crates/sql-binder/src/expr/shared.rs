@@ -49,7 +49,9 @@ impl Binder<'_> {
     /// Another use of an operand. An earlier one may have decided the type of a parameter.
     pub(crate) fn reuse(&self, operand: &Expr) -> Expr {
         match operand.kind {
-            Kind::Param(index) => Expr::new(Kind::Param(index), self.parameter_type(index)),
+            Kind::Param(index) if self.used_variables.is_empty() => {
+                Expr::new(Kind::Param(index), self.parameter_type(index))
+            }
             _ => operand.clone(),
         }
     }

@@ -119,11 +119,15 @@ impl Binder<'_> {
     /// Adds a call that returns records, whose fields must have the defined types.
     pub(super) fn add_records(
         &mut self,
-        call: Expr,
+        mut call: Expr,
         definitions: &[ast::TypedColumn],
         all: &mut Functions,
     ) -> SqlResult<()> {
         let types = self.defined_types(definitions)?;
+        if let Kind::Routine { callee, args: _ } = &mut call.kind {
+            let names = definitions.iter().map(|column| column.name.value.clone());
+            std::sync::Arc::make_mut(callee).columns = Some(names.zip(types.iter().copied()).collect());
+        }
         let mut args = vec![self.add_call(call, all)?];
         args.extend(
             types

@@ -58,6 +58,11 @@ impl Writer<'_> {
         assigned: &[usize],
         may_wait: bool,
     ) -> SqlResult<()> {
+        if self.has_waiting_checks {
+            for (_, new) in changes {
+                Box::pin(self.check_waiting(new)).await?;
+            }
+        }
         let widened = self
             .before_rows()
             .map(|_| self.changed_columns(changes, assigned));

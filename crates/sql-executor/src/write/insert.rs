@@ -58,6 +58,9 @@ impl Writer<'_> {
         for row in &mut rows {
             // A duplicate among the earlier rows is reported first.
             invalid = self.complete(row);
+            if self.has_waiting_checks && invalid.is_ok() {
+                invalid = Box::pin(self.check_waiting(row)).await;
+            }
             if invalid.is_err() {
                 break;
             }

@@ -27,6 +27,7 @@ mod orphans;
 mod progress;
 mod reference;
 mod round_trips;
+mod routines;
 mod row_locks;
 mod sequences;
 mod server;

@@ -57,6 +57,8 @@ enum Claim<'a> {
     Extension(&'a str),
     /// Of a relation or type in a schema. Tables and views are both.
     Name(Oid, &'a str),
+    /// With the types of the inputs.
+    Routine(Oid, &'a str, Vec<Oid>),
     Number(u32),
 }
 
@@ -70,6 +72,14 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
                 .iter()
                 .map(|found| Claim::Extension(&found.name)),
         );
+        return all;
+    }
+    if let Object::Routine(routine) = object {
+        all.push(Claim::Routine(
+            routine.schema,
+            &routine.name,
+            routine.input_types(),
+        ));
         return all;
     }
     all.push(Claim::Name(object.schema(), object.name()));

@@ -1,10 +1,12 @@
 //! What the descriptors of all kinds of objects have in common, and those of schemas and enums.
 
+use std::sync::Arc;
+
 use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Column, FIRST_AHEAD, Sequence, Table, TypeDefinition, UserType, View};
+use super::{Column, FIRST_AHEAD, Routine, Sequence, Table, TypeDefinition, UserType, View};
 use crate::acl::{Acl, DefaultGrant, Protected};
 
 /// An object of the catalog.
@@ -13,6 +15,8 @@ use crate::acl::{Acl, DefaultGrant, Protected};
 pub enum Object {
     /// A schema.
     Schema(Schema),
+    /// A function or a procedure.
+    Routine(#[serde(with = "super::routine::shared")] Arc<Routine>),
     /// A table with its indexes and constraints.
     Table(Table),
     /// A view.
@@ -124,6 +128,7 @@ impl Object {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Schema(_) => "schema",
+            Self::Routine(found) => found.kind(),
             Self::Table(_) => "table",
             Self::View(_) => "view",
             Self::Sequence(_) => "sequence",
@@ -135,6 +140,7 @@ impl Object {
     pub fn set_name(&mut self, name: String) {
         match self {
             Self::Schema(found) => found.name = name,
+            Self::Routine(found) => Arc::make_mut(found).name = name,
             Self::Table(found) => found.name = name,
             Self::View(found) => found.name = name,
             Self::Sequence(found) => found.name = name,
@@ -147,6 +153,7 @@ impl Object {
     pub fn owner(&self) -> &str {
         match self {
             Self::Schema(found) => &found.owner,
+            Self::Routine(found) => &found.owner,
             Self::Table(found) => &found.owner,
             Self::View(found) => &found.owner,
             Self::Sequence(found) => &found.owner,
@@ -163,6 +170,7 @@ impl Object {
         }
         match self {
             Self::Schema(found) => found.owner = owner,
+            Self::Routine(found) => Arc::make_mut(found).owner = owner,
             Self::Table(found) => found.owner = owner,
             Self::View(found) => found.owner = owner,
             Self::Sequence(found) => found.owner = owner,
@@ -175,6 +183,7 @@ impl Object {
     pub fn acl(&self) -> Option<&Acl> {
         match self {
             Self::Schema(found) => Some(&found.acl),
+            Self::Routine(found) => Some(&found.acl),
             Self::Table(found) => Some(&found.acl),
             Self::View(found) => Some(&found.acl),
             Self::Sequence(found) => Some(&found.acl),
@@ -187,6 +196,7 @@ impl Object {
     pub fn acl_mut(&mut self) -> Option<&mut Acl> {
         match self {
             Self::Schema(found) => Some(&mut found.acl),
+            Self::Routine(found) => Some(&mut Arc::make_mut(found).acl),
             Self::Table(found) => Some(&mut found.acl),
             Self::View(found) => Some(&mut found.acl),
             Self::Sequence(found) => Some(&mut found.acl),
@@ -199,6 +209,7 @@ impl Object {
     pub fn set_comment(&mut self, comment: Option<String>) {
         match self {
             Self::Schema(found) => found.comment = comment,
+            Self::Routine(found) => Arc::make_mut(found).comment = comment,
             Self::Table(found) => found.comment = comment,
             Self::View(found) => found.comment = comment,
             Self::Sequence(found) => found.comment = comment,
@@ -211,6 +222,7 @@ impl Object {
     pub fn oid(&self) -> Oid {
         match self {
             Self::Schema(found) => found.oid,
+            Self::Routine(found) => found.oid,
             Self::Table(found) => found.oid,
             Self::View(found) => found.oid,
             Self::Sequence(found) => found.oid,
@@ -230,7 +242,7 @@ impl Object {
                 all.extend(table.indexes.iter().map(|index| index.oid.0));
                 all.extend(table.constraints().map(|(_, oid)| oid.0));
             }
-            Self::View(_) => {}
+            Self::View(_) | Self::Routine(_) => {}
             Self::Sequence(sequence) => all.extend(Some(sequence.generation).filter(|number| *number > 0)),
             Self::Enum(found) => all.push(found.array.0),
             Self::Type(found) => {
@@ -245,6 +257,7 @@ impl Object {
     pub fn name(&self) -> &str {
         match self {
             Self::Schema(found) => &found.name,
+            Self::Routine(found) => &found.name,
             Self::Table(found) => &found.name,
             Self::View(found) => &found.name,
             Self::Sequence(found) => &found.name,
@@ -257,6 +270,7 @@ impl Object {
     pub fn schema(&self) -> Oid {
         match self {
             Self::Schema(found) => found.oid,
+            Self::Routine(found) => found.schema,
             Self::Table(found) => found.schema,
             Self::View(found) => found.schema,
             Self::Sequence(found) => found.schema,
@@ -269,6 +283,7 @@ impl Object {
     pub fn comment(&self) -> Option<&str> {
         match self {
             Self::Schema(found) => found.comment.as_deref(),
+            Self::Routine(found) => found.comment.as_deref(),
             Self::Table(found) => found.comment.as_deref(),
             Self::View(found) => found.comment.as_deref(),
             Self::Sequence(found) => found.comment.as_deref(),
@@ -282,7 +297,7 @@ impl Object {
         let all = match self {
             Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns.as_slice(),
             Self::Type(found) => found.attributes(),
-            Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => &[],
+            Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => &[],
         };
         all.iter().filter(|column| !column.is_hidden)
     }
@@ -299,7 +314,7 @@ impl Object {
                 }
                 TypeDefinition::Domain(_) | TypeDefinition::Range(_) => None,
             },
-            Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => None,
+            Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => None,
         }
     }
 

@@ -18,6 +18,7 @@ impl Class {
             Object::Sequence(_) => Self::Sequence,
             Object::Enum(_) | Object::Type(_) => Self::Type,
             Object::Schema(_) => Self::Schema,
+            Object::Routine(_) => Self::Function,
         }
     }
 }

@@ -30,6 +30,7 @@ fn same_kind(this: &Expr, other: &Expr) -> bool {
         | (Kind::VariadicCall { function: f, args: a }, Kind::VariadicCall { function: g, args: b }) => {
             f == g && a == b
         }
+        (Kind::Routine { callee: f, args: a }, Kind::Routine { callee: g, args: b }) => f == g && a == b,
         (Kind::Let { value: a, body: x }, Kind::Let { value: b, body: y })
         | (Kind::Each { array: a, body: x }, Kind::Each { array: b, body: y })
         | (Kind::IsDistinct(a, x), Kind::IsDistinct(b, y)) => a == b && x == y,

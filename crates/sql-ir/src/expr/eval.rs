@@ -90,6 +90,8 @@ impl Expr {
         Ok(match (&self.kind, values.as_slice()) {
             (Kind::Call { function, .. }, args) => call(function, args, self.ty.oid, env)?,
             (Kind::VariadicCall { function, .. }, _) => call_variadic(function, values, self.ty.oid, env)?,
+            (Kind::Routine { callee, .. }, args) if callee.is_skipped(args) => Datum::Null,
+            (Kind::Routine { callee, .. }, _) => (callee.detached)(env, callee, values)?,
             (Kind::IsDistinct(..), [a, b]) => Datum::Bool(match (a.is_null(), b.is_null()) {
                 (false, false) => order::compare(a, b).is_ne(),
                 (a, b) => a != b,
@@ -274,6 +276,7 @@ impl Evaluator<'_> {
             | Kind::Is(input, _)
             | Kind::Field(input, _) => expr.apply_unary(self.value(input)?, env),
             Kind::VariadicCall { args, .. }
+            | Kind::Routine { args, .. }
             | Kind::Extreme(args, _)
             | Kind::Array(args)
             | Kind::Row(args)

@@ -22,6 +22,7 @@ macro_rules! each_child {
             Kind::SubPlan(subplan) => subplan.$operands().$iter().for_each($visit),
             Kind::Call { args, .. }
             | Kind::VariadicCall { args, .. }
+            | Kind::Routine { args, .. }
             | Kind::And(args)
             | Kind::Or(args)
             | Kind::Coalesce(args)
@@ -141,6 +142,7 @@ impl Expr {
             Kind::Call { function, .. }
             | Kind::VariadicCall { function, .. }
             | Kind::Quantified { function, .. } => function.volatility,
+            Kind::Routine { callee, .. } => callee.routine.volatility,
             Kind::Cast { input, .. } if !cast::is_immutable(input.ty.oid, self.ty.oid) => Volatility::Stable,
             Kind::ToEnum(_) | Kind::Subquery(_) | Kind::SubPlan(_) => Volatility::Stable,
             _ => Volatility::Immutable,
@@ -150,7 +152,7 @@ impl Expr {
     /// Whether it contains a subquery or a waiting function, which only the executor can evaluate.
     pub fn can_wait(&self) -> bool {
         self.any(&mut |node| match &node.kind {
-            Kind::Subquery(_) | Kind::SubPlan(_) => true,
+            Kind::Subquery(_) | Kind::SubPlan(_) | Kind::Routine { .. } => true,
             Kind::Call { function, .. } => matches!(function.implementation, Implementation::Waiting(_)),
             _ => false,
         })

@@ -19,8 +19,8 @@ const IN_INFORMATION_SCHEMA: &str = "\
     administrable_role_authorizations attributes character_sets check_constraint_routine_usage \
     collation_character_set_applicability column_options data_type_privileges domain_udt_usage \
     foreign_data_wrapper_options foreign_data_wrappers foreign_server_options foreign_servers \
-    foreign_table_options role_routine_grants role_udt_grants role_usage_grants \
-    routine_column_usage routine_privileges routine_routine_usage routine_sequence_usage \
+    foreign_table_options role_udt_grants role_usage_grants \
+    routine_column_usage routine_routine_usage routine_sequence_usage \
     routine_table_usage sql_features sql_implementation_info sql_parts sql_sizing transforms \
     udt_privileges user_mapping_options user_mappings view_routine_usage";
 

@@ -167,6 +167,7 @@ impl Estimator<'_> {
                 ("generate_series", [from, to]) => Some(integer(to)? - integer(from)? + 1.0),
                 _ => None,
             },
+            Kind::Routine { callee, .. } if callee.routine.returns_set => Some(callee.routine.rows.into()),
             _ => Some(1.0),
         };
         calls

@@ -259,7 +259,13 @@ pub enum GrantTarget {
         kind: ObjectKind,
         names: Vec<QualifiedName>,
     },
-    /// `ALL {TABLES | SEQUENCES | FUNCTIONS} IN SCHEMA`
+    Routines {
+        kind: RoutineKind,
+        signatures: Vec<Signature>,
+    },
+    /// `ALL {FUNCTIONS | PROCEDURES | ROUTINES} IN SCHEMA`
+    AllRoutines { kind: RoutineKind, schemas: Vec<Ident> },
+    /// `ALL {TABLES | SEQUENCES} IN SCHEMA`
     AllInSchemas { class: ObjectClass, schemas: Vec<Ident> },
 }
 
@@ -267,7 +273,7 @@ pub enum GrantTarget {
 pub enum ObjectClass {
     Tables,
     Sequences,
-    /// Also `PROCEDURES` and `ROUTINES`.
+    /// Also `ROUTINES`.
     Functions,
     Types,
     Schemas,

@@ -76,6 +76,7 @@ pub enum Ddl {
     CreateEnum(CreateEnum),
     CreateSchema(CreateSchema),
     CreateExtension(CreateExtension),
+    Routine(RoutineStatement),
     AlterTable(AlterTable),
     AlterObject(AlterObject),
     AlterSequence(AlterSequence),
@@ -110,7 +111,7 @@ pub enum Ddl {
 /// running it does.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Unsupported {
-    /// The command tag, which names the feature: `LOAD`, `CREATE FUNCTION`. Statements
+    /// The command tag, which names the feature: `LOAD`, `CREATE RULE`. Statements
     /// about roles, users and groups have `CREATE`, `ALTER`, `DROP`, `GRANT` or `REVOKE ROLE`.
     pub tag: String,
     /// The object that it is about.

@@ -19,9 +19,7 @@ impl Unsupported {
             return Err(SqlError::unsupported(&self.tag));
         };
         let (code, name) = match *kind {
-            "function" | "procedure" | "routine" | "aggregate" | "operator" => {
-                (state::UNDEFINED_FUNCTION, name.clone())
-            }
+            "operator" => (state::UNDEFINED_FUNCTION, name.clone()),
             "cast" => (state::UNDEFINED_OBJECT, name.clone()),
             "materialized view" | "foreign table" => (state::UNDEFINED_TABLE, format!("\"{name}\"")),
             _ => (state::UNDEFINED_OBJECT, format!("\"{name}\"")),

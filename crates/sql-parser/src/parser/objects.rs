@@ -185,6 +185,9 @@ impl Parser<'_> {
         if matches!(self.peek(0), "role" | "user") && matches!(self.peek(2), "in" | "set" | "reset") {
             return self.alter_role().map(ddl);
         }
+        if let Some(kind) = self.routine_kind() {
+            return self.alter_routine(kind);
+        }
         let Some(kind) = self.object_kind() else {
             return self.alter_unsupported();
         };
@@ -297,6 +300,9 @@ impl Parser<'_> {
                 cascade: self.cascade(),
             }));
         }
+        if let Some(kind) = self.routine_kind() {
+            return self.drop_routines(kind);
+        }
         let Some(kind) = self.object_kind() else {
             return self.drop_unsupported();
         };
@@ -326,6 +332,9 @@ impl Parser<'_> {
 
     pub(super) fn comment(&mut self) -> SqlResult<Statement> {
         self.expect("comment on")?;
+        if let Some(kind) = self.routine_kind() {
+            return self.comment_on_routine(kind);
+        }
         let target = if self.eat("column") {
             let (relation, name) = self.column_of_relation("column name must be qualified")?;
             CommentTarget::Column { relation, name }

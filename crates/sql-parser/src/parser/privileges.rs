@@ -9,9 +9,6 @@ use crate::ast::*;
 
 /// The kinds of objects for which Meridian has no privileges.
 const UNSUPPORTED: &[&str] = &[
-    "function",
-    "procedure",
-    "routine",
     "language",
     "large object",
     "parameter",
@@ -56,13 +53,12 @@ impl Parser<'_> {
 
     fn grant_target(&mut self, has_kind: bool) -> SqlResult<GrantTarget> {
         use ObjectKind::*;
+        if has_kind && let Some(target) = self.routines_target()? {
+            return Ok(target);
+        }
         if self.eat("all") {
             self.require(!self.at("types") && !self.at("schemas"))?;
-            let class = if self.eat("procedures") {
-                ObjectClass::Functions
-            } else {
-                self.object_class()?
-            };
+            let class = self.object_class()?;
             self.expect("in schema")?;
             return Ok(GrantTarget::AllInSchemas {
                 class,

@@ -96,6 +96,8 @@ impl Parser<'_> {
             "materialized" if persistence == Persistence::Unlogged => self.create_unsupported(),
             _ if persistence != Persistence::Permanent => Err(self.unexpected()),
             "trigger" | "constraint" => self.create_trigger(or_replace).map(ddl),
+            "function" | "procedure" => self.create_routine(or_replace),
+            "aggregate" => self.create_aggregate(or_replace),
             _ if or_replace => self.create_unsupported(),
             "index" | "unique" => self.create_index().map(ddl),
             "type" => self.create_type(),

@@ -13,8 +13,6 @@ use crate::lexer::Kind;
 enum Naming {
     Plain,
     Qualified,
-    /// `name [(arguments)]`
-    Routine,
     /// `name ON table`
     OnTable,
     /// `name USING method`
@@ -30,14 +28,12 @@ enum Naming {
 /// Longer phrases come before their beginnings.
 const KINDS: &[(&str, Naming)] = &[
     ("access method", Naming::Plain),
-    ("aggregate", Naming::Routine),
     ("cast", Naming::Cast),
     ("collation", Naming::Qualified),
     ("conversion", Naming::Qualified),
     ("event trigger", Naming::Plain),
     ("foreign data wrapper", Naming::Plain),
     ("foreign table", Naming::Qualified),
-    ("function", Naming::Routine),
     ("language", Naming::Plain),
     ("large object", Naming::Unread),
     ("materialized view", Naming::Qualified),
@@ -45,10 +41,8 @@ const KINDS: &[(&str, Naming)] = &[
     ("operator family", Naming::WithMethod),
     ("operator", Naming::Operator),
     ("policy", Naming::OnTable),
-    ("procedure", Naming::Routine),
     ("publication", Naming::Plain),
     ("role", Naming::Unread),
-    ("routine", Naming::Routine),
     ("rule", Naming::OnTable),
     ("server", Naming::Plain),
     ("statistics", Naming::Qualified),
@@ -147,11 +141,10 @@ impl Parser<'_> {
         self.eat_phrase("if not exists");
         let name = match naming {
             Naming::Unread | Naming::Operator | Naming::Cast => return self.unread(&tag),
-            Naming::Routine => self.signature(true)?,
             Naming::Plain | Naming::OnTable => self.name()?.value,
             Naming::Qualified | Naming::WithMethod => self.qualified_name()?.dotted(),
         };
-        let may_end = matches!(naming, Naming::Plain | Naming::Routine);
+        let may_end = naming == Naming::Plain;
         self.when(!may_end || !self.at(";"), Self::skip_statement)?;
         Ok(about(&tag, kind, name))
     }
@@ -205,7 +198,6 @@ impl Parser<'_> {
         let name = match naming {
             Naming::Plain | Naming::OnTable | Naming::Unread => self.name()?.value,
             Naming::Qualified | Naming::WithMethod => self.qualified_name()?.dotted(),
-            Naming::Routine => self.signature(kind == "aggregate")?,
             Naming::Operator => {
                 self.operator_name()?;
                 self.type_pair(",")?;
@@ -246,15 +238,6 @@ impl Parser<'_> {
             }
         }
         self.expect(")")
-    }
-
-    /// The name of a routine with its arguments.
-    fn signature(&mut self, needs_arguments: bool) -> SqlResult<String> {
-        let start = self.index;
-        let first = self.word(self.at_non_reserved())?;
-        self.qualified_from(first)?;
-        self.when(needs_arguments || self.at("("), Self::skip_parentheses)?;
-        Ok(self.normalized_since(start))
     }
 
     /// The tokens from an index up to here, with the usual spaces.

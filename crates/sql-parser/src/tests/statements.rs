@@ -92,18 +92,17 @@ fn outcomes(text: &str) -> Vec<String> {
 
 #[test]
 fn statements_of_missing_features_name_their_objects() {
-    let text = "create or replace function public.f(a int, b numeric(1,2)) returns int language sql
+    let text = "create or replace function public.f(a int, b numeric(1,2)) returns int language sql window
                 begin atomic select 1; select case when true then 2 end; end;
             create type address (input = i, output = o);
-            drop rule if exists x on t; drop function if exists f(int[], text) cascade;
+            drop rule if exists x on t;
             create rule r as on delete to t do (select 1; select 2);
             comment on collation \"E mail\" is 'x'; refresh materialized view concurrently s.v;
             create type mood as enum ('sad')";
     let expected = [
-        "the function public.f(a int, b numeric(1, 2)) is not supported",
+        "a window function of a user is not supported",
         "the base type \"address\" is not supported",
         "DROP RULE: rule \"x\" for relation \"t\" does not exist, skipping",
-        "DROP FUNCTION: function f(int[], text) does not exist, skipping",
         "the rule \"r\" is not supported",
         "collation \"E mail\" does not exist",
         "materialized view \"s.v\" does not exist",

@@ -1,14 +1,17 @@
 //! The prepared statements and cursors of a session, by name.
 
+use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::{Inbox, Prepared, Statement};
+use super::{Inbox, Notice, Prepared, Statement};
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 /// Bounds the memory of a session: short statements of the protocol are not counted otherwise.
 pub const MAX_STATEMENTS: usize = 10_000;
+/// The notices of a statement wait for its end. Those beyond so many bytes are left out.
+const MAX_NOTICE_BYTES: usize = 32 << 20;
 
 /// A prepared statement that has a name.
 #[derive(Clone, Debug)]
@@ -45,6 +48,10 @@ pub struct SessionObjects {
     cursors: Mutex<BTreeMap<String, CursorDeclaration>>,
     /// For LISTEN.
     pub inbox: Inbox,
+    /// What functions have to tell the client, and its size.
+    notices: Mutex<(Vec<Notice>, usize)>,
+    /// The engine's compiled routines.
+    pub routines: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 /// Keeps the name of a cursor in use until it is dropped.
@@ -61,6 +68,29 @@ impl Drop for CursorName {
 }
 
 impl SessionObjects {
+    /// Keeps a notice of a function for the client.
+    pub fn notify(&self, notice: Notice) {
+        let (notices, bytes) = &mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        if *bytes > MAX_NOTICE_BYTES {
+            return;
+        }
+        let error = &notice.error;
+        let texts = error.detail.iter().chain(&error.hint).chain([&error.message]);
+        *bytes += size_of::<Notice>() + texts.map(String::len).sum::<usize>();
+        notices.push(notice);
+        if *bytes > MAX_NOTICE_BYTES {
+            notices.push(Notice {
+                severity: "WARNING",
+                error: SqlError::new(state::WARNING, "further notices of this statement are left out"),
+            });
+        }
+    }
+
+    /// Takes the notices of functions.
+    pub fn take_notices(&self) -> Vec<Notice> {
+        std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner)).0
+    }
+
     /// The prepared statements.
     pub fn statements(&self) -> MutexGuard<'_, BTreeMap<String, NamedStatement>> {
         self.statements.lock().unwrap_or_else(PoisonError::into_inner)

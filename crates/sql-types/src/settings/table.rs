@@ -54,7 +54,7 @@ pub static SETTINGS: &[Setting] = &[
     text("backtrace_functions", "").superuser().default_only(),
     integer("block_size", "8192", 8_192, 8_192).internal(),
     choice("bytea_output", "hex", &["escape", "hex"]),
-    switch("check_function_bodies", "on").hint(),
+    switch("check_function_bodies", "on"),
     integer("client_connection_check_interval", "0", 0, MAX).unit(Milliseconds).hint(),
     text("client_encoding", "UTF8").reported(),
     choice("client_min_messages", "notice", CLIENT_LEVELS),

@@ -15,7 +15,7 @@ fn columns_of(object: &Object) -> &[Column] {
         Object::Table(table) => &table.columns,
         Object::View(view) => &view.columns,
         Object::Type(found) => found.attributes(),
-        Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) => &[],
+        Object::Schema(_) | Object::Routine(_) | Object::Sequence(_) | Object::Enum(_) => &[],
     }
 }
 
@@ -81,14 +81,16 @@ impl Ddl<'_> {
         if renamed.is_empty() && reshaped.is_empty() {
             return Ok(());
         }
-        // Any definition can name a type or a schema.
+        // Any definition can name a type, a routine or a schema.
         let mut all = renamed
             .iter()
             .chain(&reshaped)
             .filter_map(|oid| before.object(*oid));
         let affects_all = all.any(|object| {
-            matches!(**object, Object::Schema(_) | Object::Enum(_) | Object::Type(_))
-                || before.is_used_as_type(object.oid())
+            matches!(
+                **object,
+                Object::Schema(_) | Object::Routine(_) | Object::Enum(_) | Object::Type(_)
+            ) || before.is_used_as_type(object.oid())
         });
         // A cast to the row type of a table has its name.
         let names: Vec<_> = renamed
@@ -113,7 +115,10 @@ impl Ddl<'_> {
                 views.push(old);
             }
         }
-        self.rewrite_views(&views)
+        self.rewrite_views(&views)?;
+        let routines = before.objects().filter_map(|object| object.as_routine());
+        let mut defining = routines.filter(|routine| routine.definitions().next().is_some());
+        defining.try_for_each(|routine| self.rewrite_routine(routine))
     }
 
     fn view(&self, oid: Oid) -> Option<&View> {
@@ -245,7 +250,7 @@ impl Ddl<'_> {
                 }
                 &mut Vec::new()
             }
-            Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) => return,
+            Object::Schema(_) | Object::Routine(_) | Object::Sequence(_) | Object::Enum(_) => return,
         };
         for column in columns {
             column

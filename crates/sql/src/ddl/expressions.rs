@@ -4,7 +4,7 @@ use meridian_sql_binder::definitions::{Definition, parse_stored};
 use meridian_sql_binder::{Binder, Checks, output_name};
 use meridian_sql_ir::catalog::{Column, Object, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::function::Volatility;
+use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
@@ -98,7 +98,7 @@ impl Ddl<'_> {
             let what = format!("system column \"{name}\" reference in check constraint is invalid");
             return Err(SqlError::new(state::INVALID_COLUMN_REFERENCE, what));
         }
-        if value.can_wait() {
+        if value.any(&mut |node| matches!(node.kind, Kind::Call { function, .. } if matches!(function.implementation, Implementation::Waiting(_)))) {
             return Err(SqlError::unsupported(
                 "a function that uses sequences or locks in a check constraint",
             ));

@@ -1,7 +1,7 @@
 //! GRANT and REVOKE.
 
 use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
-use meridian_sql_ir::catalog::{FIRST_OID, Survey};
+use meridian_sql_ir::catalog::{FIRST_OID, Object, Survey};
 use meridian_sql_ir::privileges::{
     Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
 };
@@ -117,18 +117,28 @@ impl Ddl<'_> {
                     self.change_object(oid, &change, *kind == ObjectKind::Table)?;
                 }
             }
-            GrantTarget::AllInSchemas { class, schemas } => {
-                let (class, mut objects) = (class_of(*class), Vec::new());
-                for schema in schemas {
-                    let schema = self.catalog.schema_for(&schema.value, self.context)?;
-                    self.binder().require_schema(schema)?;
-                    self.catalog.surveys.insert(Survey::Schema(schema));
-                    let within = self
-                        .catalog
-                        .objects()
-                        .filter(|object| Class::of(object) == class && object.schema() == schema);
-                    objects.extend(within.map(|object| object.oid()));
+            GrantTarget::Routines { kind, signatures } => {
+                let change = self.privilege_change(change, false)?;
+                for signature in signatures {
+                    let oid = self.binder().routine_with(*kind, signature)?.oid;
+                    self.change_object(oid, &change, false)?;
                 }
+            }
+            GrantTarget::AllRoutines { kind, schemas } => {
+                let change = self.privilege_change(change, false)?;
+                change.asked(Class::Function)?;
+                let is_meant = |object: &Object| {
+                    object
+                        .as_routine()
+                        .is_some_and(|found| kind.includes(found.is_procedure))
+                };
+                for oid in self.all_in_schemas(schemas, is_meant)? {
+                    self.change_object(oid, &change, false)?;
+                }
+            }
+            GrantTarget::AllInSchemas { class, schemas } => {
+                let class = class_of(*class);
+                let objects = self.all_in_schemas(schemas, |object| Class::of(object) == class)?;
                 let change = self.privilege_change(change, class == Class::Table)?;
                 if class != Class::Table {
                     change.asked(class)?;
@@ -139,6 +149,26 @@ impl Ddl<'_> {
             }
         }
         Ok(if change.is_grant { "GRANT" } else { "REVOKE" })
+    }
+
+    /// The objects that `ALL … IN SCHEMA` means.
+    fn all_in_schemas(
+        &mut self,
+        schemas: &[ast::Ident],
+        is_meant: impl Fn(&Object) -> bool,
+    ) -> SqlResult<Vec<Oid>> {
+        let mut objects = Vec::new();
+        for schema in schemas {
+            let schema = self.catalog.schema_for(&schema.value, self.context)?;
+            self.binder().require_schema(schema)?;
+            self.catalog.surveys.insert(Survey::Schema(schema));
+            let within = self
+                .catalog
+                .objects()
+                .filter(|object| is_meant(object) && object.schema() == schema);
+            objects.extend(within.map(|object| object.oid()));
+        }
+        Ok(objects)
     }
 
     fn grant_target(&self, kind: ObjectKind, name: &QualifiedName) -> SqlResult<Oid> {

@@ -17,6 +17,23 @@ impl Ddl<'_> {
         written: &QualifiedName,
         is_temporary: bool,
     ) -> SqlResult<(Oid, String, bool)> {
+        let schema = self.schema_of_new(written, is_temporary).await?;
+        if self.catalog.relation_in(schema, &written.name).is_none() {
+            self.check_type_name(schema, &written.name)?;
+        }
+        Ok((
+            schema,
+            written.name.clone(),
+            self.catalog.is_temporary_schema(schema),
+        ))
+    }
+
+    /// The same for an object with a namespace of its own.
+    pub(super) async fn schema_of_new(
+        &mut self,
+        written: &QualifiedName,
+        is_temporary: bool,
+    ) -> SqlResult<Oid> {
         require_current_database(written, self.context)?;
         let schema = match written.schema.as_deref() {
             Some("pg_temp") => None,
@@ -41,14 +58,7 @@ impl Ddl<'_> {
                 written.location,
             ));
         }
-        if self.catalog.relation_in(schema, &written.name).is_none() {
-            self.check_type_name(schema, &written.name)?;
-        }
-        Ok((
-            schema,
-            written.name.clone(),
-            self.catalog.is_temporary_schema(schema),
-        ))
+        Ok(schema)
     }
 
     /// The first schema of the search path that the user may use. `None`: `pg_temp`.

@@ -89,7 +89,7 @@ impl Ddl<'_> {
         Ok(tag)
     }
 
-    fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
+    pub(super) fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
         match object {
             Object::Schema(_) => {
                 self.check_schema_name(&new)?;
@@ -97,7 +97,7 @@ impl Ddl<'_> {
             }
             Object::Enum(found) => self.check_type_name(found.schema, &new)?,
             Object::Type(found) => self.check_free(object, found.schema, &new)?,
-            Object::Table(_) | Object::View(_) | Object::Sequence(_) => {
+            Object::Table(_) | Object::View(_) | Object::Routine(_) | Object::Sequence(_) => {
                 self.require_create(object.schema())?;
                 self.check_free(object, object.schema(), &new)?;
             }
@@ -131,6 +131,9 @@ impl Ddl<'_> {
 
     /// Refuses a name that a relation or type cannot have in this schema.
     fn check_free(&mut self, object: &Object, schema: Oid, name: &str) -> SqlResult<()> {
+        if let Some(routine) = object.as_routine() {
+            return self.check_routine_name(routine, schema, name);
+        }
         if object.as_enum().is_none()
             && object
                 .as_type()
@@ -177,7 +180,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    fn move_to(&mut self, object: &Object, schema: &str) -> SqlResult<()> {
+    pub(super) fn move_to(&mut self, object: &Object, schema: &str) -> SqlResult<()> {
         if let Some(error) = self.linked(object, "cannot change schema of sequence") {
             return Err(error);
         }
@@ -211,6 +214,7 @@ impl Ddl<'_> {
                 self.exists(schema, &index.name, false)?;
             }
             self.change(oid, |object| match object {
+                Object::Routine(found) => std::sync::Arc::make_mut(found).schema = schema,
                 Object::Table(found) => found.schema = schema,
                 Object::View(found) => found.schema = schema,
                 Object::Sequence(found) => found.schema = schema,

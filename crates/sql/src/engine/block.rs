@@ -77,6 +77,7 @@ impl TransactionState {
     pub(super) async fn roll_back_to(&mut self, mark: &Mark, catalog: Arc<Catalog>) -> SqlResult<()> {
         self.txn.rollback_to(mark.id.clone()).await?;
         self.catalog = catalog;
+        self.forget_nested_changes();
         let changed: Vec<u32> = changed_tables(&self.before, &self.catalog)
             .map(|table| table.storage)
             .collect();

@@ -152,16 +152,7 @@ impl EngineSession {
 
     /// The schemas in which names without one are looked up.
     pub(super) fn search_path(&self, catalog: &Catalog) -> Arc<[Oid]> {
-        let names = self.context.settings.search_path();
-        let temporary = self.context.temporary_schema;
-        let temporary = temporary.filter(|schema| catalog.object(*schema).is_some());
-        let found = names.iter().filter_map(|name| match name.as_str() {
-            "$user" => catalog.schema(&self.context.user).ok(),
-            "pg_temp" => temporary,
-            name => catalog.schema(name).ok(),
-        });
-        let implicit = temporary.filter(|_| names.iter().all(|name| name != "pg_temp"));
-        implicit.into_iter().chain(found).collect()
+        search_path_of(&self.context, catalog)
     }
 
     /// Begins a statement.
@@ -394,6 +385,20 @@ impl EngineSession {
     }
 }
 
+/// The schemas in which names without one are looked up.
+pub(super) fn search_path_of(context: &Context, catalog: &Catalog) -> Arc<[Oid]> {
+    let names = context.settings.search_path();
+    let temporary = context.temporary_schema;
+    let temporary = temporary.filter(|schema| catalog.object(*schema).is_some());
+    let found = names.iter().filter_map(|name| match name.as_str() {
+        "$user" => catalog.schema(&context.user).ok(),
+        "pg_temp" => temporary,
+        name => catalog.schema(name).ok(),
+    });
+    let implicit = temporary.filter(|_| names.iter().all(|name| name != "pg_temp"));
+    implicit.into_iter().chain(found).collect()
+}
+
 impl Drop for EngineSession {
     fn drop(&mut self) {
         self.engine.sessions.fetch_sub(1, Ordering::Relaxed);
@@ -534,6 +539,8 @@ impl Session for EngineSession {
     }
 
     fn take_notices(&mut self) -> Vec<Notice> {
+        // Deferred triggers run during Sync.
+        self.notices.extend(self.context.objects.take_notices());
         std::mem::take(&mut self.notices)
     }
 

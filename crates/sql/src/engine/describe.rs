@@ -81,7 +81,9 @@ impl EngineSession {
         .checking(Checks::Names);
         if let Some(body) = body {
             let columns = body.bind(&mut binder)?.columns;
-            if matches!(tree, Tree::Dml(dml) if !columns.is_empty() || matches!(dml, ast::Dml::Query(_))) {
+            if matches!(tree, Tree::Dml(ast::Dml::Query(_)))
+                || matches!(tree, Tree::Dml(_) | Tree::Call(_)) && !columns.is_empty()
+            {
                 prepared.columns = Some(result_columns(columns));
             }
         } else if let Tree::Call(call) = tree {
@@ -131,7 +133,7 @@ impl EngineSession {
 }
 
 /// The part of a statement in which parameters may occur.
-fn analyzed_part(tree: &Tree) -> Option<Plannable<'_>> {
+pub(super) fn analyzed_part(tree: &Tree) -> Option<Plannable<'_>> {
     match tree {
         Tree::Explain(explain) => analyzed_part(&explain.statement),
         Tree::Ddl(ddl) => match &**ddl {

@@ -111,21 +111,47 @@ impl EngineSession {
             }
             explained.execution_micros = Some((clock() - began).max(0));
         }
-        let Frame { run, env, .. } = &nested.frame;
-        explained.root = Some(tree::describe(
-            &nested.plan,
-            env,
-            run.measures.as_ref(),
-            options.is_verbose,
-        ));
-        Ok(Some(match options.is_json {
-            true => vec![vec![Datum::Json(explained.json(options).into())]],
-            false => explained
-                .lines(options)
-                .into_iter()
-                .map(|line| vec![Datum::text(line)])
-                .collect(),
-        }))
+        Ok(Some(rows(explained, &nested, options)))
+    }
+}
+
+/// The rows of EXPLAIN in the body of a routine.
+pub(super) async fn within(frame: &Frame, explain: &ast::Explain) -> SqlResult<Vec<Row>> {
+    let ast::Explain { options, statement } = explain;
+    let (options, clock) = (Options::new(options)?, &frame.run.session.clock);
+    let began = clock();
+    let mut nested = plan(frame, &frame.prepared.statement.text, statement, options).await?;
+    let mut explained = Explained {
+        planning_micros: (clock() - began).max(0),
+        ..Explained::default()
+    };
+    if options.has_settings {
+        explained.settings = changed_settings(&frame.env.context.settings);
+    }
+    if options.is_analyzed {
+        let began = clock();
+        nested.measure();
+        Run::drain(nested.rows()?).await?;
+        explained.execution_micros = Some((clock() - began).max(0));
+    }
+    Ok(rows(explained, &nested, options))
+}
+
+fn rows(mut explained: Explained, nested: &Nested, options: Options) -> Vec<Row> {
+    let Frame { run, env, .. } = &nested.frame;
+    explained.root = Some(tree::describe(
+        &nested.plan,
+        env,
+        run.measures.as_ref(),
+        options.is_verbose,
+    ));
+    match options.is_json {
+        true => vec![vec![Datum::Json(explained.json(options).into())]],
+        false => explained
+            .lines(options)
+            .into_iter()
+            .map(|line| vec![Datum::text(line)])
+            .collect(),
     }
 }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use meridian_sql_binder::{Binder, Clause};
+use meridian_sql_binder::{Binder, Clause, Variables};
 use meridian_sql_executor::{Measures, Rows, Run, produce};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::{Plan, QueryColumn};
@@ -20,6 +20,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::modes::read_only;
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
+use super::routines::Captured;
 use super::statement::{Command, Outcome};
 use super::statistics::{Shown, TransactionStatistics};
 
@@ -36,6 +37,8 @@ pub(crate) struct Frame {
     pub(super) statistics: Arc<TransactionStatistics>,
     /// The statement to which the parameters belong.
     pub(super) prepared: Arc<Prepared>,
+    /// In the body of a routine, the variables that the parameters stand for.
+    pub(super) variables: Option<Arc<Captured>>,
     /// How many statements enclose this one.
     pub(super) depth: usize,
 }
@@ -59,6 +62,10 @@ impl Frame {
             types,
         );
         binder.transition_tables = self.run.transition_tables();
+        binder.variables = self
+            .variables
+            .as_deref()
+            .map(|captured| captured as &dyn Variables);
         binder
     }
 
@@ -213,13 +220,20 @@ impl Frame {
         produce(move |mut out| async move {
             let mut rows = match to {
                 Destination::Copy { .. } => run.rows_to_write(&plan, env),
-                Destination::Client | Destination::Engine => run.rows(&plan, env),
+                Destination::Client | Destination::Engine | Destination::Routine => run.rows(&plan, env),
             };
             while let Some(batch) = rows.try_next().await? {
                 out.send(batch).await;
             }
             Ok(())
         })
+    }
+
+    /// Starts a plan whose result goes to a routine.
+    pub(super) async fn open(&self, planned: &StatementPlan) -> SqlResult<Rows<'static>> {
+        self.check_access_mode(&planned.properties)?;
+        let env = self.env_for(&planned.properties).await?;
+        Ok(self.stream(planned.plan.clone(), env, Destination::Routine))
     }
 
     /// Starts a plan whose result goes to the client.

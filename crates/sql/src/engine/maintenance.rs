@@ -25,45 +25,15 @@ impl EngineSession {
         prepared: &Arc<Prepared>,
         vacuum: &ast::Vacuum,
     ) -> SqlResult<&'static str> {
-        let ast::Vacuum {
-            is_vacuum,
-            options,
-            tables,
-        } = vacuum;
-        let tag = if *is_vacuum { "VACUUM" } else { "ANALYZE" };
-        let enabled = enabled_options(tag, options)?;
-        if *is_vacuum {
-            check_combination(&enabled, tables.iter().any(|(_, columns)| !columns.is_empty()))?;
+        let tag = if vacuum.is_vacuum { "VACUUM" } else { "ANALYZE" };
+        if vacuum.is_vacuum {
+            let has_columns = vacuum.tables.iter().any(|(_, columns)| !columns.is_empty());
+            check_combination(&enabled_options(tag, &vacuum.options)?, has_columns)?;
             self.refuse_block(tag)?;
         }
         let frame = self.frame(prepared, Vec::new()).await?;
-        let (catalog, mut targets) = (&frame.env.catalog, Vec::new());
-        for (name, columns) in tables {
-            match target(&frame, name, columns)? {
-                Target::Table(oid, columns) => targets.push((oid, columns)),
-                Target::System => {}
-                Target::Skipped(reason) => {
-                    self.warn(
-                        state::WARNING,
-                        &format!("{tag} skips \"{}\": {reason}", name.name),
-                    );
-                }
-            }
-        }
-        if *is_vacuum && !enabled.contains("analyze") {
-            return Ok(tag);
-        }
-        if tables.is_empty() {
-            let allowed = catalog.objects().filter(|object| may_maintain(&frame, object));
-            targets.extend(allowed.map(|object| (object.oid(), Vec::new())));
-        }
-        for (oid, columns) in targets {
-            let table = catalog.table(oid);
-            if let Some(table) =
-                table.filter(|table| !catalog.is_of_other_session(table.schema, &self.context))
-            {
-                Box::pin(frame.statistics.analyze(table, &columns, &frame)).await?;
-            }
+        for warning in Box::pin(maintain(&frame, vacuum)).await? {
+            self.warn(warning.code, &warning.message);
         }
         Ok(tag)
     }
@@ -117,6 +87,44 @@ impl EngineSession {
             )),
         }
     }
+}
+
+/// Finds the tables of VACUUM or ANALYZE, and samples them if asked to. Returns the warnings.
+pub(super) async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError>> {
+    let ast::Vacuum {
+        is_vacuum,
+        options,
+        tables,
+    } = vacuum;
+    let tag = if *is_vacuum { "VACUUM" } else { "ANALYZE" };
+    let enabled = enabled_options(tag, options)?;
+    let (catalog, mut targets, mut warnings) = (&frame.env.catalog, Vec::new(), Vec::new());
+    for (name, columns) in tables {
+        match target(frame, name, columns)? {
+            Target::Table(oid, columns) => targets.push((oid, columns)),
+            Target::System => {}
+            Target::Skipped(reason) => {
+                let what = format!("{tag} skips \"{}\": {reason}", name.name);
+                warnings.push(SqlError::new(state::WARNING, what));
+            }
+        }
+    }
+    if *is_vacuum && !enabled.contains("analyze") {
+        return Ok(warnings);
+    }
+    if tables.is_empty() {
+        let allowed = catalog.objects().filter(|object| may_maintain(frame, object));
+        targets.extend(allowed.map(|object| (object.oid(), Vec::new())));
+    }
+    for (oid, columns) in targets {
+        let table = catalog.table(oid);
+        if let Some(table) =
+            table.filter(|table| !catalog.is_of_other_session(table.schema, &frame.env.context))
+        {
+            Box::pin(frame.statistics.analyze(table, &columns, frame)).await?;
+        }
+    }
+    Ok(warnings)
 }
 
 /// Checks the options of a command, and returns those that are on.

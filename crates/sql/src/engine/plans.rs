@@ -6,6 +6,7 @@ use meridian_sql_binder::Binder;
 use meridian_sql_executor::{Definitions, is_lock_function};
 use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical;
 use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
 use meridian_sql_optimizer::{self as optimizer, optimize_expr, optimize_with};
@@ -31,6 +32,7 @@ pub(super) enum Plannable<'a> {
     Dml(&'a ast::Dml),
     Query(&'a ast::Query),
     Cursor(&'a ast::Declare),
+    Call(&'a ast::Call),
 }
 
 /// Where the rows of a plan go.
@@ -42,6 +44,8 @@ pub(super) enum Destination {
     },
     /// Into the enclosing statement.
     Engine,
+    /// Into the body of a routine.
+    Routine,
 }
 
 /// A physical plan with what the session must know about it.
@@ -56,7 +60,7 @@ pub(super) struct StatementPlan {
 /// What a statement does, found before the optimizer may remove parts of it.
 pub(super) struct Properties {
     pub(super) command: Command,
-    /// Whether it changes rows.
+    /// Whether it changes rows, or calls a routine that may.
     pub(super) writes: bool,
     /// Whether it may wait for locks before it returns its first row.
     pub(super) locks: bool,
@@ -84,6 +88,9 @@ impl<'a> Plannable<'a> {
         match statement {
             ast::Statement::Dml(dml) => Some(Self::Dml(dml)),
             ast::Statement::Declare(declare) => Some(Self::Cursor(declare)),
+            ast::Statement::Call(call) if call.name.dotted() != super::utility::WAIT_FOR_JOB => {
+                Some(Self::Call(call))
+            }
             _ => None,
         }
     }
@@ -93,6 +100,7 @@ impl<'a> Plannable<'a> {
             Self::Dml(dml) => binder.statement(dml),
             Self::Query(query) => binder.query(query),
             Self::Cursor(declare) => binder.query(&declare.query),
+            Self::Call(call) => binder.procedure_call(call),
         }
     }
 
@@ -103,6 +111,7 @@ impl<'a> Plannable<'a> {
             Self::Dml(ast::Dml::Delete(_)) => Command::Delete,
             Self::Dml(ast::Dml::Merge(_)) => Command::Merge,
             Self::Dml(ast::Dml::Query(_)) | Self::Query(_) | Self::Cursor(_) => Command::Select,
+            Self::Call(_) => Command::Utility("CALL"),
         }
     }
 
@@ -202,6 +211,11 @@ impl Frame {
                 properties.writes,
                 &mut binder,
             )?);
+        } else {
+            query.plan.visit_exprs(&mut |node| {
+                properties.writes |= matches!(&node.kind, Kind::Routine { callee, .. }
+                    if callee.routine.volatility == Volatility::Volatile);
+            });
         }
         Ok((query, columns, properties))
     }

@@ -126,6 +126,7 @@ impl Engine {
             let checksum = self.repeat(step, open, sequences).await;
             // The session has applied the calls of `set_config()` in the first run.
             step.context.take_requests();
+            open.take_nested_changes();
             if checksum? != step.checksum && !is_broken(Rule::SameResults) {
                 return Ok(false);
             }
@@ -157,6 +158,7 @@ impl Engine {
             statistics: open.statistics.clone(),
             search_path: step.search_path.clone(),
             prepared: step.prepared.clone(),
+            variables: None,
             depth: 0,
         }
     }

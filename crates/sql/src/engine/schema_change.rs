@@ -159,7 +159,7 @@ impl EngineSession {
     }
 
     /// Remembers temporary relations, and whether they have ON COMMIT DROP.
-    fn add_temporary(&mut self, tables: &[(Oid, bool)]) {
+    pub(super) fn add_temporary(&mut self, tables: &[(Oid, bool)]) {
         let Some(open) = self.open.as_mut().filter(|_| !tables.is_empty()) else {
             return;
         };
@@ -205,7 +205,9 @@ impl TransactionState {
             began: frame.env.context.statement_time,
             ..Activity::default()
         });
+        let changing = self.host.begin_change();
         let mut done = Box::pin(Ddl::run(frame, &self.numbers, statement, tree, may_build)).await?;
+        drop(changing);
         if done.has_changed {
             self.changes.push(syntax::redacted(statement));
         }
@@ -271,7 +273,7 @@ impl TransactionState {
 }
 
 /// The name of a statement that PostgreSQL refuses in a transaction block.
-fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
+pub(super) fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
     Ok(match ddl {
         ast::Ddl::CreateIndex(create) if create.concurrently => Some("CREATE INDEX CONCURRENTLY"),
         ast::Ddl::Drop(drop) if drop.concurrently => Some("DROP INDEX CONCURRENTLY"),
@@ -293,7 +295,7 @@ fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
 }
 
 /// The name of a statement in errors.
-fn command_name(ddl: &ast::Ddl) -> String {
+pub(super) fn command_name(ddl: &ast::Ddl) -> String {
     let name = match ddl {
         ast::Ddl::AlterTable(ast::AlterTable { kind, .. })
         | ast::Ddl::AlterObject(ast::AlterObject { kind, .. }) => {
@@ -302,6 +304,7 @@ fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::Drop(drop) => return format!("DROP {}", drop.kind.name().to_uppercase()),
         ast::Ddl::Grant(grant) if grant.change.is_grant => "GRANT",
         ast::Ddl::Grant(_) => "REVOKE",
+        ast::Ddl::Routine(statement) => statement.tag(),
         ast::Ddl::CreateTable(_) => "CREATE TABLE",
         ast::Ddl::CreateTableAs(_) => "CREATE TABLE AS",
         ast::Ddl::CreateIndex(_) => "CREATE INDEX",

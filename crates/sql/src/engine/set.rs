@@ -145,8 +145,9 @@ impl EngineSession {
         }
     }
 
-    /// Applies what `set_config()` was called with.
+    /// Applies what `set_config()` was called with, and what routines have changed.
     pub(super) fn apply_requested_settings(&mut self) -> SqlResult<()> {
+        self.follow_routines();
         self.context
             .take_requests()
             .iter()
@@ -188,6 +189,7 @@ impl EngineSession {
 
     /// Drops the notices below `client_min_messages`.
     pub(super) fn filter_notices(&mut self) {
+        self.notices.extend(self.context.objects.take_notices());
         self.notices.extend(self.locks.take_warnings());
         let settings = &self.context.settings;
         self.notices.retain(|notice| {

@@ -184,6 +184,7 @@ impl EngineSession {
             state::UNDEFINED_TABLE,
             state::UNDEFINED_COLUMN,
             state::UNDEFINED_OBJECT,
+            state::UNDEFINED_FUNCTION,
             state::INVALID_SCHEMA_NAME,
         ];
         let may_be_old = |open: &&TransactionState| {

@@ -145,6 +145,7 @@ impl EngineSession {
             statistics: open.statistics.clone(),
             search_path: self.search_path(&open.catalog),
             prepared: prepared.clone(),
+            variables: None,
             depth: self.depth,
         })
     }
@@ -218,6 +219,7 @@ impl EngineSession {
                 (None, None) => {}
             }
             self.context.take_requests();
+            self.context.objects.take_notices();
             attempt += 1;
         }
     }
@@ -281,6 +283,16 @@ impl EngineSession {
     /// Starts a plan, and takes the locks for what it has written.
     async fn start_plan(&mut self, frame: &Frame, plan: &StatementPlan) -> SqlResult<Outcome> {
         let outcome = frame.start(plan).await?;
+        if let Some(open) = &mut self.open
+            && let Some(before) = open.take_nested_changes()
+        {
+            if open.is_read_committed {
+                Box::pin(open.lock_changed_tables(frame, &before)).await?;
+            }
+            if self.status == TransactionStatus::Open {
+                Box::pin(self.engine.note_discards(open)).await?;
+            }
+        }
         self.lock_writes(frame).await.map(|()| outcome)
     }
 

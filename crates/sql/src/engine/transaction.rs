@@ -19,6 +19,7 @@ use super::loaded::Loaded;
 use super::plans::StoredDefinitions;
 use super::replay::Step;
 use super::retained::StepMemory;
+use super::routines::Host;
 use super::statistics::TransactionStatistics;
 use super::{Engine, lock};
 
@@ -36,6 +37,7 @@ pub(super) struct TransactionState {
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
     pub(super) statistics: Arc<TransactionStatistics>,
+    pub(super) host: Arc<Host>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) steps: Vec<Step>,
@@ -133,6 +135,16 @@ impl Engine {
         let workspace = self.transactions.begin(begin, expected).await?;
         let catalog = catalog::load(&workspace.committed(), &self.known_catalog()).await?;
         self.learn(&catalog);
+        let statistics = Arc::new(TransactionStatistics::new(
+            self.statistics.clone(),
+            begin.serializable,
+        ));
+        let host = Host::new(
+            workspace.clone(),
+            statistics.clone(),
+            self.numbers.clone(),
+            &catalog,
+        );
         Ok(TransactionState {
             txn: workspace.clone(),
             workspace,
@@ -141,10 +153,8 @@ impl Engine {
             numbers: self.numbers.clone(),
             catalog,
             scope: Arc::new(TransactionScope::new(held)),
-            statistics: Arc::new(TransactionStatistics::new(
-                self.statistics.clone(),
-                begin.serializable,
-            )),
+            statistics,
+            host: Arc::new(host),
             discardable: None,
             steps: Vec::new(),
             step_memory: StepMemory::new(&self.memory()),
@@ -173,6 +183,7 @@ impl Engine {
         earlier: Effects,
     ) -> Run {
         open.sequences_before.get_or_init(|| lock(state).clone());
+        open.show_catalogs();
         let session = SessionScope {
             store: self.store.clone(),
             sequences: self.sequences.clone(),
@@ -181,6 +192,7 @@ impl Engine {
             clock: self.clock.clone(),
             temp_space: self.options.temp_space.clone(),
             definitions: &StoredDefinitions,
+            routines: open.host.clone(),
         };
         let mut run = Run::new(
             open.txn.clone(),

@@ -10,11 +10,14 @@ use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, Notice, Prepared};
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use super::client::EngineSession;
+use super::client::{EngineSession, search_path_of};
 use super::modes::read_only;
-use super::plans::check_result_type;
+use super::plans::{Plannable, check_result_type};
+
+/// The only built-in procedure.
+pub(super) const WAIT_FOR_JOB: &str = "sys.wait_for_job";
 
 impl EngineSession {
     pub(super) async fn run_utility(
@@ -71,7 +74,10 @@ impl EngineSession {
             Tree::Vacuum(vacuum) => self.vacuum(prepared, vacuum).await?,
             Tree::Cluster(cluster) => Box::pin(self.cluster(prepared, cluster)).await?,
             Tree::Checkpoint => self.checkpoint()?,
-            Tree::Call(call) => Box::pin(self.call(prepared, call, params)).await?,
+            Tree::Call(call) => match Plannable::of(tree) {
+                Some(body) => return Ok(Box::pin(self.run_planned(prepared, body, params)).await?.1),
+                None => Box::pin(self.call(prepared, call, params)).await?,
+            },
             Tree::Listen(_) | Tree::Unlisten(_) | Tree::Notify { .. } => {
                 Box::pin(self.signal(prepared)).await?
             }
@@ -188,11 +194,7 @@ impl EngineSession {
             self.constraints.set_all(is_deferred);
         }
         for name in names {
-            for (constraint, is_deferrable) in self.constraints_named(&catalog, name)? {
-                if is_deferred && !is_deferrable {
-                    let what = format!("constraint \"{}\" is not deferrable", name.name);
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
-                }
+            for constraint in constraints_named(&catalog, &self.context, name, is_deferred)? {
                 self.constraints.set(constraint, is_deferred);
             }
         }
@@ -213,37 +215,6 @@ impl EngineSession {
                 .await?;
         }
         Ok("SET CONSTRAINTS")
-    }
-
-    /// The constraints of a name in the first schema that has one, and whether each is deferrable.
-    fn constraints_named(&self, catalog: &Catalog, name: &ast::QualifiedName) -> SqlResult<Vec<(Oid, bool)>> {
-        if name
-            .database
-            .as_ref()
-            .is_some_and(|database| *database != self.context.database)
-        {
-            return Err(SqlError::unsupported(format!(
-                "the cross-database reference {name}"
-            )));
-        }
-        let schemas = match &name.schema {
-            Some(schema) => [catalog.schema_for(schema, &self.context)?].into(),
-            None => self.search_path(catalog),
-        };
-        let mut found = schemas.iter().map(|schema| {
-            let tables = catalog.tables().filter(|table| table.schema == *schema);
-            let named = tables.filter_map(|table| {
-                let constraint = table.constraint_named(&name.name)?;
-                Some((constraint, table.initially_deferred(constraint).is_some()))
-            });
-            named.collect::<Vec<_>>()
-        });
-        found.find(|named| !named.is_empty()).ok_or_else(|| {
-            SqlError::new(
-                state::UNDEFINED_OBJECT,
-                format!("constraint \"{}\" does not exist", name.name),
-            )
-        })
     }
 
     async fn call(
@@ -297,7 +268,49 @@ impl EngineSession {
     }
 }
 
-/// The argument of `sys.wait_for_job`, which is the only procedure.
+/// The constraints of a name in the first schema that has one. `is_deferred`: they are to be
+/// deferred.
+pub(super) fn constraints_named(
+    catalog: &Catalog,
+    context: &Context,
+    name: &ast::QualifiedName,
+    is_deferred: bool,
+) -> SqlResult<Vec<Oid>> {
+    if name
+        .database
+        .as_ref()
+        .is_some_and(|database| *database != context.database)
+    {
+        return Err(SqlError::unsupported(format!(
+            "the cross-database reference {name}"
+        )));
+    }
+    let schemas = match &name.schema {
+        Some(schema) => [catalog.schema_for(schema, context)?].into(),
+        None => search_path_of(context, catalog),
+    };
+    let mut found = schemas.iter().map(|schema| {
+        let tables = catalog.tables().filter(|table| table.schema == *schema);
+        let named = tables.filter_map(|table| {
+            let constraint = table.constraint_named(&name.name)?;
+            Some((constraint, table.initially_deferred(constraint).is_some()))
+        });
+        named.collect::<Vec<_>>()
+    });
+    let named = found.find(|named| !named.is_empty()).ok_or_else(|| {
+        SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("constraint \"{}\" does not exist", name.name),
+        )
+    })?;
+    if is_deferred && named.iter().any(|(_, is_deferrable)| !is_deferrable) {
+        let what = format!("constraint \"{}\" is not deferrable", name.name);
+        return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+    }
+    Ok(named.into_iter().map(|(constraint, _)| constraint).collect())
+}
+
+/// The argument of [`WAIT_FOR_JOB`].
 pub(super) fn job_argument(call: &ast::Call) -> SqlResult<&ast::Expr> {
     // `sql_syntax` matters only for printing.
     let ast::Call {
@@ -323,22 +336,17 @@ pub(super) fn job_argument(call: &ast::Call) -> SqlResult<&ast::Expr> {
                 value,
             },
         ] if is_plain
-            && name.dotted() == "sys.wait_for_job"
+            && name.dotted() == WAIT_FOR_JOB
             && parameter
                 .as_ref()
                 .is_none_or(|parameter| parameter.value == "job_id") =>
         {
             Ok(value)
         }
-        _ if !crate::system::builtins().functions.named(&name.name).is_empty() => Err(SqlError::new(
-            state::WRONG_OBJECT_TYPE,
-            format!("{} is not a procedure", name.dotted()),
-        )
-        .hint("Call a function with SELECT.")),
         _ => Err(SqlError::new(
             state::UNDEFINED_FUNCTION,
             format!("procedure {} does not exist", name.dotted()),
         )
-        .hint("The only procedure is sys.wait_for_job(job_id text).")),
+        .hint("It takes one argument, job_id text.")),
     }
 }

@@ -237,7 +237,6 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Oid::TEXT,
         no_such_object,
     ),
-    Descriptor::catalog("pg_get_function_sqlbody", &[Oid::OID], Oid::TEXT, no_such_object),
     Descriptor::catalog("pg_conversion_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
     Descriptor::catalog(
         "pg_statistics_obj_is_visible",

@@ -152,6 +152,9 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             found.constraints(table);
         }
         Object::View(view) => found.view(view),
+        Object::Routine(routine) => {
+            found.uses(own, &super::routines::dependencies(env, routine), Kind::Automatic)
+        }
         Object::Sequence(sequence) => {
             if let Some((table, id)) = sequence.owned_by {
                 let column = env.catalog.table(table).and_then(|table| table.column(id));

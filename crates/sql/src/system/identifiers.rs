@@ -1,6 +1,6 @@
 //! The text forms of `regclass`, `regtype` and the other object identifier types.
 
-use meridian_sql_ir::catalog::PG_CATALOG;
+use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
@@ -13,7 +13,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::system::arguments::{oid_at, text_at};
 use crate::system::names::quoted;
-use crate::system::{names, search_path};
+use crate::system::{names, routines, search_path};
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     // The binder calls these for casts. The second argument is the type.
@@ -143,9 +143,15 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
     };
     let name = names::parse(name)?;
     let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
-    let mut found = callables(ty).filter(|(_, known, args)| {
-        is_searched && *known == name.name && wanted.as_ref().is_none_or(|wanted| wanted == args)
-    });
+    let is_wanted = |args: &[Oid]| wanted.as_ref().is_none_or(|wanted| wanted == args);
+    let built_in =
+        callables(ty).filter(|(_, known, args)| is_searched && *known == name.name && is_wanted(args));
+    let mut routines = names::binder(lookup).visible_routines(&name)?;
+    routines
+        .retain(|found| matches!(ty, Oid::REGPROC | Oid::REGPROCEDURE) && is_wanted(&found.input_types()));
+    let mut found = built_in
+        .map(|(oid, ..)| oid)
+        .chain(routines.iter().map(|found| found.oid));
     let kind = if matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) {
         "operator"
     } else {
@@ -160,7 +166,7 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
             state::AMBIGUOUS_FUNCTION,
             format!("more than one {kind} named \"{text}\""),
         )),
-        (Some((oid, ..)), _) => Ok(oid),
+        (Some(oid), _) => Ok(oid),
     }
 }
 
@@ -234,6 +240,17 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
         Oid::REGCOLLATION => Some(quoted(env, Collation::from_oid(oid)?.name())),
         Oid::REGNAMESPACE => Some(quoted(env, &env.catalog.object(oid)?.as_schema()?.name)),
         Oid::REGROLE => role_name(&env.context, &env.catalog, oid).map(|name| quoted(env, name)),
+        Oid::REGPROCEDURE if oid.0 >= FIRST_OID => {
+            Some(routines::signature_text(env, env.catalog.routine(oid)?))
+        }
+        Oid::REGPROC if oid.0 >= FIRST_OID => {
+            let routine = env.catalog.routine(oid)?;
+            let name = quoted(env, &routine.name);
+            Some(match read_in(env, &name, ty) {
+                Ok(Datum::Oid(found)) if found == oid => name,
+                _ => names::qualified(env, routine.schema, &routine.name),
+            })
+        }
         _ => {
             let (_, name, args) = callables(ty).find(|(known, ..)| *known == oid)?;
             let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);

@@ -1,79 +1,85 @@
-//! The functions and aggregates of the registry.
+//! `pg_proc` and its relatives: the functions of the registry, and the routines of users.
 
-use meridian_sql_ir::catalog::{PG_CATALOG, operator_classes};
+mod listed;
+
+use meridian_sql_ir::catalog::routine::{Mode, Parallel, Support};
+use meridian_sql_ir::catalog::{PG_CATALOG, Routine, operator_classes};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::function::{Descriptor, Implementation, Volatility};
+use meridian_sql_ir::function::{Descriptor, Volatility};
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::system::arguments::{oid_at, text_or_null};
+use self::listed::{INTERNAL, PLPGSQL, SQL};
+pub(super) use self::listed::{Listed, Parameter};
+use crate::system::arguments::{int_at, oid_at, text_or_null};
 use crate::system::declare::{NO_OID, NULL, relation};
 use crate::system::names::quoted;
-use crate::system::{builtins, names};
+use crate::system::roles::owner_oid;
+use crate::system::{acl, builtins, names, routines};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_proc = 1255;
-        |_| for function in all();
-        oid: oid = Oid(function.id.0),
+        |env| for function in listed(env);
+        oid: oid = function.oid,
         proname: name = function.name,
-        pronamespace: oid = PG_CATALOG,
-        proowner: oid = BOOTSTRAP,
-        prolang: oid = INTERNAL,
-        procost: float4 = 1.0,
-        prorows: float4 = if function.returns_set() { 1000.0 } else { 0.0 },
-        provariadic: oid = function.args.last().copied().filter(|_| function.is_variadic).unwrap_or(NO_OID),
+        pronamespace: oid = function.schema,
+        proowner: oid = function.routine.map_or(BOOTSTRAP, |found| owner_oid(env, &found.owner)),
+        prolang: oid = function.language.0,
+        procost: float4 = function.routine.map_or(1.0, |found| found.cost),
+        prorows: float4 = function.routine.map_or(if function.returns_set { 1000.0 } else { 0.0 }, |it| it.rows),
+        provariadic: oid = variadic_element(env, &function).unwrap_or(NO_OID),
         prosupport: regproc = NO_OID,
-        prokind: char = kind(function),
-        prosecdef: bool = false,
-        proleakproof: bool = false,
-        proisstrict: bool = function.is_strict && kind(function) != "a",
-        proretset: bool = function.returns_set(),
-        provolatile: char = volatility(function),
-        proparallel: char = if function.volatility == Volatility::Volatile { "u" } else { "s" },
-        pronargs: int2 = function.args.len(),
-        pronargdefaults: int2 = function.defaults.len(),
+        prokind: char = function.kind,
+        prosecdef: bool = function.routine.is_some_and(|found| found.is_security_definer),
+        proleakproof: bool = function.routine.is_some_and(|found| found.is_leakproof),
+        proisstrict: bool = function.is_strict,
+        proretset: bool = function.returns_set,
+        provolatile: char = volatility(function.volatility),
+        proparallel: char = parallel(function.parallel),
+        pronargs: int2 = function.inputs().count(),
+        pronargdefaults: int2 = function.inputs().filter(|input| input.default.is_some()).count(),
         prorettype: oid = function.result,
-        proargtypes: oidvector = function.args.to_vec(),
-        proallargtypes: oid_array = listed(function, |it| it.mode != "i", |it| it.ty),
-        proargmodes: char_array = listed(function, |it| it.mode != "i", |it| it.mode),
-        proargnames: text_array = listed(function, |it| !it.name.is_empty(), |it| it.name),
-        proargdefaults: text = NULL,
+        proargtypes: oidvector = function.inputs().map(|input| input.ty).collect::<Vec<_>>(),
+        proallargtypes: oid_array = of_all(&function, |it| it.mode != Mode::In, |it| it.ty),
+        proargmodes: char_array = of_all(&function, |it| it.mode != Mode::In, |it| letter(it.mode)),
+        proargnames: text_array = of_all(&function, |it| !it.name.is_empty(), |it| it.name),
+        proargdefaults: text = defaults(env, &function),
         protrftypes: oid_array = NULL,
-        prosrc: text = function.name,
+        prosrc: text = function.source,
         probin: text = NULL,
-        prosqlbody: text = NULL,
-        proconfig: text_array = NULL,
-        proacl: aclitem_array = NULL,
+        prosqlbody: text = function.routine.and_then(|found| routines::standard_body(env, found)),
+        proconfig: text_array = function.routine.and_then(settings),
+        proacl: aclitem_array = function.routine.and_then(|it| acl::of_object(env, env.catalog.object(it.oid)?)),
     },
     relation! {
         PG_CATALOG.pg_aggregate = 2600;
-        |_| for function in all().filter(|function| kind(function) == "a");
-        aggfnoid: regproc = Oid(function.id.0),
-        aggkind: char = if function.is_ordered_set { "o" } else { "n" },
+        |env| for function in listed(env).filter(|function| function.kind == "a");
+        aggfnoid: regproc = function.oid,
+        aggkind: char = if function.built_in.is_some_and(|it| it.is_ordered_set) { "o" } else { "n" },
         aggnumdirectargs: int2 =
-            if function.is_ordered_set { function.args.len().saturating_sub(1) } else { 0 },
-        aggtransfn: regproc = NO_OID,
-        aggfinalfn: regproc = NO_OID,
-        aggcombinefn: regproc = NO_OID,
+            function.built_in.filter(|it| it.is_ordered_set).map_or(0, |it| it.args.len().saturating_sub(1)),
+        aggtransfn: regproc = support(function.aggregate().map(|found| &found.transition)),
+        aggfinalfn: regproc = support(function.aggregate().and_then(|found| found.finish.as_ref())),
+        aggcombinefn: regproc = support(function.aggregate().and_then(|found| found.combine.as_ref())),
         aggserialfn: regproc = NO_OID,
         aggdeserialfn: regproc = NO_OID,
         aggmtransfn: regproc = NO_OID,
         aggminvtransfn: regproc = NO_OID,
         aggmfinalfn: regproc = NO_OID,
-        aggfinalextra: bool = false,
+        aggfinalextra: bool = function.aggregate().is_some_and(|found| found.finish_takes_arguments),
         aggmfinalextra: bool = false,
         aggfinalmodify: char = "r",
         aggmfinalmodify: char = "r",
         aggsortop: oid = NO_OID,
-        aggtranstype: oid = Oid::INTERNAL,
+        aggtranstype: oid = function.aggregate().map_or(Oid::INTERNAL, |found| found.state_type),
         aggtransspace: int4 = 0,
         aggmtranstype: oid = NO_OID,
         aggmtransspace: int4 = 0,
-        agginitval: text = NULL,
+        agginitval: text = function.aggregate().and_then(|found| found.initial.as_ref()),
         aggminitval: text = NULL,
     },
     relation! {
@@ -82,8 +88,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid = oid,
         lanname: name = name,
         lanowner: oid = BOOTSTRAP,
-        lanispl: bool = false,
-        lanpltrusted: bool = false,
+        lanispl: bool = oid == PLPGSQL.0,
+        lanpltrusted: bool = oid != INTERNAL.0,
         lanplcallfoid: oid = NO_OID,
         laninline: oid = NO_OID,
         lanvalidator: oid = NO_OID,
@@ -98,7 +104,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Oid::TEXT,
         |env, args| {
             Ok(text_or_null(
-                find(args).map(|found| parameter_list(env, found, true)),
+                find(env, args).map(|found| parameter_list(env, &found, true)),
             ))
         },
     ),
@@ -108,21 +114,40 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Oid::TEXT,
         |env, args| {
             Ok(text_or_null(
-                find(args).map(|found| parameter_list(env, found, false)),
+                find(env, args).map(|found| parameter_list(env, &found, false)),
             ))
         },
     ),
     Descriptor::catalog("pg_get_function_result", &[Oid::OID], Oid::TEXT, |env, args| {
-        Ok(text_or_null(find(args).map(|found| result(env, found))))
+        Ok(text_or_null(
+            find(env, args).and_then(|found| result(env, &found)),
+        ))
     }),
     Descriptor::catalog("pg_get_functiondef", &[Oid::OID], Oid::TEXT, |env, args| {
         Ok(text_or_null(
-            find(args).map(|found| definition(env, found)).transpose()?,
+            find(env, args).map(|found| definition(env, &found)).transpose()?,
         ))
     }),
-    Descriptor::catalog("pg_function_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
-        Ok(visibility(find(args).is_some()))
+    Descriptor::catalog("pg_function_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
+        let is_visible = |found: Listed<'_>| found.routine.is_none_or(|it| routines::is_visible(env, it));
+        Ok(find(env, args).map(is_visible).map_or(Datum::Null, Datum::Bool))
     }),
+    Descriptor::catalog("pg_get_function_sqlbody", &[Oid::OID], Oid::TEXT, |env, args| {
+        let found = env.catalog.routine(oid_at(args, 0));
+        Ok(text_or_null(
+            found.and_then(|found| routines::standard_body(env, found)),
+        ))
+    }),
+    Descriptor::catalog(
+        "pg_get_function_arg_default",
+        &[Oid::OID, Oid::INT4],
+        Oid::TEXT,
+        |env, args| {
+            let position = int_at(args, 1).and_then(|number: usize| number.checked_sub(1));
+            let found = find(env, args).and_then(|found| found.parameters().nth(position?));
+            Ok(text_or_null(found.and_then(|found| found.default_text(env))))
+        },
+    ),
     Descriptor::catalog("pg_operator_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
         Ok(visibility(
             super::operators::all().any(|found| found.id.0 == oid_at(args, 0).0),
@@ -147,8 +172,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     }),
 ];
 
-const INTERNAL: Oid = Oid(12);
-pub(super) const LANGUAGES: &[(Oid, &str)] = &[(INTERNAL, "internal")];
+pub(super) const LANGUAGES: &[(Oid, &str)] = &[INTERNAL, SQL, PLPGSQL];
 
 /// The functions in `pg_catalog`. Dumps would try to create those of other schemas.
 pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
@@ -160,8 +184,18 @@ pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
     super::types::IO_FUNCTIONS.iter().chain(listed)
 }
 
-fn find(args: &[Datum]) -> Option<&'static Descriptor> {
-    all().find(|found| found.id.0 == oid_at(args, 0).0)
+/// Those and the routines of users.
+pub(super) fn listed(env: &Env) -> impl Iterator<Item = Listed<'_>> {
+    let routines = env.catalog.objects().filter_map(|object| object.as_routine());
+    all()
+        .map(Listed::of_built_in)
+        .chain(routines.map(|found| Listed::of_routine(found)))
+}
+
+fn find<'a>(env: &'a Env, args: &[Datum]) -> Option<Listed<'a>> {
+    let oid = oid_at(args, 0);
+    let routine = env.catalog.routine(oid).map(|found| Listed::of_routine(found));
+    routine.or_else(|| all().find(|found| found.id.0 == oid.0).map(Listed::of_built_in))
 }
 
 /// For kinds of objects that exist only in `pg_catalog`, so that nothing can hide them.
@@ -169,74 +203,92 @@ fn visibility(exists: bool) -> Datum {
     if exists { Datum::Bool(true) } else { Datum::Null }
 }
 
-pub(super) fn kind(function: &Descriptor) -> &'static str {
-    match function.implementation {
-        Implementation::Aggregate(_) => "a",
-        Implementation::Window(_) => "w",
-        _ => "f",
-    }
-}
-
-fn volatility(function: &Descriptor) -> &'static str {
-    match function.volatility {
+fn volatility(volatility: Volatility) -> &'static str {
+    match volatility {
         Volatility::Immutable => "i",
         Volatility::Stable => "s",
         Volatility::Volatile => "v",
     }
 }
 
-pub(super) struct Parameter {
-    /// The letter of `proargmodes`.
-    pub(super) mode: &'static str,
-    pub(super) name: &'static str,
-    pub(super) ty: Oid,
-    default: Option<&'static str>,
-}
-
-impl Parameter {
-    pub(super) fn default_text(&self, env: &Env) -> Option<String> {
-        self.default.map(|text| match self.ty {
-            Oid::BOOL | Oid::INT4 | Oid::FLOAT8 => text.to_owned(),
-            ty => format!("'{text}'::{}", names::type_name(env, ty)),
-        })
+fn parallel(parallel: Parallel) -> &'static str {
+    match parallel {
+        Parallel::Unsafe => "u",
+        Parallel::Restricted => "r",
+        Parallel::Safe => "s",
     }
 }
 
-pub(super) fn parameters(function: &Descriptor) -> impl Iterator<Item = Parameter> {
-    let inputs = function.args.iter().enumerate().map(|(index, ty)| {
-        let following = function.args.len() - index - 1;
-        let is_variadic = function.is_variadic && following == 0;
-        Parameter {
-            mode: if is_variadic { "v" } else { "i" },
-            name: function.arg_names.get(index).copied().unwrap_or_default(),
-            ty: ty.array().filter(|_| is_variadic).unwrap_or(*ty),
-            default: function.defaults.iter().copied().nth_back(following),
-        }
-    });
-    let outputs = function.columns.iter().filter(|_| function.columns.len() > 1);
-    inputs.chain(outputs.map(|&(name, ty)| Parameter {
-        mode: "o",
-        name,
-        ty,
-        default: None,
-    }))
+fn letter(mode: Mode) -> &'static str {
+    match mode {
+        Mode::In => "i",
+        Mode::Out => "o",
+        Mode::InOut => "b",
+        Mode::Variadic => "v",
+        Mode::Table => "t",
+    }
+}
+
+fn support(function: Option<&Support>) -> Oid {
+    match function {
+        Some(Support::BuiltIn(name)) => all()
+            .find(|found| found.name == name)
+            .map_or(NO_OID, |found| Oid(found.id.0)),
+        Some(Support::Routine(oid)) => *oid,
+        None => NO_OID,
+    }
+}
+
+fn variadic_element(env: &Env, function: &Listed<'_>) -> Option<Oid> {
+    Some(
+        match function.inputs().find(|input| input.mode == Mode::Variadic)?.ty {
+            Oid::ANYARRAY => Oid::ANYELEMENT,
+            Oid::ANYCOMPATIBLEARRAY => Oid::ANYCOMPATIBLE,
+            ty => names::inspector(env).element_of(ty).unwrap_or(ty),
+        },
+    )
+}
+
+/// What `pg_get_expr` passes through as the list of a routine's defaults.
+fn defaults(env: &Env, function: &Listed<'_>) -> Option<String> {
+    function.routine?;
+    let all: Vec<String> = function
+        .inputs()
+        .filter_map(|input| input.default_text(env))
+        .collect();
+    (!all.is_empty()).then(|| all.join(", "))
+}
+
+fn settings(routine: &Routine) -> Option<Vec<String>> {
+    let all = routine
+        .settings
+        .iter()
+        .map(|(name, value)| format!("{}={value}", routines::setting_name(name)));
+    (!routine.settings.is_empty()).then(|| all.collect())
 }
 
 /// A field of all parameters, if one of them makes the list necessary.
-fn listed<T>(
-    function: &Descriptor,
-    needs_it: fn(Parameter) -> bool,
-    field: fn(Parameter) -> T,
+fn of_all<'a, T>(
+    function: &Listed<'a>,
+    needs_it: fn(Parameter<'a>) -> bool,
+    field: fn(Parameter<'a>) -> T,
 ) -> Option<Vec<T>> {
-    parameters(function)
+    function
+        .parameters()
         .any(needs_it)
-        .then(|| parameters(function).map(field).collect())
+        .then(|| function.parameters().map(field).collect())
 }
 
-fn parameter_list(env: &Env, function: &Descriptor, with_defaults: bool) -> String {
+fn parameter_list(env: &Env, function: &Listed<'_>, with_defaults: bool) -> String {
     let mut text = String::new();
-    for (index, parameter) in parameters(function).enumerate() {
-        let is_ordered = function.is_ordered_set && index + 1 == function.args.len();
+    for (index, parameter) in function
+        .parameters()
+        .filter(|found| found.mode != Mode::Table)
+        .enumerate()
+    {
+        let is_ordered = function
+            .built_in
+            .is_some_and(|it| it.is_ordered_set && index + 1 == it.args.len());
         text += match (index, is_ordered) {
             (0, false) => "",
             (0, true) => "ORDER BY ",
@@ -244,9 +296,11 @@ fn parameter_list(env: &Env, function: &Descriptor, with_defaults: bool) -> Stri
             (_, true) => " ORDER BY ",
         };
         text += match parameter.mode {
-            "o" => "OUT ",
-            "v" => "VARIADIC ",
-            _ => "",
+            Mode::In if function.kind == "p" => "IN ",
+            Mode::In | Mode::Table => "",
+            Mode::Out => "OUT ",
+            Mode::InOut => "INOUT ",
+            Mode::Variadic => "VARIADIC ",
         };
         text.extend((!parameter.name.is_empty()).then(|| quoted(env, parameter.name) + " "));
         text += &names::type_name(env, parameter.ty);
@@ -260,21 +314,24 @@ fn parameter_list(env: &Env, function: &Descriptor, with_defaults: bool) -> Stri
     text
 }
 
-fn result(env: &Env, function: &Descriptor) -> String {
-    format!(
-        "{}{}",
-        if function.returns_set() { "SETOF " } else { "" },
-        names::type_name(env, function.result)
-    )
+fn result(env: &Env, function: &Listed<'_>) -> Option<String> {
+    if let Some(routine) = function.routine {
+        return routines::result(env, routine);
+    }
+    let set = if function.returns_set { "SETOF " } else { "" };
+    Some(format!("{set}{}", names::type_name(env, function.result)))
 }
 
-fn definition(env: &Env, function: &Descriptor) -> SqlResult<String> {
-    let name = function.name;
-    if kind(function) == "a" {
+fn definition(env: &Env, function: &Listed<'_>) -> SqlResult<String> {
+    let (name, parameters) = (function.name, parameter_list(env, function, true));
+    if function.kind == "a" {
         return Err(SqlError::new(
             state::WRONG_OBJECT_TYPE,
             format!("\"{name}\" is an aggregate function"),
         ));
+    }
+    if let Some(routine) = function.routine {
+        return Ok(routines::definition(env, routine, &parameters));
     }
     let volatility = match function.volatility {
         Volatility::Immutable => "IMMUTABLE PARALLEL SAFE",
@@ -283,10 +340,9 @@ fn definition(env: &Env, function: &Descriptor) -> SqlResult<String> {
     };
     let strict = if function.is_strict { " STRICT" } else { "" };
     Ok(format!(
-        "CREATE OR REPLACE FUNCTION {}({})\n RETURNS {}\n LANGUAGE internal\n {volatility}{strict}\n\
+        "CREATE OR REPLACE FUNCTION {}({parameters})\n RETURNS {}\n LANGUAGE internal\n {volatility}{strict}\n\
          AS $function${name}$function$\n",
         names::qualified(env, PG_CATALOG, name),
-        parameter_list(env, function, true),
-        result(env, function)
+        result(env, function).unwrap_or_default()
     ))
 }

@@ -19,6 +19,7 @@ pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentione
             all.extend(table.foreign_keys.iter().map(|key| key.to));
             all.extend(catalog.sequences_of(table.oid).map(|sequence| sequence.oid));
         }
+        Object::Routine(routine) => all.extend(routine.types().filter_map(|ty| catalog.type_holder(ty))),
         Object::View(view) => all.extend(&view.uses),
         Object::Sequence(sequence) => all.extend(sequence.owned_by.map(|(table, _)| table)),
         Object::Schema(_) | Object::Enum(_) | Object::Type(_) => {}
@@ -57,6 +58,9 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
             let mut kept = new.extensions.iter();
             kept.any(|new| new.oid == old.oid && new.version == old.version)
         }),
+        (Object::Routine(old), Object::Routine(new)) => {
+            old.parameters == new.parameters && old.volatility == new.volatility
+        }
         (Object::Table(old), Object::Table(new)) => table_serves(dependent, old, new),
         (Object::View(old), Object::View(new)) => {
             old.query == new.query && old.columns.iter().map(shape).eq(new.columns.iter().map(shape))

@@ -78,7 +78,7 @@ impl Ddl<'_> {
 
     /// Changes a list of settings. `is_allowed`: whether the user may store a setting there, if
     /// the user may set it at all.
-    pub(super) fn change_settings(
+    pub(in crate::ddl) fn change_settings(
         &self,
         list: &mut Assignments,
         change: &SettingChange,

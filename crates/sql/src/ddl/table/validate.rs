@@ -191,7 +191,7 @@ impl Ddl<'_> {
         let mut rows = self.rows_to_check(&scan, &env, for_update);
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
-                if condition.eval(&row, &env)?.as_bool() == Some(false) {
+                if self.run.eval(condition, &row, &env).await?.as_bool() == Some(false) {
                     let what = format!(
                         "check constraint \"{name}\" of relation \"{}\" is violated by some row",
                         table.name

@@ -120,7 +120,7 @@ pub(in crate::system) fn may_depend(object: &Object, on: &Object) -> bool {
     }
     match (object, on) {
         (_, Object::Schema(_)) => object.schema() == oid,
-        (_, Object::Enum(_) | Object::Type(_)) | (Object::Type(_), _) => true,
+        (_, Object::Enum(_) | Object::Type(_)) | (Object::Type(_) | Object::Routine(_), _) => true,
         (Object::Schema(_) | Object::Enum(_), _) => false,
         (Object::Sequence(sequence), _) => sequence.owned_by.is_some_and(|(table, _)| table == oid),
         (Object::View(view), _) => {

@@ -5,9 +5,10 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::Oid;
 
 use crate::system::extensions::installed;
-use crate::system::{builtins, names, triggers};
+use crate::system::{builtins, names, routines, triggers};
 
 pub(in crate::system) const PG_TYPE: Oid = Oid(1247);
+const PG_PROC: Oid = Oid(1255);
 pub(in crate::system) const PG_CLASS: Oid = Oid(1259);
 const PG_ATTRDEF: Oid = Oid(2604);
 const PG_CONSTRAINT: Oid = Oid(2606);
@@ -23,7 +24,7 @@ const MAX_CARRY: u32 = i16::MAX as u32 / PARTS;
 /// Something that can be dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
-    /// A schema, table, view, sequence or type.
+    /// A schema, table, view, sequence, type or routine.
     Object(Oid),
     /// A relation, and the id of its column.
     Column(Oid, u32),
@@ -105,6 +106,7 @@ impl Target {
         match self {
             Self::Object(oid) => match catalog.object(oid).map(|object| &**object) {
                 Some(Object::Schema(_)) => (PG_NAMESPACE, oid, 0),
+                Some(Object::Routine(_)) => (PG_PROC, oid, 0),
                 Some(Object::Enum(_)) => (PG_TYPE, oid, 0),
                 Some(Object::Type(found)) => (PG_TYPE, found.ty(), 0),
                 _ => (PG_CLASS, oid, 0),
@@ -159,6 +161,9 @@ impl Target {
         match self {
             Self::Object(oid) => match env.catalog.object(oid).map(|object| &**object) {
                 Some(Object::Schema(schema)) => format!("schema {}", schema.name),
+                Some(Object::Routine(routine)) => {
+                    format!("function {}", routines::signature_text(env, routine))
+                }
                 Some(Object::Enum(_)) => format!("type {}", names::type_name(env, oid)),
                 Some(Object::Type(found)) => format!("type {}", names::type_name(env, found.ty())),
                 other => format!("{} {}", other.map_or("table", Object::kind), relation(oid)),

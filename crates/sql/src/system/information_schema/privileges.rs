@@ -87,6 +87,34 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         is_grantable: yes_or_no = grant.is_grantable,
     },
     relation! {
+        INFORMATION_SCHEMA.routine_privileges = 13353;
+        |env, scope| for grant in grants(env, scope, Class::Function, true);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        specific_catalog: name = &env.context.database,
+        specific_schema: name = env.catalog.schema_name(grant.object.schema()),
+        specific_name: name = format!("{}_{}", grant.object.name(), grant.object.oid()),
+        routine_catalog: name = &env.context.database,
+        routine_schema: name = env.catalog.schema_name(grant.object.schema()),
+        routine_name: name = grant.object.name(),
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    },
+    relation! {
+        INFORMATION_SCHEMA.role_routine_grants = 13358;
+        |env, scope| for grant in grants(env, scope, Class::Function, false);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        specific_catalog: name = &env.context.database,
+        specific_schema: name = env.catalog.schema_name(grant.object.schema()),
+        specific_name: name = format!("{}_{}", grant.object.name(), grant.object.oid()),
+        routine_catalog: name = &env.context.database,
+        routine_schema: name = env.catalog.schema_name(grant.object.schema()),
+        routine_name: name = grant.object.name(),
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    },
+    relation! {
         INFORMATION_SCHEMA.enabled_roles = 13325;
         |env| for role in roles::all(env).into_iter().filter(|role| is_enabled(env, &role.name));
         role_name: name = role.name,

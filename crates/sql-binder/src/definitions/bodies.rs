@@ -1,0 +1,58 @@
+//! The statements of routines with RETURN or BEGIN ATOMIC.
+
+use std::borrow::Cow;
+
+use meridian_sql_ir::catalog::{PG_CATALOG, Routine, definition_text};
+use meridian_sql_ir::logical::Query;
+use meridian_sql_parser::ast::{Dml, QueryBody, Statement};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::{Definition, Tree};
+use crate::{Binder, Inputs};
+
+impl<'a> Binder<'a> {
+    /// Binds a statement of a body. `is_return`: it is a SELECT of the expression after RETURN.
+    pub fn define_body(
+        &mut self,
+        routine: &'a Routine,
+        inputs: &'a Inputs<'a>,
+        text: &str,
+        is_return: bool,
+    ) -> SqlResult<(Definition<'a>, Query)> {
+        let parsed = meridian_sql_parser::parse(text)?
+            .pop()
+            .map(|parsed| parsed.statement);
+        let Some(Statement::Dml(statement)) = parsed else {
+            let word = text.split_whitespace().next().unwrap_or_default().to_uppercase();
+            let what = format!("{word} is not yet supported in unquoted SQL function body");
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        };
+        let tree = match &statement {
+            Dml::Query(query) => match &query.body {
+                QueryBody::Select(select) if is_return => {
+                    select.items.first().map(|item| Tree::Return(item.expr.clone()))
+                }
+                _ => Some(Tree::Query(query.clone())),
+            },
+            _ => None,
+        };
+        self.variables = Some(inputs);
+        let tree = tree.unwrap_or_else(|| Tree::Change(text.to_owned()));
+        let (mut definition, query) = self.define(|binder| Ok((tree, binder.statement(&statement)?)))?;
+        definition.routine = Some(routine);
+        Ok((definition, query))
+    }
+
+    /// The same for a stored one.
+    pub fn body_definition(
+        &mut self,
+        routine: &'a Routine,
+        inputs: &'a Inputs<'a>,
+        (text, is_return): &(String, bool),
+    ) -> SqlResult<(Definition<'a>, Query)> {
+        self.in_stored(text, Cow::Borrowed(&[PG_CATALOG]), |binder| {
+            binder.define_body(routine, inputs, definition_text(text), *is_return)
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Calls of the functions and procedures of users. The engine runs their bodies.
+//!
+//! The statement that calls one sees none of its writes. A volatile routine sees all that has been
+//! written, and any other routine sees what its caller does.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::TryStreamExt;
+use meridian_sql_ir::expr::{Callee, Env, Fold};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use crate::run::lock;
+use crate::stream::Pace;
+use crate::{Rows, Run};
+
+/// How many calls may enclose each other.
+const MAX_DEPTH: usize = 1_000;
+
+/// Runs the bodies of routines within one transaction.
+pub trait Routines: Any + Send + Sync {
+    /// The results of a routine, each as a row of one value. `args`: those of its inputs.
+    fn call(
+        self: Arc<Self>,
+        run: &Run,
+        env: &Env,
+        callee: &Arc<Callee>,
+        args: Vec<Datum>,
+    ) -> SqlResult<Rows<'static>>;
+}
+
+/// Where a run stands among those that call routines.
+#[derive(Clone, Default)]
+pub(crate) struct Nesting {
+    depth: usize,
+    /// The tables that the enclosing statements are writing.
+    busy_tables: Vec<Oid>,
+    /// How many statements of volatile routines had read tables when it began.
+    reads: u64,
+}
+
+/// The tables that a run writes. The first needs no allocation.
+#[derive(Default)]
+pub(crate) struct Targets(Option<Oid>, Vec<Oid>);
+
+impl Targets {
+    pub(crate) fn add(&mut self, table: Oid) {
+        if *self.0.get_or_insert(table) != table && !self.1.contains(&table) {
+            self.1.push(table);
+        }
+    }
+}
+
+impl Run {
+    /// The nesting of a run that begins now within this one.
+    pub(crate) fn inner_nesting(&self) -> Nesting {
+        Nesting {
+            reads: self.statement.nested_reads.load(Ordering::Relaxed),
+            ..self.nesting.clone()
+        }
+    }
+
+    /// For the body of a routine that this statement calls. It keeps the view of this statement.
+    pub fn for_routine(&self) -> SqlResult<Self> {
+        if self.nesting.depth >= MAX_DEPTH {
+            return Err(
+                SqlError::new(state::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded").hint(format!(
+                    "At most {MAX_DEPTH} calls of functions and triggers may enclose each other."
+                )),
+            );
+        }
+        self.freeze()?;
+        let mut inner = self.nested();
+        inner.frozen = self.frozen.clone();
+        inner.nesting.depth += 1;
+        let Targets(first, others) = &*lock(&self.targets);
+        for table in first.iter().chain(others) {
+            if !inner.nesting.busy_tables.contains(table) {
+                inner.nesting.busy_tables.push(*table);
+            }
+        }
+        Ok(inner)
+    }
+
+    /// For a statement in the body of a routine, whose run this is.
+    #[must_use]
+    pub fn for_statement(&self, is_volatile: bool) -> Self {
+        let mut inner = self.nested();
+        if !is_volatile {
+            inner.frozen = self.frozen.clone();
+        }
+        inner
+    }
+
+    /// Notes whether the next statement of a routine reads the latest writes, before its run is
+    /// made.
+    pub fn note_nested(&self, reads: bool) {
+        self.statement
+            .nested_reads
+            .fetch_add(reads.into(), Ordering::Relaxed);
+    }
+
+    /// Whether a volatile routine that it has called has read a table.
+    pub fn has_nested_reads(&self) -> bool {
+        self.statement.nested_reads.load(Ordering::Relaxed) > self.nesting.reads
+    }
+
+    /// The tables that the statements around the present routine are writing.
+    pub fn busy_tables(&self) -> &[Oid] {
+        &self.nesting.busy_tables
+    }
+
+    /// The result of a routine that does not return a set.
+    pub(crate) async fn call_routine(
+        &self,
+        callee: &Arc<Callee>,
+        args: Vec<Datum>,
+        env: &Arc<Env>,
+    ) -> SqlResult<Datum> {
+        if let Some(fold) = &callee.fold {
+            return self.fold(fold, args.first(), env).await;
+        }
+        if callee.is_skipped(&args) {
+            return Ok(Datum::Null);
+        }
+        let mut rows = self.session.routines.clone().call(self, env, callee, args)?;
+        let mut result = None;
+        while let Some(batch) = rows.try_next().await? {
+            result = result.or_else(|| batch.into_iter().flatten().next());
+        }
+        Ok(result.unwrap_or_default())
+    }
+
+    /// The result of an aggregate for a group.
+    async fn fold(&self, fold: &Fold, group: Option<&Datum>, env: &Arc<Env>) -> SqlResult<Datum> {
+        let all = match group {
+            Some(Datum::Array(all)) => all.values.as_slice(),
+            _ => &[],
+        };
+        let (mut state, mut pace) = (fold.initial.clone(), Pace::default());
+        let mut takes_first = fold.is_strict && state.is_null();
+        for element in all {
+            pace.step(1).await;
+            let args = match element {
+                Datum::Record(args) if fold.has_records => &**args,
+                only => std::slice::from_ref(only),
+            };
+            if fold.is_strict && args.iter().any(Datum::is_null) {
+                continue;
+            }
+            state = if std::mem::take(&mut takes_first) {
+                args.first().cloned().unwrap_or_default()
+            } else {
+                let row: Vec<Datum> = [state].into_iter().chain(args.iter().cloned()).collect();
+                self.eval(&fold.transition, &row, env).await?
+            };
+        }
+        self.eval(&fold.finish, &[state], env).await
+    }
+
+    /// The results of a set-returning function. It runs to its end, however many are read.
+    pub(crate) async fn routine_rows(
+        &self,
+        callee: &Arc<Callee>,
+        args: Vec<Datum>,
+        env: &Env,
+    ) -> SqlResult<Rows<'static>> {
+        if callee.is_skipped(&args) {
+            return Ok(Box::pin(futures::stream::empty()));
+        }
+        let rows = self.session.routines.clone().call(self, env, callee, args)?;
+        self.buffered(rows, env).await
+    }
+}

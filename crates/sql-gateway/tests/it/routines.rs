@@ -1,0 +1,94 @@
+//! Routines under conflicts, timeouts and the extended protocol.
+
+use tokio_postgres::error::SqlState;
+
+use crate::server::{Server, code, rows};
+
+const COUNTER: &str = "CREATE TABLE counter (id int PRIMARY KEY, n int);
+    CREATE TABLE log (id serial PRIMARY KEY, n int);
+    INSERT INTO counter VALUES (1, 0);
+    CREATE FUNCTION bump() RETURNS void LANGUAGE sql AS
+        'UPDATE counter SET n = n * 2 + 1; INSERT INTO log (n) SELECT n FROM counter';
+    CREATE FUNCTION next_number() RETURNS int LANGUAGE sql AS
+        'UPDATE counter SET n = n + 1 RETURNING n'";
+
+#[tokio::test]
+async fn a_replay_repeats_what_functions_have_done() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    a.batch_execute(COUNTER).await.unwrap();
+    let create = "CREATE FUNCTION make() RETURNS void LANGUAGE sql AS 'CREATE TABLE made (id int)'";
+    a.batch_execute(create).await.unwrap();
+    let block = "BEGIN; SELECT bump(), make(); INSERT INTO made VALUES (7)";
+    a.batch_execute(block).await.unwrap();
+    b.batch_execute("UPDATE counter SET n = 10").await.unwrap();
+    a.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(rows(&b, "SELECT n FROM log").await, ["21"]);
+    assert_eq!(rows(&b, "SELECT id FROM made").await, ["7"]);
+}
+
+#[tokio::test]
+async fn concurrent_calls_lose_no_update() {
+    for options in ["", "options='-c meridian.read_committed=on'"] {
+        let server = Server::open().await;
+        server.connect().await.batch_execute(COUNTER).await.unwrap();
+        let calls = (0..4).map(|_| async {
+            let (client, mut numbers) = (server.connect_with(options).await, Vec::new());
+            for _ in 0..10 {
+                numbers.push(
+                    client
+                        .query_one("SELECT next_number()", &[])
+                        .await
+                        .unwrap()
+                        .get::<_, i32>(0),
+                );
+            }
+            numbers
+        });
+        let mut numbers = futures::future::join_all(calls).await.concat();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(1..=40));
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_ends_recursion_that_reads_nothing() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE FUNCTION tree(n int) RETURNS int LANGUAGE sql IMMUTABLE AS
+        'SELECT CASE WHEN n = 0 THEN 1 ELSE tree(n - 1) + tree(n - 1) END'";
+    client.batch_execute(create).await.unwrap();
+    client.batch_execute("SET statement_timeout = 200").await.unwrap();
+    assert_eq!(code(&client, "SELECT tree(500)").await, SqlState::QUERY_CANCELED);
+    client.batch_execute("RESET statement_timeout").await.unwrap();
+    assert_eq!(rows(&client, "SELECT tree(3)").await, ["8"]);
+}
+
+#[tokio::test]
+async fn prepared_calls_follow_a_replacement() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    let create = |factor: i32| {
+        format!("CREATE OR REPLACE PROCEDURE scale(INOUT n int) LANGUAGE sql AS 'SELECT n * {factor}'")
+    };
+    a.batch_execute(&create(2)).await.unwrap();
+    let call = b.prepare("CALL scale($1)").await.unwrap();
+    assert_eq!(b.query_one(&call, &[&5]).await.unwrap().get::<_, i32>("n"), 10);
+    a.batch_execute(&create(3)).await.unwrap();
+    assert_eq!(b.query_one(&call, &[&5]).await.unwrap().get::<_, i32>("n"), 15);
+}
+
+#[tokio::test]
+async fn a_function_of_an_index_reads_no_table() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    client.batch_execute(COUNTER).await.unwrap();
+    let create = "CREATE FUNCTION offset_by(int) RETURNS int IMMUTABLE RETURN $1 + (SELECT n FROM counter);
+        CREATE TABLE t (id int PRIMARY KEY); CREATE INDEX ON t (offset_by(id))";
+    client.batch_execute(create).await.unwrap();
+    assert_eq!(rows(&client, "SELECT offset_by(1)").await, ["1"]);
+    assert_eq!(
+        code(&client, "INSERT INTO t VALUES (1)").await,
+        SqlState::FEATURE_NOT_SUPPORTED
+    );
+}

@@ -1,0 +1,209 @@
+//! Runs the functions and procedures of users.
+//!
+//! ```text
+//! executor ─call─> Host ─enter─> Spi <─statements─ the body, in its language
+//!     ^                           │
+//!     └──────── nested runs ──────┘
+//! ```
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `spi` | the user, the settings and the catalog of one call |
+//! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
+//! | `utility` | those that have no plan |
+//! | `sql` | bodies in SQL |
+//! | `detached` | calls for indexes and generated columns, without a store |
+//!
+//! A body runs within the client's statement, so a restart or a replay of that repeats it. What it
+//! changes beyond the transaction's keys is [`Pending`] until the session has control again.
+
+mod detached;
+mod embedded;
+mod spi;
+pub(crate) mod sql;
+mod statements;
+mod utility;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use meridian_sql_executor::{ConstraintModes, Routines, Rows, Run, produce};
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::catalog::routine::Language;
+use meridian_sql_ir::expr::{Callee, Env};
+use meridian_sql_ir::privileges::{Privilege, require};
+use meridian_sql_transaction::Workspace;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+pub(crate) use self::detached::call_detached;
+pub(super) use self::embedded::Captured;
+pub(crate) use self::embedded::Embedded;
+pub(crate) use self::spi::{Spi, guarded};
+pub(crate) use self::statements::{Opened, Results};
+use super::client::EngineSession;
+use super::lock;
+use super::statistics::TransactionStatistics;
+use super::transaction::TransactionState;
+use crate::ddl::Numbers;
+
+/// What the routines of one transaction need of it.
+pub(crate) struct Host {
+    pub(super) workspace: Arc<Workspace>,
+    pub(super) statistics: Arc<TransactionStatistics>,
+    numbers: Arc<Numbers>,
+    pub(super) pending: Mutex<Pending>,
+    /// How many statements are changing the catalog. Each has its own copy meanwhile.
+    changing: AtomicUsize,
+    /// Counts the steps of all bodies, for their pauses.
+    steps: AtomicUsize,
+}
+
+/// The state of a transaction as its routines have left it.
+#[derive(Clone)]
+pub(super) struct Pending {
+    catalog: Arc<Catalog>,
+    /// The catalog that other transactions see.
+    committed: Arc<Catalog>,
+    /// Whether the transaction has yet to take over the catalog.
+    has_changed: bool,
+    has_new_parents: bool,
+    /// Lines for the audit log.
+    changes: Vec<String>,
+    /// New temporary objects, and whether they end with the transaction.
+    temporary: Vec<(Oid, bool)>,
+    constraints: Option<ConstraintModes>,
+}
+
+impl Pending {
+    fn new(catalog: Arc<Catalog>, committed: Arc<Catalog>) -> Self {
+        Self {
+            catalog,
+            committed,
+            has_changed: false,
+            has_new_parents: false,
+            changes: Vec::new(),
+            temporary: Vec::new(),
+            constraints: None,
+        }
+    }
+}
+
+/// Lasts while a statement changes the catalog.
+pub(super) struct Changing<'a>(&'a Host);
+
+impl Drop for Changing<'_> {
+    fn drop(&mut self) {
+        self.0.changing.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Host {
+    pub(super) fn new(
+        workspace: Arc<Workspace>,
+        statistics: Arc<TransactionStatistics>,
+        numbers: Arc<Numbers>,
+        catalog: &Arc<Catalog>,
+    ) -> Self {
+        Self {
+            workspace,
+            statistics,
+            numbers,
+            pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
+            changing: AtomicUsize::new(0),
+            steps: AtomicUsize::new(0),
+        }
+    }
+
+    pub(super) fn begin_change(&self) -> Changing<'_> {
+        self.changing.fetch_add(1, Ordering::Relaxed);
+        Changing(self)
+    }
+
+    fn is_changing(&self) -> bool {
+        self.changing.load(Ordering::Relaxed) > 0
+    }
+}
+
+impl Routines for Host {
+    fn call(
+        self: Arc<Self>,
+        run: &Run,
+        env: &Env,
+        callee: &Arc<Callee>,
+        args: Vec<Datum>,
+    ) -> SqlResult<Rows<'static>> {
+        // Everyone may call it unless its list says otherwise. Within a view, too, the rights of
+        // the current user count.
+        if !callee.routine.acl.is_empty()
+            && let Some(object) = env.catalog.object(callee.routine.oid)
+        {
+            require(&env.context, &env.context.user, object, Privilege::Execute)?;
+        }
+        Ok(results(
+            Spi::enter(self, run, env, &callee.routine)?,
+            callee.clone(),
+            args,
+        ))
+    }
+}
+
+fn results(spi: Spi, callee: Arc<Callee>, args: Vec<Datum>) -> Rows<'static> {
+    produce(move |mut out| {
+        guarded(async move {
+            let result = match callee.routine.language {
+                Language::Sql => sql::call(&spi, &callee, args, &mut out).await,
+                Language::PlPgSql => Err(SqlError::unsupported("PL/pgSQL")),
+            };
+            // A position in the body means nothing in the client's statement.
+            result.map(|()| spi.leave()).map_err(|mut error| {
+                error.position = None;
+                error
+            })
+        })
+    })
+}
+
+impl TransactionState {
+    /// Tells its routines which catalogs it has now.
+    pub(super) fn show_catalogs(&self) {
+        let mut pending = lock(&self.host.pending);
+        if !pending.has_changed {
+            pending.catalog.clone_from(&self.catalog);
+            pending.committed.clone_from(&self.before);
+        }
+    }
+
+    /// Takes over the schema changes of its routines. If there were any, returns the former
+    /// catalog.
+    pub(super) fn take_nested_changes(&mut self) -> Option<Arc<Catalog>> {
+        let mut pending = lock(&self.host.pending);
+        std::mem::take(&mut pending.has_changed).then(|| {
+            self.changes.append(&mut pending.changes);
+            std::mem::replace(&mut self.catalog, pending.catalog.clone())
+        })
+    }
+
+    /// Forgets what routines have done, after a rollback.
+    pub(super) fn forget_nested_changes(&self) {
+        *lock(&self.host.pending) = Pending::new(self.catalog.clone(), self.before.clone());
+    }
+}
+
+impl EngineSession {
+    /// Takes over all that routines have changed.
+    pub(super) fn follow_routines(&mut self) {
+        let Some(open) = &mut self.open else { return };
+        open.take_nested_changes();
+        open.show_catalogs();
+        let (temporary, constraints) = {
+            let mut pending = lock(&open.host.pending);
+            (std::mem::take(&mut pending.temporary), pending.constraints.take())
+        };
+        if let Some(constraints) = constraints {
+            // A replay would have these modes from the beginning of the statement.
+            open.is_replayable = false;
+            self.constraints = constraints;
+        }
+        self.add_temporary(&temporary);
+    }
+}

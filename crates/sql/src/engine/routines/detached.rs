@@ -1,0 +1,156 @@
+//! Calls of routines where nothing can wait: for the keys of indexes, and for generated columns.
+//!
+//! Such a function is IMMUTABLE, so it needs no table. It runs in an engine of its own, whose
+//! store refuses every read. Then it never waits for anything, and can be polled to its end.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Poll, Waker};
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::BoxFuture;
+use meridian_sql_executor::Effects;
+use meridian_sql_ir::expr::{Callee, Env};
+use meridian_sql_ir::store::{Begin, Pages, Scan, Store, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+use super::spi::Kept;
+use super::{Spi, results};
+use crate::engine::transaction::TransactionState;
+use crate::engine::{Engine, Options, lock};
+
+/// Nothing can cancel a call, so it fails after so many pauses: about a million statements.
+const MAX_PAUSES: usize = 4_000;
+/// How many such calls may enclose each other, or run side by side for one session.
+const MAX_CALLS: usize = 64;
+
+/// An engine with a transaction that can read nothing.
+pub(super) struct Sandbox {
+    engine: Arc<Engine>,
+    open: TransactionState,
+}
+
+/// The result of a function that reads no table.
+pub(crate) fn call_detached(env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) -> SqlResult<Datum> {
+    let kept = Kept::of(&env.context)?;
+    // It may run for another user than the one who has put it into the table.
+    let requests = lock(&env.context.requests).clone();
+    let result = match kept.detached_calls.fetch_add(1, Ordering::Relaxed) < MAX_CALLS {
+        true => finish(Box::pin(call(kept, env, callee, args))),
+        false => Err(SqlError::new(
+            state::STATEMENT_TOO_COMPLEX,
+            "stack depth limit exceeded",
+        )),
+    };
+    kept.detached_calls.fetch_sub(1, Ordering::Relaxed);
+    *lock(&env.context.requests) = requests;
+    result
+}
+
+async fn call(kept: &Kept, env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) -> SqlResult<Datum> {
+    let known = lock(&kept.sandboxes).pop();
+    let sandbox = match known {
+        Some(sandbox) => sandbox,
+        None => Box::pin(Sandbox::new(env)).await?,
+    };
+    let Sandbox { engine, open } = &sandbox;
+    let run = engine.new_run(open, &Arc::default(), Effects::default());
+    // The catalog of the caller counts, and stays as it is.
+    let changing = open.host.begin_change();
+    let spi = Spi::enter(open.host.clone(), &run, env, &callee.routine)?;
+    let rows: Vec<_> = results(spi, callee.clone(), args).try_concat().await?;
+    drop(changing);
+    lock(&kept.sandboxes).push(sandbox);
+    Ok(rows.into_iter().flatten().next().unwrap_or_default())
+}
+
+fn finish(mut call: BoxFuture<'_, SqlResult<Datum>>) -> SqlResult<Datum> {
+    let mut task = std::task::Context::from_waker(Waker::noop());
+    for _ in 0..MAX_PAUSES {
+        if let Poll::Ready(result) = call.as_mut().poll(&mut task) {
+            return result;
+        }
+    }
+    let what = "a function of an index or a generated column runs too long";
+    Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what))
+}
+
+impl Sandbox {
+    async fn new(env: &Env) -> SqlResult<Self> {
+        let (store, budget) = (Nothing::default(), env.context.memory.clone());
+        let directory = env.context.directory.clone();
+        let engine = Engine::with_budget(
+            Arc::new(store.clone()),
+            Arc::new(|| 0),
+            Options::default(),
+            directory,
+            budget,
+        );
+        engine.learn(&Arc::new(meridian_sql_ir::catalog::Catalog::new(0, [])));
+        let begin = Begin {
+            read_only: true,
+            ..Begin::default()
+        };
+        let open = engine.open(begin).await?;
+        store.is_closed.store(true, Ordering::Relaxed);
+        Ok(Self { engine, open })
+    }
+}
+
+/// A store that is empty until a transaction has begun, and refuses everything afterwards.
+#[derive(Clone, Default)]
+struct Nothing {
+    is_closed: Arc<AtomicBool>,
+}
+
+fn refused<'a, T: Send + 'a>() -> BoxFuture<'a, SqlResult<T>> {
+    let error = SqlError::unsupported("using tables in a function of an index or a generated column");
+    Box::pin(async {
+        Err(error.hint("Its result must depend on its arguments alone. Use a trigger instead."))
+    })
+}
+
+impl Store for Nothing {
+    fn begin(&self, _: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        Box::pin(async { Ok(Box::new(self.clone()) as Box<dyn Transaction>) })
+    }
+}
+
+impl Transaction for Nothing {
+    fn get(&self, keys: Vec<Bytes>, _: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
+        match self.is_closed.load(Ordering::Relaxed) {
+            true => refused(),
+            false => Box::pin(async move { Ok(vec![None; keys.len()]) }),
+        }
+    }
+
+    fn scan(&self, _: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
+        refused()
+    }
+
+    fn put(&self, _: Bytes, _: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        refused()
+    }
+
+    fn delete(&self, _: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        refused()
+    }
+
+    fn savepoint(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
+        refused()
+    }
+
+    fn rollback_to(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
+        refused()
+    }
+
+    fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
+        refused()
+    }
+
+    fn rollback(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+}

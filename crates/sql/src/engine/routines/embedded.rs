@@ -1,0 +1,266 @@
+//! A statement in the body of a routine, with its plan.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use meridian_sql_binder::{Checks, Conflict, Shape, Variables};
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::{Expr, Fields};
+use meridian_sql_ir::plan::Plan;
+use meridian_sql_parser::{Options, ast};
+use meridian_sql_types::roles::Roles;
+use meridian_sql_types::session::{Prepared, Statement};
+use meridian_sql_types::settings::Settings;
+use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+
+use super::spi::Present;
+use crate::engine::frame::Frame;
+use crate::engine::lock;
+use crate::engine::plans::{Destination, Plannable, StatementPlan};
+use crate::engine::statistics::{Shown, scanned_tables};
+use crate::syntax;
+
+/// A statement of a body. It must always be run with the same names of variables.
+pub(crate) struct Embedded {
+    pub(super) prepared: Arc<Prepared>,
+    planned: Mutex<Option<Arc<Planned>>>,
+}
+
+/// A plan with all that its binding has read.
+pub(super) struct Planned {
+    catalog: Weak<Catalog>,
+    search_path: Arc<[Oid]>,
+    user: String,
+    roles: Arc<Roles>,
+    settings: Settings,
+    pub(super) bound: Bound,
+    pub(super) statement: StatementPlan,
+    /// `None`: it returns no rows.
+    pub(super) columns: Option<Fields>,
+    is_simple: bool,
+}
+
+/// What binding a statement with variables has shown.
+pub(super) struct Bound {
+    /// The variable for each parameter.
+    variables: Vec<(usize, Shape)>,
+    pub(super) shapes: Vec<Shape>,
+    pub(super) reads_tables: bool,
+}
+
+impl Embedded {
+    /// The statements of a text.
+    pub(crate) fn parse(text: &str) -> SqlResult<Vec<Self>> {
+        Ok(syntax::parse(text)?.into_iter().map(Self::of).collect())
+    }
+
+    /// A statement whose locations are offsets in this text.
+    pub(crate) fn new(text: Arc<str>, tree: ast::Statement) -> Self {
+        let source = 0..text.len();
+        Self::of(Arc::new(syntax::statement(
+            text,
+            source,
+            tree,
+            Options::default(),
+        )))
+    }
+
+    fn of(statement: Arc<Statement>) -> Self {
+        Self {
+            prepared: Arc::new(Prepared {
+                statement,
+                parameters: Vec::new(),
+                columns: None,
+            }),
+            planned: Mutex::default(),
+        }
+    }
+
+    /// Its syntax tree.
+    pub(crate) fn tree(&self) -> Option<&ast::Statement> {
+        syntax::tree(&self.prepared.statement)
+    }
+
+    /// The text that its locations refer to.
+    pub(crate) fn text(&self) -> &str {
+        &self.prepared.statement.text
+    }
+
+    /// Its last plan, if the statement still means the same.
+    pub(super) fn planned(&self, present: &Present, variables: &dyn Variables) -> Option<Arc<Planned>> {
+        let (planned, context) = (lock(&self.planned).clone()?, &present.env.context);
+        let is_valid = std::ptr::eq(planned.catalog.as_ptr(), Arc::as_ptr(&present.env.catalog))
+            && planned.search_path == present.search_path
+            && planned.user == context.user
+            && Arc::ptr_eq(&planned.roles, &context.roles)
+            && planned.settings.binds_like(&context.settings)
+            && planned
+                .bound
+                .variables
+                .iter()
+                .all(|(slot, shape)| variables.shape(*slot) == *shape);
+        is_valid.then_some(planned)
+    }
+
+    /// Makes a plan, and keeps it.
+    pub(super) async fn plan(
+        &self,
+        mut frame: Frame,
+        body: Plannable<'_>,
+        variables: &dyn Variables,
+    ) -> SqlResult<Arc<Planned>> {
+        let bound = capture(&mut frame, body, variables)?;
+        let statement = frame.plan(self.text(), body, Destination::Routine).await?;
+        let columns = statement
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.ty));
+        let is_query = matches!(body, Plannable::Dml(ast::Dml::Query(_)));
+        let context = &frame.env.context;
+        let planned = Arc::new(Planned {
+            catalog: Arc::downgrade(&frame.env.catalog),
+            search_path: frame.search_path.clone(),
+            user: context.user.clone(),
+            roles: context.roles.clone(),
+            settings: context.settings.clone(),
+            columns: (is_query || !statement.columns.is_empty()).then(|| columns.collect()),
+            is_simple: matches!(statement.properties.shown, Shown::Nothing)
+                && only_value(&statement.plan).is_some_and(|value| !value.can_wait()),
+            bound,
+            statement,
+        });
+        *lock(&self.planned) = Some(planned.clone());
+        Ok(planned)
+    }
+}
+
+impl Planned {
+    /// The expression that is all that it computes, if that needs no executor.
+    pub(super) fn simple(&self) -> Option<&Expr> {
+        only_value(&self.statement.plan).filter(|_| self.is_simple)
+    }
+}
+
+impl Bound {
+    /// The values of the parameters.
+    pub(super) fn values(&self, variables: &dyn Variables) -> Arc<[Datum]> {
+        self.variables
+            .iter()
+            .map(|(slot, _)| variables.value(*slot))
+            .collect()
+    }
+}
+
+fn only_value(plan: &Plan) -> Option<&Expr> {
+    let values = match plan {
+        Plan::Values(rows) if rows.len() == 1 => rows.first()?,
+        Plan::Project(input, values) if matches!(&**input, Plan::Values(rows) if matches!(rows.as_slice(), [row] if row.is_empty())) => {
+            values
+        }
+        _ => return None,
+    };
+    values.first().filter(|_| values.len() == 1)
+}
+
+/// Gives a frame the variables that a statement uses, and their values as its parameters. The
+/// optimizer reads those, so they must be known before the frame binds the statement itself.
+pub(super) fn capture(frame: &mut Frame, body: Plannable<'_>, variables: &dyn Variables) -> SqlResult<Bound> {
+    let recorder = Recorder {
+        variables,
+        names: Mutex::default(),
+        numbers: Mutex::default(),
+    };
+    let mut binder = frame
+        .binder(&frame.prepared.statement.text)
+        .checking(Checks::Names);
+    binder.variables = Some(&recorder);
+    let query = body.bind(&mut binder)?;
+    let bound = Bound {
+        shapes: query
+            .columns
+            .iter()
+            .map(|column| binder.shape_of(column))
+            .collect(),
+        reads_tables: !scanned_tables(&query.plan).is_empty(),
+        variables: std::mem::take(&mut binder.used_variables),
+    };
+    drop(binder);
+    let names = std::mem::take(&mut *lock(&recorder.names));
+    let numbers = std::mem::take(&mut *lock(&recorder.numbers));
+    let slots = names.values().map(|(slot, _)| slot).chain(numbers.values());
+    frame.variables = Some(Arc::new(Captured {
+        shapes: slots.map(|slot| (*slot, variables.shape(*slot))).collect(),
+        conflict: variables.conflict(),
+        names,
+        numbers,
+    }));
+    Arc::make_mut(&mut frame.env).params = bound.values(variables);
+    Ok(bound)
+}
+
+/// Notes what a binder asks about variables.
+struct Recorder<'v> {
+    variables: &'v dyn Variables,
+    names: Mutex<BTreeMap<Vec<String>, (usize, usize)>>,
+    numbers: Mutex<BTreeMap<usize, usize>>,
+}
+
+impl Variables for Recorder<'_> {
+    fn find(&self, parts: &[String]) -> Option<(usize, usize)> {
+        let found = self.variables.find(parts)?;
+        lock(&self.names).insert(parts.to_vec(), found);
+        Some(found)
+    }
+
+    fn numbered(&self, number: usize) -> Option<usize> {
+        let slot = self.variables.numbered(number)?;
+        lock(&self.numbers).insert(number, slot);
+        Some(slot)
+    }
+
+    fn shape(&self, slot: usize) -> Shape {
+        self.variables.shape(slot)
+    }
+
+    fn value(&self, slot: usize) -> Datum {
+        self.variables.value(slot)
+    }
+
+    fn conflict(&self) -> Conflict {
+        self.variables.conflict()
+    }
+}
+
+/// The answers that were noted, for binding the same statement again.
+pub(in crate::engine) struct Captured {
+    names: BTreeMap<Vec<String>, (usize, usize)>,
+    numbers: BTreeMap<usize, usize>,
+    shapes: BTreeMap<usize, Shape>,
+    conflict: Conflict,
+}
+
+impl Variables for Captured {
+    fn find(&self, parts: &[String]) -> Option<(usize, usize)> {
+        self.names.get(parts).copied()
+    }
+
+    fn numbered(&self, number: usize) -> Option<usize> {
+        self.numbers.get(&number).copied()
+    }
+
+    fn shape(&self, slot: usize) -> Shape {
+        self.shapes
+            .get(&slot)
+            .cloned()
+            .unwrap_or_else(|| Type::from(Oid::TEXT).into())
+    }
+
+    /// The frame has the values.
+    fn value(&self, _: usize) -> Datum {
+        Datum::Null
+    }
+
+    fn conflict(&self) -> Conflict {
+        self.conflict
+    }
+}

@@ -1,0 +1,310 @@
+//! One call of a routine: the user, the settings and the catalog with which its statements run.
+//! PostgreSQL calls this the server programming interface.
+//!
+//! SET in a body is a request, like a call of `set_config()`. Each statement runs with the requests
+//! so far, and the session applies them at the end.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::Poll;
+
+use futures::future::BoxFuture;
+use meridian_sql_executor::{Run, pause};
+use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
+use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::function::Volatility;
+use meridian_sql_optimizer::optimize_expr;
+use meridian_sql_types::session::Notice;
+use meridian_sql_types::settings::SettingRequest;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
+
+use super::Host;
+use super::detached::Sandbox;
+use crate::engine::client::search_path_of;
+use crate::engine::lock;
+
+/// Bodies let other tasks run, and notice a cancellation, after so many steps.
+const PAUSE_STEPS: usize = 256;
+/// The most compiled bodies that a session keeps.
+const MAX_BODIES: usize = 500;
+
+/// The environment of the body of a routine.
+pub(crate) struct Spi {
+    pub(in crate::engine) host: Arc<Host>,
+    pub(in crate::engine) run: Run,
+    /// Whether its statements may write, and see all earlier writes.
+    pub(super) is_volatile: bool,
+    /// Its statements name all objects with their schemas.
+    has_standard_body: bool,
+    /// The context without the requests.
+    base: Arc<Context>,
+    /// If it has a user or settings of its own: the caller's context, and the names of those.
+    caller: Option<(Arc<Context>, Vec<String>)>,
+    present: Mutex<Present>,
+    casts: Mutex<Vec<(Type, Type, Arc<Expr>)>>,
+}
+
+/// What the next statement runs with.
+#[derive(Clone)]
+pub(super) struct Present {
+    pub(super) env: Arc<Env>,
+    pub(super) search_path: Arc<[Oid]>,
+    /// Those that the context reflects.
+    requests: Vec<SettingRequest>,
+}
+
+type Compiled = (Weak<Routine>, Arc<dyn Any + Send + Sync>);
+
+/// What a session keeps for its routines.
+#[derive(Default)]
+pub(super) struct Kept {
+    bodies: Mutex<HashMap<(Oid, Vec<Oid>, TypeId), Compiled>>,
+    pub(super) sandboxes: Mutex<Vec<Sandbox>>,
+    /// How many of them are in use.
+    pub(super) detached_calls: AtomicUsize,
+}
+
+impl Kept {
+    pub(super) fn of(context: &Context) -> SqlResult<&Self> {
+        let kept = context.objects.routines.get_or_init(|| Box::new(Self::default()));
+        kept.downcast_ref()
+            .ok_or_else(|| SqlError::internal("the session keeps routines of another engine"))
+    }
+}
+
+/// A context in which the requests have taken effect.
+fn with_requests(base: &Context, requests: &[SettingRequest]) -> SqlResult<Context> {
+    let mut context = base.clone();
+    for SettingRequest {
+        name,
+        value,
+        is_local,
+    } in requests
+    {
+        context.assign_setting(name, value, *is_local)?;
+    }
+    Ok(context)
+}
+
+/// Gives a context the settings of a routine.
+pub(super) fn apply_settings(context: &mut Context, routine: &Routine) -> SqlResult<()> {
+    routine.settings.iter().try_for_each(|(name, value)| {
+        let value = context.check_setting(name, Some(value))?;
+        context.assign_setting(name, &value, true)
+    })
+}
+
+impl Spi {
+    /// Begins a call from a statement with this run.
+    pub(crate) fn enter(host: Arc<Host>, run: &Run, env: &Env, routine: &Routine) -> SqlResult<Self> {
+        let run = run.for_routine()?;
+        let (mut base, mut caller) = (env.context.clone(), None);
+        if routine.is_security_definer || !routine.settings.is_empty() {
+            let mut context = with_requests(&base, &lock(&base.requests))?;
+            context.requests = Arc::default();
+            if routine.is_security_definer {
+                context.user.clone_from(&routine.owner);
+            }
+            apply_settings(&mut context, routine)?;
+            let names = routine.settings.iter().map(|(name, _)| name.clone());
+            caller = Some((std::mem::replace(&mut base, Arc::new(context)), names.collect()));
+        }
+        let env = Env {
+            context: base.clone(),
+            catalog: env.catalog.clone(),
+            params: Arc::default(),
+            outer: Vec::new(),
+        };
+        let has_standard_body = routine.standard_body.is_some();
+        Ok(Self {
+            host,
+            run,
+            is_volatile: routine.volatility == Volatility::Volatile,
+            has_standard_body,
+            base,
+            caller,
+            present: Mutex::new(Present::new(env, Vec::new(), has_standard_body)),
+            casts: Mutex::default(),
+        })
+    }
+
+    /// Ends a call that has succeeded. What it has set stays, except that SET LOCAL ends with the
+    /// routine's own value for the setting.
+    pub(crate) fn leave(&self) {
+        let Some((caller, own)) = &self.caller else { return };
+        for request in self.base.take_requests() {
+            if !(request.is_local && own.contains(&request.name)) {
+                caller.request(request);
+            }
+        }
+    }
+
+    pub(super) fn present(&self) -> SqlResult<Present> {
+        let (mut present, pending) = (lock(&self.present), lock(&self.host.pending));
+        let requests = lock(&self.base.requests);
+        let catalog = match self.host.is_changing() {
+            true => &present.env.catalog,
+            false => &pending.catalog,
+        };
+        if !Arc::ptr_eq(catalog, &present.env.catalog) || *requests != present.requests {
+            let mut context = with_requests(&self.base, &requests)?;
+            let mut created = pending.temporary.iter();
+            let schema = created.find_map(|(oid, _)| Some(catalog.object(*oid)?.schema()));
+            let known = present.env.context.temporary_schema;
+            context.temporary_schema = schema.or(known);
+            let env = Env {
+                context: Arc::new(context),
+                catalog: catalog.clone(),
+                ..(*present.env).clone()
+            };
+            *present = Present::new(env, requests.clone(), self.has_standard_body);
+        }
+        Ok(Present {
+            env: present.env.clone(),
+            search_path: present.search_path.clone(),
+            requests: Vec::new(),
+        })
+    }
+
+    /// The catalog and the settings as its statements have left them.
+    pub(crate) fn env(&self) -> SqlResult<Arc<Env>> {
+        Ok(self.present()?.env)
+    }
+
+    /// What has been set since the call or the client's statement began.
+    pub(crate) fn requests(&self) -> &Mutex<Vec<SettingRequest>> {
+        &self.base.requests
+    }
+
+    /// Counts a step, and pauses if it is time.
+    pub(crate) async fn pace(&self) {
+        if self.host.steps.fetch_add(1, Ordering::Relaxed) % PAUSE_STEPS == PAUSE_STEPS - 1 {
+            pause().await;
+        }
+    }
+
+    /// Tells the client something, unless this is a replay or `client_min_messages` is higher.
+    pub(crate) fn notice(&self, notice: Notice) {
+        let level = |name: &str| {
+            let levels = ["debug", "log", "notice", "warning", "error", "info"];
+            levels
+                .iter()
+                .position(|level| name.to_ascii_lowercase().starts_with(level))
+        };
+        let least = self
+            .base
+            .current_setting("client_min_messages")
+            .unwrap_or_default();
+        if !self.run.is_repeated && level(notice.severity) >= level(&least) {
+            self.base.objects.notify(notice);
+        }
+    }
+
+    /// Converts a value by an assignment cast, or else through its text.
+    pub(crate) async fn cast(&self, value: Datum, from: Type, to: Type) -> SqlResult<Datum> {
+        let is_same = from == to || from.oid == to.oid && to.modifier < 0;
+        if is_same || value.is_null() && to.oid.built_in().is_some() {
+            return Ok(value);
+        }
+        let Present {
+            env,
+            search_path,
+            requests: _,
+        } = self.present()?;
+        let known = lock(&self.casts)
+            .iter()
+            .find(|known| (known.0, known.1) == (from, to))
+            .cloned();
+        let cast = match known {
+            Some((_, _, cast)) => cast,
+            None => {
+                let mut binder = crate::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
+                let given = Expr::new(Kind::Param(0), env.catalog.base_type(from));
+                let bound = binder
+                    .coerce(given.clone(), to, CastContext::Assignment)
+                    .or_else(|_| {
+                        let text = binder.coerce(given, Oid::TEXT.into(), CastContext::Explicit)?;
+                        // An explicit cast to a length would cut a value that is too long.
+                        let read = binder.coerce(text, to.oid.into(), CastContext::Explicit)?;
+                        binder.coerce(read, to, CastContext::Assignment)
+                    })?;
+                let cast = Arc::new(optimize_expr(bound, &env.context, &env.catalog)?);
+                lock(&self.casts).push((from, to, cast.clone()));
+                cast
+            }
+        };
+        let env = Arc::new(Env {
+            params: Arc::new([value]),
+            ..(*env).clone()
+        });
+        self.run.eval(&cast, &[], &env).await
+    }
+
+    /// The compiled body of a routine, which the session keeps. `key`: what else it depends on.
+    pub(crate) fn compiled<T: Any + Send + Sync>(
+        &self,
+        routine: &Arc<Routine>,
+        key: &[Oid],
+        compile: impl FnOnce() -> SqlResult<T>,
+    ) -> SqlResult<Arc<T>> {
+        let (bodies, key) = (
+            &Kept::of(&self.base)?.bodies,
+            (routine.oid, key.to_vec(), TypeId::of::<T>()),
+        );
+        let known = lock(bodies).get(&key).cloned();
+        let known = known.filter(|(of, _)| std::ptr::eq(of.as_ptr(), Arc::as_ptr(routine)));
+        if let Some(body) = known.and_then(|(_, body)| body.downcast().ok()) {
+            return Ok(body);
+        }
+        let body = Arc::new(compile()?);
+        let mut bodies = lock(bodies);
+        if bodies.len() >= MAX_BODIES {
+            bodies.clear();
+        }
+        bodies.insert(key, (Arc::downgrade(routine), body.clone()));
+        Ok(body)
+    }
+}
+
+impl Present {
+    fn new(env: Env, requests: Vec<SettingRequest>, has_standard_body: bool) -> Self {
+        Self {
+            search_path: match has_standard_body {
+                true => Arc::new([PG_CATALOG]),
+                false => search_path_of(&env.context, &env.catalog),
+            },
+            env: Arc::new(env),
+            requests,
+        }
+    }
+}
+
+/// Polls and drops a future with enough stack, however many enclose it.
+pub(crate) fn guarded<'a, T: 'a>(
+    work: impl Future<Output = T> + Send + 'a,
+) -> impl Future<Output = T> + Send + 'a {
+    Guarded(Some(Box::pin(work)))
+}
+
+struct Guarded<'a, T>(Option<BoxFuture<'a, T>>);
+
+impl<T> Future for Guarded<'_, T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, task: &mut std::task::Context<'_>) -> Poll<T> {
+        self.0
+            .as_mut()
+            .map_or(Poll::Pending, |work| with_stack(|| work.as_mut().poll(task)))
+    }
+}
+
+impl<T> Drop for Guarded<'_, T> {
+    fn drop(&mut self) {
+        with_stack(|| drop(self.0.take()));
+    }
+}

@@ -1,0 +1,230 @@
+//! Runs the statements of a body.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_binder::{Shape, Variables};
+use meridian_sql_executor::{Rows, Run};
+use meridian_sql_ir::expr::{Env, Fields, Row};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::session::Prepared;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+use super::embedded::Planned;
+use super::spi::Present;
+use super::{Embedded, Spi};
+use crate::engine::frame::Frame;
+use crate::engine::lock;
+use crate::engine::plans::Plannable;
+use crate::engine::statement::Command;
+
+/// A statement that has begun. If it writes, it has written everything.
+pub(crate) struct Opened {
+    /// `None`: it is of a kind that returns no rows.
+    pub(crate) columns: Option<Fields>,
+    pub(crate) rows: Rows<'static>,
+    /// How many rows it has changed, if it is of a kind that does.
+    pub(crate) changed: Option<u64>,
+}
+
+/// A statement that has ended.
+pub(crate) struct Results {
+    /// `None`: it is of a kind that returns no rows.
+    pub(crate) columns: Option<Fields>,
+    pub(crate) rows: Vec<Row>,
+    /// How many rows it has changed, or else returned.
+    pub(crate) count: u64,
+    _held: Held,
+}
+
+impl Opened {
+    /// A statement without rows.
+    pub(super) fn done(changed: Option<u64>) -> Self {
+        Self {
+            columns: None,
+            rows: stream::empty().boxed(),
+            changed,
+        }
+    }
+}
+
+impl Spi {
+    /// A frame for binding names and evaluating expressions.
+    pub(crate) fn frame(&self) -> SqlResult<Frame> {
+        static NONE: LazyLock<Embedded> =
+            LazyLock::new(|| Embedded::new("".into(), meridian_sql_parser::ast::Statement::Checkpoint));
+        Ok(self.frame_for(&NONE.prepared, self.present()?))
+    }
+
+    pub(super) fn frame_for(&self, prepared: &Arc<Prepared>, present: Present) -> Frame {
+        let mut run = self.run.for_statement(self.is_volatile);
+        let pending = lock(&self.host.pending);
+        if pending.has_changed {
+            run.committed = Some(pending.committed.clone());
+            run.locking.has_new_parents |= pending.has_new_parents;
+        }
+        Frame {
+            run: Arc::new(run),
+            env: present.env,
+            search_path: present.search_path,
+            statistics: self.host.statistics.clone(),
+            prepared: prepared.clone(),
+            variables: None,
+            depth: 0,
+        }
+    }
+
+    /// Runs a statement. A query stops after `limit` rows.
+    pub(crate) async fn run(
+        &self,
+        statement: &Embedded,
+        variables: &dyn Variables,
+        limit: Option<usize>,
+    ) -> SqlResult<Results> {
+        let Opened {
+            columns,
+            rows: mut stream,
+            changed,
+        } = self.begin(statement, variables, false).await?.0;
+        let (mut rows, mut held, limit) = (Vec::new(), self.run.memory.hold(), limit.unwrap_or(usize::MAX));
+        while rows.len() < limit
+            && let Some(mut batch) = stream.try_next().await?
+        {
+            batch.truncate(limit - rows.len());
+            held.add_rows(&batch)?;
+            rows.append(&mut batch);
+        }
+        Ok(Results {
+            columns,
+            count: changed.unwrap_or(rows.len() as u64),
+            rows,
+            _held: held,
+        })
+    }
+
+    /// Runs a statement to its end without keeping its rows. Returns [`Results::count`].
+    pub(crate) async fn drain(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<u64> {
+        let (opened, _) = self.begin(statement, variables, false).await?;
+        let returned = Run::drain(opened.rows).await?;
+        Ok(opened.changed.unwrap_or(returned))
+    }
+
+    /// Begins a statement whose rows show no later writes, whenever they are read.
+    pub(crate) async fn open(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
+        Ok(self.begin(statement, variables, true).await?.0)
+    }
+
+    /// The value of a query with one column and at most one row.
+    pub(crate) async fn value(
+        &self,
+        query: &Embedded,
+        variables: &dyn Variables,
+    ) -> SqlResult<(Datum, Shape)> {
+        let present = self.present()?;
+        if let Some(planned) = query.planned(&present, variables)
+            && let (Some(expr), [shape]) = (planned.simple(), planned.bound.shapes.as_slice())
+        {
+            self.pace().await;
+            let env = Env {
+                params: planned.bound.values(variables),
+                ..(*present.env).clone()
+            };
+            return Ok((expr.eval(&[], &env)?, shape.clone()));
+        }
+        Box::pin(self.computed_value(query, variables)).await
+    }
+
+    async fn computed_value(&self, query: &Embedded, variables: &dyn Variables) -> SqlResult<(Datum, Shape)> {
+        let (mut opened, planned) = self.begin(query, variables, false).await?;
+        let shapes = planned.as_ref().map_or(&[][..], |planned| &planned.bound.shapes);
+        let [shape] = shapes else {
+            let what = format!("query returned {} columns", shapes.len());
+            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+        };
+        let mut found = None;
+        while let Some(batch) = opened.rows.try_next().await? {
+            for mut row in batch {
+                if found.replace(row.pop().unwrap_or_default()).is_some() {
+                    return Err(SqlError::new(
+                        state::CARDINALITY_VIOLATION,
+                        "query returned more than one row",
+                    ));
+                }
+            }
+        }
+        Ok((found.unwrap_or_default(), shape.clone()))
+    }
+
+    /// `is_kept`: the body goes on while the rows are read.
+    async fn begin(
+        &self,
+        statement: &Embedded,
+        variables: &dyn Variables,
+        is_kept: bool,
+    ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
+        self.pace().await;
+        let body = statement.tree().and_then(Plannable::of);
+        let Some(body) = body.filter(|body| !matches!(body, Plannable::Cursor(_))) else {
+            return Ok((Box::pin(self.utility(statement, variables)).await?, None));
+        };
+        let (planned, frame) = self.planned(statement, body, variables).await?;
+        let (plan, properties) = (&planned.statement.plan, &planned.statement.properties);
+        let is_query = properties.command == Command::Select;
+        let is_change = plan.writes() || !matches!(properties.command, Command::Select | Command::Utility(_));
+        if let Some(name) = properties
+            .permanent_write
+            .or(is_change.then_some(properties.command.name()))
+        {
+            self.require_volatile(name)?;
+        }
+        let mut rows = frame.open(&planned.statement).await?;
+        if is_change || !is_query {
+            rows = frame.run.buffered(rows, &frame.env).await?;
+        } else if is_kept {
+            frame.run.freeze()?;
+        }
+        let opened = Opened {
+            columns: planned.columns.clone(),
+            rows,
+            changed: (is_change && !is_query).then(|| frame.run.affected.load(Ordering::Relaxed)),
+        };
+        Ok((opened, Some(planned)))
+    }
+
+    /// The plan of a statement, and the frame in which it runs.
+    async fn planned(
+        &self,
+        statement: &Embedded,
+        body: Plannable<'_>,
+        variables: &dyn Variables,
+    ) -> SqlResult<(Arc<Planned>, Frame)> {
+        let present = self.present()?;
+        let frame_with = |planned: &Planned| {
+            let reads = self.is_volatile && planned.bound.reads_tables;
+            self.run.note_nested(reads);
+            let mut frame = self.frame_for(&statement.prepared, present.clone());
+            Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
+            frame
+        };
+        if let Some(planned) = statement.planned(&present, variables) {
+            let (frame, plan) = (frame_with(&planned), &planned.statement);
+            if plan.assumptions.hold(&frame) && plan.parameters.hold(&frame.env) {
+                return Ok((planned, frame));
+            }
+        }
+        let frame = self.frame_for(&statement.prepared, present.clone());
+        let planned = Box::pin(statement.plan(frame, body, variables)).await?;
+        let frame = frame_with(&planned);
+        Ok((planned, frame))
+    }
+
+    pub(super) fn require_volatile(&self, command: &str) -> SqlResult<()> {
+        if self.is_volatile {
+            return Ok(());
+        }
+        let what = format!("{command} is not allowed in a non-volatile function");
+        Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what))
+    }
+}

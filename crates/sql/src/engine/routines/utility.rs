@@ -1,0 +1,222 @@
+//! The statements of a body that have no plan.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::{StreamExt, stream};
+use meridian_sql_binder::{TableLocks, Variables};
+use meridian_sql_ir::expr::Row;
+use meridian_sql_parser::ast::{self, Statement as Tree};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::Notice;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::embedded::capture;
+use super::{Embedded, Opened, Spi};
+use crate::ddl::Ddl;
+use crate::engine::describe::analyzed_part;
+use crate::engine::frame::Frame;
+use crate::engine::locks::new_parents;
+use crate::engine::modes::read_only;
+use crate::engine::schema_change::{command_name, nontransactional};
+use crate::engine::utility::constraints_named;
+use crate::engine::{explain, lock, maintenance, setting_text, zone_of_interval};
+use crate::syntax;
+
+impl Spi {
+    pub(super) async fn utility(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
+        let Some(tree) = statement.tree() else {
+            return Ok(Opened::done(None));
+        };
+        let word = syntax::source(&statement.prepared.statement)
+            .split_whitespace()
+            .next();
+        let verb = word.unwrap_or_default().to_uppercase();
+        if !matches!(tree, Tree::Show(_)) {
+            self.require_volatile(&match tree {
+                Tree::Ddl(ddl) => command_name(ddl),
+                _ => verb.clone(),
+            })?;
+        }
+        let mut frame = self.frame_for(&statement.prepared, self.present()?);
+        if let Some(body) = analyzed_part(tree) {
+            self.run
+                .note_nested(capture(&mut frame, body, variables)?.reads_tables);
+        }
+        if let Some(signalled) = frame.signal(tree) {
+            return signalled.map(|_| Opened::done(None));
+        }
+        let context = &frame.env.context;
+        match tree {
+            Tree::Ddl(ddl) => return Box::pin(self.change_schema(&frame, ddl)).await.map(Opened::done),
+            Tree::Set { local, setting } => set(&frame, setting, *local)?,
+            Tree::Reset(Some(name)) => drop(context.set_config(name, None, false)?),
+            Tree::Show(Some(name)) => {
+                let rows = vec![vec![Datum::text(context.current_setting(name)?)]];
+                return Ok(listed(name, Oid::TEXT, rows));
+            }
+            Tree::Explain(explain) => {
+                let rows = Box::pin(explain::within(&frame, explain)).await?;
+                return Ok(listed("QUERY PLAN", explain::result_type(explain)?, rows));
+            }
+            Tree::SetConstraints { names, deferred } => {
+                self.set_constraints(&frame, names, *deferred).await?
+            }
+            Tree::Lock(locking) => self.lock_tables(&frame, locking).await?,
+            Tree::Vacuum(vacuum) if !vacuum.is_vacuum => {
+                for error in Box::pin(maintenance::maintain(&frame, vacuum)).await? {
+                    self.notice(Notice {
+                        severity: "WARNING",
+                        error,
+                    });
+                }
+            }
+            Tree::Vacuum(_) => return Err(nested("VACUUM")),
+            Tree::CreateDatabase(_) | Tree::DropDatabase(_) => {
+                return Err(nested(&format!("{verb} DATABASE")));
+            }
+            Tree::Unsupported(unsupported) => self.notice(Notice {
+                severity: "NOTICE",
+                error: unsupported.outcome()?.1,
+            }),
+            _ => {
+                return Err(SqlError::unsupported(format!(
+                    "this form of {verb} in a function"
+                )));
+            }
+        }
+        Ok(Opened::done(None))
+    }
+
+    /// Returns the number of rows of CREATE TABLE AS.
+    async fn change_schema(&self, frame: &Frame, tree: &ast::Ddl) -> SqlResult<Option<u64>> {
+        let (statement, name) = (&frame.prepared.statement, command_name(tree));
+        if self.run.is_read_only {
+            return Err(read_only(&name));
+        }
+        if let Some(command) = nontransactional(tree)? {
+            return Err(nested(command));
+        }
+        if self.host.is_changing() {
+            return Err(SqlError::unsupported(format!(
+                "{name} in a function that a change of the schema calls"
+            )));
+        }
+        let changing = self.host.begin_change();
+        let done = Ddl::run(frame, &self.host.numbers, statement, tree, false).await?;
+        drop(changing);
+        // Their writers would go on with the old indexes and constraints.
+        for old in self
+            .run
+            .busy_tables()
+            .iter()
+            .filter_map(|oid| frame.env.catalog.object(*oid))
+        {
+            if done.catalog.object(old.oid()) != Some(old) {
+                let what = format!(
+                    "cannot {name} \"{}\" because it is being used by active queries in this session",
+                    old.name()
+                );
+                return Err(SqlError::new(state::OBJECT_IN_USE, what));
+            }
+        }
+        done.notices.into_iter().for_each(|notice| self.notice(notice));
+        let mut pending = lock(&self.host.pending);
+        pending
+            .changes
+            .extend(done.has_changed.then(|| syntax::redacted(statement)));
+        pending.temporary.extend(done.temporary);
+        pending.has_new_parents = !new_parents(&pending.committed, &done.catalog).is_empty();
+        (pending.catalog, pending.has_changed) = (done.catalog, true);
+        Ok((done.tag == "SELECT").then(|| frame.run.affected.load(Ordering::Relaxed)))
+    }
+
+    async fn set_constraints(
+        &self,
+        frame: &Frame,
+        names: &[ast::QualifiedName],
+        is_deferred: bool,
+    ) -> SqlResult<()> {
+        let mut modes = lock(&self.run.transaction.constraints).clone();
+        if names.is_empty() {
+            modes.set_all(is_deferred);
+        }
+        for name in names {
+            let (catalog, context) = (&frame.env.catalog, &frame.env.context);
+            for constraint in constraints_named(catalog, context, name, is_deferred)? {
+                modes.set(constraint, is_deferred);
+            }
+        }
+        lock(&self.run.transaction.constraints).clone_from(&modes);
+        lock(&self.host.pending).constraints = Some(modes.clone());
+        match is_deferred {
+            true => Ok(()),
+            // The statement may yet be undone, so the checks stay in their queue.
+            false => Box::pin(frame.run.check_deferred(Some(&modes), true, &frame.env)).await,
+        }
+    }
+
+    async fn lock_tables(&self, frame: &Frame, locking: &ast::Lock) -> SqlResult<()> {
+        let TableLocks {
+            tables,
+            mode,
+            is_nowait,
+        } = frame.binder("").table_locks(locking)?;
+        let committed = Arc::clone(&lock(&self.host.pending).committed);
+        let shared: Vec<(u32, &str)> = tables
+            .iter()
+            .filter(|table| {
+                committed
+                    .table(table.oid)
+                    .is_some_and(|known| known.storage == table.storage)
+            })
+            .filter(|table| !committed.is_temporary_schema(table.schema))
+            .map(|table| (table.storage, table.name.as_str()))
+            .collect();
+        frame
+            .run
+            .lock_tables(&shared, mode, is_nowait, &frame.env)
+            .await?;
+        for table in tables.iter().filter(|_| !self.run.is_read_only) {
+            let since = self.host.workspace.snapshot().unwrap_or_default();
+            self.run.transaction.locks.lock_table(table.storage, mode, since);
+        }
+        Ok(())
+    }
+}
+
+fn set(frame: &Frame, setting: &ast::Setting, is_local: bool) -> SqlResult<()> {
+    use ast::Setting::{
+        FromCurrent, SessionCharacteristics, TimeZoneInterval, Transaction, TransactionSnapshot, Variable,
+    };
+    let context = &frame.env.context;
+    let (name, value) = match setting {
+        Variable { name, values } => (name.as_str(), setting_text(name, values)?),
+        FromCurrent(name) => (name.as_str(), Some(context.current_setting(name)?)),
+        TimeZoneInterval(offset) => (
+            "timezone",
+            Some(zone_of_interval(offset, &frame.prepared.statement.text)?),
+        ),
+        Transaction(_) | SessionCharacteristics(_) | TransactionSnapshot(_) => {
+            return Err(SqlError::unsupported(
+                "setting the modes of transactions in a function",
+            ));
+        }
+    };
+    context.set_config(name, value.as_deref(), is_local).map(drop)
+}
+
+fn listed(column: &str, ty: Oid, rows: Vec<Row>) -> Opened {
+    Opened {
+        columns: Some(Arc::new([(column.to_owned(), ty.into())])),
+        rows: stream::iter([Ok(rows)]).boxed(),
+        changed: None,
+    }
+}
+
+fn nested(command: &str) -> SqlError {
+    SqlError::new(
+        state::ACTIVE_SQL_TRANSACTION,
+        format!("{command} cannot be executed from a function"),
+    )
+}

@@ -60,8 +60,8 @@ mod statistics;
 mod strings;
 mod unicode;
 
-pub mod conversions;
-mod datetime;
+mod conversions;
+pub mod datetime;
 pub mod json;
 
 #[cfg(test)]

@@ -270,6 +270,11 @@ impl Binder<'_> {
         {
             return Ok(Some(value));
         }
+        if let ("populate_record", [base, fields]) = (name.name.as_str(), &mut *args)
+            && let Some(value) = self.with_hstore(base, fields)?
+        {
+            return Ok(Some(value));
+        }
         if overloads.is_empty()
             && let Some(value) = self.range_constructor(name, args)?
         {

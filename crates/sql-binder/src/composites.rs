@@ -1,5 +1,6 @@
 //! Composite values: conversions to them, assignments to their fields, and what clients get.
 
+mod hstore;
 mod json;
 
 use std::sync::Arc;

@@ -39,7 +39,9 @@ impl Binder<'_> {
                 let oid = self.catalog.schema_for(schema, self.context)?;
                 let mut overloads = self.builtins.functions.named(name).iter();
                 Ok(
-                    match overloads.any(|operator| self.extension_schema(operator) == Some(oid)) {
+                    match overloads.any(|operator| self.extension_schema(operator) == Some(oid))
+                        || name == "#=" && self.catalog.extension_schema("hstore") == Some(oid)
+                    {
                         true => name.into(),
                         false => format!("{schema}.{name}").into(),
                     },
@@ -49,9 +51,9 @@ impl Binder<'_> {
         }
     }
 
-    /// The schema of the extension that has the type of an argument, if it was created.
+    /// The schema of the extension that has an operator or the type of an argument, if it was created.
     pub(crate) fn extension_schema(&self, function: &Descriptor) -> Option<Oid> {
-        let name = function.args.iter().find_map(|ty| ty.extension())?;
+        let name = meridian_sql_functions::extensions::of_signature(function.name, function.args)?;
         self.catalog.extension_schema(name)
     }
 
@@ -82,7 +84,12 @@ impl Binder<'_> {
         {
             return self.compare_subquery(left, &symbol, None, query);
         }
-        let (left, right) = (self.operand(left)?, self.operand(right)?);
+        let (mut left, mut right) = (self.operand(left)?, self.operand(right)?);
+        if let ("#=", Operand::Value(base), Operand::Value(fields)) = (&*symbol, &mut left, &mut right)
+            && let Some(value) = self.with_hstore(base, fields)?
+        {
+            return Ok(value);
+        }
         self.compare(&symbol, left, right)
     }
 

@@ -1,6 +1,6 @@
 //! Subscripts of arrays and of `jsonb`, in expressions and as targets of assignments.
 
-use meridian_sql_functions::{json, set_element, set_slice};
+use meridian_sql_functions::{hstore, json, set_element, set_slice};
 use meridian_sql_ir::expr::{Expr, Kind, Subscript, check_dimensions};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::{self, Indirection};
@@ -15,6 +15,8 @@ const MAX_ASSIGNED_NODES: usize = 200_000;
 
 static JSONB_SUBSCRIPT: Descriptor = Descriptor::of_function(&json::SUBSCRIPT);
 static JSONB_ASSIGN: Descriptor = Descriptor::of_function(&json::ASSIGN);
+static HSTORE_SUBSCRIPT: Descriptor = Descriptor::of_function(&hstore::SUBSCRIPT);
+static HSTORE_ASSIGN: Descriptor = Descriptor::of_function(&hstore::ASSIGN);
 static SET_ELEMENT: Descriptor =
     Descriptor::pure("array_set_element", &[Oid::ANY], Oid::ANYARRAY, set_element)
         .variadic()
@@ -60,6 +62,10 @@ impl Binder<'_> {
                     args.push(self.coerce(key, Oid::TEXT.into(), CastContext::Explicit)?);
                 }
                 Ok(Expr::call(&JSONB_SUBSCRIPT, args, Oid::JSONB))
+            }
+            (Oid::HSTORE, _) => {
+                let args = vec![value, self.hstore_subscript(path)?];
+                Ok(Expr::call(&HSTORE_SUBSCRIPT, args, Oid::TEXT))
             }
             // A name is an array of "char" that begins at 0.
             (Oid::NAME, [Indirection::Index(index)]) => {
@@ -126,6 +132,17 @@ impl Binder<'_> {
         self.coerce(index, Oid::INT4.into(), CastContext::Assignment)
     }
 
+    fn hstore_subscript(&mut self, path: &[Indirection]) -> SqlResult<Expr> {
+        let [Indirection::Index(written)] = path else {
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "hstore allows only one subscript",
+            ));
+        };
+        let key = self.expr(written)?;
+        self.coerce(key, Oid::TEXT.into(), CastContext::Assignment)
+    }
+
     /// Each is a text or an integer.
     fn jsonb_subscripts(&mut self, path: &[Indirection]) -> SqlResult<Vec<Expr>> {
         let keys = path.iter().map(|step| {
@@ -183,6 +200,11 @@ impl Binder<'_> {
             }
         };
         let (function, subscripts, part) = match ty.oid {
+            Oid::HSTORE => (
+                &HSTORE_ASSIGN,
+                vec![self.hstore_subscript(path)?],
+                Oid::TEXT.into(),
+            ),
             Oid::JSONB => (&JSONB_ASSIGN, self.jsonb_subscripts(path)?, ty),
             _ => {
                 let (subscripts, part) = self.array_subscripts(ty, path)?;

@@ -4,7 +4,7 @@ use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, PG_CATALOG};
 use meridian_sql_parser::ast::{self, ExprKind, IntervalField, Literal};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::fields;
-use meridian_sql_types::types::{Category, TypeKind};
+use meridian_sql_types::types::{Category, TypeKind, bits};
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type, missing};
 
 use crate::Binder;
@@ -247,6 +247,7 @@ fn type_modifier(
         (_, []) => Ok(-1),
         (Oid::VARCHAR, [length]) => length_modifier("varchar", *length),
         (Oid::BPCHAR, [length]) => length_modifier("char", *length),
+        (Oid::BIT | Oid::VARBIT, [length]) => bits_modifier(&name.name, *length),
         (Oid::NUMERIC, [precision]) => numeric_modifier(*precision, 0),
         (Oid::NUMERIC, [precision, scale]) => numeric_modifier(*precision, *scale),
         (Oid::NUMERIC, _) => Err(invalid("invalid NUMERIC type modifier")),
@@ -256,7 +257,9 @@ fn type_modifier(
         ))),
         (Oid::INTERVAL, [digits]) => Ok(ALL_FIELDS | MAX_TIME_PRECISION.min(*digits)),
         (_, [digits]) if is_time => Ok(MAX_TIME_PRECISION.min(*digits)),
-        _ if is_time || matches!(ty, Oid::VARCHAR | Oid::BPCHAR) => Err(invalid("invalid type modifier")),
+        _ if is_time || matches!(ty, Oid::VARCHAR | Oid::BPCHAR | Oid::BIT | Oid::VARBIT) => {
+            Err(invalid("invalid type modifier"))
+        }
         _ => Err(SqlError::new(
             state::SYNTAX_ERROR,
             format!("type modifier is not allowed for type \"{}\"", name.dotted()),
@@ -270,6 +273,17 @@ fn length_modifier(ty: &str, length: i32) -> SqlResult<i32> {
         ..=0 => Err(invalid(format!("length for type {ty} must be at least 1"))),
         _ => Err(invalid(format!(
             "length for type {ty} cannot exceed {MAX_LENGTH}"
+        ))),
+    }
+}
+
+fn bits_modifier(ty: &str, length: i32) -> SqlResult<i32> {
+    match usize::try_from(length) {
+        Ok(1..=bits::MAX_LENGTH) => Ok(length),
+        Ok(0) | Err(_) => Err(invalid(format!("length for type {ty} must be at least 1"))),
+        Ok(_) => Err(invalid(format!(
+            "length for type {ty} cannot exceed {}",
+            bits::MAX_LENGTH
         ))),
     }
 }

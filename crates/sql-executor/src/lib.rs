@@ -61,6 +61,7 @@ mod merge;
 mod modify;
 mod operators;
 mod parents;
+mod passwords;
 pub mod point;
 mod prefetch;
 mod pushdown;

@@ -33,6 +33,7 @@ fn all() -> impl Iterator<Item = &'static WaitingFunction> {
         access::FUNCTIONS,
         crate::triggers::FUNCTIONS,
         crate::signals::FUNCTIONS,
+        crate::passwords::FUNCTIONS,
         crate::locks::view::FUNCTIONS,
         crate::locks::exports::FUNCTIONS,
         FUNCTIONS,

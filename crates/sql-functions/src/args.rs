@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::value::{Array, Inet, Numeric};
-use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The most bytes that one value may have, as in PostgreSQL.
 pub const MAX_BYTES: usize = 1 << 30;
@@ -90,6 +90,22 @@ pub fn bytea(args: &[Datum], index: usize) -> SqlResult<&bytes::Bytes> {
         Some(Datum::Bytea(value)) => Ok(value),
         _ => Err(unexpected(args, index)),
     }
+}
+
+/// The bytes of a value of an opaque type.
+pub fn opaque(args: &[Datum], index: usize) -> SqlResult<&[u8]> {
+    match args.get(index) {
+        Some(Datum::Opaque(_, bytes)) => Ok(bytes),
+        _ => Err(unexpected(args, index)),
+    }
+}
+
+/// An array of texts and NULLs, as a result.
+pub fn texts_of<'a>(texts: impl IntoIterator<Item = Option<&'a str>>) -> Datum {
+    let values = texts
+        .into_iter()
+        .map(|text| text.map_or(Datum::Null, Datum::text));
+    Datum::Array(Arc::new(Array::new(Oid::TEXT, values.collect())))
 }
 
 /// An array.

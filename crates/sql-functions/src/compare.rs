@@ -43,10 +43,12 @@ macro_rules! comparisons {
     };
 }
 
-/// The comparisons of xid, which has no order.
+/// The comparisons of xid and hstore, which have no order.
 pub const UNORDERED: &[Operator] = &[
     comparisons!("=", XID, order, is_eq),
     comparisons!("<>", XID, order, is_ne),
+    comparisons!("=", HSTORE, order, is_eq),
+    comparisons!("<>", HSTORE, order, is_ne),
     Operator::binary("=", Oid::XID, Oid::INT4, Oid::BOOL, |_, args| {
         Ok(Datum::Bool(xid_order(args)?.is_eq()))
     }),
@@ -82,6 +84,10 @@ pub const OPERATORS: &[Operator] = comparisons! {
     CHAR order,
     CITEXT order,
     BYTEA order,
+    BIT order,
+    VARBIT order,
+    TSVECTOR order,
+    TSQUERY order,
     DATE order,
     TIME order,
     TIMETZ order,

@@ -20,6 +20,8 @@ mod truncate;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use scan::strictly;
+
 use super::{Call, Function, Operator, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::{cast, names};

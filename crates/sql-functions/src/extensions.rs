@@ -6,7 +6,7 @@ use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 use uuid::{Builder, Uuid};
 
 use super::args::text;
-use super::{Function, Volatility};
+use super::{Function, Volatility, hstore, passwords, trigrams, unaccent};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -128,6 +128,37 @@ const fn constant(name: &'static str, call: super::Call) -> Function {
     Function::new(name, &[], UUID, call)
 }
 
+/// The extension that has the functions with this name, and whether they exist without it.
+pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
+    let has = |functions: &[Function]| functions.iter().any(|function| function.name == name);
+    if has(FUNCTIONS) || name == "crypt" {
+        Some((
+            if name.starts_with("uuid_") {
+                "uuid-ossp"
+            } else {
+                "pgcrypto"
+            },
+            true,
+        ))
+    } else if has(hstore::FUNCTIONS) || hstore::SETS.iter().any(|function| function.name == name) {
+        Some(("hstore", false))
+    } else if has(trigrams::FUNCTIONS) {
+        Some(("pg_trgm", false))
+    } else {
+        has(unaccent::FUNCTIONS).then_some(("unaccent", false))
+    }
+}
+
+/// The extension that has an operator or a function with these arguments, if one of its types is
+/// among them or it is an operator of `pg_trgm`.
+pub fn of_signature(name: &str, args: &[Oid]) -> Option<&'static str> {
+    let compares_texts =
+        || args == [Oid::TEXT; 2] && trigrams::OPERATORS.iter().any(|found| found.symbol == name);
+    args.iter()
+        .find_map(|ty| ty.extension())
+        .or_else(|| compares_texts().then_some("pg_trgm"))
+}
+
 /// The functions of both extensions, as far as they are not built in.
 pub const FUNCTIONS: &[Function] = &[
     random("uuid_generate_v1", timed),
@@ -150,6 +181,9 @@ pub const FUNCTIONS: &[Function] = &[
     Function::new("digest", &[Oid::BYTEA, Oid::TEXT], Oid::BYTEA, digest),
     Function::new("hmac", &[Oid::TEXT, Oid::TEXT, Oid::TEXT], Oid::BYTEA, hmac),
     Function::new("hmac", &[Oid::BYTEA, Oid::BYTEA, Oid::TEXT], Oid::BYTEA, hmac),
+    Function::new("gen_salt", &[Oid::TEXT], Oid::TEXT, passwords::salt).volatility(Volatility::Volatile),
+    Function::new("gen_salt", &[Oid::TEXT, Oid::INT4], Oid::TEXT, passwords::salt)
+        .volatility(Volatility::Volatile),
     Function::new("gen_random_bytes", &[Oid::INT4], Oid::BYTEA, random_bytes)
         .volatility(Volatility::Volatile),
 ];

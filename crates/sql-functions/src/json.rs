@@ -67,7 +67,7 @@ const SET_NAMES: &[&str] = &[
     "create_if_missing",
     "null_value_treatment",
 ];
-const PATH_ARGS: &[Oid] = &[JSONB, TEXT, JSONB, BOOL];
+const PATH_ARGS: &[Oid] = &[JSONB, Oid::JSONPATH, JSONB, BOOL];
 const PATH_NAMES: &[&str] = &["target", "path", "vars", "silent"];
 const PATH_DEFAULTS: &[&str] = &["{}", "false"];
 
@@ -122,10 +122,14 @@ pub const FUNCTIONS: &[Function] = &[
         change::insert,
     )
     .named(&["jsonb_in", "path", "replacement", "insert_after"], &["false"]),
-    with_path("jsonb_path_exists", BOOL, path::exists),
-    with_path("jsonb_path_match", BOOL, path::matches),
-    with_path("jsonb_path_query_array", JSONB, path::query_array),
-    with_path("jsonb_path_query_first", JSONB, path::query_first),
+    with_path("jsonb_path_exists", BOOL, path::exists::<false>),
+    with_path("jsonb_path_exists_tz", BOOL, path::exists::<true>).volatility(Volatility::Stable),
+    with_path("jsonb_path_match", BOOL, path::matches::<false>),
+    with_path("jsonb_path_match_tz", BOOL, path::matches::<true>).volatility(Volatility::Stable),
+    with_path("jsonb_path_query_array", JSONB, path::query_array::<false>),
+    with_path("jsonb_path_query_array_tz", JSONB, path::query_array::<true>).volatility(Volatility::Stable),
+    with_path("jsonb_path_query_first", JSONB, path::query_first::<false>),
+    with_path("jsonb_path_query_first_tz", JSONB, path::query_first::<true>).volatility(Volatility::Stable),
     // The functions behind the operators. Clients whose placeholder is a question mark call them.
     Function::new("json_object_field", &[JSON, TEXT], JSON, plain::field),
     Function::new("json_object_field_text", &[JSON, TEXT], TEXT, plain::field_text),
@@ -162,13 +166,13 @@ pub const FUNCTIONS: &[Function] = &[
     Function::new("jsonb_delete_path", &[JSONB, TEXTS], JSONB, change::delete_path),
     Function::new(
         "jsonb_path_exists_opr",
-        &[JSONB, TEXT],
+        &[JSONB, Oid::JSONPATH],
         BOOL,
         path::exists_silently,
     ),
     Function::new(
         "jsonb_path_match_opr",
-        &[JSONB, TEXT],
+        &[JSONB, Oid::JSONPATH],
         BOOL,
         path::matches_silently,
     ),
@@ -234,8 +238,8 @@ pub const OPERATORS: &[Operator] = &[
     operator(JSONB, "-", TEXTS, JSONB, change::delete_keys),
     operator(JSONB, "-", INT4, JSONB, change::delete_element),
     operator(JSONB, "#-", TEXTS, JSONB, change::delete_path),
-    operator(JSONB, "@?", TEXT, BOOL, path::exists_silently),
-    operator(JSONB, "@@", TEXT, BOOL, path::matches_silently),
+    operator(JSONB, "@?", Oid::JSONPATH, BOOL, path::exists_silently),
+    operator(JSONB, "@@", Oid::JSONPATH, BOOL, path::matches_silently),
 ];
 
 /// Functions that return rows.
@@ -251,7 +255,8 @@ pub const SETS: &[SetFunction] = &[
     SetFunction::new("jsonb_each_text", &[JSONB], &[("key", TEXT), ("value", TEXT)], lookup::each_text),
     SetFunction::new("jsonb_array_elements", &[JSONB], &[("value", JSONB)], lookup::elements),
     SetFunction::new("jsonb_array_elements_text", &[JSONB], &[("value", TEXT)], lookup::elements_text),
-    SetFunction::new("jsonb_path_query", PATH_ARGS, &[("", JSONB)], path::query).named(PATH_NAMES, PATH_DEFAULTS),
+    SetFunction::new("jsonb_path_query", PATH_ARGS, &[("", JSONB)], path::query::<false>).named(PATH_NAMES, PATH_DEFAULTS),
+    SetFunction::new("jsonb_path_query_tz", PATH_ARGS, &[("", JSONB)], path::query::<true>).named(PATH_NAMES, PATH_DEFAULTS),
 ];
 
 /// Aggregates.

@@ -9,7 +9,7 @@
 //! | `math`, `degrees`, `logarithms` | mathematical functions; those of numeric that need series |
 //! | `compare` | `= <> < <= > >=` for all types |
 //! | `like` | LIKE and ILIKE |
-//! | `regex`, `regex_search`, `regex_syntax`, `regex_tree`, `similar` | regular expressions and SIMILAR TO |
+//! | `regex`, `regex_*`, `similar` | regular expressions and SIMILAR TO |
 //! | `number_pattern`, `number_format`, `number_parse` | `to_char` and `to_number` |
 //! | `strings`, `unicode`, [`collation`] | texts, their normal forms and sort keys |
 //! | [`quote`] | identifiers and literals as SQL writes them, and `format` |
@@ -17,6 +17,10 @@
 //! | `arrays`, `array_search`, `array_assign` | arrays |
 //! | `ids` | identifiers |
 //! | `extensions` | functions of `uuid-ossp` and `pgcrypto` |
+//! | [`text_search`], `trigrams`, `unaccent` | full-text search; `pg_trgm` and `unaccent` |
+//! | [`index_terms`] | what inverted indexes store for them |
+//! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
+//! | `effort` | bounds the steps of a call |
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | `sets` | functions that return rows |
@@ -30,16 +34,20 @@ mod arithmetic;
 mod array_assign;
 mod array_search;
 mod arrays;
+mod bits;
 mod bytes;
 mod citext;
 pub mod collation;
 mod collect;
 mod compare;
 mod degrees;
+mod effort;
 mod exact_sum;
 pub mod extensions;
 mod hashes;
+pub mod hstore;
 mod ids;
+pub mod index_terms;
 mod like;
 mod logarithms;
 mod math;
@@ -48,9 +56,13 @@ mod number_format;
 mod number_parse;
 mod number_pattern;
 pub mod numeric;
+pub mod passwords;
 pub mod quote;
 pub mod ranges;
 mod regex;
+mod regex_automaton;
+mod regex_matcher;
+mod regex_posix;
 mod regex_search;
 mod regex_syntax;
 mod regex_tree;
@@ -58,6 +70,9 @@ mod sets;
 mod similar;
 mod statistics;
 mod strings;
+pub mod text_search;
+mod trigrams;
+mod unaccent;
 mod unicode;
 
 mod conversions;
@@ -316,6 +331,10 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         array_search::FUNCTIONS,
         bytes::FUNCTIONS,
         conversions::FUNCTIONS,
+        bits::FUNCTIONS,
+        hstore::FUNCTIONS,
+        trigrams::FUNCTIONS,
+        unaccent::FUNCTIONS,
         hashes::FUNCTIONS,
         degrees::FUNCTIONS,
         number_format::FUNCTIONS,
@@ -332,7 +351,8 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         datetime::FUNCTIONS,
         json::FUNCTIONS,
     ];
-    math::FUNCTIONS.iter().copied().chain(tables).flatten()
+    let lists = math::FUNCTIONS.iter().chain(text_search::FUNCTIONS);
+    lists.copied().chain(tables).flatten()
 }
 
 /// All operators.
@@ -344,6 +364,10 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         compare::BYTEWISE,
         like::OPERATORS,
         regex::OPERATORS,
+        bits::OPERATORS,
+        hstore::OPERATORS,
+        text_search::OPERATORS,
+        trigrams::OPERATORS,
         strings::OPERATORS,
         arrays::OPERATORS,
         array_search::OPERATORS,
@@ -364,6 +388,7 @@ pub fn sets() -> impl Iterator<Item = &'static SetFunction> {
         .iter()
         .copied()
         .chain([regex::SETS, json::SETS, ranges::SETS, citext::SETS])
+        .chain([text_search::SETS, hstore::SETS])
         .flatten()
 }
 
@@ -378,6 +403,7 @@ pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
         collect::BOOLEANS,
         collect::BITS,
         ranges::AGGREGATES,
+        bits::AGGREGATES,
         json::AGGREGATES,
     ]
     .into_iter()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::args::{elements, grow, int4, text};
 pub use super::regex_search::{Compiled, compile};
-use super::regex_search::{Found, Purpose, cached, next_start, whole};
+use super::regex_search::{Found, Purpose, cached, effort, whole};
 use super::regex_syntax::Options;
 use super::strings::{offset_of, size};
 use super::{Function, Operator, Rows, SetFunction, similar};
@@ -20,7 +20,7 @@ fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&st
     let mut options = Options::new(ASCII);
     if args.len() > index {
         for letter in text(args, index)?.chars() {
-            if !options.set(letter)? {
+            if !options.set(letter) {
                 return Err(invalid(format!(
                     "invalid regular expression option: \"{letter}\""
                 )));
@@ -68,12 +68,12 @@ fn start(args: &[Datum], index: usize) -> SqlResult<usize> {
     Ok(offset_of(value, start - 1))
 }
 
-fn matches<const ASCII: bool>(args: &[Datum], ignores_case: bool) -> SqlResult<bool> {
+fn matches<const ASCII: bool>(context: &Context, args: &[Datum], ignores_case: bool) -> SqlResult<bool> {
     let options = Options {
         ignores_case,
         ..Options::new(ASCII)
     };
-    Ok(compile(text(args, 1)?, options)?.is_match(text(args, 0)?))
+    compile(text(args, 1)?, options)?.is_match(context, text(args, 0)?)
 }
 
 /// The text of a place.
@@ -90,7 +90,7 @@ fn captured(text: &str, found: Found) -> Datum {
     Datum::Array(Arc::new(Array::new(Oid::TEXT, parts.collect())))
 }
 
-fn regexp_match<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = text(args, 0)?;
     let regex = cached(
         text(args, 1)?,
@@ -98,18 +98,18 @@ fn regexp_match<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Dat
         Purpose::Find,
     )?;
     Ok(regex
-        .find(value, 0)
+        .find(&effort(context), value, 0)?
         .map_or(Datum::Null, |found| captured(value, found)))
 }
 
-fn regexp_matches<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+fn regexp_matches<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let value = text(args, 0)?.to_owned();
     let options = options::<ASCII>(args, 2, None)?;
     let regex = cached(text(args, 1)?, options, Purpose::Find)?;
-    let mut from = 0;
+    let (context, mut from) = (context.clone(), 0);
     let rows = std::iter::from_fn(move || {
-        let found = regex.advance(&value, &mut from)?;
-        Some(Ok(vec![captured(&value, found)]))
+        let found = regex.advance(&effort(&context), &value, &mut from).transpose()?;
+        Some(found.map(|found| vec![captured(&value, found)]))
     });
     Ok(Box::new(rows.take(if options.is_global {
         usize::MAX
@@ -119,10 +119,10 @@ fn regexp_matches<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<R
 }
 
 /// `substring(text from pattern)`: the first group, or the whole match if there are none.
-pub fn substring<const ASCII: bool>(value: &str, pattern: &str) -> SqlResult<Datum> {
+pub fn substring<const ASCII: bool>(context: &Context, value: &str, pattern: &str) -> SqlResult<Datum> {
     let regex = cached(pattern, Options::new(ASCII), Purpose::Find)?;
     let place = regex
-        .find(value, 0)
+        .find(&effort(context), value, 0)?
         .and_then(|found| found.get(usize::from(regex.groups > 0)).cloned().flatten());
     Ok(part(value, place))
 }
@@ -171,9 +171,9 @@ fn replace(
     // Each reference to a group may repeat the whole match.
     let references = replacement.matches('\\').count();
     let (mut copied, mut from, mut count) = (0, from, 0);
-    while let Some(found) = regex.find(value, from) {
+    let effort = effort(context);
+    while let Some(found) = regex.advance(&effort, value, &mut from)? {
         let place = whole(&found);
-        from = next_start(value, &place);
         count += 1;
         if wanted > 0 && count != wanted {
             continue;
@@ -223,7 +223,8 @@ fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -
     )?;
     let mut scratch = context.memory.scratch();
     let (mut parts, mut part_start, mut last_end) = (Vec::new(), 0, 0);
-    for found in regex.find_all(value, 0) {
+    let (effort, mut from) = (effort(context), 0);
+    while let Some(found) = regex.advance(&effort, value, &mut from)? {
         let place = whole(&found);
         if place.start < value.len() && place.end > last_end {
             parts.push(part(value, Some(part_start..place.start)));
@@ -236,19 +237,28 @@ fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -
     Ok(parts)
 }
 
-fn regexp_count<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let from = start(args, 2)?;
+fn regexp_count<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let mut from = start(args, 2)?;
     let regex = cached(
         text(args, 1)?,
         options::<ASCII>(args, 3, Some("regexp_count"))?,
         Purpose::Find,
     )?;
-    size(regex.find_all(text(args, 0)?, from).count())
+    let (effort, mut count) = (effort(context), 0);
+    while regex.advance(&effort, text(args, 0)?, &mut from)?.is_some() {
+        count += 1;
+    }
+    size(count)
 }
 
 /// The match or group that `regexp_substr` and `regexp_instr` ask for.
-fn nth<const ASCII: bool>(args: &[Datum], flags: usize, function: &str) -> SqlResult<Option<Range<usize>>> {
-    let from = start(args, 2)?;
+fn nth<const ASCII: bool>(
+    context: &Context,
+    args: &[Datum],
+    flags: usize,
+    function: &str,
+) -> SqlResult<Option<Range<usize>>> {
+    let mut from = start(args, 2)?;
     let wanted = number(args, 3, "n", 1, 1)?;
     let group = number(args, flags + 1, "subexpr", 0, 0)?;
     let regex = cached(
@@ -256,24 +266,33 @@ fn nth<const ASCII: bool>(args: &[Datum], flags: usize, function: &str) -> SqlRe
         options::<ASCII>(args, flags, Some(function))?,
         Purpose::Find,
     )?;
-    let found = regex.find_all(text(args, 0)?, from).nth(wanted - 1);
+    let (effort, mut found) = (effort(context), None);
+    for _ in 0..wanted {
+        found = regex.advance(&effort, text(args, 0)?, &mut from)?;
+        if found.is_none() {
+            break;
+        }
+    }
     // Without groups, the first one is the whole match.
     let group = if regex.groups == 0 && group == 1 { 0 } else { group };
     Ok(found.and_then(|found| found.get(group).cloned().flatten()))
 }
 
-fn regexp_substr<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    Ok(part(text(args, 0)?, nth::<ASCII>(args, 4, "regexp_substr")?))
+fn regexp_substr<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    Ok(part(
+        text(args, 0)?,
+        nth::<ASCII>(context, args, 4, "regexp_substr")?,
+    ))
 }
 
-fn regexp_instr<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_instr<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let end = number(args, 4, "endoption", 0, 0)?;
     if end > 1 {
         return Err(invalid(format!(
             "invalid value for parameter \"endoption\": {end}"
         )));
     }
-    let Some(place) = nth::<ASCII>(args, 5, "regexp_instr")? else {
+    let Some(place) = nth::<ASCII>(context, args, 5, "regexp_instr")? else {
         return Ok(Datum::Int4(0));
     };
     let offset = if end == 1 { place.end } else { place.start };
@@ -281,9 +300,9 @@ fn regexp_instr<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Dat
     size(before.chars().count() + 1)
 }
 
-fn regexp_like<const ASCII: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn regexp_like<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let regex = compile(text(args, 1)?, options::<ASCII>(args, 2, Some("regexp_like"))?)?;
-    Ok(Datum::Bool(regex.is_match(text(args, 0)?)))
+    Ok(Datum::Bool(regex.is_match(context, text(args, 0)?)?))
 }
 
 const T: Oid = Oid::TEXT;
@@ -326,11 +345,12 @@ pub(crate) const fn functions<const ASCII: bool>() -> [Function; 27] {
             TEXTS,
             split_to_array::<ASCII>,
         ),
-        Function::new("substring", &[T, T], T, |_, args| {
-            substring::<ASCII>(text(args, 0)?, text(args, 1)?)
+        Function::new("substring", &[T, T], T, |context, args| {
+            substring::<ASCII>(context, text(args, 0)?, text(args, 1)?)
         }),
-        Function::new("substring", &[T, T, T], T, |_, args| {
+        Function::new("substring", &[T, T, T], T, |context, args| {
             substring::<ASCII>(
+                context,
                 text(args, 0)?,
                 &similar::translate(text(args, 1)?, Some(text(args, 2)?))?,
             )
@@ -376,8 +396,8 @@ macro_rules! operators {
         )*]
     };
     ($symbol:literal, $type:ident, $ignores_case:literal, $expected:literal) => {
-        Operator::binary($symbol, Oid::$type, Oid::TEXT, Oid::BOOL, |_, args| {
-            Ok(Datum::Bool(matches::<ASCII>(args, $ignores_case)? == $expected))
+        Operator::binary($symbol, Oid::$type, Oid::TEXT, Oid::BOOL, |context, args| {
+            Ok(Datum::Bool(matches::<ASCII>(context, args, $ignores_case)? == $expected))
         })
     };
 }

@@ -1,4 +1,7 @@
 //! Compiles regular expressions, keeps them, and finds what they match.
+//!
+//! The crate `regex` does what it can, in linear time: it tells whether and where a match begins.
+//! Back references, lookaround, and PostgreSQL's rules for ends and groups need `regex_matcher`.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -6,15 +9,19 @@ use std::sync::Arc;
 
 use regex::{Regex, RegexBuilder};
 
+use super::regex_automaton::Automaton;
+use super::regex_matcher::Matcher;
 use super::regex_syntax::{self, Options};
-use super::regex_tree::Translated;
-use meridian_sql_types::SqlResult;
+use crate::effort::Effort;
+use meridian_sql_types::{Context, SqlResult};
 
 /// How many compiled expressions each thread keeps. Most statements use one for many rows.
 const CACHE_SIZE: usize = 16;
 /// The most memory of a compiled expression. Only the last one above the first limit stays in the
 /// cache.
 const MAX_COMPILED_BYTES: [usize; 2] = [4 << 20, 64 << 20];
+/// An automaton with more states counts as such a large expression.
+const MANY_STATES: usize = 20_000;
 
 /// What a compiled expression is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,14 +34,11 @@ pub enum Purpose {
 
 /// An expression that is ready to match.
 pub struct Compiled {
-    /// Finds matches, unless there are `spans`.
-    regex: Regex,
-    /// Find where matches end if that depends on more than the first way to match: if quantifiers
-    /// want different things, or alternatives differ in length. `regex` then only matches up to the
-    /// end of a text, and finds the groups.
-    spans: Vec<Regex>,
-    /// Whether the shortest of the spans counts instead of the longest.
-    is_lazy: bool,
+    /// Unless the expression has back references or lookaround.
+    regex: Option<Regex>,
+    /// Unless `regex` serves the purpose alone.
+    automaton: Option<Automaton>,
+    has_back_reference: bool,
     /// The number of groups that capture.
     pub groups: usize,
 }
@@ -92,89 +96,82 @@ impl Compiled {
     /// Compiles an expression, and tells whether it is a large one.
     fn new(pattern: &str, options: Options, purpose: Purpose) -> SqlResult<(Self, bool)> {
         let translated = regex_syntax::parse(pattern, options)?;
-        let [small, large] = MAX_COMPILED_BYTES;
-        match Self::within(&translated, purpose, small) {
-            Ok(compiled) => Ok((compiled, false)),
-            Err(_) => Self::within(&translated, purpose, large)
-                .map(|compiled| (compiled, true))
-                .map_err(|_| regex_syntax::too_complex()),
-        }
-    }
-
-    /// Compiles an expression unless it needs more memory.
-    fn within(translated: &Translated, purpose: Purpose, bytes: usize) -> Result<Self, regex::Error> {
-        let greed = translated.mixed_greed();
-        let orders = translated.orders();
-        let is_simple = purpose == Purpose::Test || greed.is_none() && orders == 1;
-        let bytes = if is_simple { bytes } else { bytes / (orders + 1) };
-        let build = |pattern: &str| {
-            RegexBuilder::new(pattern)
+        let root = &translated.root;
+        let written = root.is_regular().then(|| root.pattern());
+        let build = |written: &str, bytes| {
+            RegexBuilder::new(written)
                 .case_insensitive(translated.options.ignores_case && !translated.options.is_ascii)
                 .size_limit(bytes)
                 .build()
         };
-        let as_written = translated.pattern(None, 0);
-        let (regex, spans) = if is_simple {
-            (build(&as_written)?, Vec::new())
-        } else {
-            let spans = (0..orders).map(|first| build(&translated.pattern(greed, first)));
-            (
-                build(&format!(r"(?:{as_written})\z"))?,
-                spans.collect::<Result<_, _>>()?,
-            )
-        };
-        Ok(Self {
+        let [small, large] = MAX_COMPILED_BYTES;
+        let mut is_large = false;
+        let regex = written.map(|written| {
+            build(&written, small).or_else(|_| {
+                is_large = true;
+                build(&written, large).map_err(|_| regex_syntax::too_complex())
+            })
+        });
+        let regex = regex.transpose()?;
+        let is_enough = regex.is_some() && (purpose == Purpose::Test || root.choices() <= 1);
+        let automaton = (!is_enough).then(|| Automaton::new(&translated)).transpose()?;
+        is_large |= automaton
+            .as_ref()
+            .is_some_and(|automaton| automaton.edges.len() > MANY_STATES);
+        let compiled = Self {
             regex,
-            spans,
-            is_lazy: translated.is_lazy(),
+            automaton,
+            has_back_reference: root.has_back_reference(),
             groups: translated.groups,
-        })
+        };
+        Ok((compiled, is_large))
     }
 
     /// Whether the expression matches anywhere. For [`Purpose::Test`].
-    pub fn is_match(&self, text: &str) -> bool {
-        self.regex.is_match(text)
+    pub fn is_match(&self, context: &Context, text: &str) -> SqlResult<bool> {
+        match &self.regex {
+            Some(regex) => Ok(regex.is_match(text)),
+            None => Ok(self.find(&effort(context), text, 0)?.is_some()),
+        }
     }
 
     /// The first match that begins at an offset or later. For [`Purpose::Find`].
-    pub fn find(&self, text: &str, from: usize) -> Option<Found> {
-        let places = |captures: regex::Captures<'_>| -> Found {
-            captures
-                .iter()
-                .map(|group| group.map(|group| group.range()))
-                .collect()
+    pub fn find(&self, effort: &Effort<'_>, text: &str, mut from: usize) -> SqlResult<Option<Found>> {
+        let Some(automaton) = &self.automaton else {
+            let regex = self.regex.as_ref().filter(|_| from <= text.len());
+            let captures = regex.and_then(|regex| regex.captures_at(text, from));
+            return Ok(captures.map(|all| all.iter().map(|group| Some(group?.range())).collect()));
         };
-        if from > text.len() {
-            return None;
+        effort.spend(automaton.edges.len() / 16)?;
+        let mut matcher = Matcher::new(automaton, text, effort);
+        while from <= text.len() {
+            let start = match &self.regex {
+                Some(regex) => regex.find_at(text, from).map(|found| found.start()),
+                None => matcher.next_start(from)?,
+            };
+            let Some(start) = start else { break };
+            if let Some(found) = matcher.match_at(start, self.has_back_reference)? {
+                return Ok(Some(found));
+            }
+            from = next_start(text, &(start..start));
         }
-        let Some(first) = self.spans.first() else {
-            return self.regex.captures_at(text, from).map(places);
-        };
-        // All spans begin at the same place, because the order decides only about the end.
-        let ends = self.spans.iter().filter_map(|span| span.find_at(text, from));
-        let whole = if self.is_lazy {
-            ends.min_by_key(regex::Match::end)?
-        } else {
-            ends.max_by_key(regex::Match::end)?
-        };
-        text.get(..whole.end())
-            .and_then(|text| self.regex.captures_at(text, whole.start()))
-            .or_else(|| first.captures_at(text, from))
-            .map(places)
+        Ok(None)
     }
 
     /// The first match that begins at an offset or later. Moves the offset to where the next one
     /// may begin; after an empty match this is one character later.
-    pub fn advance(&self, text: &str, from: &mut usize) -> Option<Found> {
-        let found = self.find(text, *from)?;
-        *from = next_start(text, &whole(&found));
-        Some(found)
+    pub fn advance(&self, effort: &Effort<'_>, text: &str, from: &mut usize) -> SqlResult<Option<Found>> {
+        let found = self.find(effort, text, *from)?;
+        *from = found
+            .as_ref()
+            .map_or(usize::MAX, |found| next_start(text, &whole(found)));
+        Ok(found)
     }
+}
 
-    /// All matches from an offset on, found when they are read.
-    pub fn find_all(&self, text: &str, mut from: usize) -> impl Iterator<Item = Found> {
-        std::iter::from_fn(move || self.advance(text, &mut from))
-    }
+/// Counts the steps of one call of a function.
+pub fn effort(context: &Context) -> Effort<'_> {
+    Effort::new(context, "the regular expression")
 }
 
 /// The place of the whole match.
@@ -183,7 +180,7 @@ pub fn whole(found: &Found) -> Range<usize> {
 }
 
 /// Where the search for the next match begins. Beyond the end after an empty match there.
-pub fn next_start(text: &str, found: &Range<usize>) -> usize {
+fn next_start(text: &str, found: &Range<usize>) -> usize {
     if !found.is_empty() {
         return found.end;
     }
@@ -194,14 +191,21 @@ pub fn next_start(text: &str, found: &Range<usize>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_sql_types::context::Clock;
     use meridian_sql_types::error::state;
 
     #[test]
-    fn what_needs_more_than_linear_time_is_refused() {
-        for pattern in [r"(a)\1", "a(?=b)", "a(?!b)", "(?<=a)b", "(?<!a)b"] {
-            let error = cached(pattern, Options::default(), Purpose::Find).err().unwrap();
-            assert_eq!(error.code, state::FEATURE_NOT_SUPPORTED, "{pattern}");
-        }
+    fn a_long_search_ends_at_the_timeout_of_its_statement() {
+        let mut context = Context {
+            clock: Clock::new(Arc::new(|| 2_000)),
+            ..Context::default()
+        };
+        context.assign_setting("statement_timeout", "1", false).unwrap();
+        let regex = compile(r"^(a*)*(a*)*\1\2b\1c", Options::default()).unwrap();
+        let error = regex
+            .is_match(&context, &format!("{0}b{0}ac", "a".repeat(200)))
+            .unwrap_err();
+        assert_eq!(error.code, state::QUERY_CANCELED);
     }
 
     #[test]
@@ -228,6 +232,7 @@ mod tests {
     #[test]
     fn letters_of_all_languages_belong_to_words() {
         let words = cached(r"\w+", Options::default(), Purpose::Find).unwrap();
-        assert_eq!(words.find_all("h\u{e9}llo w\u{f6}rld", 0).count(), 2);
+        let found = words.find(&effort(&Context::default()), "h\u{e9}llo w\u{f6}rld", 0);
+        assert_eq!(found.unwrap(), Some(vec![Some(0..6)]));
     }
 }

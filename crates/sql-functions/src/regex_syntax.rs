@@ -2,9 +2,9 @@
 //!
 //! Both languages share most of their syntax. They differ in escapes, in classes, and in how much
 //! an expression matches: in PostgreSQL the first quantifier decides whether the whole expression
-//! takes as much as possible or as little. Back references and lookaround are refused, because they
-//! cannot be matched in linear time.
+//! takes as much as possible or as little.
 
+use super::regex_posix::{self, Flavor};
 use super::regex_tree::{Greed, Node, Translated};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -31,6 +31,8 @@ pub struct Options {
     pub is_global: bool,
     /// Whether only ASCII characters have a case and belong to classes.
     pub is_ascii: bool,
+    /// The syntax.
+    pub flavor: Flavor,
 }
 
 impl Options {
@@ -64,7 +66,7 @@ impl Options {
     }
 
     /// Changes one option. Returns whether it exists.
-    pub fn set(&mut self, letter: char) -> SqlResult<bool> {
+    pub fn set(&mut self, letter: char) -> bool {
         match letter {
             'g' => self.is_global = true,
             'c' => self.ignores_case = false,
@@ -76,14 +78,11 @@ impl Options {
             't' => self.is_expanded = false,
             'x' => self.is_expanded = true,
             'q' => self.is_literal = true,
-            'b' | 'e' => {
-                return Err(SqlError::unsupported(
-                    "a basic or extended regular expression (options b and e)",
-                ));
-            }
-            _ => return Ok(false),
+            // Only within the expression does `e` select the extended syntax, as in PostgreSQL.
+            'b' | 'e' => (self.flavor, self.is_literal) = (Flavor::Basic, false),
+            _ => return false,
         }
-        Ok(true)
+        true
     }
 }
 
@@ -112,28 +111,40 @@ enum Escape {
     Class(&'static str, bool),
     /// A place between characters.
     Place(&'static str),
+    BackReference(usize),
 }
 
 struct Parser<'a> {
     rest: &'a str,
     options: Options,
     groups: usize,
+    /// The groups that are not closed yet.
+    open: Vec<usize>,
+    /// Within lookahead and lookbehind, nothing captures.
+    is_looking: bool,
 }
 
 /// Reads an expression.
 pub fn parse(pattern: &str, options: Options) -> SqlResult<Translated> {
+    let rewritten;
     let mut parser = Parser {
         rest: pattern,
         options,
         groups: 0,
+        open: Vec::new(),
+        is_looking: false,
     };
     if let Some(literal) = pattern.strip_prefix("***=") {
         parser.rest = literal;
         parser.options.is_literal = true;
     } else if let Some(rest) = pattern.strip_prefix("***:") {
-        parser.rest = rest;
+        (parser.rest, parser.options.flavor) = (rest, Flavor::Advanced);
     }
     parser.embedded_options()?;
+    if parser.options.flavor != Flavor::Advanced && !parser.options.is_literal {
+        rewritten = regex_posix::advanced(parser.rest, parser.options.flavor);
+        parser.rest = &rewritten;
+    }
     let root = if parser.options.is_literal {
         Node::Sequence(
             parser
@@ -184,7 +195,7 @@ impl Parser<'_> {
             .rest
             .strip_prefix("(?")
             .is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_alphabetic()));
-        if self.options.is_literal || !is_options {
+        if self.options.is_literal || self.options.flavor != Flavor::Advanced || !is_options {
             return Ok(());
         }
         self.take("(?");
@@ -192,8 +203,11 @@ impl Parser<'_> {
             if letter == ')' {
                 return Ok(());
             }
-            if letter == 'g' || !self.options.set(letter)? {
+            if letter == 'g' || !self.options.set(letter) {
                 break;
+            }
+            if letter == 'e' {
+                self.options.flavor = Flavor::Extended;
             }
         }
         Err(invalid("invalid embedded option"))
@@ -263,7 +277,7 @@ impl Parser<'_> {
             return Err(SqlError::internal("an expression ended early"));
         };
         let node = match first {
-            '(' => self.group(depth)?,
+            '(' => return self.group(depth),
             '[' if self.take("[:<:]]") => return place(r"\b{start}"),
             '[' if self.take("[:>:]]") => return place(r"\b{end}"),
             '[' => self.bracket()?,
@@ -281,26 +295,39 @@ impl Parser<'_> {
                 Escape::Character(character) => self.options.literal(character),
                 Escape::Class(class, is_negated) => Node::Translated(self.options.class(class, is_negated)),
                 Escape::Place(name) => return place(name),
+                Escape::BackReference(number) => Node::BackReference(number),
             },
             literal => self.options.literal(literal),
         };
         Ok((node, false))
     }
 
-    fn group(&mut self, depth: usize) -> SqlResult<Node> {
-        let captures = !self.take("?:");
-        if captures && self.take("?") {
-            return Err(match self.peek() {
-                Some('=' | '!' | '<') => SqlError::unsupported("lookaround in a regular expression"),
-                _ => invalid(BAD_OPERAND),
-            });
-        }
-        self.groups += usize::from(captures);
+    /// What follows `(`, and whether it is a place.
+    fn group(&mut self, depth: usize) -> SqlResult<(Node, bool)> {
+        let kind = ["?:", "?=", "?!", "?<=", "?<!"]
+            .into_iter()
+            .find(|kind| self.take(kind));
+        let around = kind.filter(|kind| *kind != "?:");
+        let number = (kind.is_none() && !self.is_looking).then_some(self.groups + 1);
+        self.groups = number.unwrap_or(self.groups);
+        let (was_looking, were_open) = (self.is_looking, self.open.len());
+        self.is_looking |= around.is_some();
+        self.open.extend(number);
         let inner = Box::new(self.alternatives(depth + 1)?);
+        self.is_looking = was_looking;
+        self.open.truncate(were_open);
         if !self.take(")") {
             return Err(invalid(BAD_PARENTHESES));
         }
-        Ok(Node::Group { captures, inner })
+        let node = match around {
+            Some(kind) => Node::Around {
+                inner,
+                is_behind: kind.contains('<'),
+                is_negated: kind.contains('!'),
+            },
+            None => Node::Group { number, inner },
+        };
+        Ok((node, around.is_some()))
     }
 
     fn number(&mut self) -> SqlResult<Option<u32>> {
@@ -380,11 +407,12 @@ impl Parser<'_> {
         let number: usize = format!("{first}{}", decimal.unwrap_or_default())
             .parse()
             .unwrap_or(usize::MAX);
-        if first != '0' && number <= self.groups {
-            return Err(SqlError::unsupported("a back reference in a regular expression"));
-        }
-        if first != '0' && number < 10 {
-            return Err(invalid("invalid backreference number"));
+        if first != '0' && (number < 10 || number <= self.groups) {
+            if number > self.groups || self.is_looking || self.open.contains(&number) {
+                return Err(invalid("invalid backreference number"));
+            }
+            self.rest = self.rest.trim_start_matches(|digit: char| digit.is_ascii_digit());
+            return Ok(Escape::BackReference(number));
         }
         let length = end(|digit| matches!(digit, '0'..='7')).min(2);
         let (digits, rest) = self.rest.split_at(length);
@@ -459,7 +487,7 @@ impl Parser<'_> {
                     class += &self.options.class(found, is_negated);
                     continue;
                 }
-                Escape::Place(_) => return Err(invalid(BAD_ESCAPE)),
+                Escape::Place(_) | Escape::BackReference(_) => return Err(invalid(BAD_ESCAPE)),
             };
             push_class(&mut class, start);
             let mut range = start..=start;
@@ -499,7 +527,9 @@ impl Parser<'_> {
             let mut characters = name.chars();
             return match (characters.next(), characters.next()) {
                 (Some(only), None) => Ok(Escape::Character(only)),
-                _ => Err(SqlError::unsupported("a named collating element")),
+                _ => regex_posix::named_character(name)
+                    .map(Escape::Character)
+                    .ok_or_else(|| invalid("invalid collating element")),
             };
         }
         match self.next() {
@@ -559,7 +589,6 @@ impl Quantifier {
             least: self.least,
             most: self.most,
             greed: self.greed,
-            rules_inner: self.greed.is_some() && self.most == Some(self.least),
         }
     }
 }

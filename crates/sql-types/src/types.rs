@@ -12,23 +12,28 @@
 //! | [`json`] | json and jsonb |
 //! | [`inet`] | addresses of networks |
 //! | [`range`], [`record`] | ranges and multiranges; the input of composite values |
+//! | [`text_search`], [`jsonpath`], [`bits`], [`hstore`] | opaque types with a structure |
 //! | [`opaque`] | types that need nothing but their input and output functions |
 
 pub mod array;
 pub mod binary;
+pub mod bits;
 pub mod cast;
 pub mod datetime;
 mod derived;
 mod descriptor;
 pub mod float;
+pub mod hstore;
 pub mod inet;
 pub mod json;
+pub mod jsonpath;
 pub mod numeric;
 pub mod opaque;
 pub mod order;
 pub mod range;
 pub mod record;
 pub mod text;
+pub mod text_search;
 
 pub use derived::{MAX_OBJECTS, MAX_RANGE_OBJECTS};
 pub use descriptor::{TypeDescriptor, TypeKind};
@@ -88,6 +93,8 @@ pub enum Category {
     Timespan,
     /// U
     User,
+    /// V
+    BitString,
     /// X
     Unknown,
     /// C
@@ -176,6 +183,8 @@ built_in! {
     TIMESTAMPTZ = 1184 "timestamptz" "timestamp with time zone" 1185 DateTime true 8;
     INTERVAL = 1186 "interval" "interval" 1187 Timespan true 16;
     TIMETZ = 1266 "timetz" "time with time zone" 1270 DateTime false 12;
+    BIT = 1560 "bit" "bit" 1561 BitString false -1 bits::CODEC;
+    VARBIT = 1562 "varbit" "bit varying" 1563 BitString true -1 bits::CODEC;
     NUMERIC = 1700 "numeric" "numeric" 1231 Numeric false -1;
     REFCURSOR = 1790 "refcursor" "refcursor" 2201 User false -1;
     REGPROCEDURE = 2202 "regprocedure" "regprocedure" 2207 Numeric false 4;
@@ -198,6 +207,12 @@ built_in! {
     TSTZMULTIRANGE = 4534 "tstzmultirange" "tstzmultirange" 6153 Range false -1;
     DATEMULTIRANGE = 4535 "datemultirange" "datemultirange" 6155 Range false -1;
     INT8MULTIRANGE = 4536 "int8multirange" "int8multirange" 6157 Range false -1;
+    REGCONFIG = 3734 "regconfig" "regconfig" 3735 Numeric false 4;
+    REGDICTIONARY = 3769 "regdictionary" "regdictionary" 3770 Numeric false 4;
+    TSVECTOR = 3614 "tsvector" "tsvector" 3643 User false -1 text_search::vector::CODEC;
+    TSQUERY = 3615 "tsquery" "tsquery" 3645 User false -1 text_search::query::CODEC;
+    JSONPATH = 4072 "jsonpath" "jsonpath" 4073 User false -1 jsonpath::CODEC;
+    HSTORE = 16010 "hstore" "hstore" 16011 User false -1 hstore::CODEC;
     RECORD = 2249 "record" "record" 2287 Pseudo false -1;
     ANY = 2276 "any" "\"any\"" 0 Pseudo false 4;
     ANYARRAY = 2277 "anyarray" "anyarray" 0 Pseudo false -1;
@@ -242,6 +257,7 @@ impl Oid {
     pub fn extension(self) -> Option<&'static str> {
         match self.element().unwrap_or(self) {
             Self::CITEXT => Some("citext"),
+            Self::HSTORE => Some("hstore"),
             _ => None,
         }
     }
@@ -298,6 +314,8 @@ impl Oid {
                 | Self::REGCOLLATION
                 | Self::REGNAMESPACE
                 | Self::REGROLE
+                | Self::REGCONFIG
+                | Self::REGDICTIONARY
         )
     }
 

@@ -37,6 +37,7 @@ mod sequences;
 mod server;
 mod session;
 mod statistics;
+mod text_search;
 pub(crate) mod triggers;
 mod types;
 pub(crate) mod views;
@@ -79,6 +80,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         server::RELATIONS,
         session::RELATIONS,
         statistics::RELATIONS,
+        text_search::RELATIONS,
         triggers::RELATIONS,
         types::RELATIONS,
         information_schema::columns::RELATIONS,
@@ -112,6 +114,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         server::FUNCTIONS,
         session::FUNCTIONS,
         statistics::FUNCTIONS,
+        text_search::FUNCTIONS,
         triggers::FUNCTIONS,
         types::FUNCTIONS,
         information_schema::columns::FUNCTIONS,

@@ -78,8 +78,11 @@ impl Binder<'_> {
             Some(OWN_SCHEMA) => self.check_database(name)?,
             _ => drop(self.qualifying_schema(name)?),
         }
+        let is_absent = extensions::of_function(&name.name).is_some_and(|(extension, is_always_there)| {
+            !is_always_there && self.catalog.extension_schema(extension).is_none()
+        });
         let is_visible = |function: &&Descriptor| match schema {
-            _ if function.is_operator => false,
+            _ if function.is_operator || is_absent => false,
             _ if self.is_lenient() => true,
             _ if function.is_internal => false,
             Some(schema) => {
@@ -256,12 +259,10 @@ impl Binder<'_> {
     }
 }
 
-/// The functions of extensions are always there, in whichever schema a dump expects them. So are
+/// The functions of extensions are found in whichever schema a dump expects them. So are
 /// the helpers of `information_schema`.
 pub(crate) fn is_relocatable(name: &str) -> bool {
-    name == "gen_random_uuid"
-        || name.starts_with("_pg_")
-        || extensions::FUNCTIONS.iter().any(|function| function.name == name)
+    name == "gen_random_uuid" || name.starts_with("_pg_") || extensions::of_function(name).is_some()
 }
 
 /// Whether a function turns an argument of any type into text, without knowing the catalog.

@@ -35,18 +35,14 @@ impl<'a> Deparser<'a> {
         if let ([operand], Some(ty)) = (values.as_slice(), self.mentions.data_type(name)) {
             return self.cast(operand, ty);
         }
-        let (mut texts, has_path) = (Vec::new(), name.name.starts_with("jsonb_path_"));
+        let mut texts = Vec::new();
         for (ast::Argument { name, value }, ty) in arguments.iter().zip(self.argument_types(expr, &values)) {
             let variadic = when(*variadic && texts.len() + 1 == arguments.len(), "VARIADIC ");
             let name = name
                 .as_ref()
                 .map_or_else(String::new, |name| format!("{} => ", self.quoted(&name.value)));
 
-            let value = if has_path && texts.len() == 1 {
-                self.json_path(value)
-            } else {
-                self.coerced(value, ty)
-            };
+            let value = self.coerced(value, ty);
             texts.push(format!("{variadic}{name}{}", self.names.style.delimited(value)));
         }
         if !*variadic && let Some(first) = self.variadic_start(expr).filter(|first| *first < texts.len()) {
@@ -152,13 +148,8 @@ impl<'a> Deparser<'a> {
             .first()
             .map(|function| function.schema)
             .filter(|_| !is_global);
-        if !extensions::FUNCTIONS.iter().any(|function| function.name == name) {
+        let Some((wanted, _)) = extensions::of_function(name) else {
             return own;
-        }
-        let wanted = if name.starts_with("uuid_") {
-            "uuid-ossp"
-        } else {
-            "pgcrypto"
         };
         let installed = catalog
             .objects()

@@ -37,7 +37,8 @@ impl Deparser<'_> {
             ExprKind::Indirection { base, path } => self.indirection(base, path),
             ExprKind::Unary { operator, operand } => {
                 let ty = self.operand_types(expr, &[operand]).pop().flatten();
-                style.prefix(&operator.name, self.coerced(operand, ty))
+                let symbol = self.symbol(expr, &[operand], &operator.name);
+                style.prefix(&symbol, self.coerced(operand, ty))
             }
             ExprKind::Binary {
                 left,

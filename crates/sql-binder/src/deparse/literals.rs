@@ -43,6 +43,14 @@ impl Deparser<'_> {
             }
             Literal::Boolean(value) => return Fragment::new(value.to_string(), Class::Constant),
             Literal::BitString(bits) => {
+                let value = self
+                    .mentions
+                    .bound(expr)
+                    .and_then(value_of)
+                    .filter(|_| !self.is_stored());
+                if let Some(text) = value.and_then(|value| self.names.value_text(value, ty.oid)) {
+                    return self.names.constant(Some(&text), ty);
+                }
                 let (base, digits) = bits.split_at_checked(1).unwrap_or_default();
                 return Fragment::new(format!("{base}{}", self.names.string(digits)), Class::Constant);
             }
@@ -250,15 +258,6 @@ impl Deparser<'_> {
                     .or_else(|| Some(self.type_of(operand)?.oid))
             })
             .collect()
-    }
-
-    /// A JSON path is a text here, and has a type of its own in PostgreSQL. Both read a literal
-    /// without a type.
-    pub(super) fn json_path(&mut self, path: &ast::Expr) -> Fragment {
-        self.coerced(
-            path,
-            matches!(path.kind, ExprKind::Literal(_)).then_some(Oid::UNKNOWN),
-        )
     }
 
     /// The operands of a node with their implicit casts.

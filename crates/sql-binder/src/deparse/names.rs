@@ -6,6 +6,7 @@ use meridian_sql_functions::quote;
 use meridian_sql_ir::catalog::{Catalog, PG_CATALOG};
 use meridian_sql_ir::system::{Builtins, SYS};
 use meridian_sql_types::keywords::quote_identifier;
+use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::types::{datetime, numeric, text};
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, Type};
@@ -20,6 +21,8 @@ pub fn format_type(catalog: &Catalog, search_path: &[Oid], ty: Type) -> String {
         let name = found.sql_name;
         return match oid {
             Oid::VARCHAR | Oid::BPCHAR if modifier > 4 => format!("{name}({})", modifier - 4),
+            Oid::BIT | Oid::VARBIT if modifier > 0 => format!("{name}({modifier})"),
+            Oid::BIT => "\"bit\"".to_owned(),
             // `character` would mean a length of 1.
             Oid::BPCHAR => "bpchar".to_owned(),
             Oid::NUMERIC => match numeric::precision_and_scale(modifier) {
@@ -181,6 +184,16 @@ impl<'a> Names<'a> {
                 .catalog
                 .type_descriptor(object)
                 .map(|_| self.type_name(object)),
+            Oid::REGDICTIONARY if object == configurations::UNACCENT => {
+                let schema = self
+                    .catalog
+                    .extension_schema("unaccent")
+                    .filter(|oid| !self.search_path.contains(oid));
+                Some(schema.map_or("unaccent".to_owned(), |oid| {
+                    format!("{}.unaccent", self.quoted(self.catalog.schema_name(oid)))
+                }))
+            }
+            Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::name_of(object, ty),
             Oid::REGNAMESPACE => self
                 .catalog
                 .object(object)

@@ -79,7 +79,6 @@ impl Deparser<'_> {
             // PostgreSQL appends a value of any type to a text.
             true => [(left, is_text(left)), (right, is_text(right))]
                 .map(|(side, is_text)| self.coerced(side, is_text.then_some(Oid::TEXT))),
-            false if ["@?", "@@"].contains(&symbol) => [self.expr(left), self.json_path(right)],
             false => self.pair(expr, left, right),
         };
         style.infix(left, symbol, right)

@@ -1,5 +1,6 @@
 //! What definitions print for the attributes of composite types and the operators of extensions.
 
+use meridian_sql_functions::extensions;
 use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
 
@@ -19,8 +20,12 @@ impl<'a> Deparser<'a> {
     /// The quoted schema of the extension whose type one of these is, unless it is searched.
     /// PostgreSQL would otherwise choose an operator or a function for `text`.
     pub(super) fn hidden_extension(&self, mut types: impl Iterator<Item = Oid>) -> Option<String> {
+        self.hidden_schema(types.find_map(Oid::extension)?)
+    }
+
+    fn hidden_schema(&self, extension: &str) -> Option<String> {
         let catalog = self.names.catalog;
-        let schema = catalog.extension_schema(types.find_map(Oid::extension)?)?;
+        let schema = catalog.extension_schema(extension)?;
         let is_hidden = !self.is_stored() && !self.names.search_path.contains(&schema);
         is_hidden.then(|| self.quoted(catalog.schema_name(schema)))
     }
@@ -31,6 +36,12 @@ impl<'a> Deparser<'a> {
             self.type_of(operand)
                 .is_some_and(|ty| ty.oid.extension().is_some())
         };
+        let is_text = |operand: &&ast::Expr| self.type_of(operand).is_some_and(|ty| ty.oid.is_text());
+        let of_texts =
+            extensions::of_signature(symbol, &[Oid::TEXT; 2]).filter(|_| operands.iter().all(is_text));
+        if let Some(schema) = of_texts.and_then(|extension| self.hidden_schema(extension)) {
+            return format!("OPERATOR({schema}.{symbol})");
+        }
         if !operands.iter().any(has_extension) {
             return symbol.to_owned();
         }

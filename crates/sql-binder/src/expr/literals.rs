@@ -34,7 +34,10 @@ impl Binder<'_> {
                 self.exprs.literals.push((text.clone(), location));
                 Expr::constant(Datum::Text(text), Oid::UNKNOWN)
             }
-            Literal::BitString(_) => return Err(SqlError::unsupported("the type bit")),
+            Literal::BitString(digits) => {
+                let value = self.literal(digits, Oid::BIT.into());
+                Expr::constant(value.map_err(|error| self.at(error, location))?, Oid::BIT)
+            }
         })
     }
 

@@ -1,6 +1,7 @@
 //! `to_date` and `to_timestamp`: read a text by a template.
 
 mod input;
+pub mod strictly;
 
 use input::{Input, Slot, in_range, is_space, leading_integer, syntax};
 
@@ -411,9 +412,12 @@ fn skip_ordinal(pattern: &Pattern, input: &mut Input) {
     }
 }
 
-/// Reads the date and time. Their order of checks decides which error is reported.
 fn read(source: &str, template: &str) -> SqlResult<(Found, i64, i64)> {
-    let found = scan(source, template)?;
+    check(scan(source, template)?, source)
+}
+
+/// Computes the date and time. Their order of checks decides which error is reported.
+fn check(found: Found, source: &str) -> SqlResult<(Found, i64, i64)> {
     let (time, days) = (found.time()?, found.days()?);
     let field = || {
         let message = format!("date/time field value out of range: \"{source}\"");

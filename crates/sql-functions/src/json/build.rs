@@ -9,7 +9,7 @@ use crate::args::{any, array, boolean};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
-use meridian_sql_types::types::text;
+use meridian_sql_types::types::{hstore, text};
 use meridian_sql_types::value::{Array, Json, Numeric, Record};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -44,7 +44,7 @@ fn scalar<'a>(value: &'a Datum, ty: Oid, context: &Context) -> (Cow<'a, str>, bo
 }
 
 /// A timestamp as ISO 8601 writes it: a T before the time, and minutes in the offset.
-fn iso(timestamp: &str) -> String {
+pub(super) fn iso(timestamp: &str) -> String {
     let (timestamp, era) = match timestamp.strip_suffix(" BC") {
         Some(timestamp) => (timestamp, " BC"),
         None => (timestamp, ""),
@@ -133,6 +133,7 @@ pub fn write_json(value: &Datum, ty: Oid, context: &Context, out: &mut String) {
         Datum::Null => out.push_str("null"),
         Datum::Json(text) => out.push_str(text),
         Datum::Jsonb(value) => write_jsonb(value, out),
+        Datum::Opaque(Oid::HSTORE, bytes) => write_jsonb(&hstore::to_jsonb(bytes), out),
         Datum::Array(array) => write_array(array, context, false, out),
         Datum::Record(values) => write_record(field_names(values), values, context, false, out),
         _ => match scalar(value, ty, context) {
@@ -149,6 +150,7 @@ pub fn json_of(value: &Datum, ty: Oid, context: &Context) -> SqlResult<Json> {
         Datum::Bool(value) => Json::Bool(*value),
         Datum::Json(text) => parse(text)?,
         Datum::Jsonb(value) => value.as_ref().clone(),
+        Datum::Opaque(Oid::HSTORE, bytes) => hstore::to_jsonb(bytes),
         Datum::Array(array) => json_of_array(array.element, &array.dimensions, &array.values, context)?,
         Datum::Record(values) => json_of_record(field_names(values), values, context)?,
         _ => match scalar(value, ty, context) {

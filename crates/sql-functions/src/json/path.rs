@@ -1,57 +1,88 @@
-//! Functions that take a jsonpath. There is no type for it: it is a text, which each function
-//! reads.
+//! Functions that take a jsonpath.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `lexer`, `syntax`, `tree` | the text of a path |
 //! | `evaluate`, `operations` | the values that it leads to |
+//! | `moments`, `identities` | `.datetime()` and `.keyvalue()` |
+//!
+//! With the parameter `TZ`, comparisons may use the session's time zone.
 
 mod evaluate;
-mod lexer;
+mod identities;
+mod moments;
 mod operations;
-mod syntax;
-mod tree;
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::args::jsonb;
 use super::invalid;
 use crate::Rows;
-use crate::args::{boolean, text};
-use evaluate::{Failure, Goal, Items, MAX_VISITS, evaluate};
+use crate::args::{boolean, opaque};
+use crate::regex::{Compiled, compile};
+use crate::regex_syntax::Options;
+use evaluate::{Evaluation, Failure, Goal, Items, MAX_VISITS, evaluate};
+use identities::Identities;
 use meridian_sql_types::types::json::datum;
+use meridian_sql_types::types::jsonpath::parse;
+use meridian_sql_types::types::jsonpath::tree::{Path, Pattern};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
-use syntax::parse;
-use tree::Path;
+use moments::Moment;
+
+/// A path that is ready to be evaluated.
+struct Prepared {
+    written: Vec<u8>,
+    path: Path,
+    patterns: Vec<Arc<Compiled>>,
+}
 
 thread_local! {
     /// The path that was used last. Most statements use one for many rows.
-    static LAST: RefCell<Option<(String, Arc<Path>)>> = const { RefCell::new(None) };
+    static LAST: RefCell<Option<Rc<Prepared>>> = const { RefCell::new(None) };
 }
 
-fn path(text: &str) -> SqlResult<Arc<Path>> {
+fn prepared(written: &[u8]) -> SqlResult<Rc<Prepared>> {
     LAST.with_borrow_mut(|last| match last {
-        Some((known, path)) if known == text => Ok(Arc::clone(path)),
+        Some(known) if known.written == written => Ok(Rc::clone(known)),
         _ => {
-            let path = Arc::new(parse(text)?);
-            *last = Some((text.to_owned(), Arc::clone(&path)));
-            Ok(path)
+            let path = parse(&String::from_utf8_lossy(written))?;
+            let patterns = path.patterns.iter().map(compiled).collect::<SqlResult<_>>()?;
+            let written = written.to_vec();
+            Ok(Rc::clone(last.insert(Rc::new(Prepared {
+                written,
+                path,
+                patterns,
+            }))))
         }
     })
+}
+
+/// Without the flag `s`, a point does not match the end of a line.
+fn compiled(Pattern { text, flags }: &Pattern) -> SqlResult<Arc<Compiled>> {
+    let options = Options {
+        ignores_case: flags.contains('i'),
+        stops_at_lines: !flags.contains('s'),
+        anchors_at_lines: flags.contains('m'),
+        is_literal: flags.contains('q'),
+        ..Options::default()
+    };
+    compile(text, options)
 }
 
 /// Evaluates a path with the arguments that all functions have: value, path, variables, and whether
 /// errors in the data are silenced. `convert` gets the values that were found before an error, if
 /// there was one, and the error unless it is silenced.
-fn with_items<T>(
+fn with_items<const TZ: bool, T>(
+    context: &Context,
     args: &[Datum],
     goal: Goal,
     is_silent: bool,
     convert: impl FnOnce(&Path, Items<'_>, Option<SqlError>, bool) -> SqlResult<T>,
 ) -> SqlResult<T> {
-    let path = path(text(args, 1)?)?;
+    let prepared = prepared(opaque(args, 1)?)?;
     let variables = match args.get(2) {
         Some(_) => jsonb(args, 2)?,
         None if is_silent => &Json::Null,
@@ -62,14 +93,27 @@ fn with_items<T>(
             .detail("Jsonpath parameters should be encoded as key-value pairs of \"vars\" object."));
     }
     let is_silent = is_silent || args.len() > 3 && boolean(args, 3)?;
-    let visits = Cell::new(MAX_VISITS);
+    let evaluation = Evaluation {
+        context,
+        uses_time_zone: TZ,
+        patterns: &prepared.patterns,
+        visits: Cell::new(MAX_VISITS),
+        identities: Identities::default(),
+    };
     let mut items = Vec::new();
-    let error = match evaluate(&path, goal, jsonb(args, 0)?, variables, &visits, &mut items) {
+    let error = match evaluate(
+        &prepared.path,
+        goal,
+        jsonb(args, 0)?,
+        variables,
+        &evaluation,
+        &mut items,
+    ) {
         Ok(()) => None,
         Err(Failure::Data(error)) => Some(error),
         Err(Failure::Query(error)) => return Err(error),
     };
-    convert(&path, items, error, is_silent)
+    convert(&prepared.path, items, error, is_silent)
 }
 
 fn check(error: Option<SqlError>, is_silent: bool) -> SqlResult<()> {
@@ -79,8 +123,9 @@ fn check(error: Option<SqlError>, is_silent: bool) -> SqlResult<()> {
     }
 }
 
-fn exists_with(args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
-    with_items(
+fn exists_with<const TZ: bool>(context: &Context, args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
+    with_items::<TZ, _>(
+        context,
         args,
         Goal::Existence,
         is_silent,
@@ -100,49 +145,63 @@ fn exists_with(args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
     )
 }
 
-fn matches_with(args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
-    with_items(args, Goal::Values, is_silent, |_, items, error, is_silent| {
-        check(error, is_silent)?;
-        match items.as_slice() {
-            [item] if matches!(**item, Json::Bool(true)) => Ok(Datum::Bool(true)),
-            [item] if matches!(**item, Json::Bool(false)) => Ok(Datum::Bool(false)),
-            [item] if matches!(**item, Json::Null) => Ok(Datum::Null),
-            _ if is_silent => Ok(Datum::Null),
-            _ => Err(SqlError::new("22038", "single boolean result is expected")),
-        }
-    })
+fn matches_with<const TZ: bool>(context: &Context, args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
+    with_items::<TZ, _>(
+        context,
+        args,
+        Goal::Values,
+        is_silent,
+        |_, items, error, is_silent| {
+            check(error, is_silent)?;
+            match items.as_slice() {
+                [item] if matches!(**item, Json::Bool(true)) => Ok(Datum::Bool(true)),
+                [item] if matches!(**item, Json::Bool(false)) => Ok(Datum::Bool(false)),
+                [item] if matches!(**item, Json::Null) => Ok(Datum::Null),
+                _ if is_silent => Ok(Datum::Null),
+                _ => Err(SqlError::new("22038", "single boolean result is expected")),
+            }
+        },
+    )
 }
 
-fn values(args: &[Datum]) -> SqlResult<Vec<Json>> {
-    with_items(args, Goal::Values, false, |_, items, error, is_silent| {
-        check(error, is_silent)?;
-        Ok(items.into_iter().map(|item| item.into_owned()).collect())
-    })
+fn values<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Vec<Json>> {
+    with_items::<TZ, _>(
+        context,
+        args,
+        Goal::Values,
+        false,
+        |_, items, error, is_silent| {
+            check(error, is_silent)?;
+            let result =
+                |item: Cow<'_, Json>| Moment::of(&item).map_or_else(|| item.into_owned(), Moment::to_json);
+            Ok(items.into_iter().map(result).collect())
+        },
+    )
 }
 
 /// jsonb_path_exists
-pub fn exists(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    exists_with(args, false)
+pub fn exists<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    exists_with::<TZ>(context, args, false)
 }
 
 /// `jsonb @? jsonpath`
-pub fn exists_silently(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    exists_with(args, true)
+pub fn exists_silently(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    exists_with::<false>(context, args, true)
 }
 
 /// jsonb_path_match
-pub fn matches(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    matches_with(args, false)
+pub fn matches<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    matches_with::<TZ>(context, args, false)
 }
 
 /// `jsonb @@ jsonpath`
-pub fn matches_silently(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    matches_with(args, true)
+pub fn matches_silently(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    matches_with::<false>(context, args, true)
 }
 
 /// jsonb_path_query
-pub fn query(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let values = values(args)?;
+pub fn query<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    let values = values::<TZ>(context, args)?;
     Ok(Box::new(
         values
             .into_iter()
@@ -151,11 +210,14 @@ pub fn query(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
 }
 
 /// jsonb_path_query_array
-pub fn query_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    datum(Json::Array(values(args)?))
+pub fn query_array<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    datum(Json::Array(values::<TZ>(context, args)?))
 }
 
 /// jsonb_path_query_first
-pub fn query_first(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    values(args)?.into_iter().next().map_or(Ok(Datum::Null), datum)
+pub fn query_first<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    values::<TZ>(context, args)?
+        .into_iter()
+        .next()
+        .map_or(Ok(Datum::Null), datum)
 }

@@ -121,13 +121,25 @@ fn call(name: &str, types: &[Oid], args: &[Datum]) -> SqlResult<Value> {
     Ok(json!([[shown(&result)]]))
 }
 
+fn unchecked_path(text: &str) -> Datum {
+    Datum::Opaque(Oid::JSONPATH, text.as_bytes().into())
+}
+
 /// Fails with the calls whose results are not those in the file.
 fn compare_calls(file: &str) {
     let mut differences = Vec::new();
     for line in file.lines() {
         let (name, args, expected): (String, Vec<(String, Value)>, Value) =
             serde_json::from_str(line).unwrap();
-        let (types, args): (Vec<_>, Vec<_>) = args.iter().map(|(ty, value)| argument(ty, value)).unzip();
+        let (mut types, mut args): (Vec<_>, Vec<_>) =
+            args.iter().map(|(ty, value)| argument(ty, value)).unzip();
+        // The files call a path a text, because it may be invalid.
+        if name.starts_with("jsonb_path") || ["@?", "@@"].contains(&name.as_str()) {
+            (types[1], args[1]) = (
+                Oid::JSONPATH,
+                args[1].as_text().map_or(Datum::Null, unchecked_path),
+            );
+        }
         let result = call(&name, &types, &args).unwrap_or_else(|error| recorded(&error));
         if result != expected {
             differences.push(format!("{line}\n    {result}"));
@@ -196,8 +208,8 @@ fn with_little_stack(run: impl FnOnce() + Send + 'static) {
 }
 
 fn query(path: &str, value: &str) -> Result<(), &'static str> {
-    let args = [argument("jsonb", &value.into()).1, Datum::text(path)];
-    let result = path::query_array(&Context::default(), &args);
+    let args = [argument("jsonb", &value.into()).1, unchecked_path(path)];
+    let result = path::query_array::<false>(&Context::default(), &args);
     result.map(|_| ()).map_err(|error| error.code)
 }
 

@@ -13,7 +13,7 @@ const IN_PG_CATALOG: &str = "\
     pg_stat_xact_all_tables pg_stat_xact_sys_tables pg_stat_xact_user_functions \
     pg_stat_xact_user_tables pg_statio_all_sequences pg_statio_sys_indexes pg_statio_sys_sequences \
     pg_statio_sys_tables pg_statio_user_sequences pg_statistic pg_stats_ext pg_stats_ext_exprs \
-    pg_subscription_rel pg_timezone_abbrevs pg_ts_config_map";
+    pg_subscription_rel pg_timezone_abbrevs";
 
 const IN_INFORMATION_SCHEMA: &str = "\
     administrable_role_authorizations attributes character_sets check_constraint_routine_usage \

@@ -7,7 +7,8 @@ use crate::charset::Charset;
 use crate::error::state;
 use crate::types::datetime::style::IntervalStyle;
 use crate::types::datetime::zone;
-use crate::{Context, SqlError, SqlResult};
+use crate::types::text_search::configurations;
+use crate::{Context, Oid, SqlError, SqlResult};
 
 /// The longest name, in bytes.
 const MAX_NAME: usize = 63;
@@ -35,6 +36,14 @@ pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> 
         "default_table_access_method" if value != "heap" => Err(setting
             .invalid(&value)
             .hint("The only table access method is heap.")),
+        "default_text_search_config" => match configurations::find(&value, Oid::REGCONFIG) {
+            Ok(oid) => Ok(format!(
+                "pg_catalog.{}",
+                configurations::name_of(oid, Oid::REGCONFIG).unwrap_or(value)
+            )),
+            Err(error) if error.code == state::FEATURE_NOT_SUPPORTED => Err(error),
+            Err(_) => Err(setting.invalid(&value)),
+        },
         "default_tablespace" if !is_tablespace(&value) => {
             Err(setting.invalid(&value).hint("The only tablespace is pg_default."))
         }

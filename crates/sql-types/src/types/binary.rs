@@ -145,8 +145,10 @@ fn read(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
                 read_array(bytes, element, &|part| parse(part, ty))?
             }
             None => match oid.codec() {
-                Some(codec) if (codec.is_valid)(bytes) => Datum::Opaque(oid, std::mem::take(bytes).into()),
-                Some(_) => return Err(malformed("incorrect binary data format")),
+                Some(codec) => match (codec.receive)(std::mem::take(bytes)) {
+                    Some(stored) => super::bits::fit(Datum::Opaque(oid, stored.into()), ty, false)?,
+                    None => return Err(malformed("incorrect binary data format")),
+                },
                 None => return Err(text::unknown_type(oid)),
             },
         },
@@ -291,7 +293,7 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
             out.extend(days.to_be_bytes());
             out.extend(months.to_be_bytes());
         }
-        Datum::Opaque(_, bytes) => out.extend_from_slice(bytes),
+        Datum::Opaque(ty, bytes) => (ty.codec().ok_or_else(|| text::unknown_type(*ty))?.send)(bytes, out),
         Datum::Uuid(bytes) => out.extend(bytes),
         Datum::Inet(value) => inet::send(*value, ty.oid, out),
         Datum::Jsonb(value) => {

@@ -6,7 +6,7 @@ mod table;
 pub use table::{context, is_immutable, listed};
 
 use super::opaque::citext;
-use super::{datetime, inet, json, numeric, text};
+use super::{bits, datetime, hstore, inet, json, numeric, text};
 use crate::error::state;
 use crate::value::{Array, Range};
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -100,12 +100,14 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
         }
         (Datum::Inet(value), Oid::CIDR) => return Ok(Datum::Inet(value.network())),
         (Datum::Inet(value), Oid::INET) => return Ok(Datum::Inet(*value)),
+        (Datum::Array(array), Oid::HSTORE) => return hstore::from_array(array),
+        (Datum::Opaque(Oid::HSTORE, bytes), Oid::JSON | Oid::JSONB) => return hstore::to_json(bytes, to.oid),
         (Datum::Json(text), Oid::JSONB) => return json::parse_jsonb(text),
         (Datum::Jsonb(value), to) if !to.is_text() && to != Oid::JSON => return number::from_json(value, to),
         (Datum::Enum(value), to) if value.oid == to => return Ok(Datum::Enum(value.clone())),
         _ => {}
     }
-    if let Some(converted) = number::convert(&value, to.oid) {
+    if let Some(converted) = bits::cast(&value, to).or_else(|| number::convert(&value, to.oid)) {
         return converted;
     }
     if to.oid.is_text() || (matches!(value, Datum::Jsonb(_)) && to.oid == Oid::JSON) {
@@ -140,6 +142,7 @@ fn apply_modifier(value: Datum, ty: Type, is_explicit: bool) -> SqlResult<Datum>
             }
         }
         (Datum::Text(text), Oid::BPCHAR) => Datum::text(text::fit_char(text, ty.modifier, is_explicit)?),
+        (Datum::Opaque(..), _) => bits::fit(value, ty, is_explicit)?,
         (Datum::Numeric(number), _) => Datum::Numeric(numeric::apply_modifier(number.clone(), ty.modifier)?),
         (
             Datum::Time(_)

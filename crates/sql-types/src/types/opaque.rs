@@ -5,19 +5,23 @@
 
 pub mod citext;
 pub(super) mod macaddr;
+#[cfg(test)]
+mod tests;
 
 use crate::{Datum, Oid, SqlResult};
 
-/// The input and output functions of a type. The bytes of a value are also its binary form in the
-/// protocol. They must be equal for equal values, and sort as the values do.
+/// The input and output functions of a type. The bytes of a value must be equal for equal values,
+/// and sort as the values do.
 #[derive(Debug)]
 pub struct Codec {
     /// The bytes for a text.
     pub input: fn(&str) -> SqlResult<Vec<u8>>,
     /// Appends the text of valid bytes.
     pub output: fn(&[u8], &mut String),
-    /// Whether bytes from a client are a value.
-    pub is_valid: fn(&[u8]) -> bool,
+    /// The bytes for the binary form of the protocol; `None` if that is malformed.
+    pub receive: fn(&[u8]) -> Option<Vec<u8>>,
+    /// Appends the binary form of valid bytes.
+    pub send: fn(&[u8], &mut Vec<u8>),
 }
 
 /// Reads the text form; `None` if the type is not opaque.

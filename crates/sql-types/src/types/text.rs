@@ -11,7 +11,8 @@ use std::fmt::Write;
 
 pub use string::{char_byte, fit_char, fit_varchar, truncate_name};
 
-use super::{array, datetime, float, inet, json, numeric, opaque, range};
+use super::text_search::configurations;
+use super::{array, bits, datetime, float, inet, json, numeric, opaque, range};
 use crate::error::state;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -62,7 +63,11 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
                     .into(),
                 )
             }
-            None => opaque::parse(text, oid).ok_or_else(|| unknown_type(oid))??,
+            None => bits::fit(
+                opaque::parse(text, oid).ok_or_else(|| unknown_type(oid))??,
+                ty,
+                false,
+            )?,
         },
     })
 }
@@ -128,6 +133,7 @@ fn parse_object(text: &str, ty: Oid) -> SqlResult<Datum> {
         return Ok(Datum::Oid(Oid(integer::parse_oid(text)?)));
     }
     let (code, kind) = match ty {
+        Oid::REGCONFIG | Oid::REGDICTIONARY => return configurations::find(text, ty).map(Datum::Oid),
         Oid::REGCLASS => (state::UNDEFINED_TABLE, "relation"),
         Oid::REGTYPE => (state::UNDEFINED_OBJECT, "type"),
         Oid::REGCOLLATION => (state::UNDEFINED_OBJECT, "collation"),

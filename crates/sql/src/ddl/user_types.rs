@@ -103,7 +103,9 @@ impl Ddl<'_> {
         for object in changed {
             for ty in object.used_types() {
                 let element = self.catalog.element_type(ty).unwrap_or(ty);
-                let is_new = element.subtype().is_some() || element.extension().is_some();
+                let is_new = element.subtype().is_some()
+                    || element.codec().is_some() && element != Oid::MACADDR
+                    || matches!(element, Oid::REGCONFIG | Oid::REGDICTIONARY);
                 if is_new || element.0 >= FIRST_OID && self.catalog.enum_type(element).is_none() {
                     self.require_extended_sql(&format!("the type {}", self.binder().type_name(ty)))?;
                 }

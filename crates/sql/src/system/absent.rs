@@ -183,28 +183,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid, trftype: oid, trflang: oid, trffromsql: regproc, trftosql: regproc,
     },
     relation! {
-        PG_CATALOG.pg_ts_config = 3602;
-        empty;
-        oid: oid, cfgname: name, cfgnamespace: oid, cfgowner: oid, cfgparser: oid,
-    },
-    relation! {
-        PG_CATALOG.pg_ts_dict = 3600;
-        empty;
-        oid: oid, dictname: name, dictnamespace: oid, dictowner: oid, dicttemplate: oid,
-        dictinitoption: text,
-    },
-    relation! {
-        PG_CATALOG.pg_ts_parser = 3601;
-        empty;
-        oid: oid, prsname: name, prsnamespace: oid, prsstart: regproc, prstoken: regproc,
-        prsend: regproc, prsheadline: regproc, prslextype: regproc,
-    },
-    relation! {
-        PG_CATALOG.pg_ts_template = 3764;
-        empty;
-        oid: oid, tmplname: name, tmplnamespace: oid, tmplinit: regproc, tmpllexize: regproc,
-    },
-    relation! {
         PG_CATALOG.pg_user_mapping = 1418, is_restricted = true;
         empty;
         oid: oid, umuser: oid, umserver: oid, umoptions: text_array,
@@ -240,15 +218,6 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_conversion_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
     Descriptor::catalog(
         "pg_statistics_obj_is_visible",
-        &[Oid::OID],
-        Oid::BOOL,
-        no_such_object,
-    ),
-    Descriptor::catalog("pg_ts_config_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
-    Descriptor::catalog("pg_ts_dict_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
-    Descriptor::catalog("pg_ts_parser_is_visible", &[Oid::OID], Oid::BOOL, no_such_object),
-    Descriptor::catalog(
-        "pg_ts_template_is_visible",
         &[Oid::OID],
         Oid::BOOL,
         no_such_object,

@@ -48,6 +48,7 @@ fn is_binary_coercible(from: Oid, to: Oid) -> bool {
             Oid::TEXT | Oid::VARCHAR | Oid::PG_NODE_TREE,
             Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR
         ) | (Oid::CIDR, Oid::INET)
+            | (Oid::BIT | Oid::VARBIT, Oid::BIT | Oid::VARBIT)
     );
     from != to && (is_alike || is_word(from) && is_word(to))
 }

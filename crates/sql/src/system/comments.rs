@@ -96,5 +96,9 @@ fn find(env: &Env, class: Option<Oid>, oid: Oid, column: u32) -> Datum {
         Some(object) => search(object),
         None => keys::owners(&env.catalog, oid).find_map(|owner| search(env.catalog.object(owner)?)),
     };
-    text_or_null(found.map(|(_, text)| text))
+    text_or_null(
+        found
+            .map(|(_, text)| text)
+            .or_else(|| super::text_search::description(class, oid)),
+    )
 }

@@ -101,7 +101,18 @@ const fn tolerated(name: &'static str, version: &'static str) -> Available {
 
 static AVAILABLE: &[Available] = &[
     implemented(PREINSTALLED, "1.0", "PL/pgSQL procedural language"),
+    implemented(
+        "hstore",
+        "1.8",
+        "data type for storing sets of (key, value) pairs",
+    ),
+    implemented(
+        "pg_trgm",
+        "1.6",
+        "text similarity measurement and index searching based on trigrams",
+    ),
     implemented("pgcrypto", "1.3", "cryptographic functions"),
+    implemented("unaccent", "1.1", "text search dictionary that removes accents"),
     implemented(
         "uuid-ossp",
         "1.1",
@@ -115,10 +126,7 @@ static AVAILABLE: &[Available] = &[
         "data type for case-insensitive character strings",
     ),
     tolerated("fuzzystrmatch", "1.1"),
-    tolerated("hstore", "1.8"),
     tolerated("pg_stat_statements", "1.10"),
-    tolerated("pg_trgm", "1.6"),
-    tolerated("unaccent", "1.1"),
 ];
 
 impl Available {

@@ -8,6 +8,7 @@ use meridian_sql_ir::system::Lookup;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::array;
+use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -113,6 +114,7 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
                 SqlError::new(state::UNDEFINED_OBJECT, what)
             })
         }
+        Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::find(text, ty),
         Oid::REGNAMESPACE => lookup.catalog.schema(&plain_name()?),
         Oid::REGROLE => {
             let name = plain_name()?;
@@ -238,6 +240,7 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
             .type_descriptor(oid)
             .map(|_| names::type_name(env, oid)),
         Oid::REGCOLLATION => Some(quoted(env, Collation::from_oid(oid)?.name())),
+        Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::name_of(oid, ty),
         Oid::REGNAMESPACE => Some(quoted(env, &env.catalog.object(oid)?.as_schema()?.name)),
         Oid::REGROLE => role_name(&env.context, &env.catalog, oid).map(|name| quoted(env, name)),
         Oid::REGPROCEDURE if oid.0 >= FIRST_OID => {

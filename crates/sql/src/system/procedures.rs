@@ -181,6 +181,10 @@ pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
         registered.filter(|found| !found.is_operator && !found.is_internal && found.schema == "pg_catalog");
     // Those for the types of extensions are not in `pg_catalog`.
     let listed = listed.filter(|found| found.args.iter().all(|ty| ty.extension().is_none()));
+    let listed = listed.filter(|found| {
+        meridian_sql_functions::extensions::of_function(found.name)
+            .is_none_or(|(_, is_always_there)| is_always_there)
+    });
     super::types::IO_FUNCTIONS.iter().chain(listed)
 }
 

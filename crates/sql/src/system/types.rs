@@ -213,6 +213,7 @@ impl<'a> Entry<'a> {
             Category::String => "S",
             Category::Timespan => "T",
             Category::User => "U",
+            Category::BitString => "V",
             Category::Unknown => "X",
         };
         Some(Self {
@@ -258,6 +259,8 @@ pub(super) fn has_modifier(ty: Oid) -> bool {
         ty,
         Oid::BPCHAR
             | Oid::VARCHAR
+            | Oid::BIT
+            | Oid::VARBIT
             | Oid::NUMERIC
             | Oid::TIME
             | Oid::TIMETZ

@@ -5,15 +5,19 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::sync::Arc;
 
 use bigdecimal::ToPrimitive;
 
+use super::identities::Identities;
+use super::moments::{self, string};
 use super::operations::{calculate, call, compare, signed};
-use super::tree::{Method, Node, Path, Step};
-use meridian_sql_types::SqlError;
+use crate::regex::Compiled;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::json;
+use meridian_sql_types::types::jsonpath::tree::{Method, Node, Path, Step};
 use meridian_sql_types::value::Json;
+use meridian_sql_types::{Context, SqlError};
 
 const INVALID_SUBSCRIPT: &str = "22033";
 const ARRAY_NOT_FOUND: &str = "22039";
@@ -47,6 +51,20 @@ pub type Items<'a> = Vec<Cow<'a, Json>>;
 
 type Outcome = Result<(), Failure>;
 
+/// What stays the same during an evaluation.
+pub struct Evaluation<'a> {
+    /// The session.
+    pub context: &'a Context,
+    /// Whether times without a zone can be compared with those that have one.
+    pub uses_time_zone: bool,
+    /// The patterns of the path.
+    pub patterns: &'a [Arc<Compiled>],
+    /// How many more values may be looked at, see [`MAX_VISITS`].
+    pub visits: Cell<usize>,
+    /// For `.keyvalue()`.
+    pub identities: Identities,
+}
+
 /// What the parts of a path refer to.
 #[derive(Clone, Copy)]
 struct Scope<'a> {
@@ -59,8 +77,7 @@ struct Scope<'a> {
     is_lax: bool,
     /// Whether missing members are passed over.
     skips_missing: bool,
-    /// How many more values may be looked at.
-    visits: &'a Cell<usize>,
+    evaluation: &'a Evaluation<'a>,
 }
 
 /// An error in the data.
@@ -68,14 +85,13 @@ pub fn fail<T>(code: &'static str, message: impl Into<String>) -> Result<T, Fail
     Err(Failure::Data(SqlError::new(code, message)))
 }
 
-/// Appends the values that a path leads to. At an error, `found` has those before it. `visits` is
-/// how many values may be looked at, see [`MAX_VISITS`].
+/// Appends the values that a path leads to. At an error, `found` has those before it.
 pub fn evaluate<'a>(
     path: &'a Path,
     goal: Goal,
     root: &'a Json,
     variables: &'a Json,
-    visits: &'a Cell<usize>,
+    evaluation: &'a Evaluation<'a>,
     found: &mut Items<'a>,
 ) -> Outcome {
     let scope = Scope {
@@ -85,7 +101,7 @@ pub fn evaluate<'a>(
         length: 0,
         is_lax: path.is_lax,
         skips_missing: path.is_lax,
-        visits,
+        evaluation,
     };
     match goal {
         Goal::Values => scope.evaluate(&path.root, found),
@@ -182,13 +198,13 @@ impl<'a> Scope<'a> {
     }
 
     fn visit(self, values: usize) -> Outcome {
-        let Some(left) = self.visits.get().checked_sub(values) else {
+        let Some(left) = self.evaluation.visits.get().checked_sub(values) else {
             return Err(Failure::Query(SqlError::new(
                 state::PROGRAM_LIMIT_EXCEEDED,
                 "jsonpath leads to too many values",
             )));
         };
-        self.visits.set(left);
+        self.evaluation.visits.set(left);
         Ok(())
     }
 
@@ -235,7 +251,7 @@ impl<'a> Scope<'a> {
         };
         let is_array = matches!(*item, Json::Array(_));
         let takes_elements = match step {
-            Step::Key(_) | Step::AnyKey | Step::Filter(_) => true,
+            Step::Key(_) | Step::AnyKey | Step::Filter(_) | Step::KeyValue | Step::Datetime(_) => true,
             Step::Method(method) => !matches!(method, Method::Size | Method::Type),
             Step::Any(..) | Step::AnyElement | Step::Elements(_) => false,
         };
@@ -289,11 +305,37 @@ impl<'a> Scope<'a> {
                 }
                 Ok(())
             }
+            Step::KeyValue => self.follow_all(self.pairs(&item)?, rest, self.is_lax, found),
+            Step::Datetime(template) => {
+                // Reading a date takes as long as many other steps.
+                self.visit(10)?;
+                let moment = moments::read(&item, template.as_deref())?;
+                self.follow(Cow::Owned(moment), rest, self.is_lax, found)
+            }
             Step::Method(method) => {
                 let result = call(*method, item, self.is_lax)?;
                 self.follow(result, rest, self.is_lax, found)
             }
         }
+    }
+
+    /// `.keyvalue()`: an object for each member.
+    fn pairs(self, object: &Json) -> Result<Items<'a>, Failure> {
+        let Json::Object(pairs) = object else {
+            return fail(
+                OBJECT_NOT_FOUND,
+                "jsonpath item method .keyvalue() can only be applied to an object",
+            );
+        };
+        let id = self.evaluation.identities.of(object, [self.root, self.variables]);
+        let pair = |(key, value): &(Arc<str>, Json)| {
+            Cow::Owned(Json::Object(vec![
+                ("id".into(), Json::Number(id.into())),
+                ("key".into(), Json::String(key.clone())),
+                ("value".into(), value.clone()),
+            ]))
+        };
+        Ok(pairs.iter().map(pair).collect())
     }
 
     fn follow_all(
@@ -409,17 +451,18 @@ impl<'a> Scope<'a> {
                     _ => Some(!items.is_empty()),
                 }
             }
-            Node::Compare(symbol, left, right) => self.any_pair(left, right, |a, b| compare(symbol, a, b))?,
-            Node::StartsWith(left, right) => self.any_pair(left, right, |a, b| match (a, b) {
-                (Json::String(a), Json::String(b)) => Some(a.starts_with(b.as_ref())),
-                _ => None,
-            })?,
-            Node::Matches(left, regex) => {
-                self.any_pair(left, &Node::Literal(Json::Null), |a, _| match a {
-                    Json::String(text) => Some(regex.is_match(text)),
-                    _ => None,
-                })?
+            Node::Compare(symbol, left, right) => {
+                let zone = self.evaluation.uses_time_zone.then_some(self.evaluation.context);
+                self.any_pair(left, right, |a, b| compare(symbol, a, b, zone))?
             }
+            Node::StartsWith(left, right) => self.any_pair(left, right, |a, b| {
+                Ok(string(a).zip(string(b)).map(|(a, b)| a.starts_with(b)))
+            })?,
+            Node::Matches(left, index) => self.any_pair(left, &Node::Literal(Json::Null), |a, _| {
+                let both = self.evaluation.patterns.get(*index).zip(string(a));
+                let matches = both.map(|(regex, text)| regex.is_match(self.evaluation.context, text));
+                matches.transpose().map_err(Failure::Query)
+            })?,
             _ => None,
         })
     }
@@ -442,7 +485,7 @@ impl<'a> Scope<'a> {
         self,
         left: &'a Node,
         right: &Node,
-        condition: impl Fn(&Json, &Json) -> Option<bool>,
+        condition: impl Fn(&Json, &Json) -> Result<Option<bool>, Failure>,
     ) -> Result<Option<bool>, Failure> {
         let scope: Scope<'_> = self;
         let (left, right) = match (scope.operands(left), scope.operands(right)) {
@@ -456,7 +499,7 @@ impl<'a> Scope<'a> {
         for a in &left {
             self.visit(right.len())?;
             for b in &right {
-                match condition(a, b) {
+                match condition(a, b)? {
                     Some(true) if self.is_lax => return Ok(Some(true)),
                     Some(true) => result = result.and(Some(true)),
                     Some(false) => {}
@@ -471,15 +514,30 @@ impl<'a> Scope<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::syntax::parse;
     use super::*;
+    use meridian_sql_types::types::jsonpath::parse;
 
     #[test]
     fn bounds_how_many_values_are_visited() {
         let value = json::parse("[1, 2, 3]").unwrap();
         let run = |path, visits| {
-            let (path, visits) = (parse(path).unwrap(), Cell::new(visits));
-            evaluate(&path, Goal::Values, &value, &Json::Null, &visits, &mut Vec::new()).is_ok()
+            let (path, context) = (parse(path).unwrap(), Context::default());
+            let evaluation = Evaluation {
+                context: &context,
+                uses_time_zone: false,
+                patterns: &[],
+                visits: Cell::new(visits),
+                identities: Identities::default(),
+            };
+            evaluate(
+                &path,
+                Goal::Values,
+                &value,
+                &Json::Null,
+                &evaluation,
+                &mut Vec::new(),
+            )
+            .is_ok()
         };
         assert!(run("$[*]", 4));
         assert!(!run("$[*]", 3));

@@ -6,10 +6,11 @@ use std::cmp::Ordering;
 use bigdecimal::{BigDecimal, RoundingMode, ToPrimitive};
 
 use super::evaluate::{Failure, fail};
-use super::tree::Method;
+use super::moments::{Moment, string};
 use crate::json::lookup::name_of;
 use crate::numeric;
 use meridian_sql_types::types::json::number;
+use meridian_sql_types::types::jsonpath::tree::Method;
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::{Json, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -19,25 +20,28 @@ const NON_NUMERIC_ITEM: &str = "22036";
 const SINGLETON_REQUIRED: &str = "22038";
 const NUMBER_NOT_FOUND: &str = "2203B";
 
-/// Compares two values with an operator; `None` if they cannot be compared.
-pub fn compare(symbol: &str, a: &Json, b: &Json) -> Option<bool> {
+/// Compares two values with an operator; `None` if they cannot be compared. `zone`: the session, if
+/// its time zone may be used.
+pub fn compare(symbol: &str, a: &Json, b: &Json, zone: Option<&Context>) -> Result<Option<bool>, Failure> {
     let order = match (a, b) {
-        (Json::Null, Json::Null) => Ordering::Equal,
+        (Json::Null, Json::Null) => Some(Ordering::Equal),
         // null differs from all others, and is neither less nor greater.
-        (Json::Null, _) | (_, Json::Null) => return Some(symbol == "!="),
-        (Json::Bool(a), Json::Bool(b)) => a.cmp(b),
-        (Json::Number(a), Json::Number(b)) => a.cmp(b),
-        (Json::String(a), Json::String(b)) => a.cmp(b),
-        _ => return None,
+        (Json::Null, _) | (_, Json::Null) => return Ok(Some(symbol == "!=")),
+        (Json::Bool(a), Json::Bool(b)) => Some(a.cmp(b)),
+        (Json::Number(a), Json::Number(b)) => Some(a.cmp(b)),
+        _ => match Moment::of(a).zip(Moment::of(b)) {
+            Some((a, b)) => a.compare(b, zone)?,
+            None => string(a).zip(string(b)).map(|(a, b)| a.cmp(b)),
+        },
     };
-    Some(match symbol {
+    Ok(order.map(|order| match symbol {
         "==" => order.is_eq(),
         "!=" => order.is_ne(),
         "<" => order.is_lt(),
         "<=" => order.is_le(),
         ">" => order.is_gt(),
         _ => order.is_ge(),
-    })
+    }))
 }
 
 /// Applies a sign to a number.
@@ -82,7 +86,9 @@ pub fn calculate(symbol: &str, left: &[Cow<'_, Json>], right: &[Cow<'_, Json>]) 
 pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_, Json>, Failure> {
     let name = method.name();
     let value = match (method, item.as_ref()) {
-        (Method::Type, value) => Json::String(name_of(value).into()),
+        (Method::Type, value) => {
+            Json::String(Moment::of(value).map_or(name_of(value), Moment::type_name).into())
+        }
         (Method::Size, Json::Array(values)) => {
             Json::Number(u64::try_from(values.len()).unwrap_or(u64::MAX).into())
         }
@@ -112,7 +118,7 @@ pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_,
             }
             return Ok(item);
         }
-        (Method::Double, Json::String(text)) => match double(text) {
+        (Method::Double, value @ Json::String(text)) if string(value).is_some() => match double(text) {
             Ok(number) => Json::Number(number),
             Err(_) => {
                 return fail(

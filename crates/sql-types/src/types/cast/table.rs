@@ -22,6 +22,10 @@ pub fn context(from: Oid, to: Oid) -> Option<CastContext> {
     {
         return Some(elements);
     }
+    // Earlier versions took paths as texts, and their stored definitions still do.
+    if matches!((from, to), (Oid::TEXT | Oid::VARCHAR, Oid::JSONPATH)) {
+        return Some(Implicit);
+    }
     // "char" is an internal type in PostgreSQL 15, which has no such conversions.
     let is_string = |ty: Oid| ty.category() == Category::String && ty != Oid::CHAR;
     if is_string(to) {
@@ -94,6 +98,10 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
         (Oid::TIMESTAMP, Oid::DATE | Oid::TIME) => Assignment,
         (Oid::TIMESTAMPTZ, Oid::DATE | Oid::TIME | Oid::TIMETZ | Oid::TIMESTAMP) => Assignment,
         (Oid::INTERVAL | Oid::TIMETZ, Oid::TIME) => Assignment,
+
+        (Oid::BIT, Oid::VARBIT) | (Oid::VARBIT, Oid::BIT) => Implicit,
+        (Oid::BIT, Oid::INT4 | Oid::INT8) | (Oid::INT4 | Oid::INT8, Oid::BIT) => Explicit,
+        (Oid::HSTORE, Oid::JSON | Oid::JSONB) | (Oid(1_009), Oid::HSTORE) => Explicit,
 
         (Oid::CIDR, Oid::INET) => Implicit,
         (Oid::INET, Oid::CIDR) => Assignment,

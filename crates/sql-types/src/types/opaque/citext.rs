@@ -11,7 +11,8 @@ use crate::{Datum, Oid};
 pub(in crate::types) const CODEC: Codec = Codec {
     input: |written| text::parse_string(written, Oid::TEXT.into()).map(|_| written.into()),
     output: |bytes, out| out.push_str(&String::from_utf8_lossy(bytes)),
-    is_valid: |bytes| !bytes.contains(&0) && std::str::from_utf8(bytes).is_ok(),
+    receive: |bytes| (!bytes.contains(&0) && str::from_utf8(bytes).is_ok()).then(|| bytes.to_vec()),
+    send: |bytes, out| out.extend(bytes),
 };
 
 /// The value as a `text`, if it is a `citext`.

@@ -7,7 +7,8 @@ use crate::types::text::invalid;
 pub(in crate::types) const CODEC: Codec = Codec {
     input,
     output,
-    is_valid: |bytes| bytes.len() == 6,
+    receive: |bytes| (bytes.len() == 6).then(|| bytes.to_vec()),
+    send: |bytes, out| out.extend(bytes),
 };
 
 fn input(text: &str) -> SqlResult<Vec<u8>> {

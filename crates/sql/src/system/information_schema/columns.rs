@@ -272,7 +272,11 @@ fn figure(args: &[Datum], of: fn(Type) -> Option<i32>) -> Datum {
 }
 
 pub(super) fn char_max_length(ty: Type) -> Option<i32> {
-    (matches!(ty.oid, Oid::VARCHAR | Oid::BPCHAR) && ty.modifier > 4).then(|| ty.modifier - 4)
+    match ty.oid {
+        Oid::VARCHAR | Oid::BPCHAR if ty.modifier > 4 => Some(ty.modifier - 4),
+        Oid::BIT | Oid::VARBIT if ty.modifier > 0 => Some(ty.modifier),
+        _ => None,
+    }
 }
 
 pub(super) fn char_octet_length(ty: Type) -> Option<i32> {

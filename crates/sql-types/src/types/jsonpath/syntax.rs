@@ -12,12 +12,10 @@ use std::ops::Range;
 use bigdecimal::BigDecimal;
 
 use super::lexer::{Token, syntax_error, tokens};
-use super::tree::{Method, Node, Path, Step};
-use crate::regex::compile;
-use crate::regex_syntax::Options;
-use meridian_sql_types::error::state;
-use meridian_sql_types::value::Json;
-use meridian_sql_types::{SqlError, SqlResult};
+use super::tree::{Method, Node, Path, Pattern, Step};
+use crate::error::state;
+use crate::value::Json;
+use crate::{SqlError, SqlResult};
 
 /// The most steps one behind the other, with those around a filter. Evaluation calls itself for
 /// each.
@@ -34,6 +32,7 @@ struct Parser<'a> {
     /// How many filters and subscripts are open.
     filters: usize,
     subscripts: usize,
+    patterns: Vec<Pattern>,
 }
 
 /// Reads a jsonpath.
@@ -53,6 +52,7 @@ pub fn parse(text: &str) -> SqlResult<Path> {
         steps: 0,
         filters: 0,
         subscripts: 0,
+        patterns: Vec::new(),
     };
     let is_strict = parser.take_word("strict");
     if !is_strict {
@@ -65,6 +65,7 @@ pub fn parse(text: &str) -> SqlResult<Path> {
     Ok(Path {
         is_lax: !is_strict,
         root,
+        patterns: parser.patterns,
     })
 }
 
@@ -211,13 +212,15 @@ impl Parser<'_> {
             return Ok(Node::StartsWith(left.into(), start.into()));
         }
         if self.take_word("like_regex") {
-            let pattern = self.take_text()?;
+            let text = self.take_text()?;
             let flags = if self.take_word("flag") {
                 self.take_text()?
             } else {
                 String::new()
             };
-            return Ok(Node::Matches(left.into(), compile(&pattern, options(&flags)?)?));
+            let flags = canonical_flags(&flags)?;
+            self.patterns.push(Pattern { text, flags });
+            return Ok(Node::Matches(left.into(), self.patterns.len() - 1));
         }
         Ok(left)
     }
@@ -263,7 +266,11 @@ impl Parser<'_> {
             node = self.check(node, false)?;
         }
         for symbol in signs.into_iter().rev() {
-            node = Node::Sign(symbol, node.into());
+            node = match node {
+                Node::Literal(Json::Number(number)) if symbol == "-" => Node::Literal(Json::Number(-number)),
+                Node::Literal(Json::Number(_)) => node,
+                _ => Node::Sign(symbol, node.into()),
+            };
         }
         Ok(node)
     }
@@ -379,24 +386,26 @@ impl Parser<'_> {
                 if !matches!(self.peek(1), Some(Token::Symbol("("))) {
                     Step::Key(word.as_str().into())
                 } else {
-                    let method = match word.to_ascii_lowercase().as_str() {
-                        "abs" => Method::Abs,
-                        "ceiling" => Method::Ceiling,
-                        "double" => Method::Double,
-                        "floor" => Method::Floor,
-                        "size" => Method::Size,
-                        "type" => Method::Type,
-                        name @ ("datetime" | "keyvalue") => {
-                            return Err(SqlError::unsupported(format!("jsonpath item method .{name}()")));
-                        }
+                    let mut step = match word.to_ascii_lowercase().as_str() {
+                        "abs" => Step::Method(Method::Abs),
+                        "ceiling" => Step::Method(Method::Ceiling),
+                        "datetime" => Step::Datetime(None),
+                        "double" => Step::Method(Method::Double),
+                        "floor" => Step::Method(Method::Floor),
+                        "keyvalue" => Step::KeyValue,
+                        "size" => Step::Method(Method::Size),
+                        "type" => Step::Method(Method::Type),
                         _ => {
                             self.at += 1;
                             return Err(self.unexpected());
                         }
                     };
                     self.at += 2;
+                    if let Step::Datetime(template) = &mut step {
+                        *template = self.take_text().ok();
+                    }
                     self.expect(")")?;
-                    return Ok(Step::Method(method));
+                    return Ok(step);
                 }
             }
             _ => return Err(self.unexpected()),
@@ -447,36 +456,20 @@ fn misplaced(message: &str) -> SqlError {
     SqlError::new(state::SYNTAX_ERROR, message)
 }
 
-/// The flags of XQuery. Without them a point does not match the end of a line.
-fn options(flags: &str) -> SqlResult<Options> {
-    let mut options = Options {
-        stops_at_lines: true,
-        ..Options::default()
-    };
-    let mut is_expanded = false;
-    for flag in flags.chars() {
-        match flag {
-            'i' => options.ignores_case = true,
-            's' => options.stops_at_lines = false,
-            'm' => options.anchors_at_lines = true,
-            'x' => is_expanded = true,
-            'q' => options.is_literal = true,
-            _ => {
-                return Err(
-                    SqlError::new(state::SYNTAX_ERROR, "invalid input syntax for type jsonpath").detail(
-                        format!("Unrecognized flag character \"{flag}\" in LIKE_REGEX predicate."),
-                    ),
-                );
-            }
-        }
+/// The flags of XQuery, each once and in their order.
+fn canonical_flags(flags: &str) -> SqlResult<String> {
+    const ALL: &str = "ismxq";
+    if let Some(flag) = flags.chars().find(|flag| !ALL.contains(*flag)) {
+        let detail = format!("Unrecognized flag character \"{flag}\" in LIKE_REGEX predicate.");
+        return Err(
+            SqlError::new(state::SYNTAX_ERROR, "invalid input syntax for type jsonpath").detail(detail),
+        );
     }
-    if options.is_literal {
-        (options.stops_at_lines, options.anchors_at_lines) = (false, false);
-    } else if is_expanded {
+    if flags.contains('x') && !flags.contains('q') {
         return Err(SqlError::new(
             state::FEATURE_NOT_SUPPORTED,
             "XQuery \"x\" flag (expanded regular expressions) is not implemented",
         ));
     }
-    Ok(options)
+    Ok(ALL.chars().filter(|flag| flags.contains(*flag)).collect())
 }

@@ -4,9 +4,9 @@ use std::ops::{Range, RangeInclusive};
 
 use bigdecimal::BigDecimal;
 
-use meridian_sql_types::error::state;
-use meridian_sql_types::types::json::number;
-use meridian_sql_types::{SqlError, SqlResult};
+use crate::error::state;
+use crate::types::json::number;
+use crate::{SqlError, SqlResult};
 
 /// The smallest unit of the syntax.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::regex::Compiled;
-use meridian_sql_types::value::Json;
+use crate::value::Json;
 
 /// A jsonpath.
 pub struct Path {
@@ -11,6 +10,16 @@ pub struct Path {
     pub is_lax: bool,
     /// What it computes.
     pub root: Node,
+    /// The expressions of its `like_regex`.
+    pub patterns: Vec<Pattern>,
+}
+
+/// A regular expression, which is checked when the path is used.
+pub struct Pattern {
+    /// The expression.
+    pub text: String,
+    /// Some of the letters `ismxq`, in that order.
+    pub flags: String,
 }
 
 /// An expression.
@@ -45,8 +54,8 @@ pub enum Node {
     Exists(Box<Node>),
     /// `starts with`
     StartsWith(Box<Node>, Box<Node>),
-    /// `like_regex`
-    Matches(Box<Node>, Arc<Compiled>),
+    /// `like_regex`, with an index into the patterns.
+    Matches(Box<Node>, usize),
 }
 
 /// A step from a value to others.
@@ -65,6 +74,10 @@ pub enum Step {
     Filter(Node),
     /// `.size()`
     Method(Method),
+    /// `.keyvalue()`
+    KeyValue,
+    /// `.datetime()`, with its template.
+    Datetime(Option<String>),
 }
 
 /// A method.

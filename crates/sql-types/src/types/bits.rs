@@ -1,0 +1,136 @@
+//! `bit` and `bit varying`.
+//!
+//! A stored byte holds seven bits, and the last one up to seven. It is their place in the sorted
+//! list of all strings of up to seven bits, so the bytes sort as the values do.
+
+use super::opaque::Codec;
+use crate::error::state;
+use crate::{Datum, Oid, SqlError, SqlResult, Type};
+
+/// The most bits of a value.
+pub const MAX_LENGTH: usize = 83_886_080;
+
+pub(super) const CODEC: Codec = Codec {
+    input,
+    output: |bytes, out| out.extend(decode(bytes).map(|bit| if bit { '1' } else { '0' })),
+    receive: |bytes| {
+        let (length, packed) = bytes.split_first_chunk()?;
+        let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+        let bit = |at: usize| {
+            packed
+                .get(at / 8)
+                .is_some_and(|byte| byte & (0x80 >> (at % 8)) != 0)
+        };
+        (length <= MAX_LENGTH && packed.len() == length.div_ceil(8)).then(|| encode((0..length).map(bit)))
+    },
+    send: |bytes, out| {
+        out.extend((decode(bytes).count() as u32).to_be_bytes());
+        let mut bits = decode(bytes).peekable();
+        while bits.peek().is_some() {
+            out.push((0..8).fold(0, |byte, _| (byte << 1) | u8::from(bits.next() == Some(true))));
+        }
+    },
+};
+
+fn encode(bits: impl IntoIterator<Item = bool>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for (bit, place) in bits.into_iter().zip((0..7).cycle()) {
+        let step: u8 = if bit { 0x80 >> place } else { 1 };
+        match bytes.last_mut() {
+            Some(last) if place > 0 => *last += step,
+            _ => bytes.push(step),
+        }
+    }
+    bytes
+}
+
+/// The bits of stored bytes, from the left.
+pub fn decode(bytes: &[u8]) -> impl Iterator<Item = bool> + '_ {
+    bytes.iter().flat_map(|byte| {
+        (0..7).scan(*byte, |rest, place| {
+            let one: u8 = 0x80 >> place;
+            let bit = *rest >= one;
+            *rest = rest.checked_sub(if bit { one } else { 1 })?;
+            Some(bit)
+        })
+    })
+}
+
+/// A value of either type.
+pub fn datum(ty: Oid, bits: impl IntoIterator<Item = bool>) -> SqlResult<Datum> {
+    let mut bits = bits.into_iter();
+    let bytes = encode(bits.by_ref().take(MAX_LENGTH));
+    match bits.next() {
+        Some(_) => Err(too_long()),
+        None => Ok(Datum::Opaque(ty, bytes.into())),
+    }
+}
+
+fn too_long() -> SqlError {
+    let message = format!("bit string length exceeds the maximum allowed ({MAX_LENGTH})");
+    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message)
+}
+
+fn input(text: &str) -> SqlResult<Vec<u8>> {
+    let (digits, width, kind) = match text.strip_prefix(['x', 'X']) {
+        Some(digits) => (digits, 4, "hexadecimal"),
+        None => (text.strip_prefix(['b', 'B']).unwrap_or(text), 1, "binary"),
+    };
+    if let Some(wrong) = digits.chars().find(|c| !c.is_digit(1 << width)) {
+        let message = format!("\"{wrong}\" is not a valid {kind} digit");
+        return Err(SqlError::new(state::INVALID_TEXT_REPRESENTATION, message));
+    }
+    if digits.len() > MAX_LENGTH / width {
+        return Err(too_long());
+    }
+    let values = digits.chars().filter_map(|c| c.to_digit(16));
+    Ok(encode(values.flat_map(|value| {
+        (0..width).rev().map(move |place| value & (1 << place) != 0)
+    })))
+}
+
+/// Gives a value the length of its type. Only an explicit cast cuts or pads it.
+pub(super) fn fit(value: Datum, ty: Type, is_explicit: bool) -> SqlResult<Datum> {
+    let (Datum::Opaque(Oid::BIT | Oid::VARBIT, bytes), Ok(wanted)) = (&value, usize::try_from(ty.modifier))
+    else {
+        return Ok(value);
+    };
+    let length = decode(bytes).count();
+    if length == wanted || length < wanted && ty.oid == Oid::VARBIT {
+        Ok(value)
+    } else if is_explicit {
+        datum(ty.oid, decode(bytes).chain(std::iter::repeat(false)).take(wanted))
+    } else if ty.oid == Oid::BIT {
+        let message = format!("bit string length {length} does not match type bit({wanted})");
+        Err(SqlError::new(state::STRING_DATA_LENGTH_MISMATCH, message))
+    } else {
+        let message = format!("bit string too long for type bit varying({wanted})");
+        Err(SqlError::new(state::STRING_DATA_RIGHT_TRUNCATION, message))
+    }
+}
+
+/// The casts between the two types, and from and to integers. `None`: it is another cast.
+pub(super) fn cast(value: &Datum, to: Type) -> Option<SqlResult<Datum>> {
+    let number = |bytes: &[u8], most: usize, name: &str| match decode(bytes).nth(most) {
+        Some(_) => Err(SqlError::new(
+            state::NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("{name} out of range"),
+        )),
+        None => Ok(decode(bytes).fold(0, |number: i64, bit| (number << 1) | i64::from(bit))),
+    };
+    Some(match (value, to.oid) {
+        (Datum::Opaque(Oid::BIT | Oid::VARBIT, bytes), Oid::BIT | Oid::VARBIT) => {
+            Ok(Datum::Opaque(to.oid, bytes.clone()))
+        }
+        (Datum::Opaque(Oid::BIT, bytes), Oid::INT4) => {
+            number(bytes, 32, "integer").map(|n| Datum::Int4(n as i32))
+        }
+        (Datum::Opaque(Oid::BIT, bytes), Oid::INT8) => number(bytes, 64, "bigint").map(Datum::Int8),
+        (Datum::Int4(_) | Datum::Int8(_), Oid::BIT) => {
+            let number = value.as_int()?;
+            let places = (0..to.modifier.max(1)).rev();
+            datum(Oid::BIT, places.map(|place| (number >> place.min(63)) & 1 == 1))
+        }
+        _ => return None,
+    })
+}

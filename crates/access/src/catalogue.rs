@@ -1,5 +1,7 @@
 //! Users, roles, and what each may do. Plain data and pure decisions.
 
+mod definitions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,6 +15,8 @@ use meridian_rpc::v1::{Grant, Permission, Role, User, grant};
 use meridian_types::{Key, KeyRange, Timestamp};
 use prost::Message;
 
+use self::definitions::Extension;
+pub use self::definitions::{Attributes, Definition, Membership};
 use crate::password;
 
 /// The user who is an administrator as long as no other user is one. So a new cluster has one, and
@@ -37,8 +41,17 @@ pub(crate) const MAX_NAME_BYTES: usize = 128;
 const MAX_RECORD_BYTES: usize = 1 << 20;
 /// How many removals are remembered. SQL applies each within seconds.
 const MAX_REMOVALS: usize = 2_000;
-/// SQL's own role, which owns the built-in schemas.
-const DATABASE_OWNER: &str = "pg_database_owner";
+/// From 1970, where timestamps begin.
+const MICROS_UNTIL_2000: i128 = 946_684_800_000_000;
+/// SQL's own roles.
+const PREDEFINED: [&str; 6] = [
+    "pg_checkpoint",
+    "pg_database_owner",
+    "pg_monitor",
+    "pg_read_all_data",
+    "pg_read_all_stats",
+    "pg_write_all_data",
+];
 /// SQL appends this to the name of a removed owner.
 const REMOVED_SUFFIX: &str = " (removed)";
 
@@ -46,6 +59,7 @@ const REMOVED_SUFFIX: &str = " (removed)";
 #[derive(Clone, Default)]
 pub struct Catalogue {
     record: AccessRecord,
+    extension: Extension,
     accounts: BTreeMap<String, Arc<Account>>,
 }
 
@@ -80,6 +94,8 @@ pub struct Account {
     is_admin: bool,
     pub(crate) verifier: String,
     pub(crate) password_version: u64,
+    /// When the password ends, in microseconds since 2000.
+    valid_until: Option<i64>,
 }
 
 impl std::fmt::Debug for Account {
@@ -152,6 +168,13 @@ impl Account {
         Some(self.verifier.as_str()).filter(|verifier| !verifier.is_empty())
     }
 
+    /// The verifier, unless the password has ended by this time.
+    pub fn verifier_at(&self, now: Timestamp) -> Option<&str> {
+        let since_2000 = i128::from(now.0 / 1_000) - MICROS_UNTIL_2000;
+        let is_valid = self.valid_until.is_none_or(|end| since_2000 <= end.into());
+        self.verifier().filter(|_| is_valid)
+    }
+
     /// Whether the user is an administrator.
     pub fn is_admin(&self) -> bool {
         self.is_admin
@@ -198,13 +221,13 @@ fn permission(action: Action) -> Permission {
 impl Catalogue {
     /// Reads the stored catalogue. Without one, there is only [`ADMINISTRATOR`].
     pub fn decode(record: Option<Bytes>) -> KvResult<Self> {
-        let record = record.map(AccessRecord::decode).transpose();
-        let record =
-            record.map_err(|error| KvError::internal(format!("the users cannot be read: {error}")))?;
-        Ok(Self::new(record.unwrap_or_default()))
+        let bytes = record.unwrap_or_default();
+        let damaged = |error| KvError::internal(format!("the users cannot be read: {error}"));
+        let record = AccessRecord::decode(bytes.clone()).map_err(damaged)?;
+        Ok(Self::new(record, Extension::decode(bytes).map_err(damaged)?))
     }
 
-    fn new(record: AccessRecord) -> Self {
+    fn new(record: AccessRecord, extension: Extension) -> Self {
         let roles: BTreeMap<&str, &Role> = record
             .roles
             .iter()
@@ -218,6 +241,7 @@ impl Catalogue {
             let account = Account {
                 verifier: stored.verifier.clone(),
                 password_version: stored.password_version,
+                valid_until: (extension.attributes.get(&user.name)).and_then(|found| found.valid_until),
                 ..Account::new(user.permissions.iter().chain(inherited))
             };
             accounts.insert(user.name.clone(), account);
@@ -228,6 +252,7 @@ impl Catalogue {
             let account = Account {
                 verifier: stored.verifier,
                 password_version: stored.password_version,
+                valid_until: stored.valid_until,
                 ..Account::new(all.iter())
             };
             accounts.insert(ADMINISTRATOR.to_owned(), account);
@@ -236,7 +261,11 @@ impl Catalogue {
             .into_iter()
             .map(|(name, account)| (name, Arc::new(account)))
             .collect();
-        Self { record, accounts }
+        Self {
+            record,
+            extension,
+            accounts,
+        }
     }
 
     /// The number of the last change.
@@ -326,29 +355,28 @@ impl Catalogue {
         if let Some(change) = change {
             apply(&mut record, change)?;
         }
-        let mut changed = Self::new(record);
+        let mut changed = Self::new(record, self.extension.clone());
         // Older programs let a user and a role have one name. The last of both takes it along.
         let removed: Vec<String> = {
             let (before, after) = (self.names(), changed.names());
             before.difference(&after).map(|name| (*name).to_owned()).collect()
         };
+        changed.extension.follow(&changed.record, &removed);
         for name in removed {
-            add_removal(&mut changed.record, name, now);
+            add_removal(&mut changed.record, &changed.extension, name, now);
         }
-        let bytes = changed.record.encode_to_vec();
-        check_limit("bytes of all users and roles", bytes.len(), MAX_RECORD_BYTES)?;
-        Ok((changed, bytes.into()))
+        changed.stored()
     }
 }
 
-fn add_removal(record: &mut AccessRecord, name: String, now: Timestamp) {
+fn add_removal(record: &mut AccessRecord, extension: &Extension, name: String, now: Timestamp) {
     let last = record.removals.last().map_or(0, |last| last.time);
     let time = now.0.max(last.saturating_add(1));
     record.removals.retain(|removal| removal.name != name);
     record.removals.push(Removal { name, time });
     // A removal must be possible also when the record is full.
     while record.removals.len() > MAX_REMOVALS
-        || record.removals.len() > 1 && record.encoded_len() > MAX_RECORD_BYTES
+        || record.removals.len() > 1 && record.encoded_len() + extension.encoded_len() > MAX_RECORD_BYTES
     {
         record.removals.remove(0);
     }
@@ -531,7 +559,7 @@ fn check_name(what: &str, name: &str) -> KvResult<()> {
     }
     // The built-in administrator returns whenever there is no other one.
     let is_administrator = what == "role" && name == ADMINISTRATOR;
-    if is_administrator || name == DATABASE_OWNER || name.ends_with(REMOVED_SUFFIX) {
+    if is_administrator || PREDEFINED.contains(&name) || name.ends_with(REMOVED_SUFFIX) {
         return Err(KvError::invalid(format!(
             "the name {name:?} is reserved: choose another one for the {what}"
         )));

@@ -154,6 +154,15 @@ impl Access {
         })
     }
 
+    /// The verifier of the password with which a user can log in now.
+    pub fn verifier(&self, user: &str) -> Option<String> {
+        let catalogue = self.catalogue().ok()?;
+        catalogue
+            .account(user)?
+            .verifier_at(self.now())
+            .map(str::to_owned)
+    }
+
     /// Refuses a login for a while after wrong passwords. For logins that do not end in a token:
     /// call [`Self::login_ended`] after the password was checked.
     pub fn check_login(&self, user: &str, address: IpAddr) -> KvResult<()> {
@@ -234,8 +243,9 @@ impl Access {
         let account = catalogue.account(user).cloned();
         let verifier = account
             .as_ref()
-            .map(|account| account.verifier.clone())
-            .unwrap_or_default();
+            .and_then(|account| account.verifier_at(self.now()))
+            .unwrap_or_default()
+            .to_owned();
         let checked = tokio::task::spawn_blocking(move || {
             // Held until the check has ended, even if the caller does not wait for it.
             let _permit = permit;

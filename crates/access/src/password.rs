@@ -44,6 +44,11 @@ pub fn verifier(password: &str) -> String {
     postgres_protocol::password::scram_sha_256(password.as_bytes())
 }
 
+/// Whether a text has the form of a verifier.
+pub fn is_verifier(text: &str) -> bool {
+    Verifier::parse(text).is_some()
+}
+
 /// Refuses a malformed verifier, and one that would be too weak or too slow to check.
 pub fn check_verifier(text: &str) -> KvResult<()> {
     let iterations = Verifier::parse(text).map(|verifier| verifier.iterations);

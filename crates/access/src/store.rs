@@ -21,6 +21,18 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ATTEMPTS: u32 = 20;
 const TOKEN_KEY_BYTES: usize = 32;
 
+impl NewKey {
+    /// A key of random bytes.
+    pub fn random(is_private: bool) -> Self {
+        let mut bytes = [0; TOKEN_KEY_BYTES];
+        rand::rng().fill_bytes(&mut bytes);
+        Self {
+            bytes: Bytes::copy_from_slice(&bytes),
+            is_private,
+        }
+    }
+}
+
 /// The stored catalogue.
 #[derive(Clone)]
 pub(crate) struct Store {
@@ -72,19 +84,14 @@ impl Store {
         now: Timestamp,
         check: impl Fn(&Catalogue) -> KvResult<()>,
     ) -> KvResult<Catalogue> {
-        let mut new_key = [0; TOKEN_KEY_BYTES];
-        rand::rng().fill_bytes(&mut new_key);
+        let key = NewKey::random(is_private);
         let mut last = KvError::unavailable("the users were not read");
         for _ in 0..MAX_ATTEMPTS {
             let Some(Stored { catalogue, timestamp }) = self.read(None).await? else {
                 continue;
             };
             check(&catalogue)?;
-            let key = NewKey {
-                bytes: Bytes::copy_from_slice(&new_key),
-                is_private,
-            };
-            let (changed, record) = catalogue.changed_at(change.cloned(), key, now)?;
+            let (changed, record) = catalogue.changed_at(change.cloned(), key.clone(), now)?;
             let write = ExecuteRequest {
                 preconditions: vec![is_at(timestamp)],
                 mutations: vec![Mutation {

@@ -230,8 +230,10 @@ impl Cluster {
     /// A client of a region that calls the nodes with this role, to be set up further.
     fn builder_in(&self, region: &str, role: Role) -> Builder {
         let network = self.inner.hub.client_network(region);
+        // SQL calls the query processors as a node, because it also changes the users.
+        let is_client = role != Role::Query;
         let target = |node: &NodeName| {
-            client_routes::routes(network.transport(node), Arc::downgrade(&self.inner), true)
+            client_routes::routes(network.transport(node), Arc::downgrade(&self.inner), is_client)
         };
         let mut builder = Client::builder();
         for node in self.inner.with_role(region, role) {

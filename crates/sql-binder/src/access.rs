@@ -1,6 +1,9 @@
 //! Checks what the user may do with the relations that a statement names.
 
+mod columns;
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_sql_ir::catalog::{Object, View};
 use meridian_sql_ir::privileges::{Privilege, denied, may, refusal, require};
@@ -15,6 +18,8 @@ use crate::Binder;
 pub(crate) struct Access {
     pub(crate) relation: Arc<Object>,
     pub(crate) user: String,
+    /// Only if policies apply to that user: whether the statement reads the relation.
+    pub(crate) is_read: Option<Arc<AtomicBool>>,
 }
 
 /// Which privileges a binder asks for.
@@ -40,8 +45,8 @@ impl Binder<'_> {
         self.view_owner.as_deref().unwrap_or(&self.context.user)
     }
 
-    fn checks_privileges(&self) -> bool {
-        self.checks == Checks::All && !self.context.roles.is_open()
+    pub(crate) fn checks_privileges(&self) -> bool {
+        self.checks == Checks::All && !self.context.roles.is_unrestricted()
     }
 
     /// Names in a view were resolved for the user who has created it.
@@ -74,10 +79,18 @@ impl Binder<'_> {
         }
     }
 
-    /// Refuses unless each of the users has the privilege on its relation.
+    /// Refuses unless each of the users has the privilege on its relation, or on a column of it.
     pub(crate) fn require_all(&self, accesses: &[Access], privilege: Privilege) -> SqlResult<()> {
-        for Access { relation, user } in accesses.iter().filter(|_| self.checks_privileges()) {
-            require(self.context, user, relation, privilege)?;
+        for Access {
+            relation,
+            user,
+            is_read,
+        } in accesses
+        {
+            self.require_any_column(user, relation, privilege)?;
+            if let Some(is_read) = is_read.as_ref().filter(|_| privilege == Privilege::Select) {
+                is_read.store(true, Ordering::Relaxed);
+            }
         }
         Ok(())
     }
@@ -97,7 +110,8 @@ impl Binder<'_> {
             return true;
         };
         let (roles, user) = (&self.context.roles, &self.context.user);
-        if !self.checks_names() || roles.is_superuser(user) {
+        // The temporary schema is the session's, whichever role has created it.
+        if !self.checks_names() || roles.is_superuser(user) || self.context.temporary_schema == Some(schema) {
             return true;
         }
         may(roles, user, object, Privilege::Usage) && !self.catalog.is_of_other_session(schema, self.context)

@@ -115,6 +115,7 @@ impl Binder<'_> {
     }
 
     fn system_column(&self, range: &Range, name: &str) -> SqlResult<Expr> {
+        self.refuse_unreadable(range.relation.filter(|_| range.has_unreadable))?;
         match (name, range.relation) {
             ("tableoid", Some(relation)) => Ok(self.unless_missing(range, oid_constant(relation))),
             ("ctid", _) if !range.key.is_empty() => Ok(Expr::call(&CTID, range.key.clone(), Oid::TEXT)),

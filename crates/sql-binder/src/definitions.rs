@@ -71,6 +71,8 @@ enum Tree {
     Return(ast::Expr),
     /// INSERT, UPDATE or DELETE there. Only the names of objects in its text are printed anew.
     Change(String),
+    /// The condition of a policy, with the range of its table.
+    Policy(ast::Expr, usize),
 }
 
 /// A query or an expression, with what its names and literals mean.
@@ -177,6 +179,7 @@ impl Definition<'_> {
             }
             Tree::Return(expr) => deparser.returned(expr),
             Tree::Change(text) => deparser.with_present_names(text),
+            Tree::Policy(condition, range) => deparser.policy(condition, *range),
         }
     }
 }
@@ -378,6 +381,26 @@ impl<'a> Binder<'a> {
             binder.define_condition(expr, table)
         });
         bound.map(|(definition, _)| definition)
+    }
+
+    /// Binds the condition for a policy of a table.
+    pub fn define_policy(&mut self, condition: &ast::Expr, table: &Table) -> SqlResult<Definition<'a>> {
+        let defined = self.define(|binder| {
+            binder.in_level(|binder| {
+                let (_, row) = binder.table_row(table);
+                binder.policy_over(row, condition)?;
+                let range = binder.level.ranges.first().map_or(0, |range| range.id);
+                Ok((Tree::Policy(condition.clone(), range), ()))
+            })
+        });
+        defined.map(|(definition, ())| definition)
+    }
+
+    /// Binds the stored condition of a policy.
+    pub fn policy_definition(&mut self, text: &str, table: &Table) -> SqlResult<Definition<'a>> {
+        self.with_stored_expression(text, Some(table), |binder, condition| {
+            binder.define_policy(condition, table)
+        })
     }
 
     /// Binds the stored query of a view.

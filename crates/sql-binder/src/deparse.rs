@@ -65,6 +65,8 @@ pub(crate) struct Deparser<'a> {
     ranges_in_scope: Vec<usize>,
     /// Where those of this query begin.
     level_start: usize,
+    /// The table whose policy is printed.
+    policy_range: Option<usize>,
     ctes_in_scope: Vec<String>,
     /// The range of each column that was printed, in order.
     referenced: Vec<usize>,
@@ -87,6 +89,7 @@ impl<'a> Deparser<'a> {
             column_names: HashMap::new(),
             ranges_in_scope: Vec::new(),
             level_start: 0,
+            policy_range: None,
             ctes_in_scope: Vec::new(),
             referenced: Vec::new(),
             indent: 0,

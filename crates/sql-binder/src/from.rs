@@ -168,11 +168,11 @@ impl Binder<'_> {
         };
         let (oid, lock) = (object.oid(), self.level.locking.of(shown));
         self.uses.push(oid);
-        self.require(oid, Privilege::Select)?;
+        self.require_any_column(self.acting_user(), &object, Privilege::Select)?;
         if lock.is_some() {
-            self.require(oid, Privilege::Update)?;
+            self.require_any_column(self.acting_user(), &object, Privilege::Update)?;
         }
-        match &*object {
+        let mut leaf = match &*object {
             Object::Table(table) => {
                 let table = Arc::new(table.clone());
                 let (ids, range) = self.table_row(&table);
@@ -186,7 +186,7 @@ impl Binder<'_> {
                     })
                     .collect();
                 Ok(Leaf {
-                    plan: Plan::Scan(table, ids),
+                    plan: self.visible_rows(table, ids, lock.is_some())?,
                     range,
                     locks,
                 })
@@ -202,7 +202,9 @@ impl Binder<'_> {
                 Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
             }
             Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => Err(undefined_table(&name.name)),
-        }
+        }?;
+        self.hide_unreadable(&mut leaf.range, &object, self.acting_user());
+        Ok(leaf)
     }
 
     /// New columns for a row of a table, and the range that names them.

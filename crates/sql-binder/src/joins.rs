@@ -185,6 +185,8 @@ impl Binder<'_> {
                 using_column(left, name, "left")?,
                 using_column(right, name, "right")?,
             );
+            self.note_unreadable(&left.value);
+            self.note_unreadable(&right.value);
             merged.push(self.merged(kind, left, right)?);
             conditions.push(self.operator("=", Some(left.value.clone()), right.value.clone())?);
         }

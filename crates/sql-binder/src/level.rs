@@ -104,7 +104,8 @@ impl Binder<'_> {
         self.outer.push(std::mem::take(&mut self.level));
         let result = self.nested(work);
         self.level = self.outer.pop().unwrap_or_default();
-        result
+        let bound = result?;
+        self.refuse_unreadable(self.unreadable).map(|()| bound)
     }
 
     /// Runs `work` for the expressions of a clause.
@@ -238,6 +239,7 @@ impl Binder<'_> {
 
     /// Remembers where a column is named.
     pub(crate) fn note_reference(&mut self, column: &Expr, location: Location) {
+        self.note_unreadable(column);
         if let Kind::Var(id) = column.kind {
             let level = self.level_at(self.column_info(id).level);
             if level.clause.allows_aggregates() {

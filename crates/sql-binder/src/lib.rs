@@ -10,7 +10,7 @@
 //! | `scope`, `resolve` | the names that FROM introduces, and their lookup |
 //! | `names`, `type_names` | relations and types in the catalog |
 //! | `routine_names`, `variables` | routines in the catalog; the variables of their bodies |
-//! | `access` | privileges |
+//! | `access`, `policies` | privileges; row-level security |
 //! | `expr`, `operators`, `calls`, `subqueries`, `subscripts`, `windows` | expressions |
 //! | `coerce`, `collation` | casts and collations |
 //! | `records`, `composites`, `domains` | rows as values; the constraints of domains |
@@ -50,6 +50,7 @@ mod operators;
 mod order;
 mod output;
 mod overloads;
+mod policies;
 mod query;
 mod records;
 mod resolve;
@@ -135,6 +136,10 @@ pub struct Binder<'a> {
     depth: usize,
     /// The views whose queries are being bound.
     open_views: Vec<Oid>,
+    /// The policies whose conditions are.
+    open_policies: Vec<Oid>,
+    /// A relation of which the statement names a column that the user may not read.
+    unreadable: Option<Oid>,
     /// If the query of a view or a default is bound, the user whose privileges it needs.
     view_owner: Option<String>,
     checks: Checks,
@@ -169,6 +174,8 @@ impl<'a> Binder<'a> {
             next_cte: 0,
             depth: 0,
             open_views: Vec::new(),
+            open_policies: Vec::new(),
+            unreadable: None,
             view_owner: None,
             checks: Checks::All,
             exprs: expr::State::default(),

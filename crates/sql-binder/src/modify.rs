@@ -4,6 +4,7 @@ mod assignments;
 mod conflict;
 mod insert;
 mod merge;
+mod policies;
 mod target;
 mod views;
 
@@ -152,6 +153,7 @@ impl Binder<'_> {
         }
         let mut query = self.projected(plan, items)?;
         self.settle_columns(&mut query)?;
+        self.secure_modification(target, &mut query.plan)?;
         Ok(query)
     }
 }

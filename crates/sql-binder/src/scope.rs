@@ -62,6 +62,8 @@ pub(crate) struct Range {
     /// The table, view, sequence or system relation that it names.
     pub(crate) relation: Option<Oid>,
     pub(crate) has_system_columns: bool,
+    /// Whether the user may read only single columns. The system columns are not among them.
+    pub(crate) has_unreadable: bool,
     /// The key under which a table stores the row.
     pub(crate) key: Vec<Expr>,
     /// Whether it is a function with one result, which its name then stands for.

@@ -330,7 +330,7 @@ impl Run {
 
 /// `Key (a, b)=(1, 2)`, without the values for a user who may not read them.
 pub(super) fn described_key(table: &Table, ids: &[u32], values: &Row, env: &Env) -> String {
-    if !super::may_read(table, env) {
+    if !super::may_read_columns(table, ids, env) {
         return "Key".to_owned();
     }
     let (mut names, mut shown_values) = (Vec::new(), Vec::new());

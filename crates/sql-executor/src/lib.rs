@@ -86,7 +86,7 @@ mod waiting;
 mod window;
 mod write;
 
-pub use access::may_read;
+pub use access::{may_read, may_read_columns};
 pub use advisory::{LeftLock, SessionLock, SessionLocks, is_lock_function, release_left};
 pub use batches::BATCH_BYTES;
 pub use checks::Checks;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::Row;
-use meridian_sql_ir::logical::{MergeAction, MergeClause};
+use meridian_sql_ir::logical::{MergeAction, MergeClause, PolicyStage};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
@@ -126,6 +126,9 @@ impl<'m> Merger<'m, '_> {
                 self.inserted.push(new);
             }
             MergeAction::Update => {
+                self.results
+                    .check_policies(PolicyStage::MergeUpdate, &row, self.writer)
+                    .await?;
                 let key = self.unaffected_key(&row).await?;
                 for (_, value) in &clause.shared {
                     let value = run.eval(value, &row, &env).await?;
@@ -141,6 +144,9 @@ impl<'m> Merger<'m, '_> {
                 }
             }
             MergeAction::Delete => {
+                self.results
+                    .check_policies(PolicyStage::MergeDelete, &row, self.writer)
+                    .await?;
                 let key = self.unaffected_key(&row).await?;
                 row.truncate(width);
                 if self.writer.may_delete(&row).await? {

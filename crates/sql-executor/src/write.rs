@@ -13,7 +13,7 @@ use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
 pub(crate) use self::results::Results;
-use super::access::{failing_row, may_read};
+use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
 use super::referential_actions::Actions;
 use super::rows::Entry;
@@ -313,7 +313,9 @@ impl<'r> Writer<'r> {
             index.name
         );
         let error = SqlError::new(state::UNIQUE_VIOLATION, what).names(self.names(Some(&index.name)));
-        if !may_read(&self.table, &self.env) {
+        let ids: Vec<u32> = index.columns.iter().map(|part| part.column).collect();
+        let has_expression = index.columns.iter().any(|part| part.expression.is_some());
+        if !may_read_columns(&self.table, if has_expression { &[] } else { &ids }, &self.env) {
             return error;
         }
         let key = key_text(&self.table, &self.rules, entry.index, row, &self.env);

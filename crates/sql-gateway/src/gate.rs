@@ -54,8 +54,7 @@ impl ClusterGate {
 
 impl Gate for ClusterGate {
     fn verifier(&self, user: &str) -> Option<String> {
-        let catalogue = self.users()?.catalogue().ok()?;
-        catalogue.account(user)?.verifier().map(str::to_owned)
+        self.users()?.verifier(user)
     }
 
     fn needs_login(&self) -> bool {

@@ -169,7 +169,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         settings,
         temp_space,
     } = options;
-    let users = access.map(|access| SharedDirectory(Arc::new(Users::new(access.clone()))));
+    let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     Arc::new(Engines::new(Engine::with_budget(
         Arc::new(ClientStore::new(client)),
         clock,
@@ -179,7 +179,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
             temp_space,
             ..engine::Options::default()
         },
-        users.unwrap_or_default(),
+        users,
         budget,
     )))
 }

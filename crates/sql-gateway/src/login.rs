@@ -1,13 +1,13 @@
 //! How long the login of a session holds: until its user is removed, or the password is changed
 //! with which it was opened.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_access::{Access, Catalogue};
 use meridian_sql::error::state;
-use meridian_sql::roles::Login;
+use meridian_sql::roles::{Login, Verifier};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::Timestamp;
 
@@ -20,7 +20,7 @@ pub(crate) struct UserLogin {
     access: Access,
     user: String,
     /// `None`: the client has shown a certificate.
-    verifier: Option<String>,
+    verifier: Mutex<Option<String>>,
     /// When a user with this name was last removed before the login.
     removed: Option<Timestamp>,
 }
@@ -35,7 +35,7 @@ impl UserLogin {
         let login = Self {
             access: access.clone(),
             user: user.to_owned(),
-            verifier,
+            verifier: Mutex::new(verifier),
             removed: last_removal(&catalogue, user),
         };
         login.check().map(|()| login)
@@ -49,20 +49,31 @@ impl Login for UserLogin {
         let Some(account) = account.filter(|_| last_removal(&catalogue, user) <= self.removed) else {
             return Err(refusal(format!("role \"{user}\" does not exist any more")));
         };
-        if self.verifier.is_some() && self.verifier.as_deref() != account.verifier() {
+        let verifier = self.verifier.lock().unwrap_or_else(PoisonError::into_inner);
+        if verifier.is_some() && verifier.as_deref() != account.verifier() {
             let what = format!("the password of user \"{user}\" was changed");
             return Err(refusal(what).hint("Connect again with the new one."));
         }
         Ok(())
     }
 
+    fn renew(&self, new: Option<&Verifier>) {
+        let mut verifier = self.verifier.lock().unwrap_or_else(PoisonError::into_inner);
+        if verifier.is_some() {
+            *verifier = new.map(|new| new.0.clone());
+        }
+    }
+
     fn revoked(self: Arc<Self>) -> BoxFuture<'static, SqlError> {
         Box::pin(async move {
             let mut changes = self.access.changes();
             loop {
-                if let Err(error) = self.check() {
+                if self.check().is_err() {
                     tokio::time::sleep(CLOSE_DELAY).await;
-                    return error;
+                    // It may have been the session itself that has changed the password.
+                    if let Err(error) = self.check() {
+                        return error;
+                    }
                 }
                 // The sender lives as long as `self.access`.
                 let _ = changes.changed().await;

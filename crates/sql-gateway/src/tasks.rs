@@ -21,17 +21,20 @@ enum Task {
     Locks,
     /// Takes the privileges of removed users and roles away, if no session has done so.
     Removals,
+    /// Reads the roles of a cluster without TLS, where nothing else does.
+    Roles,
     /// Exchanges statistics with other nodes, and samples tables that have changed.
     Statistics,
 }
 
 impl Task {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Garbage,
         Self::Indexes,
         Self::Layers,
         Self::Locks,
         Self::Removals,
+        Self::Roles,
         Self::Statistics,
     ];
 
@@ -42,6 +45,7 @@ impl Task {
             Self::Layers => "layers",
             Self::Locks => "locks",
             Self::Removals => "removals",
+            Self::Roles => "roles",
             Self::Statistics => "statistics",
         }
     }
@@ -51,7 +55,7 @@ impl Task {
             Self::Garbage => 60,
             // A builder that does not advance for so long counts as dead.
             Self::Indexes | Self::Layers => 10,
-            Self::Locks => 1,
+            Self::Locks | Self::Roles => 1,
             Self::Removals | Self::Statistics => 5,
         })
     }
@@ -60,6 +64,7 @@ impl Task {
 /// The tasks, and since when they fail.
 pub(crate) struct Tasks {
     engines: Arc<Engines>,
+    began: Instant,
     failing_since: Mutex<BTreeMap<Task, Instant>>,
 }
 
@@ -67,6 +72,7 @@ impl Tasks {
     pub(crate) fn new(engines: Arc<Engines>) -> Arc<Self> {
         Arc::new(Self {
             engines,
+            began: Instant::now(),
             failing_since: Mutex::default(),
         })
     }
@@ -105,6 +111,14 @@ impl Tasks {
     async fn run_once(&self, task: Task) -> bool {
         let (mut is_complete, name) = (true, task.name());
         let engines = match task {
+            Task::Roles => {
+                // Most such clusters never get a role, so the first one is looked for less often.
+                let looks_for_first = self.began.elapsed().as_secs() % 10 == 9;
+                self.engines
+                    .follow_roles(looks_for_first)
+                    .await
+                    .map(|()| Vec::new())
+            }
             Task::Locks | Task::Statistics => Ok(self.engines.opened()),
             Task::Garbage | Task::Indexes | Task::Layers => self.engines.read_all().await,
             // One transaction covers all databases.
@@ -121,7 +135,7 @@ impl Tasks {
                 Task::Indexes => engine.continue_building().await,
                 Task::Layers => engine.fold_layers().await,
                 Task::Locks => engine.keep_locks().await,
-                Task::Removals => Ok(()),
+                Task::Removals | Task::Roles => Ok(()),
                 Task::Statistics => engine.refresh_statistics().await,
             };
             if let Err(error) = result {

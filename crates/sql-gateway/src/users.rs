@@ -1,82 +1,156 @@
-//! Tells the SQL engine which users and roles the cluster has.
+//! Tells the SQL engine which users and roles the cluster has, and lets it change their record.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+mod convert;
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_access::{Access, Catalogue};
-use meridian_sql::SqlResult;
-use meridian_sql::roles::{Directory, Role, Roles};
+use meridian_access::catalogue::{NewKey, RECORD_KEY};
+use meridian_access::{Access, Catalogue, password};
+use meridian_rpc::KvError;
+use meridian_sql::error::state;
+use meridian_sql::roles::{Directory, Record, Roles, Verifier};
+use meridian_sql::{SqlError, SqlResult};
+use meridian_types::Timestamp;
 
 use crate::login::not_ready;
 
 /// The users and roles of the cluster, for the SQL engine.
 pub(crate) struct Users {
-    access: Access,
-    /// The last ones, with the version of the catalogue from which they come.
-    known: Mutex<Option<(u64, Arc<Roles>)>>,
+    /// `None`: the cluster has no TLS, and so nothing else follows its users.
+    access: Option<Access>,
+    /// The last ones.
+    known: Mutex<Option<Arc<Roles>>>,
 }
 
 impl Users {
-    pub(crate) fn new(access: Access) -> Self {
+    pub(crate) fn new(access: Option<Access>) -> Self {
         Self {
             access,
             known: Mutex::default(),
         }
     }
-}
 
-/// An administrator of the cluster may do everything with its tables, too.
-fn roles(catalogue: &Catalogue) -> Roles {
-    let members: BTreeMap<&str, &Vec<String>> = catalogue
-        .users()
-        .map(|user| (user.name.as_str(), &user.roles))
-        .collect();
-    let users = catalogue.accounts().map(|(name, account)| Role {
-        name: name.to_owned(),
-        is_superuser: account.is_admin(),
-        can_login: true,
-        member_of: members.get(name).copied().cloned().unwrap_or_default(),
-    });
-    // Older programs let a user have the name of a role. The user then hides it.
-    let others = catalogue.roles().iter().map(|role| Role {
-        name: role.name.clone(),
-        ..Role::default()
-    });
-    Roles::new(others.chain(users))
+    /// While a cluster moves to TLS, it has an audit log, but nobody logs in.
+    fn is_open(&self) -> bool {
+        !self.access.as_ref().is_some_and(Access::is_required)
+    }
+
+    fn known(&self) -> MutexGuard<'_, Option<Arc<Roles>>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Directory for Users {
     fn roles(&self) -> Arc<Roles> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known();
+        let Some(access) = &self.access else {
+            return known.get_or_insert_default().clone();
+        };
         // Before the users are known, there are none, and nobody may do anything.
-        let catalogue = self.access.catalogue().unwrap_or_default();
+        let Ok(catalogue) = access.catalogue() else {
+            return Arc::new(if self.is_open() {
+                Roles::default()
+            } else {
+                Roles::new([])
+            });
+        };
         match &*known {
-            Some((version, roles)) if *version == catalogue.version() => roles.clone(),
-            _ => {
-                let removals = catalogue.removals().map(|(name, time)| (name.to_owned(), time.0));
-                // While a cluster moves to TLS, it has an audit log, but nobody logs in.
-                let roles = self.access.is_required().then(|| roles(&catalogue));
-                let roles = Arc::new(roles.unwrap_or_default().with_removals(removals));
-                *known = Some((catalogue.version(), roles.clone()));
-                roles
-            }
+            Some(roles) if roles.version() == catalogue.version() => roles.clone(),
+            _ => known
+                .insert(Arc::new(convert::roles(&catalogue, self.is_open())))
+                .clone(),
         }
     }
 
     fn refresh(&self) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async { self.access.refresh().await.map_err(not_ready) })
+        Box::pin(async {
+            match &self.access {
+                Some(access) => access.refresh().await.map_err(not_ready),
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn record(&self) -> Option<&dyn Record> {
+        Some(self)
     }
 
     fn changed_in(&self, database: &str, user: &str, address: &str, what: &str) {
-        self.access.record_in(database, "admin", user, address, what);
+        if let Some(access) = &self.access {
+            access.record_in(database, "admin", user, address, what);
+        }
     }
 
     fn refused(&self, user: &str, address: &str, what: &str) {
-        self.access.record("refused", user, address, what);
+        if let Some(access) = &self.access {
+            access.record("refused", user, address, what);
+        }
     }
 
     fn changed(&self, user: &str, address: &str, what: &str) {
-        self.access.record("admin", user, address, what);
+        if let Some(access) = &self.access {
+            access.record("admin", user, address, what);
+        }
+    }
+}
+
+impl Record for Users {
+    fn key(&self) -> Bytes {
+        Bytes::from_static(RECORD_KEY)
+    }
+
+    fn is_followed(&self) -> bool {
+        self.access.is_some()
+    }
+
+    fn decode(&self, stored: Option<Bytes>) -> SqlResult<Roles> {
+        let catalogue = Catalogue::decode(stored).map_err(refusal)?;
+        Ok(convert::roles(&catalogue, self.is_open()))
+    }
+
+    fn encode(
+        &self,
+        stored: Option<Bytes>,
+        roles: &Roles,
+        renamed: Option<(&str, &str)>,
+        removal: u64,
+    ) -> SqlResult<Bytes> {
+        let catalogue = Catalogue::decode(stored).map_err(refusal)?;
+        let all = convert::definitions(&catalogue, roles, renamed);
+        let (_, bytes) = catalogue
+            .redefined(all, NewKey::random(!self.is_open()), Timestamp(removal))
+            .map_err(refusal)?;
+        Ok(bytes)
+    }
+
+    fn learn(&self, stored: Option<Bytes>) -> SqlResult<()> {
+        let catalogue = Catalogue::decode(stored).map_err(refusal)?;
+        if let Some(access) = &self.access {
+            access.learn(catalogue);
+            return Ok(());
+        }
+        let mut known = self.known();
+        if known.as_ref().map_or(0, |known| known.version()) < catalogue.version() {
+            *known = Some(Arc::new(convert::roles(&catalogue, true)));
+        }
+        Ok(())
+    }
+
+    fn verifier(&self, password: &str) -> SqlResult<Verifier> {
+        if password::is_verifier(password) {
+            password::check_verifier(password).map_err(refusal)?;
+            return Ok(Verifier(password.to_owned()));
+        }
+        Ok(Verifier(password::verifier(password)))
+    }
+}
+
+fn refusal(error: KvError) -> SqlError {
+    match error {
+        KvError::Invalid { what } => SqlError::new(state::INVALID_PARAMETER_VALUE, what),
+        KvError::LimitExceeded { .. } => SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, error.to_string()),
+        _ => SqlError::internal(error.to_string()),
     }
 }

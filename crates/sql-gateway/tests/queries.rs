@@ -21,6 +21,9 @@ use sqllogictest::{
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
+/// The comment in a script that an ordinary user cannot run.
+const AS_SUPERUSER: &str = "# Needs a superuser.";
+
 /// An error with everything that PostgreSQL says about it, except hints.
 #[derive(Debug)]
 struct Failure(String);
@@ -245,7 +248,9 @@ async fn check_secured(script: PathBuf) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn results_are_the_same_for_an_ordinary_user_at_two_nodes() {
     // With all scripts at once, two workers of a busy machine let a read pass its deadline.
-    let checks = futures::stream::iter(scripts()).map(|script| tokio::spawn(check_secured(script)));
+    let mut scripts = scripts();
+    scripts.retain(|script| !std::fs::read_to_string(script).unwrap().contains(AS_SUPERUSER));
+    let checks = futures::stream::iter(scripts).map(|script| tokio::spawn(check_secured(script)));
     let failures = checks.buffered(4).map(Result::unwrap).concat().await;
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

@@ -300,7 +300,7 @@ pub fn refusal(context: &Context, what: String) -> SqlError {
 /// Refuses to give something to a role of which the user is no member.
 pub fn require_member(context: &Context, role: &str) -> SqlResult<()> {
     let (roles, user) = (&context.roles, &context.user);
-    match roles.is_superuser(user) || roles.has(user, role) {
+    match roles.is_superuser(user) || roles.is_member(user, role) {
         true => Ok(()),
         false => Err(refusal(context, format!("must be member of role \"{role}\""))),
     }

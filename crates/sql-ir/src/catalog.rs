@@ -17,6 +17,7 @@ mod merge;
 mod object;
 pub mod operator_classes;
 pub mod owned;
+mod policy;
 mod protection;
 pub mod role_settings;
 pub mod routine;
@@ -43,6 +44,7 @@ pub use jobs::{Job, JobState};
 pub use load::{Loaded, is_current, load, store, take_numbers, touch, touch_at, version_record};
 pub use merge::{Mentioned, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};
+pub use policy::{Policy, PolicyCommand, RowSecurity};
 pub use routine::Routine;
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
@@ -396,7 +398,10 @@ fn paired(pairs: &BTreeSet<(Oid, Oid)>, first: Oid) -> impl Iterator<Item = Oid>
 fn parts(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
     let of_table = object.as_table().into_iter().flat_map(|table| {
         let indexes = table.indexes.iter().map(|index| index.oid);
-        indexes.chain(table.constraints().map(|(_, oid)| oid))
+        let policies = table.row_security.policies.iter().map(|policy| policy.oid);
+        indexes
+            .chain(policies)
+            .chain(table.constraints().map(|(_, oid)| oid))
     });
     let extensions = object
         .as_schema()

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::{Oid, Type};
-pub use modify::{CheckOption, ConflictUpdate, Modify, OnConflict, Operation, TableRules};
+pub use modify::{CheckOption, ConflictUpdate, Modify, OnConflict, Operation, PolicyStage, TableRules};
 pub use modify::{MergeAction, MergeClause, TransitionTables};
 pub use subquery::{Subquery, SubqueryKind};
 pub use walk::{ColumnSet, free_columns, visit_deep, visit_deep_mut};

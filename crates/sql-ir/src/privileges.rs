@@ -1,5 +1,6 @@
 //! What a user may do with the objects of the catalog.
 
+pub mod columns;
 pub mod inquiry;
 
 use meridian_sql_types::roles::Roles;
@@ -23,13 +24,14 @@ pub fn held(roles: &Roles, user: &str, object: &Object) -> (Privileges, Privileg
 
 /// Whether a user may do this with an object.
 pub fn may(roles: &Roles, user: &str, object: &Object, privilege: Privilege) -> bool {
-    roles.is_open() || held(roles, user, object).0.has(privilege)
+    roles.is_superuser(user) || held(roles, user, object).0.has(privilege)
 }
 
 /// Whether the current user may do this with the object of this number.
 pub fn context_may(context: &Context, catalog: &Catalog, oid: Oid, privilege: Privilege) -> bool {
     let object = catalog.object(oid);
-    context.roles.is_open()
+    context.roles.is_superuser(&context.user)
+        || context.temporary_schema == Some(oid)
         || object.is_some_and(|object| may(&context.roles, &context.user, object, privilege))
 }
 

@@ -1,5 +1,5 @@
-//! The text of one statement for the audit log: without comments, and without constants that become
-//! values of rows.
+//! The text of one statement for the audit log: without comments, and without passwords and
+//! constants that become values of rows.
 
 use crate::Options;
 use crate::lexer::{Kind, Lexer};
@@ -17,6 +17,7 @@ pub fn redact_with(text: &str, options: Options) -> String {
     let mut lexer = Lexer::new(text, options);
     let mut shown = String::new();
     let (mut has_rows, mut depth, mut end) = (false, 0_usize, 0);
+    let mut is_password = false;
     // The depth of the clause whose constants are hidden, and whether a comma ends it.
     let mut hidden: Option<(usize, bool)> = None;
     while let Some(token) = lexer.token().ok().filter(|token| token.kind != Kind::End) {
@@ -42,11 +43,9 @@ pub fn redact_with(text: &str, options: Options) -> String {
         end = token.end;
         let is_constant = matches!(token.kind, Kind::String | Kind::BitString | Kind::Number)
             || matches!(token.symbol, "true" | "false");
-        shown += if hidden.is_some() && is_constant {
-            "?"
-        } else {
-            token.source(text)
-        };
+        let is_hidden = hidden.is_some() && is_constant || is_password && token.kind == Kind::String;
+        is_password = token.symbol == "password";
+        shown += if is_hidden { "?" } else { token.source(text) };
         if shown.len() > MAX_BYTES {
             let end = (0..=MAX_BYTES).rfind(|end| shown.is_char_boundary(*end));
             shown.truncate(end.unwrap_or(0));

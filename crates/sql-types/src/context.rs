@@ -61,8 +61,10 @@ pub struct Context {
     pub array_nulls: bool,
     /// Tells the session from all others in the cluster. Never 0.
     pub session_id: u64,
-    /// The user of the session.
+    /// The current user, whose privileges count.
     pub user: String,
+    /// Whether that is the owner of the running code: [`Self::run_as`].
+    pub is_definer: bool,
     /// The address from which the user connects.
     pub client_address: String,
     /// The users and roles of the cluster.
@@ -99,13 +101,15 @@ impl Context {
 
     /// Records that the user lacked a privilege.
     pub fn refused(&self, what: &str) {
-        self.directory.0.refused(&self.user, &self.client_address, what);
+        self.directory
+            .0
+            .refused(self.login_user(), &self.client_address, what);
     }
 
     /// Records a committed change of the schema or of privileges.
     pub fn changed(&self, what: &str) {
         let directory = &self.directory.0;
-        directory.changed_in(&self.database, &self.user, &self.client_address, what);
+        directory.changed_in(&self.database, self.login_user(), &self.client_address, what);
     }
 
     /// The settings that functions want to change.
@@ -128,6 +132,7 @@ impl Default for Context {
             array_nulls: true,
             session_id: 1,
             user: "meridian".to_owned(),
+            is_definer: false,
             client_address: String::new(),
             roles: Arc::default(),
             directory: SharedDirectory::default(),

@@ -229,6 +229,7 @@ impl Context {
             }
             Access::Superuser | Access::User => {}
         }
+        self.check_may_change_user(name)?;
         let Some(value) = value else {
             return Ok(reset_value().to_owned());
         };
@@ -255,6 +256,7 @@ impl Context {
             values.search_path = special::identifiers(value).unwrap_or_default();
         }
         self.settings.publish(name, value);
+        self.follow_user(name);
         Ok(())
     }
 

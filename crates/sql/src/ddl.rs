@@ -22,7 +22,9 @@ mod numbers;
 mod owned;
 mod ownership;
 mod placement;
+mod policy;
 mod relocate;
+mod role;
 mod routine;
 mod schema;
 mod sequence;
@@ -42,9 +44,10 @@ use meridian_sql_ir::catalog::{self, Catalog, Object, PUBLIC, Schema, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
+use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
-pub(crate) use self::database::{check_template, new_database};
+pub(crate) use self::database::{check_template, new_database, require_createdb};
 pub(crate) use self::numbers::Numbers;
 use crate::engine::Frame;
 use crate::session::{Notice, Statement};
@@ -81,6 +84,7 @@ pub(crate) struct Ddl<'a> {
     altered: Option<Oid>,
     has_changed_database: bool,
     has_stored: bool,
+    roles: Option<Arc<Roles>>,
 }
 
 /// The result of a statement.
@@ -97,6 +101,8 @@ pub(crate) struct Done {
     pub(crate) building: Vec<Oid>,
     /// A job that the statement has done itself, and whose number the client gets.
     pub(crate) completed_job: Option<Oid>,
+    /// The roles, if it has changed them. Later statements need them in their context.
+    pub(crate) roles: Option<Arc<Roles>>,
 }
 
 impl<'a> Ddl<'a> {
@@ -121,6 +127,7 @@ impl<'a> Ddl<'a> {
             altered: None,
             has_changed_database: false,
             has_stored: false,
+            roles: None,
         }
     }
 
@@ -152,6 +159,7 @@ impl<'a> Ddl<'a> {
             temporary: ddl.temporary,
             building: ddl.building,
             completed_job: ddl.completed_job,
+            roles: ddl.roles,
         })
     }
 
@@ -181,6 +189,8 @@ impl<'a> Ddl<'a> {
             ast::Ddl::Type(statement) => Box::pin(self.type_statement(statement)).await,
             ast::Ddl::AlterDatabase(alter) => self.alter_database(alter).await,
             ast::Ddl::AlterRole(alter) => self.alter_role(alter).await,
+            ast::Ddl::Policy(statement) => self.policy(statement).await,
+            ast::Ddl::Role(statement) => Box::pin(self.change_roles(statement)).await,
             ast::Ddl::AlterDefaultPrivileges(alter) => self.alter_default_privileges(alter),
             ast::Ddl::Drop(drop) => self.drop(drop).await,
             ast::Ddl::Truncate(truncate) => self.truncate(truncate).await,

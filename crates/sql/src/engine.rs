@@ -28,6 +28,7 @@
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
+//! | `role_sessions` | the connection limits of roles |
 //! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
 //! | `audit` | records committed changes of the schema and of privileges |
 //! | `verify` | compares rows with the entries of indexes, for tests |
@@ -65,6 +66,7 @@ mod presence;
 mod removals;
 mod replay;
 mod retained;
+mod role_sessions;
 pub(crate) mod routines;
 mod schema_change;
 mod set;
@@ -96,6 +98,7 @@ pub use client::EngineSession;
 pub use databases::Engines;
 pub(crate) use frame::{Frame, Nested};
 use removals::Removals;
+pub(crate) use removals::stored_time as applied_removals;
 pub(crate) use set::{setting_text, zone_of_interval};
 
 /// What the engine is told about itself.
@@ -158,6 +161,7 @@ pub struct Engine {
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
     admission: admission::Admission,
+    role_sessions: role_sessions::RoleSessions,
     presence: presence::Presence,
     queue: notifications::Queue,
     hub: Arc<notifications::Hub>,
@@ -242,6 +246,7 @@ impl Engine {
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
+            role_sessions: role_sessions::RoleSessions::default(),
             presence: presence::Presence::default(),
             jobs: Mutex::default(),
             locks: Mutex::default(),
@@ -313,6 +318,7 @@ impl Engine {
             }
             result = result.and(self.transactions.keep_leases().await);
             result = result.and(self.show_presence().await);
+            result = result.and(self.publish_role_sessions().await);
             result.and(self.publish_sessions().await)
         })
     }

@@ -29,6 +29,7 @@ mod jobs;
 mod keys;
 pub(crate) mod names;
 mod operators;
+pub(crate) mod policies;
 mod procedures;
 mod progress;
 mod roles;
@@ -73,6 +74,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         indexes::RELATIONS,
         jobs::RELATIONS,
         operators::RELATIONS,
+        policies::RELATIONS,
         procedures::RELATIONS,
         progress::RELATIONS,
         roles::RELATIONS,
@@ -108,6 +110,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         extensions::FUNCTIONS,
         identifiers::FUNCTIONS,
         indexes::FUNCTIONS,
+        policies::FUNCTIONS,
         procedures::FUNCTIONS,
         roles::FUNCTIONS,
         sequences::FUNCTIONS,

@@ -42,6 +42,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("sql", "layers_failing_s", &names::SQL_FAILING, &["layers"]),
     ("sql", "locks_failing_s", &names::SQL_FAILING, &["locks"]),
     ("sql", "removals_failing_s", &names::SQL_FAILING, &["removals"]),
+    ("sql", "roles_failing_s", &names::SQL_FAILING, &["roles"]),
     (
         "sql",
         "statistics_failing_s",

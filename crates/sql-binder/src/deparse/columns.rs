@@ -29,7 +29,9 @@ impl Deparser<'_> {
                 self.referenced.push(range);
                 // In a query no column has this name, and earlier releases read it better without a
                 // star.
-                let is_bare = self.is_stored() && self.range_names.contains_key(&range);
+                let is_bare = self.is_stored()
+                    && self.range_names.contains_key(&range)
+                    && self.policy_range != Some(range);
                 self.quoted(self.range_name(range)) + super::when(!is_bare, ".*")
             }
             Some(Reference::System(range)) => {
@@ -57,7 +59,8 @@ impl Deparser<'_> {
     /// A name with that of its range. The table that an expression belongs to has none.
     fn qualified(&mut self, range: usize, name: &str) -> String {
         self.referenced.push(range);
-        match self.range_names.get(&range) {
+        let is_bare = self.policy_range == Some(range) && self.level_start == 0 && !self.is_stored();
+        match self.range_names.get(&range).filter(|_| !is_bare) {
             Some(range) => format!("{}.{}", self.quoted(range), self.quoted(name)),
             None => self.quoted(name),
         }

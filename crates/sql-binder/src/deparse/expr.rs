@@ -16,6 +16,14 @@ impl Deparser<'_> {
         self.names.style.delimited(self.coerced(expr, Some(ty)))
     }
 
+    /// The condition of a policy. Its subqueries name the table of this range.
+    pub(crate) fn policy(&mut self, condition: &ast::Expr, range: usize) -> String {
+        self.range_names.insert(range, self.range_name(range).to_owned());
+        self.ranges_in_scope.push(range);
+        self.policy_range = Some(range);
+        self.table_expression(condition, Oid::BOOL)
+    }
+
     /// An expression that stands between delimiters.
     pub(super) fn text(&mut self, expr: &ast::Expr) -> String {
         self.names.style.delimited(self.expr(expr))

@@ -3,6 +3,7 @@
 use meridian_sql_ir::catalog::{Column, Identity};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, Subquery, SubqueryKind};
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
@@ -96,6 +97,7 @@ impl Binder<'_> {
             };
             for (column, (value, location)) in columns.iter().zip(values) {
                 let destination = self.destination(column, target)?;
+                self.require_written(target, destination.named, Privilege::Update)?;
                 let stored = destination.stored;
                 // DEFAULT for a view's column is the view's default or NULL, and never the table's.
                 if let Some(detail) =

@@ -43,7 +43,23 @@ impl Binder<'_> {
         let indexes = match arbiters {
             None => None,
             Some(ast::ConflictTarget::Constraint(name)) => {
-                Some(vec![constraint_index(&target.table, &name.value)?])
+                let position = constraint_index(&target.table, &name.value)?;
+                let ids = target
+                    .table
+                    .indexes
+                    .get(position)
+                    .map(Index::column_ids)
+                    .unwrap_or_default();
+                for access in &target.accesses {
+                    // Which columns of a view those are is not known, so it must be readable whole.
+                    let ids = if access.relation.oid() == target.table.oid {
+                        &ids[..]
+                    } else {
+                        &[]
+                    };
+                    self.require_columns(&access.user, &access.relation, ids, Privilege::Select)?;
+                }
+                Some(vec![position])
             }
             Some(ast::ConflictTarget::Index { elements, predicate }) => {
                 Some(self.inferred(elements, predicate.as_ref(), target)?)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, Operation, Plan, Query, free_columns};
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, Overriding};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -280,6 +281,7 @@ impl Binder<'_> {
         self.level.clause = Clause::Plain("INSERT");
         let mut new = NewValues::default();
         for (destination, (value, location)) in insertion.destinations.iter().zip(row) {
+            self.require_written(target, destination.named, Privilege::Insert)?;
             let stored = destination.stored;
             let value = match value {
                 Some(value) => insertion.check_writable(stored).map(|()| value)?,

@@ -125,7 +125,8 @@ impl Target {
             is_cascaded |= own == Some("cascaded");
             if self.command != Command::Delete && (is_cascaded || own.is_some()) {
                 options.extend(condition.map(|condition| CheckOption {
-                    view: layer.view.name.clone(),
+                    name: layer.view.name.clone(),
+                    policy: None,
                     condition,
                 }));
             }
@@ -159,8 +160,10 @@ impl Binder<'_> {
                 Found::System(relation) => return Err(system_catalog(relation.name)),
             };
             self.uses.push(object.oid());
+            let has_policies = object.as_table().map(|table| self.applies_policies(table, &user));
             accesses.push(Access {
                 relation: object.clone(),
+                is_read: (has_policies.transpose()? == Some(true)).then(Arc::default),
                 user,
             });
             let view = match &*object {
@@ -222,6 +225,28 @@ impl Binder<'_> {
         self.table(name)
     }
 
+    /// Refuses to write a column of the relation that the statement names, unless each user may
+    /// write what it is in that user's view or table.
+    pub(super) fn require_written(
+        &self,
+        target: &Target,
+        named: &Column,
+        privilege: Privilege,
+    ) -> SqlResult<()> {
+        if !self.checks_privileges() {
+            return Ok(());
+        }
+        let mut position = target.columns().iter().position(|column| column.id == named.id);
+        for (depth, access) in target.accesses.iter().enumerate() {
+            let layer = target.views.get(depth);
+            let columns = layer.map_or(&target.table.columns, |layer| &layer.view.columns);
+            let id = position.and_then(|position| Some(columns.get(position)?.id));
+            self.require_columns(&access.user, &access.relation, id.as_slice(), privilege)?;
+            position = position.and_then(|position| layer?.columns.get(position)?.ok());
+        }
+        Ok(())
+    }
+
     /// The default of a column of the target's table, or of one of its views.
     pub(super) fn target_default(&mut self, target: &Target, column: &Column) -> SqlResult<Expr> {
         let mut views = target.views.iter().map(|layer| &layer.view);
@@ -238,9 +263,17 @@ impl Binder<'_> {
         mut row: Range,
     ) -> SqlResult<(Range, Vec<Option<Expr>>)> {
         let mut conditions = Vec::new();
+        let mut accesses = target.accesses.iter().rev();
+        let mut hide = |binder: &Self, row: &mut Range| {
+            if let Some(access) = accesses.next() {
+                binder.hide_unreadable(row, &access.relation, &access.user);
+            }
+        };
+        hide(self, &mut row);
         for layer in target.views.iter().rev() {
             let (above, condition) = self.view_row(&layer.view, row)?;
             row = above;
+            hide(self, &mut row);
             conditions.push(condition);
         }
         row.read_checks.clone_from(&target.accesses);

@@ -7,6 +7,7 @@ use meridian_sql_ir::catalog::role_settings::RoleSettings;
 use meridian_sql_ir::catalog::{Database, Job, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::SystemScan;
+use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::privileges::inquiry::{Inquiry, SIGNATURES};
 use meridian_sql_ir::privileges::{Class, Protected};
 use meridian_sql_ir::store::{Begin, read_range};
@@ -132,6 +133,15 @@ impl Run {
 
     /// Of the objects that databases share, only they themselves can have comments.
     async fn shared_comment(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
+        if let [Datum::Oid(oid), class] = args
+            && class.as_text() == Some("pg_authid")
+        {
+            let mut roles = env.context.roles.all();
+            let role = roles.find(|role| role_oid(&env.context, &role.name) == *oid);
+            return Ok(role
+                .and_then(|role| role.comment.as_deref())
+                .map_or(Datum::Null, Datum::text));
+        }
         let found = match args {
             [Datum::Oid(oid), class] if class.as_text() == Some("pg_database") => self
                 .databases(env)

@@ -5,6 +5,7 @@ use std::future::ready;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::Privilege::{self, Insert, Select, Update, Usage};
+use meridian_sql_ir::privileges::columns::may_on_any;
 use meridian_sql_ir::privileges::{context_may, denied};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -209,5 +210,6 @@ fn is_covered_by_insert(sequence: &Sequence, env: &Env) -> bool {
     !sequence.needs_usage
         && sequence
             .owned_by
-            .is_some_and(|(table, _)| may(table, Insert, env))
+            .and_then(|(table, _)| env.catalog.object(table))
+            .is_some_and(|table| may_on_any(&env.context.roles, &env.context.user, table, Insert))
 }

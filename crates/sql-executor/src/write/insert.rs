@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::try_join;
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
@@ -60,6 +61,12 @@ impl Writer<'_> {
             invalid = self.complete(row);
             if self.has_waiting_checks && invalid.is_ok() {
                 invalid = Box::pin(self.check_waiting(row)).await;
+            }
+            if results.has_policies() {
+                // A policy comes before the constraints, which tell something about other rows.
+                invalid = Box::pin(results.check_policies(PolicyStage::Insert, row, self))
+                    .await
+                    .and(invalid);
             }
             if invalid.is_err() {
                 break;
@@ -120,13 +127,14 @@ impl Writer<'_> {
                     Some(row)
                 }
                 (Some(key), Some(update)) => {
-                    let existing = self.update_existing(key, row, update, &mut holders, &mut is_stale);
+                    let existing =
+                        self.update_existing(key, row, update, &mut holders, &mut is_stale, results);
                     Box::pin(existing).await?
                 }
                 (Some(_), None) => None,
             };
             if let Some(row) = written {
-                results.check(&row, self).await?;
+                results.check_views(&row, self).await?;
                 results.add(|| row, self)?;
             }
         }
@@ -246,6 +254,7 @@ impl Writer<'_> {
         update: &ConflictUpdate,
         holders: &mut Holders,
         is_stale: &mut bool,
+        results: &Results<'_>,
     ) -> SqlResult<Option<Row>> {
         let run = self.run;
         let upserted = self
@@ -272,12 +281,15 @@ impl Writer<'_> {
             .read_row(&*run.txn, &self.table, stored, &is_needed, &self.env)
             .await?;
         let writes = run.snapshot.writes();
+        // Before WHERE, which could show a row that the user may not see.
+        results.check_policies(PolicyStage::Conflict, &old, self).await?;
         let new = self.updated(&old, excluded, update).await?;
         *is_stale |= run.snapshot.writes() != writes || self.is_disturbed();
         let Some(new) = new else {
             run.change_row(&key, mode);
             return Ok(None);
         };
+        results.check_policies(PolicyStage::Update, &new, self).await?;
         // A WITH query that these expressions have started was first.
         if run.snapshot.has_written(&key).await? {
             return Ok(None);

@@ -1,7 +1,9 @@
 //! What a statement does with each row that it has written.
 
 use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::{CheckOption, Modify};
+use meridian_sql_ir::privileges::refusal;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
@@ -26,11 +28,52 @@ impl<'a> Results<'a> {
         }
     }
 
-    /// WITH CHECK OPTION.
+    /// Refuses an updated row that the policies or WITH CHECK OPTION do not allow.
     pub(crate) async fn check(&self, row: &Row, writer: &Writer<'_>) -> SqlResult<()> {
+        if !self.check_options.is_empty() {
+            Box::pin(self.check_policies(PolicyStage::Update, row, writer)).await?;
+        }
+        self.check_views(row, writer).await
+    }
+
+    /// Whether any row must pass a policy.
+    pub(crate) fn has_policies(&self) -> bool {
+        self.check_options.iter().any(|check| check.policy.is_some())
+    }
+
+    /// Row-level security. The error shows no values, because the user may not see such a row.
+    pub(crate) async fn check_policies(
+        &self,
+        stage: PolicyStage,
+        row: &Row,
+        writer: &Writer<'_>,
+    ) -> SqlResult<()> {
         for check in self.check_options {
-            if !writer.run.holds(&check.condition, row, &writer.env).await? {
-                let message = format!("new row violates check option for view \"{}\"", check.view);
+            if check.policy != Some(stage) || writer.run.holds(&check.condition, row, &writer.env).await? {
+                continue;
+            }
+            let name = match check.name.as_str() {
+                "" => String::new(),
+                name => format!(" \"{name}\""),
+            };
+            let (which, part) = match stage {
+                PolicyStage::Insert | PolicyStage::Update => ("new", ""),
+                PolicyStage::Conflict => ("new", " (USING expression)"),
+                PolicyStage::MergeUpdate | PolicyStage::MergeDelete => ("target", " (USING expression)"),
+            };
+            let table = &writer.table.name;
+            let what =
+                format!("{which} row violates row-level security policy{name}{part} for table \"{table}\"");
+            return Err(refusal(&writer.env.context, what));
+        }
+        Ok(())
+    }
+
+    /// WITH CHECK OPTION.
+    pub(crate) async fn check_views(&self, row: &Row, writer: &Writer<'_>) -> SqlResult<()> {
+        for check in self.check_options {
+            if check.policy.is_none() && !writer.run.holds(&check.condition, row, &writer.env).await? {
+                let message = format!("new row violates check option for view \"{}\"", check.name);
                 return Err(writer.failing(state::WITH_CHECK_OPTION_VIOLATION, message, row));
             }
         }

@@ -73,7 +73,10 @@ pub fn with_operators(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// `plainto_tsquery` and `phraseto_tsquery`
 pub fn plain(context: &Context, args: &[Datum], is_phrase: bool) -> SqlResult<Datum> {
     let (configuration, args) = configured(context, args)?;
-    finish(context, of_text(context, configuration, text(args, 0)?, is_phrase)?)
+    finish(
+        context,
+        of_text(context, configuration, text(args, 0)?, is_phrase)?,
+    )
 }
 
 /// `websearch_to_tsquery`: words, "phrases", `or` and `-`. Nothing is a syntax error.

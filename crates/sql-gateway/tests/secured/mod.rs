@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use meridian_access::catalogue::NewKey;
+use meridian_access::catalogue::{NewKey, RECORD_KEY};
 use meridian_access::{Access, Audit, Catalogue};
 use meridian_client::fake::FakeCluster;
 use meridian_client::proto::{Grant, NewPassword, NewUser, grant};
@@ -28,6 +28,8 @@ pub struct Secured {
     pub store: FakeCluster,
     pub nodes: Vec<Node>,
     users: Mutex<Catalogue>,
+    /// Their stored form.
+    record: Mutex<bytes::Bytes>,
     dir: tempfile::TempDir,
     _stops: DropGuard,
 }
@@ -81,6 +83,7 @@ impl Secured {
             store,
             nodes,
             users: Mutex::default(),
+            record: Mutex::default(),
             dir,
             _stops: stop.drop_guard(),
         };
@@ -106,10 +109,25 @@ impl Secured {
             is_private: true,
         };
         let mut users = self.users.lock().unwrap();
-        (*users, _) = users.changed(Some(change), key).unwrap();
+        (*users, *self.record.lock().unwrap()) = users.changed(Some(change), key).unwrap();
         self.nodes
             .iter()
             .for_each(|node| node.access.learn(users.clone()));
+    }
+
+    /// Stores the users, so that statements can change them.
+    pub async fn store_users(&self) {
+        let record = self.record.lock().unwrap().clone();
+        self.store.client().put(RECORD_KEY, record).await.unwrap();
+    }
+
+    /// Lets both nodes know what statements have made of the users.
+    pub async fn load_users(&self) {
+        let users = Catalogue::decode(self.store.client().get(RECORD_KEY).await.unwrap()).unwrap();
+        self.nodes
+            .iter()
+            .for_each(|node| node.access.learn(users.clone()));
+        *self.users.lock().unwrap() = users;
     }
 
     /// How a user connects to a node.

@@ -6,6 +6,7 @@ mod garbage;
 mod logins;
 mod owned;
 mod removals;
+mod roles;
 #[path = "../secured/mod.rs"]
 mod secured;
 mod settings;

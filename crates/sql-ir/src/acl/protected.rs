@@ -6,7 +6,7 @@
 
 use super::{Acl, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, refusal};
 use meridian_sql_types::error::state;
-use meridian_sql_types::roles::Roles;
+use meridian_sql_types::roles::{READ_ALL_DATA, Roles, WRITE_ALL_DATA};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// Objects for which the same privileges can be granted.
@@ -59,6 +59,20 @@ impl Class {
             Self::Database => &[P::Create, P::Temporary, P::Connect],
         };
         all.iter().copied().collect()
+    }
+
+    /// What a user may do with all objects of the class, as a member of predefined roles.
+    fn of_predefined(self, roles: &Roles, user: &str) -> Privileges {
+        use Privilege as P;
+        let (read, written): (&[Privilege], &[Privilege]) = match self {
+            Self::Table | Self::Sequence => (&[P::Select], &[P::Insert, P::Update, P::Delete]),
+            Self::Schema => (&[P::Usage], &[P::Usage]),
+            Self::Type | Self::Function | Self::Database => return Privileges::default(),
+        };
+        let given = [(READ_ALL_DATA, read), (WRITE_ALL_DATA, written)].into_iter();
+        let held = given.filter(|(role, _)| roles.has(user, role));
+        let held: Privileges = held.flat_map(|(_, privileges)| privileges).copied().collect();
+        held.common(self.all())
     }
 
     /// The complete list of a new object.
@@ -183,7 +197,7 @@ impl<'a> Protected<'a> {
         if user != PUBLIC && roles.is_superuser(user) {
             return (all, all);
         }
-        let (mut held, mut grantable) = (Privileges::default(), Privileges::default());
+        let (mut held, mut grantable) = (self.class.of_predefined(roles, user), Privileges::default());
         for entry in self.listed().0 {
             if self.is_member(roles, user, &entry.to) {
                 held = held.with(entry.privileges);
@@ -206,7 +220,7 @@ impl<'a> Protected<'a> {
             return (self.owner.to_owned(), asked);
         }
         let mut best = (user, grant_options(self.acl, user).common(asked));
-        for role in roles.get(user).iter().flat_map(|found| &found.member_of) {
+        for role in roles.inherited(user) {
             let allowed = grant_options(self.acl, role).common(asked);
             if allowed.iter().count() > best.1.iter().count() {
                 best = (role, allowed);

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::StorageParameters;
 use super::stored::type_as_numbers;
+use crate::acl::Acl;
 
 /// A column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -41,6 +42,9 @@ pub struct Column {
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
+    /// What was granted for it alone.
+    #[serde(default, skip_serializing_if = "Acl::is_empty")]
+    pub acl: Acl,
     /// The name of its collation, unless that is the default of its type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collation: Option<String>,
@@ -100,6 +104,7 @@ impl Column {
             is_hidden: false,
             domain: None,
             comment: None,
+            acl: Acl::default(),
             collation: None,
             statistics_target: None,
             storage: None,

@@ -9,6 +9,7 @@
 //! PREFIX 'c' 0 0 (two bytes)              the layers: large transactions that are not folded yet
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
+//! PREFIX 'd' 0xfffffffe name 0 process    how many sessions a role has there, under a connection limit
 //! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
 //! PREFIX 'n'                              the next number for an object
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
@@ -129,6 +130,11 @@ pub fn role_settings(role: &str) -> Bytes {
     [&within_database(u32::MAX), role.as_bytes()].concat().into()
 }
 
+/// The beginning of the keys under which processes count the sessions of a role.
+pub fn role_sessions(role: &str) -> Vec<u8> {
+    [&within_database(u32::MAX - 1), role.as_bytes(), b"\0"].concat()
+}
+
 /// Whether a key belongs to no single database.
 fn is_shared(key: &[u8]) -> bool {
     let rest = key.strip_prefix(PREFIX).unwrap_or_default();
@@ -157,6 +163,12 @@ pub fn across(from: u32, of: u32, key: &Bytes) -> Bytes {
 
 /// The same as [`outer`] for a range.
 pub fn outer_range(number: u32, start: &Bytes, end: &Bytes) -> (Bytes, Bytes) {
+    if start
+        .strip_prefix(PREFIX)
+        .is_some_and(|rest| rest.starts_with(b"d\0\0\0\0"))
+    {
+        return (outer(number, start), outer(number, end));
+    }
     if is_shared(start) {
         return (start.clone(), end.clone());
     }

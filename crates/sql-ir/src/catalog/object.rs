@@ -164,6 +164,8 @@ impl Object {
 
     /// Gives it to another user, together with what the old owner has and has granted.
     pub fn set_owner(&mut self, owner: String) {
+        let old = self.owner().to_owned();
+        self.replace_in_columns(&old, &owner);
         let given = Protected::object(self).given_to(&owner);
         if let Some(acl) = self.acl_mut() {
             *acl = given;
@@ -240,6 +242,7 @@ impl Object {
             Self::Table(table) => {
                 all.extend(Some(table.storage).filter(|storage| *storage < FIRST_AHEAD));
                 all.extend(table.indexes.iter().map(|index| index.oid.0));
+                all.extend(table.row_security.policies.iter().map(|policy| policy.oid.0));
                 all.extend(table.constraints().map(|(_, oid)| oid.0));
             }
             Self::View(_) | Self::Routine(_) => {}

@@ -30,6 +30,17 @@ pub trait Owned: Clone + PartialEq {
     /// Gives those of one role to another.
     fn reassign_extensions(&mut self, from: &str, to: &str);
 
+    /// The roles that its columns and policies name.
+    fn roles_of_parts(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
+    /// As [`Self::revoke_all`] for those.
+    fn revoke_from_parts(&mut self, _role: &str, _is_grantor: &dyn Fn(&str) -> bool) {}
+
+    /// As [`Self::rename_role`] for those.
+    fn rename_in_parts(&mut self, _old: &str, _new: &str) {}
+
     /// Every role that it names, some of them several times.
     fn roles(&self) -> impl Iterator<Item = &str> {
         let (acl, defaults) = self.lists();
@@ -37,6 +48,7 @@ pub trait Owned: Clone + PartialEq {
         let entries = entries.chain(defaults.iter().map(|default| &default.granted));
         let named = entries.flat_map(|entry| [entry.to.as_str(), entry.by.as_str()]);
         let extensions = self.extensions().iter().map(|extension| extension.owner.as_str());
+        let named = named.chain(self.roles_of_parts());
         named.chain(extensions).chain([self.protected().owner])
     }
 
@@ -64,6 +76,27 @@ pub trait Owned: Clone + PartialEq {
         if let Some(defaults) = defaults {
             defaults.retain(|default| default.owner != role && default.granted.to != role);
         }
+        self.revoke_from_parts(role, &is_grantor);
+    }
+
+    /// Follows the new name of a role.
+    fn rename_role(&mut self, old: &str, new: &str) {
+        if self.protected().owner == old {
+            self.reassign(new.to_owned());
+        }
+        self.reassign_extensions(old, new);
+        self.rename_in_parts(old, new);
+        let (acl, defaults) = self.lists_mut();
+        let mut names = Vec::new();
+        for entry in acl.into_iter().flat_map(|acl| &mut acl.0) {
+            names.extend([&mut entry.to, &mut entry.by]);
+        }
+        for DefaultGrant { owner, granted, .. } in defaults.into_iter().flatten() {
+            names.extend([owner, &mut granted.to, &mut granted.by]);
+        }
+        for name in names.into_iter().filter(|name| *name == old) {
+            new.clone_into(name);
+        }
     }
 
     /// Takes it and all privileges away from removed roles. Returns whether it has changed.
@@ -83,6 +116,43 @@ pub trait Owned: Clone + PartialEq {
 }
 
 impl Owned for Object {
+    fn roles_of_parts(&self) -> Vec<&str> {
+        let entries = self.columns().flat_map(|column| &column.acl.0);
+        let policies = self
+            .as_table()
+            .into_iter()
+            .flat_map(|table| &table.row_security.policies);
+        let named = entries.flat_map(|entry| [&entry.to, &entry.by]);
+        named
+            .chain(policies.flat_map(|policy| &policy.roles))
+            .map(String::as_str)
+            .collect()
+    }
+
+    fn revoke_from_parts(&mut self, role: &str, is_grantor: &dyn Fn(&str) -> bool) {
+        self.revoke_from_columns(role, is_grantor);
+        // A role must not free itself from a restrictive policy.
+        if let Self::Table(table) = self
+            && is_grantor(&table.owner)
+        {
+            table.row_security.forget(role);
+        }
+    }
+
+    fn rename_in_parts(&mut self, old: &str, new: &str) {
+        self.replace_in_columns(old, new);
+        if let Self::Table(table) = self {
+            let roles = table
+                .row_security
+                .policies
+                .iter_mut()
+                .flat_map(|policy| &mut policy.roles);
+            roles
+                .filter(|role| *role == old)
+                .for_each(|role| new.clone_into(role));
+        }
+    }
+
     fn extensions(&self) -> &[Extension] {
         self.as_schema().map_or(&[], |schema| &schema.extensions)
     }

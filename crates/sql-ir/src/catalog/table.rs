@@ -4,7 +4,7 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Check, Column, ForeignKey, Index, stored_name};
+use super::{Check, Column, ForeignKey, Index, RowSecurity, stored_name};
 use crate::acl::Acl;
 
 /// Names and values of tuning hints, in the order in which they were set.
@@ -50,6 +50,9 @@ pub struct Table {
     /// What was granted to others.
     #[serde(default, skip_serializing_if = "Acl::is_empty")]
     pub acl: Acl,
+    /// Which rows others see and write.
+    #[serde(default, skip_serializing_if = "RowSecurity::is_default")]
+    pub row_security: RowSecurity,
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
@@ -97,6 +100,7 @@ impl Table {
             triggers: Vec::new(),
             part_comments: Vec::new(),
             acl: Acl::default(),
+            row_security: RowSecurity::default(),
             comment: None,
             options: Vec::new(),
             is_unlogged: false,

@@ -133,11 +133,35 @@ pub struct ConflictUpdate {
     pub set: Vec<(usize, Expr)>,
 }
 
-/// WITH CHECK OPTION of a view through which a table is written.
+/// The row for which a policy is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PolicyStage {
+    /// One that is proposed for insertion.
+    Insert,
+    /// The new version of an updated one.
+    Update,
+    /// The existing one that ON CONFLICT is about to update.
+    Conflict,
+    /// The existing one that MERGE is about to update.
+    MergeUpdate,
+    /// The one that it is about to delete.
+    MergeDelete,
+}
+
+impl PolicyStage {
+    /// Whether that row exists already.
+    pub fn is_for_old_row(self) -> bool {
+        !matches!(self, Self::Insert | Self::Update)
+    }
+}
+
+/// WITH CHECK OPTION of a view through which a table is written, or a policy of that table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckOption {
-    /// The name of the view.
-    pub view: String,
+    /// The name of the view, or of a restrictive policy. Empty for the permissive ones.
+    pub name: String,
+    /// `None` for a view.
+    pub policy: Option<PolicyStage>,
     /// What must be true, and not NULL, for each new row.
     pub condition: Expr,
 }

@@ -1,6 +1,7 @@
 //! The identifiers of roles, and the arguments of functions like `has_table_privilege`.
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::roles::PREDEFINED;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::acl::{DATABASE_OWNER, PUBLIC, Privilege, Privileges, Protected};
@@ -22,18 +23,23 @@ pub const SIGNATURES: [&[Oid]; 6] = [
     &[Oid::OID, Oid::OID, Oid::TEXT],
 ];
 
-/// The name of the bootstrap superuser; without users, that of the session.
+/// The name of the bootstrap superuser. Where nobody logs in, the login user if that is one.
 pub fn bootstrap_user(context: &Context) -> &str {
-    if context.roles.is_open() {
-        &context.user
-    } else {
-        ADMINISTRATOR
+    if !context.roles.is_open() {
+        return ADMINISTRATOR;
     }
+    let mut names = [context.login_user(), "postgres", ADMINISTRATOR].into_iter();
+    names
+        .find(|name| context.roles.is_superuser(name))
+        .unwrap_or("pg_bootstrap")
 }
 
 /// The identifier of a role. The cluster knows roles by their names, so it is a hash of the name.
 pub fn role_oid(context: &Context, name: &str) -> Oid {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    if let Some((_, oid)) = PREDEFINED.iter().find(|(known, _)| *known == name) {
+        return Oid(*oid);
+    }
     match name {
         PUBLIC => Oid(0),
         DATABASE_OWNER => DATABASE_OWNER_OID,
@@ -50,6 +56,7 @@ pub fn role_name<'a>(context: &'a Context, catalog: &'a Catalog, oid: Oid) -> Op
     let mut all = [bootstrap_user(context), DATABASE_OWNER]
         .into_iter()
         .chain(roles)
+        .chain(PREDEFINED.map(|(name, _)| name))
         .chain(catalog.owners())
         .chain(grantees);
     all.find(|name| *name != PUBLIC && role_oid(context, name) == oid)
@@ -62,9 +69,7 @@ pub fn role<'a>(context: &'a Context, catalog: &'a Catalog, named: &'a Datum) ->
     }
     match named.as_text().unwrap_or_default() {
         "public" => Ok(PUBLIC),
-        name if context.roles.is_open() || name == DATABASE_OWNER || context.roles.get(name).is_some() => {
-            Ok(name)
-        }
+        name if context.roles.is_open() || name == DATABASE_OWNER || context.roles.exists(name) => Ok(name),
         name => Err(SqlError::new(
             state::UNDEFINED_OBJECT,
             format!("role \"{name}\" does not exist"),
@@ -122,14 +127,16 @@ impl<'a> Inquiry<'a> {
     /// The answer; NULL if there is no such object.
     pub fn answer(&self, context: &Context, object: Option<Protected<'_>>) -> Datum {
         object.map_or(Datum::Null, |object| {
-            let (held, grantable) = object.held(&context.roles, self.user);
-            Datum::Bool(
-                !held
-                    .common(self.plain)
-                    .with(grantable.common(self.with_grant_option))
-                    .is_empty(),
-            )
+            Datum::Bool(self.is_met(object.held(&context.roles, self.user)))
         })
+    }
+
+    /// The answer for a user who holds these privileges, and may grant those.
+    pub fn is_met(&self, (held, grantable): (Privileges, Privileges)) -> bool {
+        !held
+            .common(self.plain)
+            .with(grantable.common(self.with_grant_option))
+            .is_empty()
     }
 }
 

@@ -16,7 +16,7 @@ const IN_PG_CATALOG: &str = "\
     pg_subscription_rel pg_timezone_abbrevs";
 
 const IN_INFORMATION_SCHEMA: &str = "\
-    administrable_role_authorizations attributes character_sets check_constraint_routine_usage \
+    attributes character_sets check_constraint_routine_usage \
     collation_character_set_applicability column_options data_type_privileges domain_udt_usage \
     foreign_data_wrapper_options foreign_data_wrappers foreign_server_options foreign_servers \
     foreign_table_options role_udt_grants role_usage_grants \

@@ -77,6 +77,10 @@ impl Lowering<'_> {
     /// The positions of the columns of a changed row that neither the statement nor a rule of the
     /// table uses.
     fn unread_columns(&self, modify: &mut logical::Modify) -> Vec<usize> {
+        let mut stages = modify.check_options.iter().filter_map(|check| check.policy);
+        if stages.any(logical::PolicyStage::is_for_old_row) {
+            return Vec::new();
+        }
         let (old, set) = match &modify.operation {
             logical::Operation::Update { old, set } => (old, Some(set)),
             logical::Operation::Delete { old } => (old, None),

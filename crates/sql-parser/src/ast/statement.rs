@@ -85,6 +85,8 @@ pub enum Ddl {
     Type(TypeStatement),
     AlterDatabase(AlterDatabase),
     AlterRole(AlterRole),
+    Role(RoleStatement),
+    Policy(PolicyStatement),
     /// `ALTER EXTENSION name UPDATE [TO version]`
     UpdateExtension {
         name: Ident,
@@ -111,8 +113,7 @@ pub enum Ddl {
 /// running it does.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Unsupported {
-    /// The command tag, which names the feature: `LOAD`, `CREATE RULE`. Statements
-    /// about roles, users and groups have `CREATE`, `ALTER`, `DROP`, `GRANT` or `REVOKE ROLE`.
+    /// The command tag, which names the feature: `LOAD`, `CREATE RULE`.
     pub tag: String,
     /// The object that it is about.
     pub object: Option<UnsupportedObject>,

@@ -188,6 +188,12 @@ impl Parser<'_> {
         if let Some(kind) = self.routine_kind() {
             return self.alter_routine(kind);
         }
+        if self.at_role() {
+            return self.change_role();
+        }
+        if self.eat("policy") {
+            return self.alter_policy();
+        }
         let Some(kind) = self.object_kind() else {
             return self.alter_unsupported();
         };
@@ -294,6 +300,12 @@ impl Parser<'_> {
         if self.eat("trigger") {
             return self.drop_trigger().map(ddl);
         }
+        if self.at_role() {
+            return self.drop_role();
+        }
+        if self.eat("policy") {
+            return self.drop_policy();
+        }
         if self.eat_phrase("owned by") {
             return Ok(ddl(Ddl::DropOwned {
                 roles: self.list(Self::role)?,
@@ -334,6 +346,12 @@ impl Parser<'_> {
         self.expect("comment on")?;
         if let Some(kind) = self.routine_kind() {
             return self.comment_on_routine(kind);
+        }
+        if self.eat("role") {
+            return self.comment_on_role();
+        }
+        if self.eat("policy") {
+            return self.comment_on_policy();
         }
         let target = if self.eat("column") {
             let (relation, name) = self.column_of_relation("column name must be qualified")?;

@@ -21,18 +21,13 @@ impl Parser<'_> {
     pub(super) fn grant(&mut self) -> SqlResult<Statement> {
         let verb = self.peek(0).to_ascii_uppercase();
         if self.eat_phrase("revoke admin option for") {
-            self.skip_statement()?;
-            return Ok(feature("REVOKE ROLE"));
+            let roles = self.list(Self::privilege)?;
+            return self.membership(false, roles, true);
         }
         let mut change = self.privileges()?;
         if !self.eat("on") {
-            self.require(!change.grant_option && change.privileges.iter().all(|role| role.name.is_some()))?;
-            self.expect(if change.is_grant { "to" } else { "from" })?;
-            self.list(Self::role)?;
-            self.eat_phrase("with admin option");
-            self.after("granted by", Self::role)?;
-            self.cascade();
-            return Ok(feature(&format!("{verb} ROLE")));
+            self.require(!change.grant_option)?;
+            return self.membership(change.is_grant, change.privileges, false);
         }
         // A table may be called `type` or `schema`.
         let has_kind = !self.is_name(0) || !matches!(self.peek(1), "to" | "from" | "," | ".");

@@ -40,9 +40,7 @@ const KINDS: &[(&str, Naming)] = &[
     ("operator class", Naming::WithMethod),
     ("operator family", Naming::WithMethod),
     ("operator", Naming::Operator),
-    ("policy", Naming::OnTable),
     ("publication", Naming::Plain),
-    ("role", Naming::Unread),
     ("rule", Naming::OnTable),
     ("server", Naming::Plain),
     ("statistics", Naming::Qualified),
@@ -117,12 +115,8 @@ impl Parser<'_> {
         if self.eat("procedural") {
             self.require(self.at("language"))?;
         }
-        match KINDS.iter().find(|(phrase, _)| self.eat_phrase(phrase)) {
-            Some(kind) => Ok(*kind),
-            None => self
-                .expect_any(&["user", "group"])
-                .map(|()| ("role", Naming::Unread)),
-        }
+        let found = KINDS.iter().find(|(phrase, _)| self.eat_phrase(phrase));
+        found.copied().ok_or_else(|| self.unexpected())
     }
 
     fn unread(&mut self, tag: &str) -> SqlResult<Statement> {

@@ -54,11 +54,7 @@ pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> 
         "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(&value) => {
             Err(setting.invalid(&value))
         }
-        "role" if value == "none" => Ok(value),
-        // Dumps ask for the user that the session has anyway.
-        "role" | "session_authorization" if value != context.user => {
-            Err(SqlError::unsupported("changing the user of a session").hint("Log in as the other user."))
-        }
+        "role" | "session_authorization" => context.check_user(setting.name, &value).map(|()| value),
         _ => Ok(value),
     }
 }

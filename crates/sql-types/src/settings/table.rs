@@ -8,7 +8,7 @@ use super::units::Unit::{self, Blocks, Bytes, Kilobytes, Milliseconds, Seconds};
 
 /// The settings besides `search_path` on which a bound statement can depend, mostly through its
 /// constants. A change of one invalidates cached plans.
-pub(super) const READ_BY_BINDER: [&str; 14] = [
+pub(super) const READ_BY_BINDER: &[&str] = &[
     "array_nulls",
     "bytea_output",
     "datestyle",
@@ -20,6 +20,9 @@ pub(super) const READ_BY_BINDER: [&str; 14] = [
     "meridian.optimizer",
     "meridian.pushdown",
     "quote_all_identifiers",
+    "role",
+    "row_security",
+    "session_authorization",
     "session_replication_role",
     "timezone",
     "transform_null_equals",
@@ -204,7 +207,7 @@ pub static SETTINGS: &[Setting] = &[
     // pg_dump would set it if `pg_settings` listed it.
     text("restrict_nonsystem_relation_kind", "").default_only().hidden(),
     text("role", "none").hidden(),
-    switch("row_security", "on").hint(),
+    switch("row_security", "on"),
     text("search_path", "\"$user\", public").list(List::Identifiers),
     real("seed", "0", -1.0, 1.0).hidden(),
     real("seq_page_cost", "1", 0.0, f64::MAX).hint(),

@@ -5,13 +5,22 @@ mod settings;
 
 use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::databases::unknown;
-use meridian_sql_ir::privileges::{Protected, refusal};
+use meridian_sql_ir::privileges::{Protected, refusal, require_member};
 use meridian_sql_parser::ast::{self, DatabaseAction, Role};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 pub(crate) use self::options::{check_template, new_database};
 use super::Ddl;
+
+/// Refuses users without CREATEDB to do this.
+pub(crate) fn require_createdb(context: &Context, action: &str) -> SqlResult<()> {
+    let (roles, user) = (&context.roles, &context.user);
+    if roles.is_superuser(user) || roles.get(user).is_some_and(|role| role.can_create_databases) {
+        return Ok(());
+    }
+    Err(refusal(context, format!("permission denied to {action}")).hint("That needs the attribute CREATEDB."))
+}
 
 impl Ddl<'_> {
     /// The database with this name. The commit fails if others change it meanwhile.
@@ -41,13 +50,13 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// Only superusers give a database another owner.
+    /// A database gets another owner from a user with CREATEDB who is a member of that role.
     pub(super) fn check_database_owner(&self, old: &str, new: &str) -> SqlResult<()> {
-        if old == new || self.context.roles.is_superuser(&self.context.user) {
+        if old == new {
             return Ok(());
         }
-        let what = "permission denied to change owner of database".to_owned();
-        Err(refusal(self.context, what).hint("Administrators of the cluster may do that."))
+        require_createdb(self.context, "change owner of database")?;
+        require_member(self.context, new)
     }
 
     pub(super) async fn give_database(&mut self, name: &str, role: &Role) -> SqlResult<()> {

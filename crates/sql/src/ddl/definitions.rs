@@ -116,6 +116,7 @@ impl Ddl<'_> {
             }
         }
         self.rewrite_views(&views)?;
+        self.rewrite_policies(&[renamed, reshaped].concat(), affects_all)?;
         let routines = before.objects().filter_map(|object| object.as_routine());
         let mut defining = routines.filter(|routine| routine.definitions().next().is_some());
         defining.try_for_each(|routine| self.rewrite_routine(routine))

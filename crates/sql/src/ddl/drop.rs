@@ -161,6 +161,11 @@ impl Ddl<'_> {
             Target::Trigger(relation, oid) => self.change(relation, |object| {
                 object.change_triggers(|all| all.retain(|trigger| trigger.oid != oid));
             }),
+            Target::Policy(table, oid) => self.change(table, |object| {
+                if let Object::Table(table) = object {
+                    table.row_security.policies.retain(|policy| policy.oid != oid);
+                }
+            }),
             Target::Extension(oid) => self.remove_extension(oid),
             // An index that has gone with the one it was to replace, or a query with its view.
             Target::Index(_) | Target::Query(_) => {}

@@ -261,6 +261,18 @@ impl Ddl<'_> {
                 trigger.name, old.name
             )));
         }
+        for secured in self.before.tables() {
+            for policy in &secured.row_security.policies {
+                let used = crate::system::policies::dependencies(&self.before, self.context, secured, policy);
+                if used.contains(&(old.oid, id)) {
+                    let what = "cannot alter type of a column used in a policy definition";
+                    return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).detail(format!(
+                        "policy {} on table {} depends on column \"{name}\"",
+                        policy.name, secured.name
+                    )));
+                }
+            }
+        }
         let reads_it = |column: &&Column| {
             column
                 .generated

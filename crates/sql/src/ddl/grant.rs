@@ -1,5 +1,7 @@
 //! GRANT and REVOKE.
 
+mod columns;
+
 use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
 use meridian_sql_ir::catalog::{FIRST_OID, Object, Survey};
 use meridian_sql_ir::privileges::{
@@ -9,12 +11,15 @@ use meridian_sql_parser::ast::{self, GrantTarget, ObjectClass, ObjectKind, Quali
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
+use self::columns::{ColumnChange, column_changes};
 use super::Ddl;
 
 /// What a statement gives or takes.
 pub(super) struct Change {
     /// `None`: all that the object has.
     pub(super) privileges: Option<Privileges>,
+    /// Those for single columns.
+    pub(super) columns: Vec<ColumnChange>,
     pub(super) grantees: Vec<String>,
     pub(super) is_grant: bool,
     /// GRANT: with the right to grant them. REVOKE: only that right.
@@ -209,6 +214,9 @@ impl Ddl<'_> {
         let Some(object) = self.catalog.object(oid).cloned() else {
             return Ok(());
         };
+        if !change.columns.is_empty() && change.privileges.is_some_and(|whole| whole.is_empty()) {
+            return self.change_columns(oid, change);
+        }
         let protected = Protected::object(&object);
         let asked = match change.asked(protected.class) {
             Err(_) if as_table && protected.class == Class::Sequence => {
@@ -228,7 +236,7 @@ impl Ddl<'_> {
                 *acl = new;
             }
         });
-        Ok(())
+        self.change_columns(oid, change)
     }
 
     /// The stored list of an object after as much of a change as the user may make.
@@ -276,6 +284,7 @@ impl Ddl<'_> {
         Ok(Change {
             grantees: grantees.iter().map(grantee).collect::<SqlResult<_>>()?,
             privileges: named_privileges(privileges, on_relations)?,
+            columns: column_changes(privileges)?,
             is_grant: *is_grant,
             is_option: *grant_option,
             is_cascade: *cascade,
@@ -285,8 +294,8 @@ impl Ddl<'_> {
     /// The name of an existing user or role.
     pub(super) fn role_named(&self, role: &Role) -> SqlResult<String> {
         match role {
-            // Without SET ROLE, they are the same.
-            Role::CurrentUser | Role::SessionUser => Ok(self.context.user.clone()),
+            Role::CurrentUser => Ok(self.context.user.clone()),
+            Role::SessionUser => Ok(self.context.session_user().to_owned()),
             Role::Public => Err(SqlError::new(
                 state::UNDEFINED_OBJECT,
                 "role \"public\" does not exist",
@@ -298,7 +307,7 @@ impl Ddl<'_> {
 
 pub(super) fn existing_role(context: &Context, name: &str) -> SqlResult<String> {
     // Dumps name the owners that removals have left.
-    if context.roles.is_open() || context.roles.get(name).is_some() || name.ends_with(REMOVED_SUFFIX) {
+    if context.roles.is_open() || context.roles.exists(name) || name.ends_with(REMOVED_SUFFIX) {
         return Ok(name.to_owned());
     }
     if name == DATABASE_OWNER {
@@ -308,8 +317,7 @@ pub(super) fn existing_role(context: &Context, name: &str) -> SqlResult<String> 
         );
     }
     let what = format!("role \"{name}\" does not exist");
-    Err(SqlError::new(state::UNDEFINED_OBJECT, what)
-        .hint("Users are created with kv-cli user add, and roles with kv-cli role add."))
+    Err(SqlError::new(state::UNDEFINED_OBJECT, what).hint("Create it with CREATE ROLE, or with kv-cli."))
 }
 
 pub(super) fn class_of(class: ObjectClass) -> Class {
@@ -327,11 +335,10 @@ fn named_privileges(written: &[ast::Privilege], on_relations: bool) -> SqlResult
     let mut all = Vec::new();
     for ast::Privilege { name, columns } in written {
         if !columns.is_empty() {
-            return Err(match on_relations {
-                true => SqlError::unsupported("privileges for columns")
-                    .hint("Grant the privilege on a view that has these columns."),
-                false => invalid("column privileges are only valid for relations"),
-            });
+            if on_relations {
+                continue;
+            }
+            return Err(invalid("column privileges are only valid for relations"));
         }
         match name.as_ref().map(|name| name.value.as_str()) {
             None => return Ok(None),

@@ -31,6 +31,10 @@ impl Ddl<'_> {
 
     /// Refuses users who do not own the object. An index belongs to the owner of its table.
     pub(super) fn require_owner(&self, oid: Oid) -> SqlResult<()> {
+        // The temporary schema is the session's, whichever role has created it.
+        if self.context.temporary_schema == Some(oid) {
+            return Ok(());
+        }
         if let Some(object) = self.catalog.object(oid) {
             return require_owner(self.context, object);
         }
@@ -61,7 +65,8 @@ impl Ddl<'_> {
             Some(object) => Some(object.schema()),
             None => self.catalog.index(oid).map(|(table, _)| table.schema),
         };
-        match schema.is_some_and(|schema| self.owns(schema)) {
+        match schema.is_some_and(|schema| self.owns(schema) || self.context.temporary_schema == Some(schema))
+        {
             true => Ok(()),
             false => self.require_owner(oid),
         }
@@ -78,7 +83,9 @@ impl Ddl<'_> {
                 refusal(self.context, what).detail("System catalog modifications are currently disallowed.")
             );
         }
-        self.require(schema, Privilege::Create)?;
+        if self.context.temporary_schema != Some(schema) {
+            self.require(schema, Privilege::Create)?;
+        }
         if self.catalog.is_temporary_schema(schema) {
             self.require_on_database(Privilege::Temporary)?;
         }

@@ -160,7 +160,9 @@ impl Ddl<'_> {
         let roles = &self.context.roles;
         if let Some(error) = self.linked(object, "cannot change owner of sequence") {
             // Without users, everyone is shown as the owner of everything.
-            return if roles.is_open() { Ok(()) } else { Err(error) };
+            let is_same =
+                roles.is_open() && roles.get(&owner).is_none() && roles.get(object.owner()).is_none();
+            return if is_same { Ok(()) } else { Err(error) };
         }
         if !roles.is_superuser(&self.context.user) {
             let role = match owner.as_str() {

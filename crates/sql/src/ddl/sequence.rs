@@ -215,7 +215,11 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
         }
         let wrong = |what| Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
-        if object.is_some_and(|found| found.owner() != sequence.owner) && !self.context.roles.is_open() {
+        let roles = &self.context.roles;
+        // Where nobody logs in, all owners that are no roles are shown as one.
+        let is_shown = |owner: &str| !roles.is_open() || roles.get(owner).is_some();
+        let differs = |owner: &str| owner != sequence.owner && (is_shown(owner) || is_shown(&sequence.owner));
+        if object.is_some_and(|found| differs(found.owner())) {
             return wrong("sequence must have same owner as table it is linked to");
         }
         match object.filter(|found| found.schema() == sequence.schema) {

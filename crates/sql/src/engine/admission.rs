@@ -27,7 +27,7 @@ const ATTEMPTS: usize = 100;
 pub(super) struct Admission(Mutex<Published>);
 
 #[derive(Default)]
-struct Published {
+pub(super) struct Published {
     /// Its key, with a random number. `None` until it has stored one.
     key: Option<Bytes>,
     count: u64,
@@ -35,11 +35,22 @@ struct Published {
 }
 
 impl Published {
-    /// Stores a count, and commits.
-    async fn store(&mut self, txn: &dyn Transaction, count: u64, now: i64) -> SqlResult<()> {
+    /// Whether the count has changed, or its lease needs to be renewed.
+    pub(super) fn is_due(&self, count: u64, now: i64) -> bool {
+        count != self.count || (count > 0 && self.until - now < LEASE_MICROS / 3 * 2)
+    }
+
+    /// Stores a count under a key that begins like this, and commits.
+    pub(super) async fn store(
+        &mut self,
+        txn: &dyn Transaction,
+        prefix: &[u8],
+        count: u64,
+        now: i64,
+    ) -> SqlResult<()> {
         let new_key = || {
             let [high, low] = [(); 2].map(|()| meridian_sql_types::random::identifier().to_be_bytes());
-            [&keys::sessions()[..], &high, &low].concat().into()
+            [prefix, &high, &low].concat().into()
         };
         let key = self.key.get_or_insert_with(new_key).clone();
         let until = now.saturating_add(LEASE_MICROS);
@@ -65,7 +76,8 @@ impl Engine {
         address: &str,
         settings: &[(String, String)],
     ) -> SqlResult<EngineSession> {
-        let (database, role_settings) = self.read_records(user).await?;
+        let records = futures::future::try_join(self.read_records(user), self.read_roles());
+        let ((database, role_settings), ()) = records.await?;
         if !database.allows_connections {
             let what = format!(
                 "database \"{}\" is not currently accepting connections",
@@ -82,20 +94,28 @@ impl Engine {
         let startup = Startup::of_client(self, &role_settings, settings);
         let session = EngineSession::new(self.clone(), &database, user, address, &startup)?;
         let context = &session.context;
-        let allowed = Protected::database(&database).require(context, Privilege::Connect);
-        allowed.map_err(|error| error.detail("User does not have CONNECT privilege."))?;
-        let Some((limit, mut published)) = published.filter(|_| !context.roles.is_superuser(user)) else {
-            return Ok(session);
-        };
-        let mut attempts = 1;
-        loop {
-            match self.count_in(&mut published, limit).await {
-                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {
-                    attempts += 1
-                }
-                result => return result.map(|()| session),
+        // The settings may have chosen another role.
+        let protected = Protected::database(&database);
+        if !protected.held(&context.roles, user).0.has(Privilege::Connect) {
+            let error = protected.denied(context, Privilege::Connect);
+            return Err(error.detail("User does not have CONNECT privilege."));
+        }
+        if context.roles.get(user).is_some_and(|role| !role.can_login) {
+            let what = format!("role \"{user}\" is not permitted to log in");
+            return Err(SqlError::new(state::INVALID_AUTHORIZATION_SPECIFICATION, what));
+        }
+        if let Some((limit, mut published)) = published.filter(|_| !context.roles.is_superuser(user)) {
+            let own = self.open_sessions() as u64;
+            if !self
+                .count_in(&mut published, &keys::sessions(), own, limit)
+                .await?
+            {
+                let what = format!("too many connections for database \"{}\"", self.database());
+                return Err(SqlError::new(state::TOO_MANY_CONNECTIONS, what)
+                    .hint("Close one, or raise the limit with ALTER DATABASE … CONNECTION LIMIT."));
             }
         }
+        self.admit_role(session).await
     }
 
     /// The record of the database, and the settings of the user and of all roles.
@@ -114,13 +134,38 @@ impl Engine {
         Ok((database.ok_or_else(|| unknown(&name))?, settings))
     }
 
-    /// Stores the number of this process's sessions, unless all together exceed the limit.
-    async fn count_in(&self, published: &mut Published, limit: u32) -> SqlResult<()> {
-        let (own, now) = (self.open_sessions() as u64, (self.clock)());
+    /// Stores the number of this process's sessions, unless all under this prefix together exceed
+    /// the limit. Returns whether it has.
+    pub(super) async fn count_in(
+        &self,
+        published: &mut Published,
+        prefix: &[u8],
+        own: u64,
+        limit: u32,
+    ) -> SqlResult<bool> {
+        let mut attempts = 1;
+        loop {
+            match self.count_once(published, prefix, own, limit).await {
+                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {
+                    attempts += 1
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn count_once(
+        &self,
+        published: &mut Published,
+        prefix: &[u8],
+        own: u64,
+        limit: u32,
+    ) -> SqlResult<bool> {
+        let now = (self.clock)();
         let txn = self.store.begin(Begin::default()).await?;
         let scan = Scan {
-            end: keys::prefix_end(&keys::sessions()),
-            start: keys::sessions().into(),
+            end: keys::prefix_end(prefix),
+            start: Bytes::copy_from_slice(prefix),
             for_update: true,
             ..Scan::default()
         };
@@ -143,14 +188,12 @@ impl Engine {
         drop(pages);
         if all > limit.into() {
             txn.rollback().await;
-            let what = format!("too many connections for database \"{}\"", self.database());
-            return Err(SqlError::new(state::TOO_MANY_CONNECTIONS, what)
-                .hint("Close one, or raise the limit with ALTER DATABASE … CONNECTION LIMIT."));
+            return Ok(false);
         }
         for key in ended {
             txn.delete(key).await?;
         }
-        published.store(&*txn, own, now).await
+        published.store(&*txn, prefix, own, now).await.map(|()| true)
     }
 
     /// Stores the number of sessions if it has changed, or if its lease needs that.
@@ -158,11 +201,10 @@ impl Engine {
         let mut published = self.admission.0.lock().await;
         let is_limited = self.known_catalog().database.connection_limit.is_some();
         let (own, now) = (self.open_sessions() as u64, (self.clock)());
-        let is_due = own != published.count || (own > 0 && published.until - now < LEASE_MICROS / 3 * 2);
-        if !is_due || !(is_limited || published.count > 0) {
+        if !published.is_due(own, now) || !(is_limited || published.count > 0) {
             return Ok(());
         }
         let txn = self.store.begin(Begin::default()).await?;
-        published.store(&*txn, own, now).await
+        published.store(&*txn, &keys::sessions(), own, now).await
     }
 }

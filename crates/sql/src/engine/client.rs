@@ -42,6 +42,8 @@ pub struct EngineSession {
     pub(super) engine: Arc<Engine>,
     pub(super) context: Arc<Context>,
     pub(super) login: Option<Arc<dyn Login>>,
+    /// Counts it among the sessions of its user.
+    pub(super) _counted: Option<Arc<()>>,
     /// The context before the transaction, for a rollback.
     pub(super) context_before: Option<Arc<Context>>,
     /// The settings that the client knows.
@@ -113,6 +115,7 @@ impl EngineSession {
             engine,
             context: Arc::new(context),
             login: None,
+            _counted: None,
             context_before: None,
             reported: None,
             open: None,

@@ -220,6 +220,7 @@ impl EngineSession {
             .await?;
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
+        let roles = open.written_roles(&self.context).await?;
         let committed = super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await;
         match committed {
             Ok(()) => self.engine.queue.release(lane),
@@ -245,6 +246,9 @@ impl EngineSession {
             if open.changes_schema() {
                 Box::pin(self.engine.adopt_catalog(open)).await;
             }
+        }
+        if let Some(stored) = roles {
+            Box::pin(self.adopt_roles(stored)).await;
         }
         Ok(None)
     }

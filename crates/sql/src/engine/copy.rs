@@ -12,7 +12,6 @@ use bytes::Bytes;
 use meridian_sql_binder::{Binder, Found};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::Plan;
-use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::error::state;
@@ -79,7 +78,6 @@ fn table_query(
             let table = binder
                 .table(name)
                 .map_err(|error| error.hint("Use COPY (SELECT ...) TO."))?;
-            binder.require(table.oid, Privilege::Select)?;
             let copied = positions(&binder, &table, columns)?
                 .into_iter()
                 .filter_map(|position| table.columns.get(position));
@@ -197,7 +195,7 @@ impl EngineSession {
             return Ok(false);
         }
         let table = frame.binder("").copied_table(name)?;
-        frame.binder("").require(table.oid, Privilege::Insert)?;
+        frame.binder("").require_copy_into(&table, &[])?;
         let start = self.statement_start().await?;
         let tables = [(table.storage, table.name.as_str())];
         let mode = meridian_sql_ir::LockMode::RowExclusive;
@@ -271,8 +269,9 @@ impl EngineSession {
         options: &[ast::Parameter],
     ) -> SqlResult<Execution> {
         let table = frame.binder("").copied_table(name)?;
-        frame.binder("").require(table.oid, Privilege::Insert)?;
+        frame.binder("").require_copy_into(&table, &[])?;
         let positions = positions(&frame.binder(""), &table, columns)?;
+        frame.binder("").require_copy_into(&table, &positions)?;
         if self.begin.read_only && Some(table.schema) != self.context.temporary_schema {
             return Err(read_only("COPY FROM"));
         }

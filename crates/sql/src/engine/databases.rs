@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::{Catalog, Database};
-use meridian_sql_ir::privileges::{Protected, refusal};
+use meridian_sql_ir::privileges::{Protected, require_member};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -22,7 +22,7 @@ use super::audit::recorded;
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::{Engine, Options};
-use crate::ddl::{check_template, new_database};
+use crate::ddl::{check_template, new_database, require_createdb};
 use crate::session::{Notice, Statement, TransactionStatus};
 use crate::syntax::redacted;
 
@@ -187,13 +187,9 @@ impl EngineSession {
         self.check_database_change("CREATE DATABASE")?;
         self.refresh_roles().await?;
         let (engine, context) = (self.engine.clone(), self.context.clone());
-        if !context.roles.is_superuser(&context.user) {
-            return Err(
-                refusal(&context, "permission denied to create database".to_owned())
-                    .hint("Administrators of the cluster may create databases."),
-            );
-        }
+        require_createdb(&context, "create database")?;
         let (database, template) = new_database(create, &context)?;
+        require_member(&context, &database.owner)?;
         engine
             .change_databases(
                 Change::Create(&database, template.as_deref()),
@@ -260,7 +256,7 @@ impl Engine {
                 txn.rollback().await;
                 return applied;
             }
-            Removals::check(&*txn, context, 0, |_| false).await?;
+            Removals::check(&*txn, &*txn, context, 0, |_| false).await?;
             match recorded(context, &[redacted(statement)], txn.commit()).await {
                 Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {}
                 result => return result.map(|()| true),

@@ -79,7 +79,8 @@ impl EngineSession {
     }
 
     pub(super) fn checkpoint(&self) -> SqlResult<&'static str> {
-        match self.context.roles.is_superuser(&self.context.user) {
+        let (roles, user) = (&self.context.roles, &self.context.user);
+        match roles.is_superuser(user) || roles.has(user, meridian_sql_types::roles::CHECKPOINT) {
             true => Ok("CHECKPOINT"),
             false => Err(refusal(
                 &self.context,

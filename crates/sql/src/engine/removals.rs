@@ -137,18 +137,30 @@ impl Removals {
     /// Comes before the commit of a transaction that has stored names of users or roles: it commits
     /// before their removal is applied, or not at all. `database`: the number of its database.
     /// `is_stored`: whether it has stored a descriptor with this name.
+    /// `committed`: its snapshot without its own changes of the roles.
     pub(super) async fn check(
         txn: &dyn Transaction,
+        committed: &dyn Transaction,
         context: &Context,
         database: u32,
         is_stored: impl Fn(&str) -> bool + Send,
     ) -> SqlResult<()> {
-        let known = context.roles.last_removal();
-        if context.roles.is_open() || stored_time(txn).await? <= known {
+        // The transaction's own removals are applied by itself.
+        let known = context.roles.committed().unwrap_or(&context.roles);
+        let (has_none, known) = (known.is_unrestricted(), known.last_removal());
+        if has_none || stored_time(txn).await? <= known {
             return Ok(());
         }
         // The snapshot is ahead of the roles with which the statements ran, as when they run again.
         context.directory.0.refresh().await?;
+        if let Some(record) = context
+            .directory
+            .0
+            .record()
+            .filter(|record| !record.is_followed())
+        {
+            record.learn(committed.get(vec![record.key()], false).await?.pop().flatten())?;
+        }
         let roles = context.directory.0.roles();
         let databases = Database::listed(txn, database).await?;
         let is_used = |name: &&str| {
@@ -165,7 +177,7 @@ impl Removals {
 }
 
 /// The time of the last removal that the snapshot has applied. The commit fails if it changes.
-async fn stored_time(txn: &dyn Transaction) -> SqlResult<u64> {
+pub(crate) async fn stored_time(txn: &dyn Transaction) -> SqlResult<u64> {
     match txn
         .get(vec![keys::applied_removal()], true)
         .await?

@@ -127,6 +127,8 @@ impl Engine {
             // The session has applied the calls of `set_config()` in the first run.
             step.context.take_requests();
             open.take_nested_changes();
+            // The contexts of the later steps have them.
+            open.take_nested_roles();
             if checksum? != step.checksum && !is_broken(Rule::SameResults) {
                 return Ok(false);
             }

@@ -33,6 +33,7 @@ use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::expr::{Callee, Env};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_transaction::Workspace;
+use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 pub(crate) use self::detached::call_detached;
@@ -72,6 +73,8 @@ pub(super) struct Pending {
     /// New temporary objects, and whether they end with the transaction.
     temporary: Vec<(Oid, bool)>,
     constraints: Option<ConstraintModes>,
+    /// The roles, if they have changed them.
+    roles: Option<Arc<Roles>>,
 }
 
 impl Pending {
@@ -84,6 +87,7 @@ impl Pending {
             changes: Vec::new(),
             temporary: Vec::new(),
             constraints: None,
+            roles: None,
         }
     }
 }
@@ -183,6 +187,11 @@ impl TransactionState {
         })
     }
 
+    /// The roles, if its routines have changed them since the last call.
+    pub(super) fn take_nested_roles(&self) -> Option<Arc<Roles>> {
+        lock(&self.host.pending).roles.take()
+    }
+
     /// Forgets what routines have done, after a rollback.
     pub(super) fn forget_nested_changes(&self) {
         *lock(&self.host.pending) = Pending::new(self.catalog.clone(), self.before.clone());
@@ -195,6 +204,7 @@ impl EngineSession {
         let Some(open) = &mut self.open else { return };
         open.take_nested_changes();
         open.show_catalogs();
+        let roles = open.take_nested_roles();
         let (temporary, constraints) = {
             let mut pending = lock(&open.host.pending);
             (std::mem::take(&mut pending.temporary), pending.constraints.take())
@@ -205,5 +215,8 @@ impl EngineSession {
             self.constraints = constraints;
         }
         self.add_temporary(&temporary);
+        if let Some(roles) = roles {
+            self.use_roles(roles);
+        }
     }
 }

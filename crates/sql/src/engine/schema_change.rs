@@ -85,6 +85,9 @@ impl EngineSession {
         }
         self.notices.extend(done.notices);
         self.add_temporary(&done.temporary);
+        if let Some(roles) = done.roles {
+            self.use_roles(roles);
+        }
         self.apply_requested_settings()?;
         self.record(Step::of(&frame), checksum_of(&done.tag), &frame.run);
         if let Some(job) = done.completed_job {
@@ -321,6 +324,8 @@ pub(super) fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::Type(statement) => statement.command(),
         ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
         ast::Ddl::AlterRole(_) => "ALTER ROLE",
+        ast::Ddl::Policy(statement) => statement.tag(),
+        ast::Ddl::Role(statement) => statement.tag(),
         ast::Ddl::UpdateExtension { .. } => "ALTER EXTENSION",
         ast::Ddl::Truncate(_) => "TRUNCATE TABLE",
         ast::Ddl::Comment(_) => "COMMENT",

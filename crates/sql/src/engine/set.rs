@@ -139,6 +139,10 @@ impl EngineSession {
                 &format!("{name} has no effect: to_char() and to_number() always use the locale C"),
             );
         }
+        if name == "session_authorization" {
+            self.changing_settings()
+                .assign_setting("role", "none", *is_local)?;
+        }
         match mode_of_setting(name, value) {
             Some(mode) => self.transaction_modes(&[mode]),
             None => self.changing_settings().assign_setting(name, value, *is_local),

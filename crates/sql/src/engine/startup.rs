@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_types::context::Clock;
+use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::settings::Source;
-use meridian_sql_types::{Context, SqlResult, random};
+use meridian_sql_types::{Context, SqlError, SqlResult, random};
 
 use super::Engine;
-use super::modes::on_or_off;
 
 type Assignment = (String, String);
 
@@ -83,30 +83,43 @@ pub(super) fn initial_context(
     let mut sources = BTreeMap::new();
     let mut set = |context: &mut Context, source: Source, (name, value): &Assignment| -> SqlResult<()> {
         let name = name.to_ascii_lowercase();
+        // As in PostgreSQL, every session begins as the user who has logged in.
+        if name == "session_authorization" && value != user {
+            let what = "a session cannot begin with another session authorization";
+            return Err(SqlError::new(state::CANT_CHANGE_RUNTIME_PARAM, what).hint("Set role instead."));
+        }
         context.assign_setting(&name, &context.check_setting(&name, Some(value))?, false)?;
         sources.insert(name, source);
         Ok(())
     };
     let roles = engine.directory.0.roles().as_of(engine.removals.applied());
+    context.settings.publish("session_authorization", user);
+    let defaults = given.defaults(database, &roles);
     let mut warnings = Vec::new();
-    // The privileges for these were checked when they were stored, so they come before the roles.
-    for (source, settings) in given.defaults(database, &roles) {
-        let errors = settings
-            .iter()
-            .filter_map(|setting| set(&mut context, source, setting).err());
-        warnings.extend(errors.map(|error| Notice {
-            severity: "WARNING",
-            error,
-        }));
+    let is_about_user = |(name, _): &&Assignment| ["role", "session_authorization"].contains(&name.as_str());
+    // The privileges for settings were checked when they were stored, so they come before the
+    // roles. Which user the session may be is decided now.
+    for is_checked in [false, true] {
+        if is_checked {
+            context.roles = roles.clone();
+        }
+        for (source, settings) in &defaults {
+            let settings = settings
+                .iter()
+                .filter(|setting| is_about_user(setting) == is_checked);
+            let errors = settings.filter_map(|setting| set(&mut context, *source, setting).err());
+            warnings.extend(errors.map(|error| Notice {
+                severity: "WARNING",
+                error,
+            }));
+        }
     }
-    context.roles = roles;
     for setting in given.client {
         set(&mut context, Source::Client, setting)?;
     }
+    context.publish_superuser();
     let properties = &database.properties;
     let settings = &mut context.settings;
-    settings.publish("session_authorization", user);
-    settings.publish("is_superuser", on_or_off(context.roles.is_superuser(user)));
     for (name, locale) in [
         ("lc_collate", &properties.collate),
         ("lc_ctype", &properties.ctype),

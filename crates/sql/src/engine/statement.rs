@@ -83,6 +83,7 @@ impl EngineSession {
         self.check_not_failed(&prepared.statement)?;
         self.depth = depth;
         self.begin_statement().await?;
+        self.check_identity(tree)?;
         self.check_limits(tree)?;
         self.has_snapshot |= takes_snapshot(tree);
         if takes_snapshot(tree) || matches!(tree, ast::Statement::Lock(_)) {

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::catalog::owned::Owned;
+use meridian_sql_ir::store::Begin;
+use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{Login, Roles, SharedDirectory};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::modes::on_or_off;
 use super::removals::Removals;
 use super::startup::Startup;
 use super::transaction::TransactionState;
@@ -39,10 +41,80 @@ impl EngineSession {
         self.follow_roles().await
     }
 
+    /// SET ROLE or SET SESSION AUTHORIZATION. The role may be newer than those of this process.
+    pub(super) async fn set_user(
+        &mut self,
+        setting: &ast::Setting,
+        is_local: bool,
+        text: &str,
+    ) -> SqlResult<()> {
+        if let ast::Setting::Variable { name, values } = setting
+            && let [value] = values.as_slice()
+            && let (role, roles) = (value.text(), &self.context.roles)
+            && role != "none"
+            && !(roles.exists(&role) && name == "role" && roles.is_member(self.context.session_user(), &role))
+            && !(roles.exists(&role) && roles.is_superuser(self.context.session_user()))
+        {
+            self.engine.read_roles().await?;
+            self.refresh_roles().await?;
+        }
+        self.set(setting, is_local, text)
+    }
+
+    /// Refuses statements while the session acts as a role that it has lost, except for those that
+    /// can end that.
+    pub(super) fn check_identity(&self, statement: &ast::Statement) -> SqlResult<()> {
+        use ast::Statement::{Discard, Reset, Set, Transaction};
+        if matches!(statement, Discard(_) | Reset(_) | Set { .. } | Transaction(_)) {
+            return Ok(());
+        }
+        let context = &self.context;
+        if let Some(committed) = context.roles.committed() {
+            committed.check_still_valid(&context.directory.0.roles(), context)?;
+        }
+        match context.user == context.login_user() && context.user == context.session_user() {
+            true => Ok(()),
+            false => context.check_identity(),
+        }
+    }
+
+    pub(super) fn use_roles(&mut self, roles: Arc<Roles>) {
+        let context = Arc::make_mut(&mut self.context);
+        context.roles = roles;
+        context.publish_superuser();
+    }
+
+    /// Lets the whole process use the record of the roles that the session has committed.
+    pub(super) async fn adopt_roles(&mut self, stored: Bytes) {
+        let context = self.context.clone();
+        let (Some(record), Some(before)) = (context.directory.0.record(), context.roles.committed()) else {
+            return;
+        };
+        let verifier = |roles: &Roles| roles.get(context.login_user())?.verifier.clone();
+        if let Some(login) = self
+            .login
+            .as_ref()
+            .filter(|_| verifier(&context.roles) != verifier(before))
+            && let Ok(after) = record.decode(Some(stored.clone()))
+        {
+            login.renew(verifier(&after).as_ref());
+        }
+        self.use_roles(before.clone());
+        // The commit has succeeded. The next statement meets these errors again.
+        if record.learn(Some(stored)).is_ok() {
+            let _ = self.follow_roles().await;
+        }
+    }
+
     async fn take_roles(&mut self, roles: Arc<Roles>) -> SqlResult<()> {
         self.login.as_ref().map_or(Ok(()), |login| login.check())?;
-        let user = &self.context.user;
-        if !roles.is_open() && roles.get(user).is_none() {
+        let (user, known) = (self.context.login_user(), &self.context.roles);
+        // A transaction keeps the roles that it has changed, while `check_identity` lets it.
+        if known.committed().is_some() && self.open.is_some() {
+            return Ok(());
+        }
+        // Where nobody logs in, the user would become a superuser.
+        if roles.get(user).is_none() && (!roles.is_open() || known.get(user).is_some()) {
             let what = format!("role \"{user}\" does not exist any more");
             return Err(SqlError::new(state::INVALID_AUTHORIZATION_SPECIFICATION, what));
         }
@@ -51,10 +123,7 @@ impl EngineSession {
             None => self.engine.removals.catch_up(roles, (self.engine.clock)()).await,
         };
         require_known(&roles, user)?;
-        let is_superuser = on_or_off(roles.is_superuser(user));
-        let context = Arc::make_mut(&mut self.context);
-        context.settings.publish("is_superuser", is_superuser);
-        context.roles = roles;
+        self.use_roles(roles);
         Ok(())
     }
 }
@@ -68,17 +137,48 @@ fn require_known(roles: &Roles, user: &str) -> SqlResult<()> {
 }
 
 impl TransactionState {
+    /// The record of the roles, if the transaction has changed it.
+    pub(super) async fn written_roles(&self, context: &Context) -> SqlResult<Option<Bytes>> {
+        match context.roles.committed().and(context.directory.0.record()) {
+            Some(record) => Ok(self.txn.get(vec![record.key()], false).await?.pop().flatten()),
+            None => Ok(None),
+        }
+    }
+
     /// Refuses the commit of a descriptor that names a removed user or role.
     pub(super) async fn check_removals(&self, context: &Context) -> SqlResult<()> {
         let is_stored = |name: &str| {
             let mut objects = self.catalog.objects();
             objects.any(|object| object.names(name) && self.before.object(object.oid()) != Some(object))
         };
-        Removals::check(&*self.txn, context, self.catalog.database.number, is_stored).await
+        let committed = self.workspace.committed();
+        Removals::check(
+            &*self.txn,
+            &committed,
+            context,
+            self.catalog.database.number,
+            is_stored,
+        )
+        .await
     }
 }
 
 impl Engine {
+    /// Reads the roles, unless the directory does so itself.
+    pub(super) async fn read_roles(&self) -> SqlResult<()> {
+        let Some(record) = self.directory.0.record().filter(|record| !record.is_followed()) else {
+            return Ok(());
+        };
+        let begin = Begin {
+            read_only: true,
+            ..Begin::default()
+        };
+        let txn = self.store.begin(begin).await?;
+        let found = txn.get(vec![record.key()], false).await;
+        txn.rollback().await;
+        record.learn(found?.pop().flatten())
+    }
+
     /// A session for the engine's own work. It has no user, and may do everything.
     pub(super) fn own_session(self: &Arc<Self>) -> SqlResult<EngineSession> {
         let mut session = EngineSession::new(
@@ -96,6 +196,16 @@ impl Engine {
 }
 
 impl Engines {
+    /// Keeps the roles of open sessions current. Must be called every second. `looks_for_first`:
+    /// also if there are none so far.
+    pub async fn follow_roles(&self, looks_for_first: bool) -> SqlResult<()> {
+        let has_any = self.first.directory.0.roles().version() > 0;
+        match self.open_sessions() > 0 && (has_any || looks_for_first) {
+            true => self.first.read_roles().await,
+            false => Ok(()),
+        }
+    }
+
     /// Comes before a login. Makes sure that nothing is left of an earlier user with this name.
     pub async fn admit(&self, user: &str) -> SqlResult<()> {
         let first = &self.first;

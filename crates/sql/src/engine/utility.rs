@@ -46,6 +46,14 @@ impl EngineSession {
                 local: false,
                 setting: ast::Setting::TransactionSnapshot(identifier),
             } => Box::pin(self.import_snapshot(identifier)).await.map(|()| "SET")?,
+            Tree::Set {
+                local,
+                setting: setting @ ast::Setting::Variable { name, values: _ },
+            } if ["role", "session_authorization"].contains(&name.as_str()) => {
+                Box::pin(self.set_user(setting, *local, &statement.text))
+                    .await
+                    .map(|()| "SET")?
+            }
             Tree::Set { local, setting } => self.set(setting, *local, &statement.text).map(|()| "SET")?,
             Tree::Reset(name) => self.reset(name.as_deref()).map(|()| "RESET")?,
             Tree::Show(name) => return self.show(name.as_deref()).await,
@@ -154,6 +162,7 @@ impl EngineSession {
             self.refuse_block("DISCARD ALL")?;
             self.close_cursor(None)?;
             self.reset(None)?;
+            self.reset(Some("session_authorization"))?;
             self.reset(Some("role"))?;
             self.deallocate(None)?;
             self.listener = None;
@@ -245,10 +254,6 @@ impl EngineSession {
     }
 
     fn unsupported(&mut self, unsupported: &ast::Unsupported) -> SqlResult<Execution> {
-        if unsupported.tag.ends_with(" ROLE") {
-            return Err(SqlError::unsupported("changing users and roles")
-                .hint("They belong to the whole cluster: use kv-cli user and kv-cli role."));
-        }
         let (tag, error) = unsupported.outcome()?;
         if self.begin.read_only {
             return Err(read_only(&tag));

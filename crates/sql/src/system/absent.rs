@@ -7,7 +7,6 @@ use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::declare::relation;
-use crate::system::names;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -81,18 +80,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         empty;
         partrelid: oid, partstrat: char, partnatts: int2, partdefid: oid, partattrs: int2vector,
         partclass: oidvector, partcollation: oidvector, partexprs: text,
-    },
-    relation! {
-        PG_CATALOG.pg_policies = 12018;
-        empty;
-        schemaname: name, tablename: name, policyname: name, permissive: text, roles: name_array,
-        cmd: text, qual: text, with_check: text,
-    },
-    relation! {
-        PG_CATALOG.pg_policy = 3256;
-        empty;
-        oid: oid, polname: name, polrelid: oid, polcmd: char, polpermissive: bool,
-        polroles: oid_array, polqual: text, polwithcheck: text,
     },
     relation! {
         PG_CATALOG.pg_prepared_xacts = 12090;
@@ -222,15 +209,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Oid::BOOL,
         no_such_object,
     ),
-    Descriptor::catalog("row_security_active", &[Oid::OID], Oid::BOOL, has_no_policy),
-    Descriptor::catalog("row_security_active", &[Oid::TEXT], Oid::BOOL, has_no_policy),
 ];
 
 /// PostgreSQL's answer for an identifier that belongs to no object of the kind.
 fn no_such_object(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Null)
-}
-
-fn has_no_policy(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    names::relation_of(env, args.first()).map(|_| Datum::Bool(false))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_functions::Rows;
-use meridian_sql_ir::catalog::{Database, Object, PG_CATALOG, Schema};
+use meridian_sql_ir::catalog::{Column, Database, Object, PG_CATALOG, Schema};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::unrecognized;
@@ -82,6 +82,21 @@ pub(super) fn of_object(env: &Env, object: &Object) -> Option<Vec<String>> {
     // Dumps take NULL for what this schema has in a new database.
     let is_public = object.oid() == meridian_sql_ir::catalog::PUBLIC;
     (is_public || !Protected::object(object).is_default()).then(|| items(&entries(env, object)))
+}
+
+/// The list of a column of a relation.
+pub(super) fn column_entries(env: &Env, relation: &Object, column: &Column) -> Vec<Granted> {
+    renamed(
+        column.acl.clone(),
+        relation.owner(),
+        shown_owner(env, relation.owner()),
+    )
+}
+
+/// The same as text, unless it is empty.
+pub(super) fn of_column(env: &Env, relation: Oid, column: &Column) -> Option<Vec<String>> {
+    let relation = env.catalog.object(relation).filter(|_| !column.acl.is_empty())?;
+    Some(items(&column_entries(env, relation, column)))
 }
 
 /// The same for a database.

@@ -42,7 +42,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         attislocal: bool = true,
         attinhcount: int4 = 0,
         attcollation: oid = collation_of(&column),
-        attacl: aclitem_array = NULL,
+        attacl: aclitem_array = super::acl::of_column(env, relation, &column),
         attoptions: text_array = option_list(&column.options),
         attfdwoptions: text_array = NULL,
         attmissingval: text = NULL,
@@ -187,6 +187,14 @@ fn expression(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         if let Some(text) = expression_of(column).filter(|text| node_tree(column, text) == tree) {
             return Ok(Datum::text(show(text, Some(column.ty))));
         }
+    }
+    if let Some(table) = table.filter(|table| table.row_security.conditions().any(|text| text == tree)) {
+        return Ok(Datum::text(super::policies::shown(
+            env,
+            table,
+            tree,
+            is_true_at(args, 2),
+        )));
     }
     for index in table.into_iter().flat_map(|table| &table.indexes) {
         if key_expressions(index, str::to_owned).as_deref() == Some(tree) {

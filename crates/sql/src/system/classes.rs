@@ -52,8 +52,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         relhasrules: bool = class.view().is_some(),
         relhastriggers: bool = class.has_triggers(env),
         relhassubclass: bool = false,
-        relrowsecurity: bool = false,
-        relforcerowsecurity: bool = false,
+        relrowsecurity: bool = class.table().is_some_and(|table| table.row_security.is_enabled),
+        relforcerowsecurity: bool = class.table().is_some_and(|table| table.row_security.is_forced),
         relispopulated: bool = true,
         relreplident: char =
             class.table().map_or('n', |table| table.replica_identity.unwrap_or('d')).to_string(),
@@ -77,7 +77,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         hasindexes: bool = class.has_indexes(),
         hasrules: bool = false,
         hastriggers: bool = class.has_triggers(env),
-        rowsecurity: bool = false,
+        rowsecurity: bool = class.table().is_some_and(|table| table.row_security.is_enabled),
     },
     relation! {
         PG_CATALOG.pg_views = 12028, keys = &[keys::name("viewname")];

@@ -77,6 +77,13 @@ fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
     for check in object.as_type().into_iter().flat_map(|found| found.checks()) {
         add(Target::Constraint(oid, check.oid), check.comment.as_deref());
     }
+    for policy in object
+        .as_table()
+        .into_iter()
+        .flat_map(|table| &table.row_security.policies)
+    {
+        add(Target::Policy(oid, policy.oid), policy.comment.as_deref());
+    }
     let extensions = object
         .as_schema()
         .map(|_| super::extensions::installed(&env.catalog));

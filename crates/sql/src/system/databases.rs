@@ -42,10 +42,10 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_shdescription = 2396, needs = Needs::Databases;
-        |env| for database in env.catalog.databases.iter().filter(|it| it.properties.comment.is_some());
-        objoid: oid = database.oid(),
-        classoid: oid = PG_DATABASE,
-        description: text = database.properties.comment.as_ref(),
+        |env| for (object, class, text) in super::roles::shared_comments(env);
+        objoid: oid = object,
+        classoid: oid = class,
+        description: text = text,
     },
     relation! {
         PG_CATALOG.pg_tablespace = 1213;

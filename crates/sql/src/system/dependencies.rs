@@ -11,8 +11,7 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-pub(super) use self::graph::may_depend;
-pub(crate) use self::graph::{Graph, may_name_type};
+pub(crate) use self::graph::{Graph, may_depend, may_name_type};
 pub(crate) use self::target::Target;
 pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
 use crate::system::arguments::{int_at, oid_at, text_or_null};
@@ -150,6 +149,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
         Object::Table(table) => {
             shown_indexes(table).for_each(|index| found.index(table, index));
             found.constraints(table);
+            found.policies(table);
         }
         Object::View(view) => found.view(view),
         Object::Routine(routine) => {
@@ -352,6 +352,15 @@ impl Collector<'_> {
         }
         let used = super::triggers::dependencies(&env.catalog, &env.context, self.object, trigger);
         self.uses(own, &used, Kind::Normal);
+    }
+
+    fn policies(&mut self, table: &Table) {
+        for policy in &table.row_security.policies {
+            let own = Target::Policy(table.oid, policy.oid);
+            self.add(own, Target::Object(table.oid), Kind::Automatic);
+            let used = super::policies::dependencies(&self.env.catalog, &self.env.context, table, policy);
+            self.uses(own, &used, Kind::Normal);
+        }
     }
 
     fn view(&mut self, view: &View) {

@@ -1,6 +1,6 @@
 //! What ANALYZE has found: `pg_stats`, and the sizes in `pg_class`.
 
-use meridian_sql_executor::{add_labels, may_read};
+use meridian_sql_executor::{add_labels, may_read, may_read_columns};
 use meridian_sql_ir::catalog::{PG_CATALOG, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::statistics::{ColumnStatistics, TableStatistics};
@@ -46,14 +46,17 @@ struct Distribution<'a> {
     statistics: &'a ColumnStatistics,
 }
 
-/// Samples hold values of rows, so only those who may read a table see them.
+/// Samples hold values of rows, so only those who may read all of a column see them.
 fn all(env: &Env) -> Vec<Distribution<'_>> {
     let mut all = Vec::new();
     for (oid, sample) in &env.catalog.statistics {
-        let Some(table) = env.catalog.table(*oid).filter(|table| may_read(table, env)) else {
+        let Some(table) = env.catalog.table(*oid) else {
             continue;
         };
-        all.extend(table.visible().filter_map(|column| {
+        let readable = table
+            .visible()
+            .filter(|column| may_read_columns(table, &[column.id], env));
+        all.extend(readable.filter_map(|column| {
             Some(Distribution {
                 table,
                 relation: &table.name,
@@ -63,7 +66,7 @@ fn all(env: &Env) -> Vec<Distribution<'_>> {
                 statistics: sample.columns.get(&column.id)?,
             })
         }));
-        for index in &table.indexes {
+        for index in table.indexes.iter().filter(|_| may_read(table, env)) {
             let found = sample.indexes.get(&index.id);
             let Some(found) = found.filter(|found| !found.expressions.is_empty()) else {
                 continue;

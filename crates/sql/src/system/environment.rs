@@ -27,7 +27,9 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("current_user", &[], Oid::NAME, user),
-    Descriptor::catalog("session_user", &[], Oid::NAME, user),
+    Descriptor::catalog("session_user", &[], Oid::NAME, |env, _| {
+        Ok(Datum::text(env.context.session_user()))
+    }),
     Descriptor::catalog("getpgusername", &[], Oid::NAME, user),
     Descriptor::catalog("current_database", &[], Oid::NAME, |env, _| {
         Ok(Datum::text(env.context.database.as_str()))

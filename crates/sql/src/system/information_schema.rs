@@ -7,8 +7,10 @@ pub(super) mod relations;
 pub(super) mod routines;
 pub(super) mod user_types;
 
+use meridian_sql_ir::catalog::Column;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_ir::privileges::columns::{for_columns, granted_on};
 use meridian_sql_ir::privileges::{held, owns};
 use meridian_sql_ir::system::Scope;
 use meridian_sql_types::Oid;
@@ -22,13 +24,22 @@ pub(super) type Needed = fn(Privilege) -> bool;
 const ANY: Needed = |_| true;
 pub(super) const NONE: Needed = |_| false;
 pub(super) const BEYOND_SELECT: Needed = |privilege| privilege != Privilege::Select;
-const FOR_COLUMNS: Needed = |privilege| super::inquiries::FOR_COLUMNS.contains(&privilege);
+const FOR_COLUMNS: Needed = |privilege| for_columns().has(privilege);
 
 pub(super) fn is_shown(env: &Env, oid: Oid, needed: Needed) -> bool {
+    is_shown_for(env, oid, needed, |_| true)
+}
+
+/// The same if only the privileges for the columns that pass a test count.
+fn is_shown_for(env: &Env, oid: Oid, needed: Needed, counts: impl Fn(&Column) -> bool) -> bool {
     let (roles, user) = (&env.context.roles, &env.context.user);
     match env.catalog.object(oid) {
         Some(object) => {
-            (owns(roles, user, object) || held(roles, user, object).0.iter().any(needed))
+            let is_granted =
+                |column: &Column| counts(column) && granted_on(roles, user, column).0.iter().any(needed);
+            (owns(roles, user, object)
+                || held(roles, user, object).0.iter().any(needed)
+                || object.columns().any(is_granted))
                 && !env.catalog.is_of_other_session(object.schema(), &env.context)
         }
         None => builtins().relation_by_oid(oid).is_some_and(|found| {

@@ -1,8 +1,10 @@
 //! `has_table_privilege` and its relatives.
 
+use meridian_sql_ir::catalog::Column;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::CatalogCall;
 use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::columns::{for_columns, granted_on};
 use meridian_sql_ir::privileges::inquiry;
 use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, Inquiry, SIGNATURES};
 use meridian_sql_ir::privileges::{
@@ -43,14 +45,6 @@ const ROLE_SIGNATURES: &[&[Oid]] = &[
     &[Oid::OID, Oid::OID, Oid::TEXT],
 ];
 
-/// The privileges for a table that apply to each of its columns.
-pub(super) const FOR_COLUMNS: [Privilege; 4] = [
-    Privilege::Select,
-    Privilege::Insert,
-    Privilege::Update,
-    Privilege::References,
-];
-
 pub(super) fn functions() -> Vec<Descriptor> {
     let mut all = Vec::new();
     let mut add = |name, signatures: &[&'static [Oid]], call: CatalogCall| {
@@ -64,7 +58,7 @@ pub(super) fn functions() -> Vec<Descriptor> {
         of_relation(env, args, Class::Table.all())
     });
     add("has_any_column_privilege", &SIGNATURES, |env, args| {
-        of_relation(env, args, FOR_COLUMNS.into_iter().collect())
+        of_columns(env, args, |_| true)
     });
     add("has_sequence_privilege", &SIGNATURES, |env, args| {
         of_relation(env, args, Class::Sequence.all())
@@ -128,14 +122,33 @@ fn of_relation(env: &Env, args: &[Datum], valid: Privileges) -> SqlResult<Datum>
     ))
 }
 
+/// For a whole relation, or for one of those of its columns that pass a test.
+fn of_columns(env: &Env, args: &[Datum], is_meant: impl Fn(&Column) -> bool) -> SqlResult<Datum> {
+    let whole = of_relation(env, args, for_columns())?;
+    let inquiry = Inquiry::new(&env.context, &env.catalog, args, for_columns())?;
+    let relation = env.catalog.object(names::relation_of(env, Some(inquiry.object))?);
+    let mut meant = relation
+        .into_iter()
+        .flat_map(|found| found.columns())
+        .filter(|column| is_meant(column));
+    match meant.any(|column| inquiry.is_met(granted_on(&env.context.roles, inquiry.user, column))) {
+        true => Ok(Datum::Bool(true)),
+        false => Ok(whole),
+    }
+}
+
 fn of_column(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let [others @ .., column, privileges] = args else {
         return Ok(Datum::Null);
     };
-    let answer = of_relation(
+    let is_named = |own: &Column| match column.as_text() {
+        Some(name) => own.name == name,
+        None => column.as_int() == Some(own.id.into()),
+    };
+    let answer = of_columns(
         env,
         &[others, std::slice::from_ref(privileges)].concat(),
-        FOR_COLUMNS.into_iter().collect(),
+        is_named,
     )?;
     let Some(class) = classes::find(env, names::relation_of(env, others.last())?) else {
         return Ok(Datum::Null);
@@ -254,9 +267,11 @@ fn has_role(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     for text in list.split(',').map(str::trim) {
         let upper = text.to_uppercase();
         match upper.split_once(" WITH ").unwrap_or((&upper, "")) {
-            ("MEMBER" | "USAGE", "") => has |= env.context.roles.has(user, of),
-            // Only superusers administer roles.
-            ("MEMBER" | "USAGE", "ADMIN OPTION" | "GRANT OPTION") => {}
+            ("USAGE", "") => has |= env.context.roles.has(user, of),
+            ("MEMBER", "") => has |= env.context.roles.is_member(user, of),
+            ("MEMBER" | "USAGE", "ADMIN OPTION" | "GRANT OPTION") => {
+                has |= env.context.roles.is_admin(user, of)
+            }
             _ => return Err(inquiry::unrecognized(text)),
         }
     }

@@ -8,6 +8,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::{Needs, Relation, SYS};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::progress::{Activity, Report};
+use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Datum, Oid};
 
@@ -48,7 +49,8 @@ pub(super) static RELATIONS: &[Relation] = &[
 fn reports(env: &Env) -> impl Iterator<Item = (&Report, Option<&Activity>)> {
     let (roles, user) = (&env.context.roles, &env.context.user);
     env.catalog.progress.iter().map(move |report| {
-        let may_see = roles.is_superuser(user) || roles.has(user, &report.user);
+        let may_see =
+            roles.is_superuser(user) || roles.has(user, &report.user) || roles.has(user, READ_ALL_STATS);
         (report, may_see.then_some(&report.activity))
     })
 }

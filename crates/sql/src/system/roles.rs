@@ -6,14 +6,14 @@ use meridian_sql_ir::catalog::role_settings::ALL_ROLES;
 use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, BOOTSTRAP, role_name, role_oid};
+use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, bootstrap_user, role_name, role_oid};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Protected};
 use meridian_sql_ir::system::{Needs, Relation};
-use meridian_sql_types::roles::Role;
+use meridian_sql_types::roles::{MONITOR, PREDEFINED, Role};
 use meridian_sql_types::{Datum, Oid};
 
 use crate::system::arguments::oid_at;
-use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::declare::{NO_OID, relation};
 use crate::system::dependencies;
 
 pub(super) static RELATIONS: &[Relation] = &[
@@ -23,30 +23,30 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid = role_oid(&env.context, &role.name),
         rolname: name = &role.name,
         rolsuper: bool = role.is_superuser,
-        rolinherit: bool = true,
-        rolcreaterole: bool = role.is_superuser,
-        rolcreatedb: bool = role.is_superuser,
+        rolinherit: bool = !role.is_noinherit,
+        rolcreaterole: bool = role.can_create_roles,
+        rolcreatedb: bool = role.can_create_databases,
         rolcanlogin: bool = role.can_login,
-        rolreplication: bool = false,
-        rolbypassrls: bool = false,
-        rolconnlimit: int4 = -1,
-        rolpassword: text = NULL,
-        rolvaliduntil: timestamptz = NULL,
+        rolreplication: bool = role.can_replicate,
+        rolbypassrls: bool = role.bypasses_row_security,
+        rolconnlimit: int4 = role.connection_limit.map_or(-1, u32::cast_signed),
+        rolpassword: text = verifier(&role),
+        rolvaliduntil: timestamptz = role.valid_until.map_or(Datum::Null, Datum::TimestampTz),
     },
     relation! {
         PG_CATALOG.pg_roles = 12000, needs = Needs::Databases;
         |env| for role in all(env);
         rolname: name = &role.name,
         rolsuper: bool = role.is_superuser,
-        rolinherit: bool = true,
-        rolcreaterole: bool = role.is_superuser,
-        rolcreatedb: bool = role.is_superuser,
+        rolinherit: bool = !role.is_noinherit,
+        rolcreaterole: bool = role.can_create_roles,
+        rolcreatedb: bool = role.can_create_databases,
         rolcanlogin: bool = role.can_login,
-        rolreplication: bool = false,
-        rolconnlimit: int4 = -1,
+        rolreplication: bool = role.can_replicate,
+        rolconnlimit: int4 = role.connection_limit.map_or(-1, u32::cast_signed),
         rolpassword: text = "********",
-        rolvaliduntil: timestamptz = NULL,
-        rolbypassrls: bool = false,
+        rolvaliduntil: timestamptz = role.valid_until.map_or(Datum::Null, Datum::TimestampTz),
+        rolbypassrls: bool = role.bypasses_row_security,
         rolconfig: text_array = settings(env, &role.name),
         oid: oid = role_oid(&env.context, &role.name),
     },
@@ -55,12 +55,12 @@ pub(super) static RELATIONS: &[Relation] = &[
         |env| for role in all(env).into_iter().filter(|role| role.can_login);
         usename: name = &role.name,
         usesysid: oid = role_oid(&env.context, &role.name),
-        usecreatedb: bool = role.is_superuser,
+        usecreatedb: bool = role.can_create_databases,
         usesuper: bool = role.is_superuser,
-        userepl: bool = false,
-        usebypassrls: bool = false,
-        passwd: text = NULL,
-        valuntil: timestamptz = NULL,
+        userepl: bool = role.can_replicate,
+        usebypassrls: bool = role.bypasses_row_security,
+        passwd: text = verifier(&role),
+        valuntil: timestamptz = role.valid_until.map_or(Datum::Null, Datum::TimestampTz),
         useconfig: text_array = settings(env, &role.name),
     },
     relation! {
@@ -68,12 +68,12 @@ pub(super) static RELATIONS: &[Relation] = &[
         |env| for role in all(env).into_iter().filter(|role| role.can_login);
         usename: name = &role.name,
         usesysid: oid = role_oid(&env.context, &role.name),
-        usecreatedb: bool = role.is_superuser,
+        usecreatedb: bool = role.can_create_databases,
         usesuper: bool = role.is_superuser,
-        userepl: bool = false,
-        usebypassrls: bool = false,
+        userepl: bool = role.can_replicate,
+        usebypassrls: bool = role.bypasses_row_security,
         passwd: text = "********",
-        valuntil: timestamptz = NULL,
+        valuntil: timestamptz = role.valid_until.map_or(Datum::Null, Datum::TimestampTz),
         useconfig: text_array = settings(env, &role.name),
     },
     relation! {
@@ -88,8 +88,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         |env| for (member, role) in memberships(env);
         roleid: oid = role_oid(&env.context, role),
         member: oid = role_oid(&env.context, member),
-        grantor: oid = BOOTSTRAP,
-        admin_option: bool = false,
+        grantor: oid = grantor(env, member, role),
+        admin_option: bool = has_admin_option(env, member, role),
     },
     relation! {
         PG_CATALOG.pg_shdepend = 1214, needs = Needs::Databases;
@@ -117,10 +117,12 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[Descriptor::catalog(
 
 const PG_AUTHID: Oid = Oid(1260);
 
-/// The owner of an object as users see it; in a cluster without users, the user of the session.
+/// The owner of an object as users see it. Where nobody logs in, one that is no role is shown as
+/// the bootstrap superuser.
 pub(super) fn shown_owner<'a>(env: &'a Env, owner: &'a str) -> &'a str {
-    match env.context.roles.is_open() && owner != DATABASE_OWNER {
-        true => &env.context.user,
+    let roles = &env.context.roles;
+    match roles.is_open() && owner != DATABASE_OWNER && !roles.exists(owner) {
+        true => bootstrap_user(&env.context),
         false => owner,
     }
 }
@@ -134,22 +136,62 @@ pub(super) fn all(env: &Env) -> Vec<Role> {
         name: name.to_owned(),
         ..Role::default()
     };
-    let roles = &env.context.roles;
+    let (roles, bootstrap) = (&env.context.roles, bootstrap_user(&env.context));
+    let (mut first, mut others) = (None, BTreeSet::from([DATABASE_OWNER]));
+    others.extend(PREDEFINED.map(|(name, _)| name));
     if roles.is_open() {
-        // Every name is a superuser here. Those with settings are listed, so that joins find them.
-        let others = env.catalog.role_settings.iter().map(|record| &record.role);
-        let others = others.filter(|name| *name != ALL_ROLES && **name != env.context.user);
-        let users = std::iter::once(&env.context.user).chain(others).map(|name| Role {
-            is_superuser: true,
-            can_login: true,
-            ..named(name)
-        });
-        return users.chain([named(DATABASE_OWNER)]).collect();
+        // Every other name is a superuser here. Those with settings are listed, so that joins find
+        // them.
+        others.extend(
+            env.catalog
+                .role_settings
+                .iter()
+                .map(|record| record.role.as_str()),
+        );
+        others.retain(|name| ![ALL_ROLES, bootstrap].contains(name));
+        first = Some(bootstrap);
+    } else {
+        // pg_dump refuses an owner that is not listed.
+        others.extend(env.catalog.owners().chain([bootstrap]));
     }
-    // pg_dump refuses an owner that is not listed.
-    let owners = env.catalog.owners().chain([ADMINISTRATOR, DATABASE_OWNER]);
-    let left: BTreeSet<&str> = owners.filter(|name| roles.get(name).is_none()).collect();
-    roles.all().cloned().chain(left.into_iter().map(named)).collect()
+    let unstored = first
+        .into_iter()
+        .chain(others)
+        .filter(|name| roles.get(name).is_none());
+    let unstored = unstored.map(|name| {
+        let is_user = name != DATABASE_OWNER && roles.is_superuser(name);
+        Role {
+            is_superuser: is_user,
+            can_login: is_user,
+            ..named(name)
+        }
+    });
+    // Only CREATE ROLE makes superusers without these attributes.
+    let completed = |mut role: Role| {
+        let has_all = role.is_superuser && !role.is_from_sql;
+        role.can_create_databases |= has_all;
+        role.can_create_roles |= has_all;
+        role
+    };
+    roles.all().cloned().chain(unstored).map(completed).collect()
+}
+
+fn verifier(role: &Role) -> Option<&String> {
+    role.verifier.as_ref().map(|verifier| &verifier.0)
+}
+
+fn grantor(env: &Env, member: &str, role: &str) -> Oid {
+    let known = env
+        .context
+        .roles
+        .get(member)
+        .and_then(|found| found.grantors.get(role));
+    known.map_or(BOOTSTRAP, |grantor| owner_oid(env, grantor))
+}
+
+pub(super) fn has_admin_option(env: &Env, member: &str, role: &str) -> bool {
+    let found = env.context.roles.get(member);
+    found.is_some_and(|found| found.administers.contains(role))
 }
 
 /// The settings of a role for every database, if it has any.
@@ -161,10 +203,9 @@ fn settings(env: &Env, role: &str) -> Option<Vec<String>> {
 
 /// Each member with one of its roles.
 pub(super) fn memberships(env: &Env) -> impl Iterator<Item = (&str, &str)> {
-    env.context
-        .roles
-        .all()
-        .flat_map(|role| role.member_of.iter().map(|of| (role.name.as_str(), of.as_str())))
+    let roles = &env.context.roles;
+    let members = roles.all().map(|role| role.name.as_str()).chain([MONITOR]);
+    members.flat_map(|member| roles.direct(member).map(move |of| (member, of)))
 }
 
 fn members(env: &Env, role: &str) -> Vec<Oid> {
@@ -172,6 +213,22 @@ fn members(env: &Env, role: &str) -> Vec<Oid> {
         .filter(|(_, of)| *of == role)
         .map(|(member, _)| role_oid(&env.context, member))
         .collect()
+}
+
+/// The comments on shared objects: for each its identifier, its catalog, and the text.
+pub(super) fn shared_comments(env: &Env) -> impl Iterator<Item = (Oid, Oid, &String)> {
+    let databases = env.catalog.databases.iter().filter_map(|database| {
+        let text = database.properties.comment.as_ref()?;
+        Some((database.oid(), super::databases::PG_DATABASE, text))
+    });
+    let roles = env.context.roles.all();
+    databases.chain(roles.filter_map(|role| {
+        Some((
+            role_oid(&env.context, &role.name),
+            PG_AUTHID,
+            role.comment.as_ref()?,
+        ))
+    }))
 }
 
 /// The databases, and the objects of this one, that a role owns or has privileges for.

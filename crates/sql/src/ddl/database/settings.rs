@@ -6,6 +6,7 @@ use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, Assignments, RoleSettin
 use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use meridian_sql_parser::ast::{self, Role, SettingChange};
 use meridian_sql_types::error::state;
+use meridian_sql_types::roles::is_predefined;
 use meridian_sql_types::{SqlError, SqlResult, settings};
 
 use crate::ddl::Ddl;
@@ -24,7 +25,7 @@ impl Ddl<'_> {
             self.put_database(database).await?;
             return Ok("ALTER ROLE");
         }
-        let (txn, roles) = (&*self.run.txn, &self.context.roles);
+        let (txn, roles) = (&*self.run.txn, &self.current_roles().await?);
         let role = self.configurable_role(role.as_ref())?;
         let mut record = RoleSettings::for_update(txn, &role, roles).await?;
         let assignments = match database {
@@ -54,8 +55,8 @@ impl Ddl<'_> {
         let (user, roles) = (&self.context.user, &self.context.roles);
         let name = match role {
             None => ALL_ROLES.to_owned(),
-            Some(Role::Named(name)) if name.value == DATABASE_OWNER => {
-                let what = format!("role name \"{DATABASE_OWNER}\" is reserved");
+            Some(Role::Named(name)) if name.value == DATABASE_OWNER || is_predefined(&name.value) => {
+                let what = format!("role name \"{}\" is reserved", name.value);
                 return Err(SqlError::new(state::RESERVED_NAME, what));
             }
             Some(role) => self.role_named(role)?,
@@ -65,7 +66,14 @@ impl Ddl<'_> {
             let what = format!("role \"{name}\" does not exist");
             return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
         }
-        if name == *user || roles.is_superuser(user) {
+        // A setting can make the sessions of a role run code of others, with all that they reach.
+        let is_privileged = |role: &str| {
+            roles.is_superuser(role) || roles.get(role).is_some_and(|found| found.has_permissions)
+        };
+        let is_managed = role.is_some()
+            && roles.get(user).is_some_and(|own| own.can_create_roles)
+            && !roles.reachable(&name).into_iter().any(is_privileged);
+        if name == *user || is_managed || roles.is_superuser(user) {
             return Ok(name);
         }
         let what = match role {

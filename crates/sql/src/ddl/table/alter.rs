@@ -208,12 +208,15 @@ impl Ddl<'_> {
             A::ReplicaIdentity(identity) => self.set_replica_identity(&mut table, identity)?,
             A::Trigger { firing, triggers } => self.switch_triggers(&mut table, triggers, *firing)?,
             // Every table is in this state.
-            A::SetWithoutOids | A::RowSecurity(false) | A::ForceRowSecurity(false) => {}
-            A::RowSecurity(true) | A::ForceRowSecurity(true) => {
-                return Err(SqlError::unsupported(format!(
-                    "row-level security for table \"{}\"",
-                    table.name
-                )));
+            A::SetWithoutOids => {}
+            A::RowSecurity(is_on) | A::ForceRowSecurity(is_on) => {
+                if *is_on {
+                    self.require_extended_sql("row-level security")?;
+                }
+                match action {
+                    A::RowSecurity(_) => table.row_security.is_enabled = *is_on,
+                    _ => table.row_security.is_forced = *is_on,
+                }
             }
             A::Rule { name, .. } => {
                 let (name, table) = (&name.value, &table.name);

@@ -3,6 +3,7 @@
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Action, ForeignKey, Table};
 use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_ir::privileges::columns::{may_on_all, may_on_any};
 use meridian_sql_parser::ast::{self, Ident, QualifiedName, ReferentialAction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::{self, CastContext};
@@ -46,6 +47,7 @@ impl Ddl<'_> {
             is_deferred: attributes.is_deferred,
             is_unchecked: attributes.not_valid,
         };
+        self.require_references(parent.oid, Some(&key.to_columns))?;
         check_generated(table, &key)?;
         if key.columns.len() != key.to_columns.len() {
             let what = "number of referencing and referenced columns for foreign key disagree";
@@ -57,6 +59,19 @@ impl Ddl<'_> {
     }
 
     /// The table that a foreign key of `table` names. The user needs the privilege REFERENCES.
+    /// Refuses users who may not refer to these columns of a table, or without any, to none.
+    fn require_references(&self, table: Oid, ids: Option<&[u32]>) -> SqlResult<()> {
+        let (roles, user) = (&self.context.roles, &self.context.user);
+        let is_granted = self.catalog.object(table).is_some_and(|table| match ids {
+            Some(ids) => may_on_all(roles, user, table, ids, Privilege::References),
+            None => may_on_any(roles, user, table, Privilege::References),
+        });
+        match is_granted {
+            true => Ok(()),
+            false => self.require(table, Privilege::References),
+        }
+    }
+
     fn referenced_table(&self, table: &Table, name: &QualifiedName) -> SqlResult<Table> {
         // The search path lacks a temporary schema that this statement has created.
         let is_own_temporary = name.name == table.name
@@ -66,7 +81,7 @@ impl Ddl<'_> {
             true => table.oid,
             false => self.binder().table(name)?.oid,
         };
-        self.require(parent, Privilege::References)?;
+        self.require_references(parent, None)?;
         // A table that refers to itself may have keys that are not in the catalog yet.
         match parent == table.oid {
             true => Ok(table.clone()),

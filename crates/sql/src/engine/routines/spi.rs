@@ -108,7 +108,7 @@ impl Spi {
             let mut context = with_requests(&base, &lock(&base.requests))?;
             context.requests = Arc::default();
             if routine.is_security_definer {
-                context.user.clone_from(&routine.owner);
+                context.run_as(&routine.owner);
             }
             apply_settings(&mut context, routine)?;
             let names = routine.settings.iter().map(|(name, _)| name.clone());
@@ -157,6 +157,9 @@ impl Spi {
             let schema = created.find_map(|(oid, _)| Some(catalog.object(*oid)?.schema()));
             let known = present.env.context.temporary_schema;
             context.temporary_schema = schema.or(known);
+            if let Some(roles) = &pending.roles {
+                context.roles = roles.clone();
+            }
             let env = Env {
                 context: Arc::new(context),
                 catalog: catalog.clone(),

@@ -126,6 +126,7 @@ impl Spi {
             .changes
             .extend(done.has_changed.then(|| syntax::redacted(statement)));
         pending.temporary.extend(done.temporary);
+        pending.roles = done.roles.or(pending.roles.take());
         pending.has_new_parents = !new_parents(&pending.committed, &done.catalog).is_empty();
         (pending.catalog, pending.has_changed) = (done.catalog, true);
         Ok((done.tag == "SELECT").then(|| frame.run.affected.load(Ordering::Relaxed)))

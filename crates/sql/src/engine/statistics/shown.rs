@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::may_read;
-use meridian_sql_ir::catalog::Table;
+use meridian_sql_executor::may_read_columns;
+use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_types::SqlResult;
@@ -63,7 +63,8 @@ impl Shown {
         let tables: Vec<&Table> = frame.env.catalog.tables().collect();
         for tables in tables.chunks(CHUNK) {
             for (table, summary) in tables.iter().zip(summaries(&*txn, tables).await?) {
-                let needs_all = self == Self::Distributions && may_read(table, &frame.env)
+                let is_readable = |column: &Column| may_read_columns(table, &[column.id], &frame.env);
+                let needs_all = self == Self::Distributions && table.visible().any(is_readable)
                     || table.indexes.iter().any(|index| index.predicate.is_some());
                 let found = match (frame.statistics.analyzed(table), summary) {
                     (None, Some(summary)) if needs_all => {

@@ -90,7 +90,9 @@ pub(crate) fn may_name_type(object: &Object, on: &Object) -> bool {
         .flat_map(|column| column.default.iter().chain(&column.generated));
     let of_table = object.as_table().into_iter().flat_map(|table| {
         let checks = table.checks.iter().map(|check| &check.condition);
-        checks.chain(table.indexes.iter().flat_map(index_expressions))
+        checks
+            .chain(table.row_security.conditions())
+            .chain(table.indexes.iter().flat_map(index_expressions))
     });
     let mut texts = defaults
         .chain(of_table)
@@ -99,7 +101,7 @@ pub(crate) fn may_name_type(object: &Object, on: &Object) -> bool {
 }
 
 /// False only if no part of `object` depends on a part of `on`, unless that is used as a type.
-pub(in crate::system) fn may_depend(object: &Object, on: &Object) -> bool {
+pub(crate) fn may_depend(object: &Object, on: &Object) -> bool {
     let oid = on.oid();
     // An expression reaches another relation only through a literal with its identifier or name.
     let mentions = |text: &String| {
@@ -131,6 +133,7 @@ pub(in crate::system) fn may_depend(object: &Object, on: &Object) -> bool {
                 || table.foreign_keys.iter().any(|key| key.to == oid)
                 || in_columns()
                 || table.checks.iter().any(|check| mentions(&check.condition))
+                || table.row_security.conditions().any(mentions)
                 || table.indexes.iter().flat_map(index_expressions).any(mentions)
         }
     }

@@ -16,6 +16,7 @@ const PG_NAMESPACE: Oid = Oid(2615);
 const PG_REWRITE: Oid = Oid(2618);
 const PG_TRIGGER: Oid = Oid(2620);
 const PG_EXTENSION: Oid = Oid(3079);
+const PG_POLICY: Oid = Oid(3256);
 /// The distance between the identifiers of the parts of two objects.
 const PARTS: u32 = 2_048;
 /// How many such distances the highest `attnum` spans.
@@ -35,6 +36,8 @@ pub(crate) enum Target {
     Constraint(Oid, Oid),
     /// A table or view, and its trigger.
     Trigger(Oid, Oid),
+    /// A table, and its policy.
+    Policy(Oid, Oid),
     /// The query of a view.
     Query(Oid),
     Extension(Oid),
@@ -81,6 +84,7 @@ impl Target {
             | Self::Default(oid, _)
             | Self::Constraint(oid, _)
             | Self::Trigger(oid, _)
+            | Self::Policy(oid, _)
             | Self::Query(oid) => Some(oid),
             Self::Index(oid) => catalog.index(oid).map(|(table, _)| table.oid),
             Self::Extension(_) => None,
@@ -96,6 +100,7 @@ impl Target {
             | Self::Index(oid)
             | Self::Constraint(_, oid)
             | Self::Trigger(_, oid)
+            | Self::Policy(_, oid)
             | Self::Query(oid)
             | Self::Extension(oid) => (oid, 0),
         }
@@ -116,6 +121,7 @@ impl Target {
             Self::Index(oid) => (PG_CLASS, oid, 0),
             Self::Constraint(_, oid) => (PG_CONSTRAINT, oid, 0),
             Self::Trigger(_, oid) => (PG_TRIGGER, oid, 0),
+            Self::Policy(_, oid) => (PG_POLICY, oid, 0),
             Self::Query(oid) => (PG_REWRITE, oid, 0),
             Self::Extension(oid) => (PG_EXTENSION, oid, 0),
         }
@@ -135,6 +141,15 @@ impl Target {
                     oid,
                 )
             }
+            (PG_POLICY, _) => catalog
+                .holders(oid)
+                .filter_map(Object::as_table)
+                .find_map(|table| {
+                    let mut policies = table.row_security.policies.iter();
+                    policies
+                        .any(|policy| policy.oid == oid)
+                        .then_some(Self::Policy(table.oid, oid))
+                })?,
             (PG_ATTRDEF, _) => catalog.objects().find_map(|object| {
                 let column = object
                     .columns()
@@ -199,6 +214,19 @@ impl Target {
             Self::Trigger(relation, oid) => {
                 let name = triggers::find(&env.catalog, oid).map_or("", |(_, trigger)| &trigger.name);
                 format!("trigger {name} on {}", whole(relation))
+            }
+            Self::Policy(table, oid) => {
+                let mut all = env
+                    .catalog
+                    .table(table)
+                    .into_iter()
+                    .flat_map(|table| &table.row_security.policies);
+                let found = all.find(|policy| policy.oid == oid);
+                format!(
+                    "policy {} on {}",
+                    found.map_or("", |policy| &policy.name),
+                    whole(table)
+                )
             }
             Self::Query(oid) => format!("rule _RETURN on {}", whole(oid)),
             Self::Extension(oid) => {

@@ -7,7 +7,7 @@ use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::types::datetime::fields;
 use meridian_sql_types::{Datum, Oid, Type};
 
-use super::{FOR_COLUMNS, NONE, Needed, shown_relations};
+use super::{FOR_COLUMNS, NONE, Needed, is_shown_for, shown_relations};
 use crate::system::arguments::{int_at, oid_at};
 use crate::system::attributes::{columns_of, expression_of};
 use crate::system::classes::Entry;
@@ -189,6 +189,10 @@ pub(super) fn all<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> Vec<(Entry
             .into_iter()
             .zip(updatable)
             .filter(|(column, _)| column.ty.oid != NO_OID);
+        let is_whole = is_shown_for(env, class.oid, needed, |_| false);
+        let columns = columns.filter(|(column, _)| {
+            is_whole || is_shown_for(env, class.oid, needed, |own| own.id == column.id)
+        });
         all.extend(columns.map(|(column, is_updatable)| (class, column, is_updatable)));
     }
     all

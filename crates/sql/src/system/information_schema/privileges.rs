@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::catalog::{Column, INFORMATION_SCHEMA, Object};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::privileges::{Class, DATABASE_OWNER, PUBLIC, Privilege};
+use meridian_sql_ir::privileges::{Class, DATABASE_OWNER, Granted, PUBLIC, Privilege};
 use meridian_sql_ir::system::{Relation, Scope};
 
 use crate::system::acl;
@@ -124,11 +124,18 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         |env| for (member, role) in applicable(env);
         grantee: name = member,
         role_name: name = role,
-        is_grantable: yes_or_no = false,
+        is_grantable: yes_or_no = roles::has_admin_option(env, member, role),
+    },
+    relation! {
+        INFORMATION_SCHEMA.administrable_role_authorizations = 13241;
+        |env| for (member, role) in applicable(env).filter(|it| roles::has_admin_option(env, it.0, it.1));
+        grantee: name = member,
+        role_name: name = role,
+        is_grantable: yes_or_no = true,
     },
 ];
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct Grant<'a> {
     object: &'a Object,
     to: String,
@@ -165,20 +172,27 @@ fn grants<'a>(
         .objects(&env.catalog)
         .filter(|object| Class::of(object) == class)
     {
-        for entry in acl::entries(env, object) {
-            if is_enabled(env, &entry.to) || is_enabled(env, &entry.by) || with_public && entry.to == PUBLIC {
-                let is_owner = env.context.roles.has(&entry.to, shown_owner(env, object.owner()));
-                all.extend(entry.privileges.iter().map(|privilege| Grant {
-                    object,
-                    to: entry.to.clone(),
-                    by: entry.by.clone(),
-                    privilege,
-                    is_grantable: is_owner || entry.grantable.has(privilege),
-                }));
-            }
-        }
+        all.extend(listed(env, object, acl::entries(env, object), with_public));
     }
     all.into_iter()
+}
+
+/// The single privileges in the entries of a list that concern the user.
+fn listed<'a>(env: &Env, object: &'a Object, entries: Vec<Granted>, with_public: bool) -> Vec<Grant<'a>> {
+    let mut all = Vec::new();
+    for entry in entries {
+        if is_enabled(env, &entry.to) || is_enabled(env, &entry.by) || with_public && entry.to == PUBLIC {
+            let is_owner = env.context.roles.has(&entry.to, shown_owner(env, object.owner()));
+            all.extend(entry.privileges.iter().map(|privilege| Grant {
+                object,
+                to: entry.to.clone(),
+                by: entry.by.clone(),
+                privilege,
+                is_grantable: is_owner || entry.grantable.has(privilege),
+            }));
+        }
+    }
+    all
 }
 
 fn of_columns<'a>(
@@ -186,7 +200,24 @@ fn of_columns<'a>(
     scope: &Scope,
     with_public: bool,
 ) -> impl Iterator<Item = (Grant<'a>, &'a Column)> {
-    let all =
-        grants(env, scope, Class::Table, with_public).filter(|grant| super::FOR_COLUMNS(grant.privilege));
-    all.flat_map(|grant| grant.object.columns().map(move |column| (grant.clone(), column)))
+    let mut all = Vec::new();
+    for object in scope
+        .objects(&env.catalog)
+        .filter(|object| Class::of(object) == Class::Table)
+    {
+        let mut whole = listed(env, object, acl::entries(env, object), with_public);
+        whole.retain(|grant| super::FOR_COLUMNS(grant.privilege));
+        for grant in &whole {
+            all.extend(object.columns().map(|column| (grant.clone(), column)));
+        }
+        for column in object.columns() {
+            let own = listed(env, object, acl::column_entries(env, object, column), with_public);
+            all.extend(
+                own.into_iter()
+                    .filter(|grant| !whole.contains(grant))
+                    .map(|grant| (grant, column)),
+            );
+        }
+    }
+    all.into_iter()
 }

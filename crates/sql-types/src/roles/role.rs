@@ -1,0 +1,100 @@
+//! One role, with its attributes and memberships.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// The predefined role that reads every table, view and sequence.
+pub const READ_ALL_DATA: &str = "pg_read_all_data";
+/// The predefined role that writes them.
+pub const WRITE_ALL_DATA: &str = "pg_write_all_data";
+/// The predefined role that sees what the sessions of others do.
+pub const READ_ALL_STATS: &str = "pg_read_all_stats";
+/// The predefined role that includes [`READ_ALL_STATS`].
+pub const MONITOR: &str = "pg_monitor";
+/// The predefined role that may run CHECKPOINT.
+pub const CHECKPOINT: &str = "pg_checkpoint";
+/// The predefined roles that can have members, with their identifiers.
+pub const PREDEFINED: [(&str, u32); 5] = [
+    (CHECKPOINT, 4544),
+    (MONITOR, 3373),
+    (READ_ALL_DATA, 6181),
+    (READ_ALL_STATS, 3375),
+    (WRITE_ALL_DATA, 6182),
+];
+
+/// Whether a name is that of one of [`PREDEFINED`].
+pub fn is_predefined(name: &str) -> bool {
+    PREDEFINED.iter().any(|(known, _)| *known == name)
+}
+
+/// The SCRAM-SHA-256 verifier of a password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Verifier(pub String);
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Verifier")
+    }
+}
+
+/// A user or a role.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Role {
+    /// Its name.
+    pub name: String,
+    /// Whether it may do everything.
+    pub is_superuser: bool,
+    /// Whether it is a user, who can log in.
+    pub can_login: bool,
+    /// The roles of which it is a direct member.
+    pub member_of: Vec<String>,
+    /// Those of them that it may grant to others.
+    pub administers: BTreeSet<String>,
+    /// Who has granted each of them, if that is known.
+    pub grantors: BTreeMap<String, String>,
+    /// NOINHERIT: it has the privileges of its roles only after SET ROLE.
+    pub is_noinherit: bool,
+    /// CREATEDB
+    pub can_create_databases: bool,
+    /// CREATEROLE
+    pub can_create_roles: bool,
+    /// BYPASSRLS
+    pub bypasses_row_security: bool,
+    /// REPLICATION, which only superusers have.
+    pub can_replicate: bool,
+    /// How many sessions it may have in the whole cluster.
+    pub connection_limit: Option<u32>,
+    /// Its password.
+    pub verifier: Option<Verifier>,
+    /// When the password ends, in microseconds since 2000-01-01 UTC.
+    pub valid_until: Option<i64>,
+    /// The text of COMMENT ON.
+    pub comment: Option<String>,
+    /// Whether it has permissions on keys or on the cluster, which only administrators hand on.
+    pub has_permissions: bool,
+    /// Whether CREATE ROLE has made it.
+    pub is_from_sql: bool,
+}
+
+impl Role {
+    /// Ends a direct membership.
+    pub fn leave(&mut self, role: &str) {
+        self.member_of.retain(|of| of != role);
+        self.administers.remove(role);
+        self.grantors.remove(role);
+    }
+
+    /// Follows the new name of a role, which may be this one.
+    pub fn rename(&mut self, old: &str, new: &str) {
+        let names = self.member_of.iter_mut().chain(self.grantors.values_mut());
+        for name in names.chain([&mut self.name]).filter(|name| *name == old) {
+            new.clone_into(name);
+        }
+        if self.administers.remove(old) {
+            self.administers.insert(new.to_owned());
+        }
+        if let Some(grantor) = self.grantors.remove(old) {
+            self.grantors.insert(new.to_owned(), grantor);
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! CREATE, ALTER, DROP and COMMENT ON POLICY.
+
+use meridian_sql_binder::Checks;
+use meridian_sql_ir::catalog::{Object, Policy, PolicyCommand, Table};
+use meridian_sql_ir::privileges::PUBLIC;
+use meridian_sql_parser::ast::{self, PolicyAction, PolicyClauses, Role};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::Ddl;
+use crate::system::dependencies::may_depend;
+use crate::system::views::inspector;
+
+impl Ddl<'_> {
+    pub(super) async fn policy(&mut self, statement: &ast::PolicyStatement) -> SqlResult<&'static str> {
+        let ast::PolicyStatement { name, table, action } = statement;
+        let (name, if_exists) = (&name.value, *action == PolicyAction::Drop { if_exists: true });
+        let mut table = match self.owned_table(table) {
+            Ok(table) => (*table).clone(),
+            Err(error) => return self.skip_missing(error, if_exists).map(|()| statement.tag()),
+        };
+        let policies = &mut table.row_security.policies;
+        let found = policies.iter().position(|policy| policy.name == *name);
+        let policy = match (action, found.map(|position| policies.remove(position))) {
+            (PolicyAction::Create { .. }, Some(_)) => return Err(duplicate(name, &table)),
+            (
+                PolicyAction::Create {
+                    is_restrictive,
+                    command,
+                    clauses,
+                },
+                None,
+            ) => {
+                self.require_extended_sql("CREATE POLICY")?;
+                let new = Policy {
+                    oid: self.oid().await?,
+                    name: name.clone(),
+                    command: command.map(command_of),
+                    is_restrictive: *is_restrictive,
+                    roles: vec![PUBLIC.to_owned()],
+                    using: None,
+                    check: None,
+                    comment: None,
+                };
+                Some(self.with_clauses(new, clauses, &table)?)
+            }
+            (_, None) => {
+                let kind = if if_exists { "relation" } else { "table" };
+                let what = format!("policy \"{name}\" for {kind} \"{}\" does not exist", table.name);
+                let error = SqlError::new(state::UNDEFINED_OBJECT, what);
+                return self.skip_missing(error, if_exists).map(|()| statement.tag());
+            }
+            (PolicyAction::Alter(clauses), Some(old)) => Some(self.with_clauses(old, clauses, &table)?),
+            (PolicyAction::Rename(new), Some(old)) => {
+                let mut others = table.row_security.policies.iter();
+                if new.value == *name || others.any(|policy| policy.name == new.value) {
+                    return Err(duplicate(&new.value, &table));
+                }
+                let name = new.value.clone();
+                Some(Policy { name, ..old })
+            }
+            (PolicyAction::Comment(text), Some(old)) => {
+                let comment = text.clone().filter(|text| !text.is_empty());
+                Some(Policy { comment, ..old })
+            }
+            (PolicyAction::Drop { if_exists: _ }, Some(_)) => None,
+        };
+        let policies = &mut table.row_security.policies;
+        policies.extend(policy);
+        policies.sort_by(|one, other| one.name.cmp(&other.name));
+        self.put(Object::Table(table));
+        Ok(statement.tag())
+    }
+
+    /// The policy with the clauses that a statement has. It keeps the others.
+    fn with_clauses(
+        &mut self,
+        mut policy: Policy,
+        clauses: &PolicyClauses,
+        table: &Table,
+    ) -> SqlResult<Policy> {
+        let PolicyClauses { roles, using, check } = clauses;
+        match policy.command {
+            Some(PolicyCommand::Select | PolicyCommand::Delete) if check.is_some() => {
+                let what = "WITH CHECK cannot be applied to SELECT or DELETE";
+                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            }
+            Some(PolicyCommand::Insert) if using.is_some() => {
+                let what = "only WITH CHECK expression allowed for INSERT";
+                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            }
+            _ => {}
+        }
+        if roles.contains(&Role::Public) {
+            if roles.len() > 1 {
+                let what = "ignoring specified roles other than PUBLIC";
+                self.warn(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+            }
+            policy.roles = vec![PUBLIC.to_owned()];
+        } else if !roles.is_empty() {
+            policy.roles = roles
+                .iter()
+                .map(|role| self.role_named(role))
+                .collect::<SqlResult<_>>()?;
+        }
+        for (stored, written) in [(&mut policy.using, using), (&mut policy.check, check)] {
+            if let Some(written) = written {
+                *stored = Some(self.stored_condition(written, table)?);
+            }
+        }
+        Ok(policy)
+    }
+
+    fn stored_condition(&self, written: &ast::Expr, table: &Table) -> SqlResult<String> {
+        let mut binder = self.binder().checking(Checks::Names);
+        // As in PostgreSQL, its errors have no position.
+        binder.text = "";
+        let text = binder.define_policy(written, table)?.stored();
+        let is_temporary = |oid: &Oid| {
+            let object = self.catalog.object(*oid);
+            object.is_some_and(|object| self.catalog.is_temporary_schema(object.schema()))
+        };
+        // The end of its session would drop the policy, and so let more rows through.
+        if !is_temporary(&table.oid) && binder.uses.iter().any(is_temporary) {
+            return Err(SqlError::unsupported(
+                "a temporary relation in the policy of a permanent table",
+            ));
+        }
+        inspector(&self.catalog, self.context, &[]).policy_definition(&text, table)?;
+        Ok(text)
+    }
+
+    /// Rewrites the policies that name these objects, which a statement has renamed or given other
+    /// columns. `affects_all`: any policy can name one of them.
+    pub(super) fn rewrite_policies(&mut self, changed: &[Oid], affects_all: bool) -> SqlResult<()> {
+        let before = self.before.clone();
+        let is_affected = |object: &Object| {
+            let mut changed = changed.iter().filter_map(|oid| before.object(*oid));
+            object
+                .as_table()
+                .is_some_and(|table| !table.row_security.policies.is_empty())
+                && (affects_all || changed.any(|on| may_depend(object, on)))
+        };
+        let affected = before.objects().filter(|object| is_affected(object));
+        for old in affected.filter_map(|object| object.as_table()) {
+            let Some(current) = self.catalog.table(old.oid) else {
+                continue;
+            };
+            let mut new = current.clone();
+            let policies = new.row_security.policies.iter_mut();
+            for text in policies.flat_map(|policy| policy.using.iter_mut().chain(&mut policy.check)) {
+                let Ok(definition) = inspector(&before, self.context, &[]).policy_definition(text, old)
+                else {
+                    continue;
+                };
+                *text = definition.renamed(&self.catalog, &[]);
+                let checked = inspector(&self.catalog, self.context, &[]).policy_definition(text, current);
+                checked.map_err(|error| {
+                    let what = format!(
+                        "a policy of table {} would no longer work: {}",
+                        old.name, error.message
+                    );
+                    SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
+                        .hint("Drop the policy first, and create it again afterwards.")
+                })?;
+            }
+            if new != *current {
+                self.put(Object::Table(new));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn command_of(command: ast::PolicyCommand) -> PolicyCommand {
+    match command {
+        ast::PolicyCommand::Select => PolicyCommand::Select,
+        ast::PolicyCommand::Insert => PolicyCommand::Insert,
+        ast::PolicyCommand::Update => PolicyCommand::Update,
+        ast::PolicyCommand::Delete => PolicyCommand::Delete,
+    }
+}
+
+fn duplicate(name: &str, table: &Table) -> SqlError {
+    let what = format!("policy \"{name}\" for table \"{}\" already exists", table.name);
+    SqlError::new(state::DUPLICATE_OBJECT, what)
+}

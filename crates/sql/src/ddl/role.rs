@@ -1,0 +1,109 @@
+//! CREATE, ALTER and DROP ROLE, and memberships.
+//!
+//! The users and roles of the cluster are one record, which `kv-cli` changes too. A statement reads
+//! and writes it in its transaction, and decides by that record, so that a commit fails if its
+//! author has lost a right meanwhile. The session sees the result through [`super::Done::roles`].
+//!
+//! Invariant: only a superuser, who is an administrator of the cluster, changes a role that has
+//! permissions on keys or on the cluster, or its members. A user may change its own password.
+
+mod attributes;
+mod edit;
+mod membership;
+mod uses;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_parser::ast::{self, RoleStatement};
+use meridian_sql_types::error::state;
+use meridian_sql_types::roles::{Record, Roles};
+use meridian_sql_types::{SqlError, SqlResult};
+
+use self::edit::Edit;
+use super::Ddl;
+use crate::engine::applied_removals;
+
+impl<'a> Ddl<'a> {
+    pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> SqlResult<&'static str> {
+        self.require_extended_sql(statement.tag())?;
+        let (record, stored) = self.role_record().await?;
+        let applied = applied_removals(&*self.run.txn).await?;
+        let before = Arc::new(record.decode(stored.clone())?);
+        let mut edit = Edit::new(self.context, record, &before, applied)?;
+        let (mut dropped, mut renamed) = (Vec::new(), None);
+        match statement {
+            RoleStatement::Create { name, options } => edit.create(&name.value, options)?,
+            RoleStatement::Alter { role, options } => edit.alter(role, options)?,
+            RoleStatement::Comment { name, text } => edit.comment(&name.value, text.as_deref())?,
+            RoleStatement::Membership(change) => edit.change_membership(change)?,
+            RoleStatement::Rename { name, to } => {
+                edit.rename(&name.value, &to.value)?;
+                self.rename_uses(&name.value, &to.value, &before).await?;
+                renamed = Some((name.value.as_str(), to.value.as_str()));
+            }
+            RoleStatement::Drop { roles, if_exists } => {
+                for role in roles {
+                    dropped.extend(edit.remove(role, *if_exists)?);
+                }
+                self.end_uses(&dropped).await?;
+            }
+        }
+        self.notices.append(&mut edit.notices);
+        if edit.roles.all().eq(before.all()) {
+            return Ok(statement.tag());
+        }
+        // Nanoseconds since 1970, as those of kv-cli.
+        let now = self.context.statement_time.saturating_add(946_684_800_000_000);
+        let now = u64::try_from(now).unwrap_or(0).saturating_mul(1_000);
+        let removal = now.max(applied.saturating_add(1));
+        let stored = record.encode(stored, &edit.roles, renamed, removal)?;
+        let after = record.decode(Some(stored.clone()))?;
+        edit.check_outcome(&after)?;
+        self.run.txn.put(record.key(), stored).await?;
+        let mut applied = applied;
+        if after.last_removal() > before.last_removal() {
+            // Nothing names them any more, so a new role can have such a name in this transaction.
+            applied = after.last_removal();
+            let time = Bytes::copy_from_slice(&applied.to_be_bytes());
+            self.run.txn.put(keys::applied_removal(), time).await?;
+        }
+        let committed = self.context.roles.committed().unwrap_or(&before).clone();
+        self.roles = Some(Arc::new(after.edited_from(committed)).as_of(applied));
+        self.has_changed_database = true;
+        Ok(statement.tag())
+    }
+
+    /// The record of the roles, with its value. The commit fails if others change it.
+    async fn role_record(&self) -> SqlResult<(&'a dyn Record, Option<Bytes>)> {
+        let record = self.context.directory.0.record();
+        let record = record.ok_or_else(|| SqlError::unsupported("changing the roles of this store"))?;
+        let stored = self.run.txn.get(vec![record.key()], true).await?.pop().flatten();
+        Ok((record, stored))
+    }
+
+    /// The roles of the transaction. After its own changes, a replay may have made others of them
+    /// than the context has.
+    pub(super) async fn current_roles(&self) -> SqlResult<Arc<Roles>> {
+        if self.context.roles.committed().is_none() {
+            return Ok(self.context.roles.clone());
+        }
+        let (record, stored) = self.role_record().await?;
+        record.decode(stored).map(Arc::new)
+    }
+}
+
+fn unknown(name: &str) -> SqlError {
+    SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+}
+
+fn dropped_name(role: &ast::Role) -> SqlResult<&str> {
+    match role {
+        ast::Role::Named(name) => Ok(&name.value),
+        _ => Err(SqlError::new(
+            state::INVALID_PARAMETER_VALUE,
+            "cannot use special role specifier in DROP ROLE",
+        )),
+    }
+}

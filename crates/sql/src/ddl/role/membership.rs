@@ -1,0 +1,119 @@
+//! GRANT and REVOKE of roles.
+
+use meridian_sql_ir::privileges::DATABASE_OWNER;
+use meridian_sql_parser::ast::{self, MembershipChange};
+use meridian_sql_types::error::state;
+use meridian_sql_types::roles::is_predefined;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::edit::Edit;
+
+/// PostgreSQL's predefined roles for features that Meridian lacks.
+const UNSUPPORTED: [&str; 6] = [
+    "pg_execute_server_program",
+    "pg_read_all_settings",
+    "pg_read_server_files",
+    "pg_signal_backend",
+    "pg_stat_scan_tables",
+    "pg_write_server_files",
+];
+
+impl Edit<'_> {
+    pub(super) fn change_membership(&mut self, change: &MembershipChange) -> SqlResult<()> {
+        // The tag alone tells ALTER GROUP from GRANT.
+        let MembershipChange {
+            is_grant,
+            roles,
+            members,
+            admin_option,
+            granted_by,
+            is_alter_group: _,
+        } = change;
+        let grantor = match granted_by {
+            Some(grantor) => self.named(grantor)?,
+            None => self.context.user.clone(),
+        };
+        let members = members.iter().map(|member| self.named(member));
+        let members: Vec<String> = members.collect::<SqlResult<_>>()?;
+        for role in roles {
+            if let ast::Role::Named(name) = role
+                && UNSUPPORTED.contains(&name.value.as_str())
+            {
+                return Err(SqlError::unsupported(format!("the role {}", name.value)));
+            }
+            let role = self.named(role)?;
+            for member in &members {
+                match is_grant {
+                    true => self.add_member(&role, member, &grantor, *admin_option)?,
+                    false => self.remove_member(&role, member, *admin_option)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses users who may not choose the members of a role.
+    fn require_admin(&self, role: &str) -> SqlResult<()> {
+        self.require_unprivileged(role, "alter")?;
+        // These reach the tables of superusers, too.
+        let mut reachable = self.roles.reachable(role).into_iter();
+        let is_admin = self.before.is_admin(&self.context.user, role)
+            || self.can_create_roles() && !reachable.any(is_predefined);
+        self.require(is_admin, &format!("must have admin option on role \"{role}\""))
+    }
+
+    pub(super) fn add_member(
+        &mut self,
+        role: &str,
+        name: &str,
+        grantor: &str,
+        is_admin: bool,
+    ) -> SqlResult<()> {
+        self.require_admin(role)?;
+        if role == DATABASE_OWNER || name == DATABASE_OWNER {
+            let what = match role == DATABASE_OWNER {
+                true => "cannot have explicit members",
+                false => "cannot be a member of any role",
+            };
+            let what = format!("role \"{DATABASE_OWNER}\" {what}");
+            return Err(SqlError::new(state::INVALID_GRANT_OPERATION, what));
+        }
+        let is_own = grantor == self.context.user;
+        self.require(is_own || self.is_superuser(), "must be superuser to set grantor")?;
+        if self.roles.is_member(role, name) {
+            let what = format!("role \"{role}\" is a member of role \"{name}\"");
+            return Err(SqlError::new(state::INVALID_GRANT_OPERATION, what));
+        }
+        let mut member = self.changeable(name)?;
+        if member.member_of.iter().all(|of| of != role) {
+            member.member_of.push(role.to_owned());
+        } else if !is_admin || member.administers.contains(role) {
+            let what = format!("role \"{name}\" is already a member of role \"{role}\"");
+            self.tell("NOTICE", "00000", what);
+            return Ok(());
+        }
+        member.administers.extend(is_admin.then(|| role.to_owned()));
+        member.grantors.insert(role.to_owned(), grantor.to_owned());
+        self.roles.insert(member);
+        Ok(())
+    }
+
+    fn remove_member(&mut self, role: &str, name: &str, only_admin: bool) -> SqlResult<()> {
+        self.require_admin(role)?;
+        let member = self.roles.get(name);
+        let Some(mut member) = member
+            .filter(|found| found.member_of.iter().any(|of| of == role))
+            .cloned()
+        else {
+            let what = format!("role \"{name}\" is not a member of role \"{role}\"");
+            self.tell("WARNING", state::WARNING, what);
+            return Ok(());
+        };
+        match only_admin {
+            true => _ = member.administers.remove(role),
+            false => member.leave(role),
+        }
+        self.roles.insert(member);
+        Ok(())
+    }
+}

@@ -7,6 +7,7 @@ use meridian_sql_ir::expr::{Expr, Fields, Kind};
 use meridian_sql_ir::logical::QueryColumn;
 use meridian_sql_parser::ast::Location;
 use meridian_sql_types::error::state;
+pub use meridian_sql_types::variables::{Conflict, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
@@ -23,32 +24,6 @@ pub trait Variables: Sync {
     fn value(&self, slot: usize) -> Datum;
     /// What a name means that a column has as well.
     fn conflict(&self) -> Conflict;
-}
-
-/// The type of a value.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Shape {
-    /// The type.
-    pub ty: Type,
-    /// The fields of a `record`, if they are known.
-    pub fields: Option<Fields>,
-}
-
-impl From<Type> for Shape {
-    fn from(ty: Type) -> Self {
-        Self { ty, fields: None }
-    }
-}
-
-/// What a name means that both a variable and a column have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Conflict {
-    /// It is refused.
-    Error,
-    /// The variable.
-    UseVariable,
-    /// The column.
-    UseColumn,
 }
 
 /// The inputs of a routine in SQL.
@@ -206,6 +181,7 @@ impl Binder<'_> {
         let fields = fields.filter(|_| column.ty.oid == Oid::RECORD);
         Shape {
             ty: column.ty,
+            collation: None,
             fields: fields.map(|all| all.iter().map(|field| (field.name.clone(), field.ty)).collect()),
         }
     }

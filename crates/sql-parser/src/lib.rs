@@ -10,6 +10,7 @@ pub mod legacy;
 mod lexer;
 mod limits;
 mod parser;
+pub mod plpgsql;
 mod print;
 mod redact;
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod from;
 mod names;
 mod objects;
 mod options;
+mod plpgsql;
 mod policies;
 mod primary;
 mod privileges;

@@ -39,6 +39,10 @@ pub struct ErrorNames {
     pub constraint: Option<String>,
     /// The function of PostgreSQL's own code that reports this. Drivers recognise errors by it.
     pub routine: Option<&'static str>,
+    /// The routines and statements within which it occurred, one a line, the innermost first.
+    pub context: Option<String>,
+    /// The statement within a routine in which it was found, and the position there.
+    pub internal_query: Option<(String, u32)>,
     /// The key of the store that two transactions have changed. The engine says which row it is.
     pub key: Option<bytes::Bytes>,
     /// The store's timestamp of the other write in a conflict. Clients do not get it.
@@ -93,6 +97,25 @@ impl SqlError {
     #[must_use]
     pub fn names(mut self, names: ErrorNames) -> Self {
         self.names = Some(Box::new(names));
+        self
+    }
+
+    /// Adds a line about what enclosed the place of the error.
+    #[must_use]
+    pub fn within(mut self, line: &str) -> Self {
+        match &mut self.names.get_or_insert_default().context {
+            Some(context) => context.extend(["\n", line]),
+            context => *context = Some(line.to_owned()),
+        }
+        self
+    }
+
+    /// Notes that its position is one in this text, which the client has not sent.
+    #[must_use]
+    pub fn in_query(mut self, text: &str) -> Self {
+        if let Some(position) = self.position.take() {
+            self.names.get_or_insert_default().internal_query = Some((text.to_owned(), position));
+        }
         self
     }
 }

@@ -17,6 +17,7 @@ pub mod settings;
 pub mod stack;
 pub mod types;
 pub mod value;
+pub mod variables;
 
 pub use context::Context;
 pub use error::{SqlError, SqlResult};

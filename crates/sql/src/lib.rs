@@ -12,6 +12,7 @@
 //! |---|---|
 //! | [`engine`] | sessions, transactions, utility statements and background jobs |
 //! | `ddl` | statements that change the catalog |
+//! | `plpgsql` | the interpreter of PL/pgSQL |
 //! | [`system`] | `pg_catalog` and `information_schema` |
 //! | [`syntax`] | statements with their syntax trees |
 //!
@@ -21,6 +22,7 @@
 
 mod ddl;
 pub mod engine;
+mod plpgsql;
 pub mod syntax;
 pub mod system;
 

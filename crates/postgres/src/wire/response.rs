@@ -325,10 +325,14 @@ fn length(oid: Oid) -> i16 {
 
 fn fields(severity: &str, error: &SqlError) -> Vec<(u8, String)> {
     let names = error.names.as_deref();
+    let internal = names.and_then(|names| names.internal_query.as_ref());
     let optional = [
         (b'D', error.detail.clone()),
         (b'H', error.hint.clone()),
         (b'P', error.position.map(|position| position.to_string())),
+        (b'p', internal.map(|(_, position)| position.to_string())),
+        (b'q', internal.map(|(query, _)| query.clone())),
+        (b'W', names.and_then(|names| names.context.clone())),
         (b's', names.and_then(|names| names.schema.clone())),
         (b't', names.and_then(|names| names.table.clone())),
         (b'c', names.and_then(|names| names.column.clone())),

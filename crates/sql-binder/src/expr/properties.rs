@@ -124,7 +124,13 @@ impl Binder<'_> {
                     .and_then(|fields| Some(fields.get(*index)?.properties.clone()))
                     .unwrap_or_default()
             }
-            Kind::Param(index) => with_fields(self.catalog, self.variable_fields(*index)),
+            Kind::Param(index) => {
+                let variable = self.used_variables.get(*index);
+                Properties {
+                    collation: Derivation::of_column(variable.and_then(|(_, shape)| shape.collation)),
+                    ..with_fields(self.catalog, self.variable_fields(*index))
+                }
+            }
             Kind::Routine { callee, args: _ } if callee.routine.result == Oid::RECORD => {
                 with_fields(self.catalog, callee.columns.as_ref())
             }

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+pub use meridian_sql_types::variables::Fields;
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{Env, Expr};
 use crate::catalog::Routine;
-
-/// The names and types of the fields of a record, or of the columns of a result.
-pub type Fields = Arc<[(String, Type)]>;
 
 /// Calls a routine where nothing can wait, as for the key of an index. It can read no table there.
 pub type DetachedCall = fn(&Env, &Arc<Callee>, Vec<Datum>) -> SqlResult<Datum>;

@@ -43,6 +43,7 @@ pub enum Statement {
     /// `VACUUM` or `ANALYZE`
     Vacuum(Box<Vacuum>),
     Cluster(Box<Cluster>),
+    Do(Box<Do>),
     Checkpoint,
     Call(Box<Call>),
     Listen(Ident),

@@ -205,6 +205,13 @@ pub enum Direction {
     Relative(i64),
 }
 
+/// `DO [LANGUAGE language] body`
+#[derive(Debug, Clone, PartialEq)]
+pub struct Do {
+    pub language: Option<String>,
+    pub body: String,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Discard {
     All,

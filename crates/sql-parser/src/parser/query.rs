@@ -119,7 +119,7 @@ impl Parser<'_> {
         })
     }
 
-    fn select(&mut self) -> SqlResult<Box<Select>> {
+    pub(super) fn select(&mut self) -> SqlResult<Box<Select>> {
         let mut select = Box::<Select>::default();
         if !self.eat("all") && self.eat("distinct") {
             select.distinct = Some(if self.eat("on") {
@@ -211,7 +211,7 @@ impl Parser<'_> {
     }
 
     /// Adds `ORDER BY`, limits and locks to a query, which may have had some within parentheses.
-    fn query_clauses(&mut self, query: &mut Query) -> SqlResult<()> {
+    pub(super) fn query_clauses(&mut self, query: &mut Query) -> SqlResult<()> {
         let order_by = self.order_by()?;
         if let Some(first) = order_by.first() {
             if !query.order_by.is_empty() {

@@ -30,6 +30,7 @@ impl Parser<'_> {
             "grant" | "revoke" => self.grant(),
             "reassign" => self.reassign_owned().map(ddl),
             "explain" => self.explain(),
+            "do" => self.do_statement(),
             "copy" => self.copy(),
             "prepare" => self.prepare(),
             "execute" => Ok(Statement::Execute(Box::new(self.execute()?))),

@@ -94,18 +94,13 @@ impl Parser<'_> {
             self.choice(&[("with data", true), ("with no data", false)]);
             return Ok(about("REFRESH MATERIALIZED VIEW", "materialized view", name));
         }
-        let verbs = ["load", "do", "security label", "import foreign schema"];
+        let verbs = ["load", "security label", "import foreign schema"];
         let verb = verbs
             .into_iter()
             .find(|verb| self.eat_phrase(verb))
             .ok_or_else(|| self.unexpected())?;
         match verb {
             "load" => drop(self.string()?),
-            "do" => {
-                self.after("language", Self::word_or_string)?;
-                self.string()?;
-                self.after("language", Self::word_or_string)?;
-            }
             _ => self.skip_statement()?,
         }
         Ok(feature(&verb.to_ascii_uppercase()))

@@ -161,10 +161,11 @@ impl Ddl<'_> {
             return Ok(());
         }
         match language {
-            Language::Sql => routines::sql::check(&routine, &self.catalog, self.context),
-            Language::PlPgSql => Ok(()),
+            Language::Sql => {
+                routines::sql::check(&routine, &self.catalog, self.context).map_err(without_position)
+            }
+            Language::PlPgSql => crate::plpgsql::check(&routine, &self.binder()),
         }
-        .map_err(without_position)
     }
 
     /// Adds a routine, or replaces the one with its signature.

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::ConstraintModes;
+use meridian_sql_executor::{ConstraintModes, TransactionScope};
 use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::store;
 use meridian_sql_parser::ast::{Transaction, TransactionMode};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::TransactionStatus;
@@ -15,6 +16,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::lock;
 use super::locks::changed_tables;
+use super::routines::{CursorMark, Host};
 use super::transaction::TransactionState;
 
 /// What a savepoint remembers.
@@ -34,10 +36,11 @@ pub(super) struct Savepoint {
     constraints: ConstraintModes,
 }
 
-/// A point to which a transaction can return: a savepoint, or the beginning of a statement.
+/// A point to which a transaction can return: a savepoint, or the beginning of a statement or of
+/// a block of a routine.
 #[derive(Clone)]
 pub(super) struct Mark {
-    /// Its name below the session, which no other has.
+    /// Its name below the session, which no later one has while it lasts.
     pub(super) id: String,
     /// How many changes the transaction had for the audit log.
     changes: usize,
@@ -50,21 +53,67 @@ pub(super) struct Mark {
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
     samples: super::statistics::OwnSamples,
+    pub(super) cursors: CursorMark,
+}
+
+impl Mark {
+    /// Marks what running statements can change.
+    pub(super) async fn new(
+        id: String,
+        txn: &dyn store::Transaction,
+        scope: &TransactionScope,
+        host: &Host,
+    ) -> SqlResult<Self> {
+        txn.savepoint(id.clone()).await?;
+        Ok(Self {
+            id,
+            changes: 0,
+            locks: scope.locks.mark(),
+            deferred: lock(&scope.deferred).len(),
+            rechecks: lock(&scope.rechecks).len(),
+            written: scope.written.mark(),
+            signals: lock(&scope.signals).mark(),
+            dropped_on_commit: 0,
+            samples: host.statistics.own_samples(),
+            cursors: lock(&host.cursors).mark(),
+        })
+    }
+
+    /// Undoes that. `committed`, `catalog`: the catalogs of others and of the transaction at the mark.
+    pub(super) async fn undo(
+        &self,
+        txn: &dyn store::Transaction,
+        scope: &TransactionScope,
+        host: &Host,
+        committed: &Catalog,
+        catalog: &Catalog,
+    ) -> SqlResult<()> {
+        txn.rollback_to(self.id.clone()).await?;
+        let changed: Vec<u32> = changed_tables(committed, catalog)
+            .map(|table| table.storage)
+            .collect();
+        scope.locks.retain_changed(|storage| changed.contains(&storage));
+        scope.locks.release_since(self.locks);
+        host.statistics.restore(self.samples.clone());
+        lock(&host.cursors).close_since(&self.cursors);
+        lock(&scope.deferred).truncate(self.deferred);
+        lock(&scope.rechecks).truncate(self.rechecks);
+        scope.written.return_to(self.written);
+        lock(&scope.signals).truncate(self.signals);
+        // Their checks may be undone, so the next statement adds them again.
+        lock(&scope.kept_tables).clear();
+        lock(&scope.additions).clear();
+        Ok(())
+    }
 }
 
 impl TransactionState {
     pub(super) async fn mark(&self, id: String) -> SqlResult<Mark> {
-        self.txn.savepoint(id.clone()).await?;
+        let mark = Mark::new(id, &*self.txn, &self.scope, &self.host).await?;
         Ok(Mark {
-            id,
             changes: self.changes.len(),
-            locks: self.scope.locks.mark(),
-            deferred: lock(&self.scope.deferred).len(),
-            rechecks: lock(&self.scope.rechecks).len(),
-            written: self.scope.written.mark(),
-            signals: lock(&self.scope.signals).mark(),
             dropped_on_commit: self.dropped_on_commit.len(),
-            samples: self.statistics.own_samples(),
+            ..mark
         })
     }
 
@@ -75,26 +124,12 @@ impl TransactionState {
 
     /// Undoes everything since a mark, at which it had this catalog. Keeps the locks at the owners.
     pub(super) async fn roll_back_to(&mut self, mark: &Mark, catalog: Arc<Catalog>) -> SqlResult<()> {
-        self.txn.rollback_to(mark.id.clone()).await?;
+        mark.undo(&*self.txn, &self.scope, &self.host, &self.before, &catalog)
+            .await?;
         self.catalog = catalog;
         self.forget_nested_changes();
-        let changed: Vec<u32> = changed_tables(&self.before, &self.catalog)
-            .map(|table| table.storage)
-            .collect();
-        self.scope
-            .locks
-            .retain_changed(|storage| changed.contains(&storage));
-        self.scope.locks.release_since(mark.locks);
         self.changes.truncate(mark.changes);
-        self.statistics.restore(mark.samples.clone());
         self.dropped_on_commit.truncate(mark.dropped_on_commit);
-        lock(&self.scope.deferred).truncate(mark.deferred);
-        lock(&self.scope.rechecks).truncate(mark.rechecks);
-        self.scope.written.return_to(mark.written);
-        lock(&self.scope.signals).truncate(mark.signals);
-        // Their checks may be undone, so the next statement adds them again.
-        lock(&self.scope.kept_tables).clear();
-        lock(&self.scope.additions).clear();
         Ok(())
     }
 }

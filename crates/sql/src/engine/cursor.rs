@@ -5,7 +5,7 @@
 
 mod locked_rows;
 mod plan;
-mod position;
+pub(super) mod position;
 
 use std::sync::Arc;
 
@@ -207,11 +207,14 @@ impl EngineSession {
 
     pub(super) async fn fetch_cursor(
         &mut self,
-        prepared: &Prepared,
+        prepared: &Arc<Prepared>,
         name: &str,
         direction: Direction,
         is_move: bool,
     ) -> SqlResult<Execution> {
+        if !self.cursors.contains_key(name) {
+            return Box::pin(self.fetch_routine_cursor(prepared, name, direction, is_move)).await;
+        }
         let cursor = self.cursor_named(name)?;
         check_result_type(
             prepared,
@@ -310,6 +313,9 @@ impl EngineSession {
 
     /// Closes a cursor, or all.
     pub(super) fn close_cursor(&mut self, name: Option<&ast::Ident>) -> SqlResult<&'static str> {
+        if self.close_routine_cursor(name.map(|name| name.value.as_str())) && name.is_some() {
+            return Ok("CLOSE CURSOR");
+        }
         let Some(name) = name else {
             for cursor in std::mem::take(&mut self.cursors).into_values() {
                 self.close(cursor.portal);
@@ -325,7 +331,7 @@ impl EngineSession {
     }
 }
 
-fn unknown(name: &str) -> SqlError {
+pub(super) fn unknown(name: &str) -> SqlError {
     SqlError::new(
         state::INVALID_CURSOR_NAME,
         format!("cursor \"{name}\" does not exist"),

@@ -119,7 +119,10 @@ impl EngineSession {
                 cursor,
                 is_move: false,
                 ..
-            } => Some(self.cursor_named(&cursor.value)?.columns.clone()),
+            } => match self.routine_cursor_columns(&cursor.value) {
+                None => Some(self.cursor_named(&cursor.value)?.columns.clone()),
+                found => found,
+            },
             Tree::Ddl(ddl) => match &**ddl {
                 ast::Ddl::CreateIndex(ast::CreateIndex { is_async: true, .. })
                 | ast::Ddl::AlterTable(ast::AlterTable { is_async: true, .. }) => {

@@ -33,6 +33,7 @@ pub(super) enum Plannable<'a> {
     Query(&'a ast::Query),
     Cursor(&'a ast::Declare),
     Call(&'a ast::Call),
+    Do(&'a ast::Do),
 }
 
 /// Where the rows of a plan go.
@@ -88,6 +89,7 @@ impl<'a> Plannable<'a> {
         match statement {
             ast::Statement::Dml(dml) => Some(Self::Dml(dml)),
             ast::Statement::Declare(declare) => Some(Self::Cursor(declare)),
+            ast::Statement::Do(block) => Some(Self::Do(block)),
             ast::Statement::Call(call) if call.name.dotted() != super::utility::WAIT_FOR_JOB => {
                 Some(Self::Call(call))
             }
@@ -101,6 +103,10 @@ impl<'a> Plannable<'a> {
             Self::Query(query) => binder.query(query),
             Self::Cursor(declare) => binder.query(&declare.query),
             Self::Call(call) => binder.procedure_call(call),
+            Self::Do(block) => {
+                let routine = crate::plpgsql::anonymous(block, binder)?;
+                Ok(binder.anonymous_call(routine))
+            }
         }
     }
 
@@ -112,6 +118,7 @@ impl<'a> Plannable<'a> {
             Self::Dml(ast::Dml::Merge(_)) => Command::Merge,
             Self::Dml(ast::Dml::Query(_)) | Self::Query(_) | Self::Cursor(_) => Command::Select,
             Self::Call(_) => Command::Utility("CALL"),
+            Self::Do(_) => Command::Utility("DO"),
         }
     }
 

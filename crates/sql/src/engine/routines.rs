@@ -11,17 +11,20 @@
 //! | `spi` | the user, the settings and the catalog of one call |
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `utility` | those that have no plan |
+//! | `subtransaction`, `cursors` | blocks that handle errors; OPEN |
 //! | `sql` | bodies in SQL |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
 //! A body runs within the client's statement, so a restart or a replay of that repeats it. What it
 //! changes beyond the transaction's keys is [`Pending`] until the session has control again.
 
+mod cursors;
 mod detached;
 mod embedded;
 mod spi;
 pub(crate) mod sql;
 mod statements;
+mod subtransaction;
 mod utility;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,18 +37,22 @@ use meridian_sql_ir::expr::{Callee, Env};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::roles::Roles;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
+pub(super) use self::cursors::CursorMark;
+use self::cursors::Cursors;
 pub(crate) use self::detached::call_detached;
 pub(super) use self::embedded::Captured;
 pub(crate) use self::embedded::Embedded;
 pub(crate) use self::spi::{Spi, guarded};
 pub(crate) use self::statements::{Opened, Results};
+pub(crate) use self::subtransaction::Subtransaction;
 use super::client::EngineSession;
 use super::lock;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
 use crate::ddl::Numbers;
+use crate::plpgsql::{self, CallStack};
 
 /// What the routines of one transaction need of it.
 pub(crate) struct Host {
@@ -53,6 +60,8 @@ pub(crate) struct Host {
     pub(super) statistics: Arc<TransactionStatistics>,
     numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
+    pub(super) cursors: Mutex<Cursors>,
+    calls: CallStack,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
     /// Counts the steps of all bodies, for their pauses.
@@ -113,6 +122,8 @@ impl Host {
             statistics,
             numbers,
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
+            cursors: Mutex::default(),
+            calls: CallStack::default(),
             changing: AtomicUsize::new(0),
             steps: AtomicUsize::new(0),
         }
@@ -156,7 +167,7 @@ fn results(spi: Spi, callee: Arc<Callee>, args: Vec<Datum>) -> Rows<'static> {
         guarded(async move {
             let result = match callee.routine.language {
                 Language::Sql => sql::call(&spi, &callee, args, &mut out).await,
-                Language::PlPgSql => Err(SqlError::unsupported("PL/pgSQL")),
+                Language::PlPgSql => plpgsql::call(&spi, &callee, args, &mut out).await,
             };
             // A position in the body means nothing in the client's statement.
             result.map(|()| spi.leave()).map_err(|mut error| {

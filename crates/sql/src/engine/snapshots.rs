@@ -169,6 +169,7 @@ impl EngineSession {
         };
         if outdated.is_some() {
             open.roll_back_to(&mark, catalog).await?;
+            super::lock(&open.host.cursors).restore(&mark.cursors);
         }
         open.release(&mark)?;
         if outdated.is_some() {

@@ -82,6 +82,11 @@ impl EngineSession {
             Tree::Vacuum(vacuum) => self.vacuum(prepared, vacuum).await?,
             Tree::Cluster(cluster) => Box::pin(self.cluster(prepared, cluster)).await?,
             Tree::Checkpoint => self.checkpoint()?,
+            Tree::Do(block) => {
+                return Ok(Box::pin(self.run_planned(prepared, Plannable::Do(block), params))
+                    .await?
+                    .1);
+            }
             Tree::Call(call) => match Plannable::of(tree) {
                 Some(body) => return Ok(Box::pin(self.run_planned(prepared, body, params)).await?.1),
                 None => Box::pin(self.call(prepared, call, params)).await?,

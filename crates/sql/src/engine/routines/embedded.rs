@@ -86,6 +86,19 @@ impl Embedded {
         &self.prepared.statement.text
     }
 
+    /// Whether this is its first word.
+    pub(crate) fn begins_with(&self, word: &str) -> bool {
+        let first = syntax::source(&self.prepared.statement).get(..word.len());
+        first.is_some_and(|first| first.eq_ignore_ascii_case(word))
+    }
+
+    /// The variables that its last plan reads.
+    pub(crate) fn used_variables(&self) -> Vec<usize> {
+        let planned = lock(&self.planned);
+        let used = planned.iter().flat_map(|planned| &planned.bound.variables);
+        used.map(|(slot, _)| *slot).collect()
+    }
+
     /// Its last plan, if the statement still means the same.
     pub(super) fn planned(&self, present: &Present, variables: &dyn Variables) -> Option<Arc<Planned>> {
         let (planned, context) = (lock(&self.planned).clone()?, &present.env.context);

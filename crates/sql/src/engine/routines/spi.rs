@@ -17,6 +17,7 @@ use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_optimizer::optimize_expr;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::settings::SettingRequest;
 use meridian_sql_types::stack::with_stack;
@@ -27,6 +28,7 @@ use super::Host;
 use super::detached::Sandbox;
 use crate::engine::client::search_path_of;
 use crate::engine::lock;
+use crate::plpgsql::CallStack;
 
 /// Bodies let other tasks run, and notice a cancellation, after so many steps.
 const PAUSE_STEPS: usize = 256;
@@ -182,6 +184,16 @@ impl Spi {
     /// What has been set since the call or the client's statement began.
     pub(crate) fn requests(&self) -> &Mutex<Vec<SettingRequest>> {
         &self.base.requests
+    }
+
+    /// Starts to count memory of the body.
+    pub(crate) fn hold(&self) -> Held {
+        self.run.memory.hold()
+    }
+
+    /// The bodies that are running.
+    pub(crate) fn call_stack(&self) -> &CallStack {
+        &self.host.calls
     }
 
     /// Counts a step, and pauses if it is time.

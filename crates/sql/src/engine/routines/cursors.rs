@@ -1,0 +1,239 @@
+//! The cursors that routines open. They last until their transaction ends, so that a client can
+//! fetch from a `refcursor` that a function has returned.
+//!
+//! Each has read all its rows, because the snapshot may advance before the next FETCH.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_sql_ir::expr::{Expr, Fields, Row, eval_all};
+use meridian_sql_parser::ast::Direction;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{CursorDeclaration, CursorName, Execution, Prepared, ResultColumn};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::{Embedded, Results, Spi};
+use crate::engine::client::EngineSession;
+use crate::engine::cursor::{position, unknown};
+use crate::engine::lock;
+use crate::engine::plans::check_result_type;
+use crate::engine::portal::OpenPortal;
+use crate::engine::statement::Command;
+
+/// The open cursors of a transaction.
+#[derive(Default)]
+pub(in crate::engine) struct Cursors {
+    state: CursorMark,
+    /// Keeps their names in `pg_cursors`.
+    names: BTreeMap<String, CursorName>,
+}
+
+/// The cursors at one moment.
+#[derive(Clone, Default)]
+pub(in crate::engine) struct CursorMark {
+    open: BTreeMap<String, Cursor>,
+    /// How many have been opened.
+    count: u64,
+}
+
+#[derive(Clone)]
+struct Cursor {
+    /// How many were opened before it.
+    number: u64,
+    results: Arc<Results>,
+    /// The row at which it stands, from 1; 0: before the first one.
+    position: usize,
+    is_scrollable: bool,
+}
+
+/// What a cursor has passed.
+pub(crate) struct Fetched {
+    pub(crate) count: u64,
+    pub(crate) last: Option<Row>,
+    pub(crate) columns: Fields,
+}
+
+impl Cursors {
+    pub(in crate::engine) fn mark(&self) -> CursorMark {
+        self.state.clone()
+    }
+
+    /// Closes those that were opened since a mark. As in PostgreSQL, the others stay where they are.
+    pub(in crate::engine) fn close_since(&mut self, mark: &CursorMark) {
+        self.retain(|_, cursor| cursor.number < mark.count);
+    }
+
+    /// Also undoes FETCH and CLOSE, for a statement that runs again.
+    pub(in crate::engine) fn restore(&mut self, mark: &CursorMark) {
+        self.close_since(mark);
+        self.state.clone_from(mark);
+    }
+
+    fn retain(&mut self, keeps: impl Fn(&str, &Cursor) -> bool) {
+        self.state.open.retain(|name, cursor| keeps(name, cursor));
+        self.names.retain(|name, _| self.state.open.contains_key(name));
+    }
+
+    /// Closes one, or all. Returns whether any was open.
+    fn close(&mut self, wanted: Option<&str>) -> bool {
+        let before = self.state.open.len();
+        self.retain(|name, _| wanted.is_some_and(|wanted| wanted != name));
+        self.state.open.len() < before
+    }
+
+    /// Moves a cursor. Returns all its rows, and the numbers of those that it has passed.
+    fn step(&mut self, name: &str, direction: Direction) -> Option<SqlResult<(Arc<Results>, Vec<usize>)>> {
+        let cursor = self.state.open.get_mut(name)?;
+        if !cursor.is_scrollable && position::forward(cursor.position, direction).is_none() {
+            let error = SqlError::new(
+                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "cursor can only scan forward",
+            );
+            return Some(Err(
+                error.hint("Declare it with SCROLL option to enable backward scan.")
+            ));
+        }
+        let step = position::step(cursor.position, cursor.results.rows.len(), direction);
+        cursor.position = step.position;
+        Some(Ok((cursor.results.clone(), step.rows)))
+    }
+}
+
+fn row(results: &Results, number: usize) -> Option<&Row> {
+    results.rows.get(number.checked_sub(1)?)
+}
+
+impl Spi {
+    /// Makes a cursor of the results of a query, and returns its name.
+    pub(crate) fn add_cursor(
+        &self,
+        name: Option<String>,
+        query: &Embedded,
+        results: Results,
+        is_scrollable: bool,
+    ) -> SqlResult<String> {
+        let context = self.env()?.context.clone();
+        let Cursors { state: all, names } = &mut *lock(&self.host.cursors);
+        let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", all.count + 1));
+        let declaration = CursorDeclaration {
+            statement: query.prepared.statement.clone(),
+            is_holdable: false,
+            is_binary: false,
+            is_scrollable,
+            created_at: context.statement_time,
+        };
+        // The run that this one repeats may still have the name.
+        let is_again = self.run.is_repeated || self.run.attempt > 0;
+        let taken = context.objects.add_cursor(&name, declaration).ok();
+        if all.open.contains_key(&name) || taken.is_none() && !is_again {
+            let what = format!("cursor \"{name}\" already in use");
+            return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
+        }
+        names.extend(taken.map(|taken| (name.clone(), taken)));
+        let cursor = Cursor {
+            number: all.count,
+            results: Arc::new(results),
+            position: 0,
+            is_scrollable,
+        };
+        all.open.insert(name.clone(), cursor);
+        all.count += 1;
+        Ok(name)
+    }
+
+    pub(crate) fn fetch(&self, name: &str, direction: Direction) -> SqlResult<Fetched> {
+        let passed = lock(&self.host.cursors).step(name, direction);
+        let (results, numbers) = passed.unwrap_or_else(|| Err(self.no_cursor(name)))?;
+        Ok(Fetched {
+            count: numbers.len() as u64,
+            last: numbers.last().and_then(|number| row(&results, *number)).cloned(),
+            columns: results.columns.clone().unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn close_cursor(&self, name: &str) -> SqlResult<()> {
+        let was_open = lock(&self.host.cursors).close(Some(name));
+        if was_open {
+            Ok(())
+        } else {
+            Err(self.no_cursor(name))
+        }
+    }
+
+    fn no_cursor(&self, name: &str) -> SqlError {
+        match self
+            .env()
+            .is_ok_and(|env| env.context.objects.cursors().contains_key(name))
+        {
+            true => {
+                SqlError::unsupported("using a cursor of DECLARE in a routine").hint("Open it in a function.")
+            }
+            false => unknown(name),
+        }
+    }
+}
+
+impl EngineSession {
+    /// The columns of a cursor, if a routine has opened it.
+    pub(in crate::engine) fn routine_cursor_columns(&self, name: &str) -> Option<Vec<ResultColumn>> {
+        let cursors = lock(&self.open.as_ref()?.host.cursors);
+        let columns = cursors
+            .state
+            .open
+            .get(name)?
+            .results
+            .columns
+            .clone()
+            .unwrap_or_default();
+        let column = |(name, ty): &(String, _)| ResultColumn {
+            name: name.clone(),
+            ty: *ty,
+            source: (Oid(0), 0),
+        };
+        Some(columns.iter().map(column).collect())
+    }
+
+    /// Closes a cursor of a routine, or all. Returns whether there was one.
+    pub(in crate::engine) fn close_routine_cursor(&mut self, name: Option<&str>) -> bool {
+        let Some(open) = &mut self.open else { return false };
+        let was_open = lock(&open.host.cursors).close(name);
+        open.is_replayable &= !was_open;
+        was_open
+    }
+
+    /// FETCH or MOVE for a cursor of a routine.
+    pub(in crate::engine) async fn fetch_routine_cursor(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        name: &str,
+        direction: Direction,
+        is_move: bool,
+    ) -> SqlResult<Execution> {
+        let columns = self.routine_cursor_columns(name).ok_or_else(|| unknown(name))?;
+        check_result_type(prepared, columns.iter().map(|column| (&column.name, column.ty)))?;
+        let (frame, open) = (self.frame(prepared, Vec::new()).await?, self.transaction().await?);
+        // No checksum covers these rows.
+        open.is_replayable = false;
+        let passed = lock(&open.host.cursors).step(name, direction);
+        let (results, numbers) = passed.unwrap_or_else(|| Err(unknown(name)))?;
+        if is_move {
+            return Ok(Execution::Done(format!("MOVE {}", numbers.len())));
+        }
+        let mut binder = frame.binder("");
+        let shown = columns
+            .iter()
+            .enumerate()
+            .map(|(index, column)| binder.shown(Expr::column(index, column.ty)));
+        let shown = shown.collect::<SqlResult<Vec<_>>>()?;
+        let rows = numbers.into_iter().filter_map(|number| row(&results, number));
+        let rows = rows
+            .map(|row| eval_all(&shown, row, &frame.env))
+            .collect::<SqlResult<Vec<_>>>()?;
+        let mut held = self.engine.memory().hold();
+        held.add_rows(&rows)?;
+        Ok(self.add_portal(OpenPortal {
+            held: Some(held),
+            ..OpenPortal::of_rows(rows, Command::Fetch)
+        }))
+    }
+}

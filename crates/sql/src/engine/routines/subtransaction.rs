@@ -1,0 +1,74 @@
+//! The subtransactions of blocks that handle errors.
+//!
+//! They begin and end within one statement of the client, so a restart or a replay repeats them
+//! like everything else that the statement does.
+
+use meridian_sql_executor::ConstraintModes;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::settings::SettingRequest;
+
+use super::{Pending, Spi};
+use crate::engine::block::Mark;
+use crate::engine::lock;
+
+/// The state before a block.
+pub(crate) struct Subtransaction {
+    mark: Mark,
+    pending: Pending,
+    requests: Vec<SettingRequest>,
+    constraints: ConstraintModes,
+    next_lock: usize,
+}
+
+impl Spi {
+    pub(crate) async fn begin_subtransaction(&self) -> SqlResult<Subtransaction> {
+        let scope = &self.run.transaction;
+        // The newest savepoint with a name is the one that counts, and these end innermost first.
+        let mark = Mark::new("block".to_owned(), &*self.run.txn, scope, &self.host).await?;
+        Ok(Subtransaction {
+            mark,
+            pending: lock(&self.host.pending).clone(),
+            requests: lock(self.requests()).clone(),
+            constraints: lock(&scope.constraints).clone(),
+            next_lock: scope.held.mark(),
+        })
+    }
+
+    /// Ends a subtransaction, and keeps what it has done.
+    pub(crate) fn release(&self, subtransaction: &Subtransaction) -> SqlResult<()> {
+        self.host.workspace.release(&subtransaction.mark.id)
+    }
+
+    /// Ends a subtransaction, and undoes what it has done.
+    pub(crate) async fn roll_back(&self, subtransaction: Subtransaction) -> SqlResult<()> {
+        let Subtransaction {
+            mark,
+            pending,
+            requests,
+            constraints,
+            next_lock,
+        } = subtransaction;
+        let scope = &self.run.transaction;
+        mark.undo(
+            &*self.run.txn,
+            scope,
+            &self.host,
+            &pending.committed,
+            &pending.catalog,
+        )
+        .await?;
+        self.host.workspace.release(&mark.id)?;
+        *lock(&self.host.pending) = pending;
+        *lock(self.requests()) = requests;
+        *lock(&scope.constraints) = constraints;
+        // A statement that runs again needs its locks, or it could be outdated for ever.
+        match scope.held.take_outdated() {
+            Some(newest) => scope.held.note_outdated(newest),
+            None if self.run.attempt == 0 && !self.run.is_repeated => {
+                scope.held.release_since(next_lock).await
+            }
+            None => {}
+        }
+        Ok(())
+    }
+}

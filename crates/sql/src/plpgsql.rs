@@ -1,0 +1,71 @@
+//! The interpreter of PL/pgSQL. It runs what [`meridian_sql_parser::plpgsql`] has compiled, and
+//! leaves all SQL, also expressions, to the [`Spi`].
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `body` | compiles a routine for the types of one call, and keeps it |
+//! | `machine` | the loop over instructions; blocks and their handlers |
+//! | `locals`, `conversions`, `assignments` | the variables of a call, and how they get values |
+//! | `loops` | FOR and FOREACH |
+//! | `statements`, `cursors` | SQL, EXECUTE and CALL; OPEN, FETCH and CLOSE |
+//! | `results` | RETURN |
+//! | `messages`, `trace` | RAISE and GET DIAGNOSTICS; the context of errors |
+//! | `triggers` | the variables and the result of a trigger function |
+
+mod assignments;
+mod body;
+mod conversions;
+mod cursors;
+mod locals;
+mod loops;
+mod machine;
+mod messages;
+mod results;
+mod statements;
+mod trace;
+mod triggers;
+
+use meridian_sql_executor::Output;
+use meridian_sql_ir::expr::Callee;
+use meridian_sql_types::error::state;
+use meridian_sql_types::variables::Shape;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use self::body::Body;
+pub(crate) use self::body::{anonymous, check};
+use self::locals::Locals;
+use self::machine::Machine;
+use self::results::Results;
+pub(crate) use self::trace::CallStack;
+pub(crate) use self::triggers::call_trigger;
+use crate::engine::routines::Spi;
+
+/// Runs a function or a procedure. Each result is a row of one value. `args`: those of its inputs.
+pub(crate) async fn call(spi: &Spi, callee: &Callee, args: Vec<Datum>, out: &mut Output) -> SqlResult<()> {
+    let routine = &callee.routine;
+    if routine.result == Oid::TRIGGER {
+        let what = "trigger functions can only be called as triggers";
+        return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+    }
+    let body = Body::of(spi, routine, &callee.parameters, |catalog| {
+        body::parameters(routine, &callee.parameters, callee.result, catalog)
+    })?;
+    let (mut locals, mut args) = (Locals::new(spi, &body)?, args.into_iter());
+    let mut outputs = Vec::new();
+    for (slot, parameter) in routine.parameters.iter().enumerate() {
+        if parameter.mode.is_input() {
+            locals.receive(slot, args.next().unwrap_or_default())?;
+        }
+        if parameter.mode.is_output() {
+            outputs.push(slot);
+        }
+    }
+    let shape = match &callee.columns {
+        Some(columns) if callee.result == Oid::RECORD => Shape::record(columns.clone()),
+        _ => conversions::shape_of(&locals.env.catalog, callee.result.into()),
+    };
+    let mut results = Results::new(routine, shape, outputs, Some(out));
+    let value = Machine::new(locals).run(&mut results).await?;
+    results.finish(value).await;
+    Ok(())
+}

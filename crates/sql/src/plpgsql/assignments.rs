@@ -1,0 +1,281 @@
+//! Assigns to variables, and to their fields and elements.
+
+use std::sync::Arc;
+
+use meridian_sql_functions::{json, set_element, set_slice};
+use meridian_sql_ir::expr::{Row, check_dimensions};
+use meridian_sql_parser::plpgsql::{Slot, Sql, Step, Subscript, Target};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::size;
+use meridian_sql_types::variables::{Fields, Shape};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+
+use super::locals::{Locals, Typed};
+
+/// How a part of a value is replaced.
+enum Part {
+    Field(usize, Fields),
+    Element(Oid, Vec<Datum>),
+    Slice(Oid, Vec<Datum>),
+    Json(Vec<Datum>),
+}
+
+impl Locals<'_> {
+    pub(super) async fn initialize(&mut self, slot: Slot, default: Option<Sql>) -> SqlResult<()> {
+        let value = match default {
+            Some(default) => self.evaluate(default).await?,
+            // A domain may refuse it.
+            None => (Datum::Null, Oid::TEXT.into()),
+        };
+        self.assign(slot, value).await
+    }
+
+    pub(super) async fn assign(&mut self, slot: Slot, (value, shape): Typed) -> SqlResult<()> {
+        let declared = &self.declared(slot)?.ty;
+        if declared.ty.oid == Oid::UNKNOWN {
+            return self.set_typed(slot, (value, shape));
+        }
+        if declared.is_dynamic() && (matches!(value, Datum::Record(_) | Datum::Null)) {
+            let shape = Some(self.with_fields(&value, &shape)?).filter(Shape::is_row);
+            return self.set_typed(slot, (value, shape.unwrap_or_else(|| declared.clone())));
+        }
+        let value = match shape.ty == declared.ty && !declared.is_row() {
+            true => value,
+            false => Box::pin(self.converted((value, shape), declared)).await?,
+        };
+        self.set(slot, value)
+    }
+
+    pub(super) async fn assign_target(
+        &mut self,
+        target: &Target,
+        path: &[Step],
+        value: Typed,
+    ) -> SqlResult<()> {
+        match target.field.is_none() && path.is_empty() {
+            true => self.assign(target.slot, value).await,
+            false => Box::pin(self.assign_part(target, path, value)).await,
+        }
+    }
+
+    /// Assigns a row to a record, or its values to a list of targets. Without a row they are NULL.
+    pub(super) async fn assign_row(
+        &mut self,
+        targets: &[Target],
+        row: Option<Row>,
+        fields: &Fields,
+    ) -> SqlResult<()> {
+        let mut row = row.unwrap_or_default();
+        if let [Target { slot, field: None }] = *targets
+            && let declared = &self.declared(slot)?.ty
+            && declared.is_row()
+        {
+            row.resize(fields.len(), Datum::Null);
+            let value = self.converted_row(row, fields, declared).await?;
+            return match declared.is_dynamic() {
+                true => self.set_typed(slot, (value, Shape::record(fields.clone()))),
+                false => self.set(slot, value),
+            };
+        }
+        let mut given = row.into_iter().zip(fields.iter().map(|(_, ty)| *ty));
+        for target in targets {
+            let (value, ty) = given.next().unwrap_or((Datum::Null, Oid::TEXT.into()));
+            self.assign_target(target, &[], (value, ty.into())).await?;
+        }
+        Ok(())
+    }
+
+    /// The type of what a target names.
+    pub(super) fn target_type(&self, target: &Target) -> SqlResult<Type> {
+        let shape = &self.local(target.slot)?.shape;
+        match &target.field {
+            Some(field) => Ok(self.field(&self.declared(target.slot)?.name, shape, field)?.1),
+            None => Ok(shape.ty),
+        }
+    }
+
+    /// Goes down to the part, and then rebuilds the values around it from the inside.
+    async fn assign_part(&mut self, target: &Target, path: &[Step], value: Typed) -> SqlResult<()> {
+        let (slot, env) = (target.slot, self.spi.env()?);
+        let (mut name, local) = (self.declared(slot)?.name.as_str(), self.local(slot)?);
+        let (mut old, mut shape, mut around) = (local.value.clone(), local.shape.clone(), Vec::new());
+        let first = target.field.clone().map(Step::Field);
+        let steps: Vec<&Step> = first.iter().chain(path).collect();
+        for step in steps {
+            let (part, ty) = match step {
+                Step::Field(field) => {
+                    let found = self.field(name, &shape, field)?;
+                    name = field;
+                    found
+                }
+                Step::Subscripts(subscripts) => {
+                    self.element(env.catalog.base_type(shape.ty), subscripts).await?
+                }
+            };
+            let inner = part.of(&old).unwrap_or_default();
+            let inner_shape = self.with_fields(&inner, &ty.into())?;
+            around.push((std::mem::replace(&mut old, inner), shape.ty, part));
+            shape = inner_shape;
+        }
+        let mut new = self.converted(value, &shape).await?;
+        if let [(old, ty, Part::Element(_, subscripts))] = around.as_mut_slice()
+            && let ([Datum::Int4(index)], Datum::Array(array)) = (subscripts.as_slice(), &*old)
+            && let [(lower, length)] = *array.dimensions
+            && let Ok(offset) = usize::try_from(i64::from(*index) - i64::from(lower))
+            && offset <= length
+            && *index < i32::MAX
+            && env.catalog.base_type(*ty) == *ty
+        {
+            // With one owner left, the array is not copied.
+            let freed = array
+                .values
+                .get(offset)
+                .map_or(0, |value| size_of::<Datum>() + size::heap(value));
+            *old = Datum::Null;
+            return self.set_in_place(slot, offset, new, freed);
+        }
+        for (old, ty, part) in around.into_iter().rev() {
+            let replaced = match part {
+                Part::Field(index, fields) => {
+                    let mut values = match &old {
+                        Datum::Record(record) => record.to_vec(),
+                        _ => Vec::new(),
+                    };
+                    values.resize(fields.len(), Datum::Null);
+                    values.splice(index..=index, [new]);
+                    self.record(values, &fields)
+                }
+                Part::Element(element, subscripts) => set_element(
+                    &env.context,
+                    &[vec![old, new, Datum::Oid(element)], subscripts].concat(),
+                )?,
+                Part::Slice(element, bounds) => set_slice(
+                    &env.context,
+                    &[vec![old, new, Datum::Oid(element)], bounds].concat(),
+                )?,
+                Part::Json(keys) => (json::ASSIGN.call)(&env.context, &[vec![old, new], keys].concat())?,
+            };
+            new = self.spi.cast(replaced, env.catalog.base_type(ty), ty).await?;
+        }
+        self.set(slot, new)
+    }
+
+    /// Replaces an element of an array with one dimension, or appends one.
+    fn set_in_place(&mut self, slot: Slot, offset: usize, new: Datum, freed: usize) -> SqlResult<()> {
+        let added = size_of::<Datum>() + size::heap(&new);
+        let local = self.count(slot, |bytes| (bytes + added).saturating_sub(freed))?;
+        if let Datum::Array(array) = &mut local.value {
+            let array = Arc::make_mut(array);
+            match array.values.get_mut(offset) {
+                Some(element) => *element = new,
+                None => array.values.push(new),
+            }
+            array
+                .dimensions
+                .iter_mut()
+                .for_each(|(_, length)| *length = array.values.len());
+        }
+        Ok(())
+    }
+
+    fn field(&self, record: &str, shape: &Shape, name: &str) -> SqlResult<(Part, Type)> {
+        let Some(fields) = &shape.fields else {
+            if shape.is_row() {
+                let what = format!("record \"{record}\" is not assigned yet");
+                return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                    .detail("The tuple structure of a not-yet-assigned record is indeterminate."));
+            }
+            let ty = self.type_name(shape.ty.oid)?;
+            let what = format!(
+                "cannot assign to field \"{name}\" of column \"{record}\" because its type {ty} is not a composite type"
+            );
+            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+        };
+        let found = fields.iter().enumerate().find(|(_, (known, _))| known == name);
+        let (index, (_, ty)) = found.ok_or_else(|| {
+            let what = format!("record \"{record}\" has no field \"{name}\"");
+            SqlError::new(state::UNDEFINED_COLUMN, what)
+        })?;
+        Ok((Part::Field(index, fields.clone()), *ty))
+    }
+
+    async fn element(&self, container: Type, subscripts: &[Subscript]) -> SqlResult<(Part, Type)> {
+        let is_slice = subscripts
+            .iter()
+            .any(|subscript| matches!(subscript, Subscript::Slice(..)));
+        let mut values = Vec::new();
+        if container.oid == Oid::JSONB {
+            for subscript in subscripts {
+                let Subscript::Index(key) = subscript else {
+                    let what = "jsonb subscript does not support slices";
+                    return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+                };
+                let (key, shape) = self.evaluate(*key).await?;
+                let ty = if key.as_int().is_some() {
+                    Oid::INT4
+                } else {
+                    Oid::TEXT
+                };
+                values.push(self.spi.cast(key, shape.ty, ty.into()).await?);
+            }
+            return Ok((Part::Json(values), container));
+        }
+        let Some(element) = self.element_type(container.oid)? else {
+            let ty = self.type_name(container.oid)?;
+            let what = format!("cannot subscript type {ty} because it does not support subscripting");
+            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+        };
+        check_dimensions(subscripts.len())?;
+        for subscript in subscripts {
+            let bounds = match *subscript {
+                Subscript::Index(index) => {
+                    values.extend(is_slice.then_some(Datum::Int4(1)));
+                    vec![Some(index)]
+                }
+                Subscript::Slice(lower, upper) => vec![lower, upper],
+            };
+            for bound in bounds {
+                values.push(match bound {
+                    Some(bound) => self.evaluate_as(bound, Oid::INT4).await?,
+                    None => Datum::Bool(false),
+                });
+            }
+        }
+        let stored = self.env.catalog.base_type(element.into()).oid;
+        Ok(match is_slice {
+            true => (Part::Slice(stored, values), container),
+            false => (
+                Part::Element(stored, values),
+                Type {
+                    oid: element,
+                    ..container
+                },
+            ),
+        })
+    }
+
+    pub(super) fn element_type(&self, array: Oid) -> SqlResult<Option<Oid>> {
+        match array.element() {
+            Some(element) => Ok(Some(element)),
+            None => Ok(self.spi.frame()?.binder("").element_of(array)),
+        }
+    }
+}
+
+impl Part {
+    /// The present value of a field or an element.
+    fn of(&self, whole: &Datum) -> Option<Datum> {
+        match (self, whole) {
+            (Self::Field(index, _), Datum::Record(fields)) => fields.get(*index).cloned(),
+            (Self::Element(_, subscripts), Datum::Array(array)) => {
+                let mut position = 0;
+                for (subscript, (lower, length)) in subscripts.iter().zip(&array.dimensions) {
+                    let offset = usize::try_from(subscript.as_int()? - i64::from(*lower)).ok();
+                    position = position * length + offset.filter(|offset| offset < length)?;
+                }
+                array.values.get(position).cloned()
+            }
+            _ => None,
+        }
+    }
+}

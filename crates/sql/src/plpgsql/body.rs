@@ -1,0 +1,271 @@
+//! Compiled bodies.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use meridian_sql_binder::{Binder, Found, is_polymorphic};
+use meridian_sql_ir::catalog::routine::Language;
+use meridian_sql_ir::catalog::{Catalog, Routine};
+use meridian_sql_parser::plpgsql::{self, Program, Returns, Signature, Sql, Types};
+use meridian_sql_parser::{Options, ast};
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::error::state;
+use meridian_sql_types::variables::Shape;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::conversions::shape_of;
+use crate::engine::routines::{Embedded, Spi};
+
+/// The variables that the caller fills, each with its names.
+pub(super) type Parameters = Vec<(Vec<String>, Shape)>;
+
+/// A routine that is ready to run.
+pub(super) struct Body {
+    pub(super) program: Program,
+    /// What the context of an error calls it.
+    pub(super) title: String,
+    statements: Vec<Embedded>,
+    /// The one in which the types of its variables were looked up.
+    catalog: Weak<Catalog>,
+}
+
+impl Body {
+    /// The body that the session keeps. `key`: all that the parameters depend on.
+    pub(super) fn of(
+        spi: &Spi,
+        routine: &Arc<Routine>,
+        key: &[Oid],
+        parameters: impl FnOnce(&Catalog) -> Parameters,
+    ) -> SqlResult<Arc<Self>> {
+        let kept = spi.compiled(routine, key, || Ok(Mutex::new(None::<Arc<Self>>)))?;
+        let (mut kept, env) = (kept.lock().unwrap_or_else(PoisonError::into_inner), spi.env()?);
+        let is_current = |body: &&Arc<Self>| std::ptr::eq(body.catalog.as_ptr(), Arc::as_ptr(&env.catalog));
+        if let Some(body) = kept.as_ref().filter(is_current) {
+            return Ok(body.clone());
+        }
+        let frame = spi.frame()?;
+        let binder = frame.binder("");
+        let mut program = compile(routine, parameters(&env.catalog), &binder)
+            .map_err(|(error, line)| compilation_error(routine, error, line))?;
+        let statements = std::mem::take(&mut program.sql).into_iter();
+        let body = Self {
+            statements: statements.map(|(text, tree)| Embedded::new(text, tree)).collect(),
+            title: title(routine, &binder),
+            catalog: Arc::downgrade(&env.catalog),
+            program,
+        };
+        Ok(kept.insert(Arc::new(body)).clone())
+    }
+
+    pub(super) fn statement(&self, sql: Sql) -> SqlResult<&Embedded> {
+        let found = self.statements.get(sql.id);
+        found.ok_or_else(|| SqlError::internal("a body lacks one of its statements"))
+    }
+}
+
+/// The parameters of a function or procedure in a call with these types.
+pub(super) fn parameters(routine: &Routine, types: &[Oid], result: Oid, catalog: &Catalog) -> Parameters {
+    let mut all = Parameters::new();
+    for ((parameter, ty), number) in routine.parameters.iter().zip(types).zip(1..) {
+        let mut names = vec![format!("${number}")];
+        names.extend((!parameter.name.is_empty()).then(|| parameter.name.clone()));
+        all.push((names, shape_of(catalog, (*ty).into())));
+    }
+    if is_polymorphic(routine.result) && returns(routine) == Returns::Value {
+        all.push((vec!["$0".to_owned()], shape_of(catalog, result.into())));
+    }
+    all
+}
+
+/// The variables of a trigger function whose table has such rows.
+pub(super) fn trigger_parameters(row: Shape) -> Parameters {
+    let texts = Oid::TEXT.array().unwrap_or_default();
+    let all: [(&[&str], Shape); 11] = [
+        (&["new"], row.clone()),
+        (&["old"], row),
+        (&["tg_name"], Oid::NAME.into()),
+        (&["tg_when"], Oid::TEXT.into()),
+        (&["tg_level"], Oid::TEXT.into()),
+        (&["tg_op"], Oid::TEXT.into()),
+        (&["tg_relid"], Oid::OID.into()),
+        (&["tg_relname", "tg_table_name"], Oid::NAME.into()),
+        (&["tg_table_schema"], Oid::NAME.into()),
+        (&["tg_nargs"], Oid::INT4.into()),
+        (&["tg_argv"], texts.into()),
+    ];
+    let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+    all.map(|(names, shape)| (owned(names), shape)).into()
+}
+
+fn returns(routine: &Routine) -> Returns {
+    if routine.is_procedure && routine.oid.0 != 0 {
+        Returns::Procedure
+    } else if routine
+        .parameters
+        .iter()
+        .any(|parameter| parameter.mode.is_output())
+    {
+        Returns::Outputs
+    } else if routine.result == Oid::VOID {
+        Returns::Void
+    } else {
+        Returns::Value
+    }
+}
+
+fn name(routine: &Routine) -> &str {
+    match routine.name.as_str() {
+        "" => "inline_code_block",
+        name => name,
+    }
+}
+
+fn title(routine: &Routine, binder: &Binder<'_>) -> String {
+    if routine.name.is_empty() {
+        return name(routine).to_owned();
+    }
+    let schema = binder.catalog.object(routine.schema);
+    let schema = schema.filter(|_| !binder.search_path.contains(&routine.schema));
+    let schema = schema.map(|schema| format!("{}.", ast::Ident::new(schema.name())));
+    let types: Vec<String> = routine.inputs().map(|input| binder.type_name(input.ty)).collect();
+    let name = ast::Ident::new(&routine.name);
+    format!("{}{name}({})", schema.unwrap_or_default(), types.join(","))
+}
+
+fn compile(
+    routine: &Routine,
+    parameters: Parameters,
+    binder: &Binder<'_>,
+) -> Result<Program, (SqlError, u32)> {
+    let signature = Signature {
+        name: name(routine),
+        parameters,
+        returns: returns(routine),
+        is_set: routine.returns_set,
+    };
+    let options = Options {
+        standard_conforming_strings: binder.context.settings.is_on("standard_conforming_strings"),
+        ..Options::default()
+    };
+    plpgsql::compile(&routine.body, signature, &Declared(binder), options)
+}
+
+fn compilation_error(routine: &Routine, error: SqlError, line: u32) -> SqlError {
+    let name = name(routine);
+    let context = format!("compilation of PL/pgSQL function \"{name}\" near line {line}");
+    error.in_query(&routine.body).within(&context)
+}
+
+/// Compiles the body of a new routine, to find errors early. Their positions are in the binder's
+/// text, if the body stands there as it is.
+pub(crate) fn check(routine: &Routine, binder: &Binder<'_>) -> SqlResult<()> {
+    let parameters = match routine.result {
+        Oid::TRIGGER if routine.inputs().next().is_some() => {
+            let what = "trigger functions cannot have declared arguments";
+            return Err(SqlError::new(state::INVALID_FUNCTION_DEFINITION, what)
+                .hint("Read the arguments of the trigger from TG_NARGS and TG_ARGV."));
+        }
+        Oid::TRIGGER => trigger_parameters(Oid::RECORD.into()),
+        result => {
+            // Any type will do for those that only a call decides.
+            let example = |ty: Oid| if is_polymorphic(ty) { Oid::INT4 } else { ty };
+            let types: Vec<Oid> = routine.parameters.iter().map(|found| example(found.ty)).collect();
+            parameters(routine, &types, example(result), binder.catalog)
+        }
+    };
+    let Err((mut error, line)) = compile(routine, parameters, binder) else {
+        return Ok(());
+    };
+    let mut places = binder.text.match_indices(&routine.body);
+    let start = places.next().filter(|_| places.next().is_none());
+    let start = start.and_then(|(offset, _)| ast::Location(offset as u32).position(binder.text));
+    match (error.position, start) {
+        (Some(position), Some(start)) => error.position = Some(position + start - 1),
+        _ => error = compilation_error(routine, error, line),
+    }
+    Err(error)
+}
+
+/// The procedure that DO runs.
+pub(crate) fn anonymous(block: &ast::Do, binder: &Binder<'_>) -> SqlResult<Routine> {
+    let ast::Do { language, body } = block;
+    match language.as_deref() {
+        None | Some("plpgsql") => {}
+        Some(name @ ("sql" | "c" | "internal")) => {
+            let what = format!("language \"{name}\" does not support inline code execution");
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        }
+        Some(name) => {
+            let what = format!("language \"{name}\" does not exist");
+            return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+        }
+    }
+    let routine = Routine::new(Language::PlPgSql, body.clone(), binder.context.user.clone());
+    check(&routine, binder).map(|()| routine)
+}
+
+/// Looks up the types of declarations.
+struct Declared<'a>(&'a Binder<'a>);
+
+impl Declared<'_> {
+    /// Positions in the binder's text are not those of the body.
+    fn unplaced<T>(result: SqlResult<T>) -> SqlResult<T> {
+        result.map_err(|error| SqlError {
+            position: None,
+            ..error
+        })
+    }
+}
+
+impl Types for Declared<'_> {
+    fn named(&self, name: &ast::TypeName) -> SqlResult<Shape> {
+        let ty = Self::unplaced(self.0.data_type(name))?;
+        let is_pseudo = ty.oid.built_in().is_some_and(|found| {
+            use meridian_sql_types::types::Category::{Pseudo, Unknown};
+            matches!(found.category, Pseudo | Unknown) && ty.oid != Oid::RECORD
+        });
+        if is_pseudo {
+            let what = format!(
+                "a variable cannot have the pseudo-type {}",
+                self.0.type_name(ty.oid)
+            );
+            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        }
+        Ok(shape_of(self.0.catalog, ty))
+    }
+
+    fn row_of(&self, relation: &ast::QualifiedName) -> SqlResult<Shape> {
+        match self.0.find_relation(relation.schema.as_deref(), &relation.name)? {
+            Some(Found::System(system)) => {
+                let columns = system.columns.iter();
+                Ok(Shape::record(
+                    columns
+                        .map(|(name, ty)| ((*name).to_owned(), (*ty).into()))
+                        .collect(),
+                ))
+            }
+            // This finds composite types too.
+            _ => {
+                let found = self.named(&ast::TypeName::new(relation.clone())).ok();
+                found
+                    .filter(Shape::is_row)
+                    .ok_or_else(|| meridian_sql_binder::undefined_table(&relation.dotted()))
+            }
+        }
+    }
+
+    fn column_of(&self, relation: &ast::QualifiedName, column: &str) -> SqlResult<Shape> {
+        let fields = self.row_of(relation)?.fields.unwrap_or_default();
+        let (_, ty) = fields.iter().find(|(name, _)| name == column).ok_or_else(|| {
+            let what = format!(
+                "column \"{column}\" of relation \"{}\" does not exist",
+                relation.name
+            );
+            SqlError::new(state::UNDEFINED_COLUMN, what)
+        })?;
+        Ok(shape_of(self.0.catalog, *ty))
+    }
+
+    fn collation(&self, name: &ast::QualifiedName, ty: Oid) -> SqlResult<Collation> {
+        Self::unplaced(self.0.collation_for(name, ty))
+    }
+}

@@ -1,0 +1,191 @@
+//! The variables of one call, and the expressions that read them.
+
+use std::sync::{Arc, Mutex};
+
+use meridian_sql_binder::Variables;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_parser::plpgsql::{Scope, Slot, Sql, Variable};
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::value::Record;
+use meridian_sql_types::variables::{Conflict, Fields, Shape};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use super::body::Body;
+use super::conversions::check_depth;
+use crate::engine::routines::Spi;
+
+/// A value with its type.
+pub(super) type Typed = (Datum, Shape);
+
+pub(super) struct Locals<'a> {
+    pub(super) spi: &'a Spi,
+    pub(super) body: &'a Arc<Body>,
+    /// The catalog and the settings with which the call began.
+    pub(super) env: Arc<Env>,
+    slots: Vec<Local>,
+    held: Held,
+    conflict: Conflict,
+    /// A record with the fields that were needed last, whose names the next one can share.
+    pub(super) template: Mutex<Option<(Fields, Record)>>,
+}
+
+pub(super) struct Local {
+    pub(super) value: Datum,
+    /// The declared type; for a `record`, that of its value.
+    pub(super) shape: Shape,
+    /// What is counted for the value.
+    bytes: usize,
+}
+
+/// The variables as one statement sees them.
+pub(super) struct Visible<'a>(pub(super) &'a Locals<'a>, pub(super) Scope);
+
+impl<'a> Locals<'a> {
+    pub(super) fn new(spi: &'a Spi, body: &'a Arc<Body>) -> SqlResult<Self> {
+        let env = spi.env()?;
+        let local = |variable: &Variable| Local {
+            value: Datum::Null,
+            shape: variable.ty.clone(),
+            bytes: 0,
+        };
+        let setting = env.context.settings.text("plpgsql.variable_conflict");
+        let default = Conflict::NAMES.iter().find(|(name, _)| *name == setting);
+        let conflict = body.program.conflict.or(default.map(|(_, conflict)| *conflict));
+        let mut locals = Self {
+            spi,
+            body,
+            slots: body.program.variables.iter().map(local).collect(),
+            held: spi.hold(),
+            conflict: conflict.unwrap_or(Conflict::Error),
+            template: Mutex::default(),
+            env,
+        };
+        locals.set_found(false)?;
+        Ok(locals)
+    }
+
+    pub(super) fn declared(&self, slot: Slot) -> SqlResult<&'a Variable> {
+        self.body.program.variables.get(slot).ok_or_else(missing)
+    }
+
+    pub(super) fn local(&self, slot: Slot) -> SqlResult<&Local> {
+        self.slots.get(slot).ok_or_else(missing)
+    }
+
+    /// Stores a value that has the type of its variable.
+    pub(super) fn set(&mut self, slot: Slot, value: Datum) -> SqlResult<()> {
+        let variable = self.declared(slot)?;
+        if variable.is_not_null && value.is_null() {
+            let what = format!(
+                "null value cannot be assigned to variable \"{}\" declared NOT NULL",
+                variable.name
+            );
+            return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what));
+        }
+        check_depth(&value)?;
+        let bytes = size::heap(&value);
+        self.count(slot, |_| bytes)?.value = value;
+        Ok(())
+    }
+
+    /// Accounts for another size of a variable, which the caller then changes.
+    pub(super) fn count(&mut self, slot: Slot, resize: impl FnOnce(usize) -> usize) -> SqlResult<&mut Local> {
+        let local = self.slots.get_mut(slot).ok_or_else(missing)?;
+        let bytes = resize(local.bytes);
+        if bytes != local.bytes {
+            self.held
+                .set((self.held.bytes() + bytes).saturating_sub(local.bytes))?;
+            local.bytes = bytes;
+        }
+        Ok(local)
+    }
+
+    /// Gives a `record` a value, and with it another type.
+    pub(super) fn set_typed(&mut self, slot: Slot, (value, shape): Typed) -> SqlResult<()> {
+        self.set(slot, value)?;
+        self.slots.get_mut(slot).ok_or_else(missing)?.shape = shape;
+        Ok(())
+    }
+
+    /// Stores an argument.
+    pub(super) fn receive(&mut self, slot: Slot, value: Datum) -> SqlResult<()> {
+        let declared = &self.declared(slot)?.ty;
+        match declared.is_dynamic() {
+            true => {
+                let shape = self.with_fields(&value, declared)?;
+                self.set_typed(slot, (value, shape))
+            }
+            false => self.set(slot, value),
+        }
+    }
+
+    pub(super) fn set_found(&mut self, is_found: bool) -> SqlResult<()> {
+        self.set(self.body.program.found, Datum::Bool(is_found))
+    }
+
+    pub(super) async fn evaluate(&self, sql: Sql) -> SqlResult<Typed> {
+        let statement = self.body.statement(sql)?;
+        let value = self.spi.value(statement, &Visible(self, sql.scope)).await;
+        value.map_err(|error| error.in_query(statement.text()))
+    }
+
+    pub(super) async fn evaluate_as(&self, sql: Sql, ty: Oid) -> SqlResult<Datum> {
+        let (value, shape) = self.evaluate(sql).await?;
+        match shape.ty.oid == ty {
+            true => Ok(value),
+            false => Box::pin(self.spi.cast(value, shape.ty, ty.into())).await,
+        }
+    }
+
+    /// Whether a condition is true. NULL is not.
+    pub(super) async fn holds(&self, condition: Sql) -> SqlResult<bool> {
+        Ok(self.evaluate_as(condition, Oid::BOOL).await?.as_bool() == Some(true))
+    }
+
+    /// The value of an expression that must not be NULL. `refusal`: the message if it is.
+    pub(super) async fn integer(&self, sql: Sql, refusal: &str) -> SqlResult<i64> {
+        let value = self.evaluate_as(sql, Oid::INT4).await?;
+        value
+            .as_int()
+            .ok_or_else(|| SqlError::new(state::NULL_VALUE_NOT_ALLOWED, refusal))
+    }
+
+    /// The value of an expression as its type prints it.
+    pub(super) async fn text(&self, sql: Sql) -> SqlResult<Option<String>> {
+        let (value, shape) = self.evaluate(sql).await?;
+        self.printed(value, shape.ty).await
+    }
+}
+
+impl Variables for Visible<'_> {
+    fn find(&self, parts: &[String]) -> Option<(usize, usize)> {
+        let (slot, fields) = self.0.body.program.lookup(self.1, parts)?;
+        Some((slot, parts.len() - fields.len()))
+    }
+
+    fn numbered(&self, number: usize) -> Option<usize> {
+        Some(self.find(&[format!("${number}")])?.0)
+    }
+
+    fn shape(&self, slot: usize) -> Shape {
+        let local = self.0.slots.get(slot);
+        local.map_or_else(|| Oid::TEXT.into(), |local| local.shape.clone())
+    }
+
+    fn value(&self, slot: usize) -> Datum {
+        self.0
+            .slots
+            .get(slot)
+            .map(|local| local.value.clone())
+            .unwrap_or_default()
+    }
+
+    fn conflict(&self) -> Conflict {
+        self.0.conflict
+    }
+}
+
+fn missing() -> SqlError {
+    SqlError::internal("a slot without a variable")
+}

@@ -1,0 +1,240 @@
+//! FOR and FOREACH.
+
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use meridian_sql_executor::Rows;
+use meridian_sql_ir::expr::Row;
+use meridian_sql_parser::ast::Direction;
+use meridian_sql_parser::plpgsql::{Iteration, Slot, Sql, Target};
+use meridian_sql_types::error::state;
+use meridian_sql_types::value::Array;
+use meridian_sql_types::variables::Fields;
+use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
+
+use super::locals::Locals;
+
+/// A loop that is running.
+pub(super) struct Loop {
+    items: Items,
+    /// Whether its body has run.
+    is_found: bool,
+}
+
+enum Items {
+    Integers {
+        next: i64,
+        last: i64,
+        /// Negative with REVERSE.
+        step: i64,
+    },
+    Rows {
+        batch: std::vec::IntoIter<Row>,
+        rest: Rows<'static>,
+        columns: Fields,
+    },
+    Cursor {
+        variable: Slot,
+        name: String,
+        /// Whether the variable was NULL before.
+        is_unnamed: bool,
+    },
+    Elements {
+        array: Arc<Array>,
+        /// The position of the next value.
+        next: usize,
+        /// The dimensions of each item, and its type.
+        slice: usize,
+        ty: Type,
+    },
+}
+
+impl Loop {
+    pub(super) async fn begin(locals: &mut Locals<'_>, iteration: &Iteration) -> SqlResult<Self> {
+        let items = match iteration {
+            Iteration::Integers {
+                first,
+                last,
+                step,
+                is_reverse,
+            } => {
+                let next = locals
+                    .integer(*first, "lower bound of FOR loop cannot be null")
+                    .await?;
+                let last = locals
+                    .integer(*last, "upper bound of FOR loop cannot be null")
+                    .await?;
+                let step = match step {
+                    Some(step) => {
+                        locals
+                            .integer(*step, "BY value of FOR loop cannot be null")
+                            .await?
+                    }
+                    None => 1,
+                };
+                if step <= 0 {
+                    let what = "BY value of FOR loop must be greater than zero";
+                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                }
+                let step = if *is_reverse { -step } else { step };
+                Items::Integers { next, last, step }
+            }
+            Iteration::Rows(source) => {
+                let (columns, rest) = locals.open(source).await?;
+                let batch = Vec::new().into_iter();
+                Items::Rows { batch, rest, columns }
+            }
+            Iteration::Cursor { cursor, query } => Items::Cursor {
+                variable: *cursor,
+                is_unnamed: locals.local(*cursor)?.value.is_null(),
+                name: locals.open_cursor(*cursor, query, None).await?,
+            },
+            Iteration::Elements { array, slice, target } => elements(locals, *array, *slice, target).await?,
+        };
+        Ok(Self {
+            items,
+            is_found: false,
+        })
+    }
+
+    /// Assigns the next item, and returns whether there is one.
+    pub(super) async fn advance(&mut self, locals: &mut Locals<'_>, targets: &[Target]) -> SqlResult<bool> {
+        let has_item = match (&mut self.items, targets) {
+            (Items::Integers { next, last, step }, [target]) => {
+                let value = i32::try_from(*next).ok();
+                let value = value.filter(|_| if *step > 0 { *next <= *last } else { *next >= *last });
+                *next += *step;
+                value
+                    .map(|value| locals.set(target.slot, Datum::Int4(value)))
+                    .transpose()?
+                    .is_some()
+            }
+            _ => Box::pin(self.advance_slowly(locals, targets)).await?,
+        };
+        self.is_found |= has_item;
+        Ok(has_item)
+    }
+
+    async fn advance_slowly(&mut self, locals: &mut Locals<'_>, targets: &[Target]) -> SqlResult<bool> {
+        let (row, columns) = match &mut self.items {
+            Items::Integers { .. } => return Err(SqlError::internal("a loop has several counters")),
+            Items::Rows { batch, rest, columns } => {
+                while batch.len() == 0
+                    && let Some(rows) = rest.try_next().await?
+                {
+                    *batch = rows.into_iter();
+                }
+                (batch.next(), columns.clone())
+            }
+            Items::Cursor { name, .. } => {
+                let fetched = locals.spi.fetch(name, Direction::By(1))?;
+                (fetched.last, fetched.columns)
+            }
+            Items::Elements {
+                array,
+                next,
+                slice,
+                ty,
+            } => {
+                let Some(item) = item(array, next, *slice) else {
+                    return Ok(false);
+                };
+                return match (targets, &item) {
+                    ([target], _) => locals.assign_target(target, &[], (item, (*ty).into())).await,
+                    (_, Datum::Record(record)) => {
+                        let fields = locals.with_fields(&item, &(*ty).into())?.fields;
+                        locals
+                            .assign_row(targets, Some(record.to_vec()), &fields.unwrap_or_default())
+                            .await
+                    }
+                    (_, Datum::Null) => locals.assign_row(targets, None, &Fields::default()).await,
+                    _ => Err(mismatch("cannot assign non-composite value to a row variable")),
+                }
+                .map(|()| true);
+            }
+        };
+        let has_row = row.is_some();
+        // After a loop the targets keep its last row, or are NULL.
+        if has_row || !self.is_found {
+            locals.assign_row(targets, row, &columns).await?;
+        }
+        Ok(has_row)
+    }
+
+    pub(super) fn end(self, locals: &mut Locals<'_>) -> SqlResult<()> {
+        if let Items::Cursor {
+            variable,
+            name,
+            is_unnamed,
+        } = self.items
+        {
+            locals.spi.close_cursor(&name)?;
+            if is_unnamed {
+                locals.set(variable, Datum::Null)?;
+            }
+        }
+        locals.set_found(self.is_found)
+    }
+}
+
+async fn elements(locals: &Locals<'_>, array: Sql, slice: usize, target: &Target) -> SqlResult<Items> {
+    let (value, shape) = locals.evaluate(array).await?;
+    if value.is_null() {
+        return Err(SqlError::new(
+            state::NULL_VALUE_NOT_ALLOWED,
+            "FOREACH expression must not be null",
+        ));
+    }
+    let (Datum::Array(array), Some(element)) = (value, locals.element_type(shape.ty.oid)?) else {
+        let ty = locals.type_name(shape.ty.oid)?;
+        return Err(mismatch(format!(
+            "FOREACH expression must yield an array, not type {ty}"
+        )));
+    };
+    let dimensions = array.dimensions.len();
+    if slice > dimensions {
+        let what = format!("slice dimension ({slice}) is out of the valid range 0..{dimensions}");
+        return Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, what));
+    }
+    let ty = match (slice, locals.element_type(locals.target_type(target)?.oid)?) {
+        (0, None) => Type {
+            oid: element,
+            ..shape.ty
+        },
+        (0, Some(_)) => return Err(mismatch("FOREACH loop variable must not be of an array type")),
+        (_, None) => {
+            return Err(mismatch(
+                "FOREACH ... SLICE loop variable must be of an array type",
+            ));
+        }
+        (_, Some(_)) => shape.ty,
+    };
+    Ok(Items::Elements {
+        array,
+        next: 0,
+        slice,
+        ty,
+    })
+}
+
+/// The element or the slice at a position, which then moves past it.
+fn item(array: &Array, position: &mut usize, slice: usize) -> Option<Datum> {
+    let dimensions = array
+        .dimensions
+        .get(array.dimensions.len().checked_sub(slice)?..)?;
+    let count: usize = dimensions.iter().map(|(_, length)| length).product();
+    let values = array.values.get(*position..*position + count.max(1))?;
+    *position += values.len();
+    match slice {
+        0 => values.first().cloned(),
+        _ => Some(Datum::Array(Arc::new(Array {
+            element: array.element,
+            dimensions: dimensions.to_vec(),
+            values: values.to_vec(),
+        }))),
+    }
+}
+
+fn mismatch(what: impl Into<String>) -> SqlError {
+    SqlError::new(state::DATATYPE_MISMATCH, what)
+}

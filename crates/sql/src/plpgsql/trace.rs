@@ -1,0 +1,123 @@
+//! Says where a body is: for the context of errors, and for `PG_CONTEXT`.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use meridian_sql_parser::plpgsql::{Op, Source};
+use meridian_sql_types::SqlError;
+
+use super::body::Body;
+
+/// The calls that are running in a transaction, the innermost last.
+#[derive(Default)]
+pub(crate) struct CallStack(Mutex<Vec<Arc<Place>>>);
+
+struct Place {
+    body: Arc<Body>,
+    /// That of the running instruction.
+    address: AtomicUsize,
+}
+
+/// Keeps a call on the stack until it is dropped.
+pub(super) struct Activation<'a> {
+    stack: &'a CallStack,
+    place: Arc<Place>,
+}
+
+/// Adds the statement of a body to an error that it has raised.
+pub(super) fn in_statement(error: SqlError, text: &str) -> SqlError {
+    match error.position {
+        Some(_) => error.in_query(text),
+        None => error.within(&statement_line(text)),
+    }
+}
+
+fn statement_line(text: &str) -> String {
+    // Each level of a recursion adds its statement.
+    const MAX_CHARACTERS: usize = 10_000;
+    format!("SQL statement \"{text:.MAX_CHARACTERS$}\"")
+}
+
+impl CallStack {
+    fn places(&self) -> MutexGuard<'_, Vec<Arc<Place>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Place {
+    fn line(&self) -> String {
+        let title = &self.body.title;
+        let Some(instruction) = self.body.program.code.get(self.address.load(Ordering::Relaxed)) else {
+            return format!("PL/pgSQL function {title}");
+        };
+        let line = instruction.line;
+        match instruction.op {
+            Op::Initialize { .. } => {
+                format!(
+                    "PL/pgSQL function {title} line {line} during statement block local variable initialization"
+                )
+            }
+            _ => format!(
+                "PL/pgSQL function {title} line {line} at {}",
+                instruction.statement
+            ),
+        }
+    }
+
+    /// The statement that it is running, if that is written out.
+    fn statement(&self) -> Option<String> {
+        match self
+            .body
+            .program
+            .code
+            .get(self.address.load(Ordering::Relaxed))?
+            .op
+        {
+            Op::Perform(sql)
+            | Op::Call(sql)
+            | Op::Execute {
+                source: Source::Static(sql),
+                ..
+            } => Some(statement_line(self.body.statement(sql).ok()?.text())),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Activation<'a> {
+    pub(super) fn begin(stack: &'a CallStack, body: &Arc<Body>) -> Self {
+        let place = Arc::new(Place {
+            body: body.clone(),
+            address: AtomicUsize::new(0),
+        });
+        stack.places().push(place.clone());
+        Self { stack, place }
+    }
+
+    pub(super) fn reach(&self, address: usize) {
+        self.place.address.store(address, Ordering::Relaxed);
+    }
+
+    /// Adds the running instruction to the context of an error.
+    pub(super) fn located(&self, error: SqlError) -> SqlError {
+        error.within(&self.place.line())
+    }
+
+    /// The context of an error, or else the running instruction, and then the enclosing calls.
+    pub(super) fn with_callers(&self, context: Option<&str>) -> String {
+        let mut lines = vec![context.map_or_else(|| self.place.line(), str::to_owned)];
+        for caller in self.stack.places().iter().rev().skip(1) {
+            lines.extend(caller.statement().into_iter().chain([caller.line()]));
+        }
+        lines.join("\n")
+    }
+}
+
+impl Drop for Activation<'_> {
+    fn drop(&mut self) {
+        let mut places = self.stack.places();
+        if let Some(index) = places.iter().rposition(|place| Arc::ptr_eq(place, &self.place)) {
+            places.remove(index);
+        }
+    }
+}

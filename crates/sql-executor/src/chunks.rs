@@ -45,6 +45,11 @@ impl Run {
 impl Chunks<'_> {
     /// The next rows, and whether they are the last. Only the first chunk can be empty.
     pub async fn next(&mut self) -> SqlResult<(Vec<Row>, bool)> {
+        self.next_until(|| false).await
+    }
+
+    /// The same, but once `is_due` holds, no further row is computed. An empty chunk may follow.
+    pub(crate) async fn next_until(&mut self, is_due: impl Fn() -> bool) -> SqlResult<(Vec<Row>, bool)> {
         self.held.clear();
         let (mut chunk, mut bytes) = (Vec::new(), 0_usize);
         while chunk.len() < self.max_rows && bytes < CHUNK_BYTES {
@@ -55,6 +60,9 @@ impl Chunks<'_> {
             bytes = bytes.saturating_add(size::stored_row(&row));
             self.held.add(size::owned_row(&row))?;
             chunk.push(row);
+            if self.rows.is_between_batches() && is_due() {
+                return Ok((chunk, false));
+            }
         }
         Ok((chunk, self.rows.is_at_end().await?))
     }

@@ -70,10 +70,10 @@ impl<'r> Writer<'r> {
         let (mut chunks, mut is_last) = (run.chunks(run.rows(input, env.clone()), &env), false);
         while !is_last {
             let rows;
-            (rows, is_last) = chunks.next().await?;
+            (rows, is_last) = chunks.next_until(|| run.has_nested_reads()).await?;
             for row in rows {
                 merger.take(row).await?;
-                if is_single || merger.held.bytes() >= 2 * CHUNK_BYTES {
+                if is_single || run.has_nested_reads() || merger.held.bytes() >= 2 * CHUNK_BYTES {
                     merger.write().await?;
                 }
             }

@@ -223,7 +223,8 @@ impl Modifier<'_> {
         }
         let (mut chunks, mut is_first) = (run.chunks(run.targets(modify, env.clone()), &env), true);
         loop {
-            let (rows, is_last) = chunks.next().await?;
+            // A volatile function that reads tables sees the rows that were written before its call.
+            let (rows, is_last) = chunks.next_until(|| run.has_nested_reads()).await?;
             let is_insert = matches!(modify.operation, Operation::Insert(_));
             if is_first && !is_last && (!is_insert || may_read(&modify.input, modify.table.storage)) {
                 run.freeze()?;
@@ -260,7 +261,9 @@ impl Modifier<'_> {
             }
             let Some(row) = targets.next() else { break };
             // The new rows can be much larger than the old ones, and a trigger sees the earlier ones.
-            if held.bytes() >= 2 * CHUNK_BYTES || !changes.is_empty() && self.writer.before_rows().is_some() {
+            if held.bytes() >= 2 * CHUNK_BYTES
+                || !changes.is_empty() && (self.writer.before_rows().is_some() || run.has_nested_reads())
+            {
                 run.freeze()?;
                 Box::pin(self.replace(std::mem::take(&mut changes), set, false)).await?;
                 held.clear();

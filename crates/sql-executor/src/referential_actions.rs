@@ -261,11 +261,10 @@ impl Writer<'_> {
         effect: &Effect,
     ) -> Option<Arc<Triggers>> {
         let owner = Some(&bound.0.owner).filter(|_| !bound.0.triggers.is_empty())?;
+        let mut context = Context::clone(&self.env.context);
+        context.run_as(owner);
         let env = Arc::new(Env {
-            context: Arc::new(Context {
-                user: owner.clone(),
-                ..(*self.env.context).clone()
-            }),
+            context: Arc::new(context),
             ..(*self.env).clone()
         });
         match effect.assigned() {

@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::TryStreamExt;
-use meridian_sql_ir::expr::{Callee, Env, Fold};
+use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::Routine;
+use meridian_sql_ir::expr::{Callee, Env, Fold, Row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::run::lock;
 use crate::stream::Pace;
-use crate::{Rows, Run};
+use crate::{Rows, Run, TriggerCall};
 
 /// How many calls may enclose each other.
 const MAX_DEPTH: usize = 1_000;
@@ -29,6 +31,15 @@ pub trait Routines: Any + Send + Sync {
         callee: &Arc<Callee>,
         args: Vec<Datum>,
     ) -> SqlResult<Rows<'static>>;
+
+    /// The row that the function of a trigger returns.
+    fn call_trigger<'a>(
+        self: Arc<Self>,
+        run: &'a Run,
+        env: &'a Env,
+        routine: &'a Arc<Routine>,
+        call: TriggerCall<'a>,
+    ) -> BoxFuture<'a, SqlResult<Option<Row>>>;
 }
 
 /// Where a run stands among those that call routines.
@@ -42,7 +53,7 @@ pub(crate) struct Nesting {
 }
 
 /// The tables that a run writes. The first needs no allocation.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Targets(Option<Oid>, Vec<Oid>);
 
 impl Targets {
@@ -75,6 +86,7 @@ impl Run {
         let mut inner = self.nested();
         inner.frozen = self.frozen.clone();
         inner.nesting.depth += 1;
+        inner.trigger.enter_routine();
         let Targets(first, others) = &*lock(&self.targets);
         for table in first.iter().chain(others) {
             if !inner.nesting.busy_tables.contains(table) {

@@ -27,6 +27,7 @@ pub(crate) use self::after::{AfterEvents, TransitionRows};
 pub(crate) use self::built_in::FUNCTIONS;
 pub(crate) use self::deferred::EventLog;
 use crate::Run;
+use crate::run::lock;
 
 /// One call of a trigger's function. Its rows have only the columns that users see.
 pub struct TriggerCall<'a> {
@@ -47,7 +48,18 @@ pub struct TriggerCall<'a> {
 pub(crate) struct TriggerScope {
     /// How many triggers enclose them.
     depth: i32,
+    /// Whether the run only calls the trigger's function.
+    is_caller: bool,
     pub(crate) transition: Option<Arc<TransitionRows>>,
+}
+
+impl TriggerScope {
+    /// For the body of a routine. Only the trigger's own function sees its transition tables.
+    pub(crate) fn enter_routine(&mut self) {
+        if !std::mem::take(&mut self.is_caller) {
+            self.transition = None;
+        }
+    }
 }
 
 /// The triggers of one table that fire for a statement, or for a referential action.
@@ -58,6 +70,8 @@ pub(crate) struct Triggers {
     env: Arc<Env>,
     /// The positions of the triggers, each with an event, in the order of the events.
     armed: Vec<(usize, Event)>,
+    /// The positions, among the visible columns, of those that SET names.
+    assigned: Vec<usize>,
 }
 
 fn is_replica(env: &Env) -> bool {
@@ -95,7 +109,16 @@ impl Triggers {
             }
         }
         let relation = env.catalog.object(table.oid).filter(|_| !armed.is_empty())?;
+        let visible = |at: &usize| {
+            table
+                .columns
+                .iter()
+                .take(*at)
+                .filter(|column| !column.is_hidden)
+                .count()
+        };
         Some(Arc::new(Self {
+            assigned: assigned.iter().map(visible).collect(),
             relation: relation.clone(),
             table: table.clone(),
             rules: rules.clone(),
@@ -155,7 +178,11 @@ impl Triggers {
                 continue;
             }
             let call = self.call(trigger, event, old, new.as_deref());
-            let Some(returned) = run.call_trigger(call, None, &self.env).await? else {
+            let returned = match &trigger.function {
+                TriggerFunction::BuiltIn(name) => built_in::call(name, call, &self.assigned, &self.env)?,
+                TriggerFunction::Routine(_) => run.call_trigger(call, None, &self.env).await?,
+            };
+            let Some(returned) = returned else {
                 return Ok(None);
             };
             let slots = self.table.columns.iter().zip(new.iter_mut().flatten());
@@ -225,19 +252,27 @@ impl Run {
         transition: Option<Arc<TransitionRows>>,
         env: &Arc<Env>,
     ) -> SqlResult<Option<Row>> {
+        let oid = match &call.trigger.function {
+            TriggerFunction::BuiltIn(name) => return built_in::call(name, call, &[], env),
+            TriggerFunction::Routine(oid) => *oid,
+        };
+        let routine = env.catalog.routine(oid);
+        let routine =
+            routine.ok_or_else(|| SqlError::internal("the function of a trigger does not exist"))?;
         let mut run = self.nested();
         run.trigger = TriggerScope {
             depth: self.trigger.depth + 1,
+            is_caller: true,
             transition,
         };
-        match &call.trigger.function {
-            TriggerFunction::BuiltIn(name) => built_in::call(name, call, env),
-            TriggerFunction::Routine(oid) => run.call_trigger_routine(*oid, call, env).await,
-        }
-    }
-
-    async fn call_trigger_routine(&self, _: Oid, _: TriggerCall<'_>, _: &Arc<Env>) -> SqlResult<Option<Row>> {
-        Err(SqlError::unsupported("a trigger with a function of a user"))
+        let mut targets = lock(&self.targets).clone();
+        targets.add(call.relation.oid());
+        run.targets = targets.into();
+        self.session
+            .routines
+            .clone()
+            .call_trigger(&run, env, routine, call)
+            .await
     }
 
     /// The transition tables that its statement may name.

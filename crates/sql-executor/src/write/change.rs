@@ -68,7 +68,7 @@ impl Writer<'_> {
             .map(|_| self.changed_columns(changes, assigned));
         let assigned = widened.as_deref().unwrap_or(assigned);
         // No statement inside this one may meet a row that lacks entries.
-        let may_wait = may_wait && widened.is_none() && !self.is_disturbed();
+        let may_wait = may_wait && widened.is_none() && !self.is_disturbed() && !self.run.has_nested_reads();
         if self.is_disturbed() {
             let old = changes.iter().map(|(old, _)| old.as_slice()).collect();
             Box::pin(self.require_unchanged(old, Some(assigned), "updated")).await?;

@@ -207,3 +207,25 @@ async fn disabled_triggers_switch_off_the_foreign_keys_of_one_table() {
         a: ALTER TABLE c DISABLE TRIGGER other => error 42704";
     Nodes::open().await.run(script).await;
 }
+
+#[tokio::test]
+async fn copy_is_one_statement_for_triggers() {
+    let nodes = Nodes::open().await;
+    let script = "
+        a: CREATE TABLE t (n int PRIMARY KEY); CREATE TABLE counts (n bigint); CREATE VIEW v AS SELECT 1 AS n
+        a: CREATE FUNCTION even() RETURNS trigger LANGUAGE plpgsql \
+           AS 'BEGIN RETURN CASE WHEN NEW.n % 2 = 0 THEN NEW END; END'
+        a: CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql \
+           AS 'BEGIN INSERT INTO counts SELECT count(*) FROM added; RETURN NULL; END'
+        a: CREATE TRIGGER even BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION even()
+        a: CREATE TRIGGER even INSTEAD OF INSERT ON v FOR EACH ROW EXECUTE FUNCTION even()
+        a: CREATE TRIGGER tally AFTER INSERT ON t REFERENCING NEW TABLE added EXECUTE FUNCTION tally()";
+    nodes.run(script).await;
+    let data: String = (0..10_500).map(|n| format!("{n}\n")).collect();
+    for (relation, data, count) in [("t", &*data, 5_250), ("t", "", 0), ("v", "1\n2\n", 1)] {
+        let statement = format!("COPY {relation} FROM STDIN");
+        let copied = copy_in(&nodes.a, &statement, data.as_bytes(), 8_192).await;
+        assert_eq!(copied.unwrap(), count);
+    }
+    nodes.run("b: SELECT n FROM counts ORDER BY n => 0 5250").await;
+}

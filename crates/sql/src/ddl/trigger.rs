@@ -163,8 +163,9 @@ impl Ddl<'_> {
         let (function, result) = match built_in {
             Some(found) => (TriggerFunction::BuiltIn(found.name.to_owned()), found.result),
             None => {
-                let what = format!("function {}() does not exist", name.dotted());
-                return Err(SqlError::new(state::UNDEFINED_FUNCTION, what));
+                let routine = self.binder().find_routine(name, &[])?;
+                self.require(routine.oid, Privilege::Execute)?;
+                (TriggerFunction::Routine(routine.oid), routine.result)
             }
         };
         if result != Oid::TRIGGER {

@@ -28,11 +28,18 @@ impl EngineSession {
             columns: None,
         });
         let mut earlier = Effects::default();
+        // Otherwise the commit finds the conflict. A restart could replay the transaction, whose
+        // log does not have an autocommit statement yet.
+        let may_restart = self.open.as_ref().is_some_and(|open| open.locks_writes);
         for attempt in 0.. {
-            let start = self.statement_start().await?;
+            let start = match may_restart {
+                true => Some(self.statement_start().await?),
+                false => None,
+            };
             let frame = self.frame_after(&prepared, Vec::new(), earlier, attempt)?;
             frame.run.fire_deferred(modes, &frame.env).await?;
             self.lock_writes(&frame).await?;
+            let Some(start) = start else { break };
             if !self.restarts(start).await? {
                 break;
             }

@@ -30,10 +30,11 @@ mod utility;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use meridian_sql_executor::{ConstraintModes, Routines, Rows, Run, produce};
-use meridian_sql_ir::catalog::Catalog;
+use futures::future::BoxFuture;
+use meridian_sql_executor::{ConstraintModes, Routines, Rows, Run, TriggerCall, produce};
 use meridian_sql_ir::catalog::routine::Language;
-use meridian_sql_ir::expr::{Callee, Env};
+use meridian_sql_ir::catalog::{Catalog, Routine};
+use meridian_sql_ir::expr::{Callee, Env, Row};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::roles::Roles;
@@ -140,6 +141,24 @@ impl Host {
 }
 
 impl Routines for Host {
+    /// EXECUTE was checked when the trigger was created.
+    fn call_trigger<'a>(
+        self: Arc<Self>,
+        run: &'a Run,
+        env: &'a Env,
+        routine: &'a Arc<Routine>,
+        call: TriggerCall<'a>,
+    ) -> BoxFuture<'a, SqlResult<Option<Row>>> {
+        Box::pin(guarded(async move {
+            let spi = Spi::enter(self, run, env, routine)?;
+            let row = crate::plpgsql::call_trigger(&spi, routine, call).await;
+            row.inspect(|_| spi.leave()).map_err(|mut error| {
+                error.position = None;
+                error
+            })
+        }))
+    }
+
     fn call(
         self: Arc<Self>,
         run: &Run,

@@ -77,7 +77,7 @@ impl Binder<'_> {
             .iter()
             .filter(|found| found.mode != Some(ParameterMode::Out));
         let types: Vec<Oid> = inputs
-            .map(|input| self.declared_type(&input.ty))
+            .map(|input| self.signature_type(&input.ty))
             .collect::<SqlResult<_>>()?;
         // The outputs of a procedure may be listed without their mode.
         let has_modes = parameters.iter().any(|found| found.mode.is_some());
@@ -126,7 +126,7 @@ impl Binder<'_> {
     }
 
     /// The type of a parameter or a result. Routines ignore its modifier.
-    pub fn declared_type(&self, written: &ParameterType) -> SqlResult<Oid> {
+    pub fn signature_type(&self, written: &ParameterType) -> SqlResult<Oid> {
         // The caller decides whether SETOF is allowed.
         let (relation, name) = match written {
             ParameterType::Named(name) => return Ok(self.data_type(name)?.oid),

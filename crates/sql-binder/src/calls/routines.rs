@@ -197,6 +197,7 @@ impl Binder<'_> {
                 ty: output.ty,
                 source: (Oid(0), 0),
                 collation: None,
+                domain: None,
             })
             .collect();
         let is_expanded = !columns.is_empty();

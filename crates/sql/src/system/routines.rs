@@ -130,8 +130,8 @@ pub(super) fn definition(env: &Env, routine: &Routine, parameters: &str) -> Stri
         (routine.is_strict, " STRICT"),
         (routine.is_security_definer, " SECURITY DEFINER"),
         (routine.is_leakproof, " LEAKPROOF"),
-        (routine.cost != 100.0, &cost),
-        (routine.returns_set && routine.rows != 1_000.0, &rows),
+        (routine.cost != 100.0, cost.as_str()),
+        (routine.returns_set && routine.rows != 1_000.0, rows.as_str()),
     ];
     let options: String = options
         .into_iter()

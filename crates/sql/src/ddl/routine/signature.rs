@@ -108,7 +108,7 @@ impl Ddl<'_> {
     }
 
     fn usable_type(&self, written: &ParameterType) -> SqlResult<Oid> {
-        let ty = self.binder().declared_type(written)?;
+        let ty = self.binder().signature_type(written)?;
         self.require_type(ty).map(|()| ty)
     }
 

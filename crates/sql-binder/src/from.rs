@@ -173,6 +173,15 @@ impl Binder<'_> {
             self.require_any_column(self.acting_user(), &object, Privilege::Update)?;
         }
         let mut leaf = match &*object {
+            Object::Table(table) if table.materialized.is_some() && lock.is_some() => {
+                let what = format!("cannot lock rows in materialized view \"{}\"", table.name);
+                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+            }
+            Object::Table(table) if !table.is_populated() && self.checks == crate::Checks::All => {
+                let what = format!("materialized view \"{}\" has not been populated", table.name);
+                Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                    .hint("Fill it with REFRESH MATERIALIZED VIEW."))
+            }
             Object::Table(table) => {
                 let table = Arc::new(table.clone());
                 let (ids, range) = self.table_row(&table);
@@ -283,6 +292,11 @@ impl Binder<'_> {
             leaf.plan = Plan::Barrier(Box::new(leaf.plan));
         }
         Ok(leaf)
+    }
+
+    /// Binds the query of a view as a statement.
+    pub fn view_query(&mut self, view: &View) -> SqlResult<Query> {
+        self.in_view(view, Self::query)
     }
 
     /// Runs `work` on the query of a view, which sees nothing of the statement that uses it.

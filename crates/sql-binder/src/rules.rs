@@ -35,9 +35,24 @@ impl Binder<'_> {
         for index in &table.indexes {
             let (mut keys, mut predicate) = self.index_rule(table, index)?;
             keys.iter_mut().chain(&mut predicate).for_each(styles::pin);
+            if index.is_exclusion() {
+                rules
+                    .exclusions
+                    .push((rules.indexes.len(), self.conflict_rule(index, &keys)?));
+            }
             rules.indexes.push((keys, predicate));
         }
         Ok(rules)
+    }
+
+    /// When two rows conflict, as a condition over the keys of both.
+    fn conflict_rule(&mut self, index: &Index, keys: &[Expr]) -> SqlResult<Expr> {
+        let mut conditions = Vec::with_capacity(keys.len());
+        for (at, (key, operator)) in keys.iter().zip(&index.exclusion).enumerate() {
+            let [own, other] = [at, keys.len() + at].map(|at| Expr::column(at, key.ty));
+            conditions.push(self.operator(operator, Some(own), other)?);
+        }
+        Ok(Expr::all(conditions).unwrap_or_else(|| Expr::boolean(true)))
     }
 
     /// The keys of an index, and its predicate.

@@ -48,6 +48,7 @@ impl PendingCheck {
             Self::Children { values, .. } => (1, values, &[]),
             Self::Restrict { values, .. } => (2, values, &[]),
             Self::Unique { values, .. } => (3, values, &[]),
+            Self::Exclusion { values, .. } => (4, values, &[]),
         }
     }
 
@@ -84,6 +85,7 @@ impl PendingCheck {
             -1 => Self::Trigger { table, key, values },
             1 => Self::Children { table, key, values },
             2 => Self::Restrict { table, key, values },
+            4 => Self::Exclusion { table, key, values },
             _ => Self::Unique { table, key, values },
         })
     }

@@ -29,8 +29,7 @@ pub fn deferrable_prefix(table: &Table, position: usize, row: &Row) -> Option<By
 }
 
 fn key_values(table: &Table, index: &Index, row: &Row) -> Option<Row> {
-    let key = index
-        .is_deferrable
+    let key = (index.is_deferrable && index.exclusion.is_empty())
         .then(|| values(row, &positions(table, &index.column_ids())));
     key.filter(|key| index.nulls_not_distinct || !key.iter().any(Datum::is_null))
 }
@@ -61,7 +60,7 @@ impl Writer<'_> {
 }
 
 /// The table, and the index with its position, unless they were dropped.
-fn resolve(env: &Env, (table, index): (Oid, Oid)) -> Option<(&Table, usize, &Index)> {
+pub(super) fn resolve(env: &Env, (table, index): (Oid, Oid)) -> Option<(&Table, usize, &Index)> {
     let table = env.catalog.table(table)?;
     let (position, index) = table
         .indexes

@@ -71,13 +71,24 @@ pub enum PendingCheck {
         /// The values.
         values: Row,
     },
+    /// No row may conflict with the one that has this primary key, if there still is one.
+    Exclusion {
+        /// The table.
+        table: Oid,
+        /// The index of the exclusion constraint.
+        key: Oid,
+        /// The primary key.
+        values: Row,
+    },
 }
 
 impl PendingCheck {
     /// The table whose change has caused it.
     pub fn changed_table(&self, catalog: &Catalog) -> Option<Oid> {
         match self {
-            Self::Parent { table, .. } | Self::Unique { table, .. } => Some(*table),
+            Self::Parent { table, .. } | Self::Unique { table, .. } | Self::Exclusion { table, .. } => {
+                Some(*table)
+            }
             // Only its queue knows whether it has fired.
             Self::Trigger { .. } => None,
             Self::Children { .. } | Self::Restrict { .. } => Some(resolve(catalog, self.key())?.1.to),
@@ -91,7 +102,8 @@ impl PendingCheck {
             | Self::Children { table, key, .. }
             | Self::Trigger { table, key, .. }
             | Self::Restrict { table, key, .. }
-            | Self::Unique { table, key, .. } => (*table, *key),
+            | Self::Unique { table, key, .. }
+            | Self::Exclusion { table, key, .. } => (*table, *key),
         }
     }
 }
@@ -131,6 +143,7 @@ impl Writer<'_> {
     /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
     pub(crate) fn check_parents(&mut self, old: Option<&Row>, row: &Row) {
         self.check_deferrable(old, row);
+        self.check_exclusions(old, row);
         for key in &self.table.foreign_keys {
             let referring = positions(&self.table, &key.columns);
             let new = values(row, &referring);
@@ -174,6 +187,12 @@ impl Run {
         }));
         crate::run::lock(&self.transaction.rechecks).limit(self, env)?;
         self.flush_spilled().await?;
+        if checks
+            .iter()
+            .any(|check| matches!(check, PendingCheck::Exclusion { .. }))
+        {
+            Box::pin(self.check_exclusions(&checks, env)).await?;
+        }
         let checks = self.without_unreferenced(checks, env).await?;
         let checks = self.without_unique(checks, env).await?;
         for check in self.without_present_parents(checks, env).await? {
@@ -195,6 +214,7 @@ impl Run {
                 PendingCheck::Unique { values, .. } => {
                     self.check_unique(key, &values, &mut escalated, env).await?
                 }
+                PendingCheck::Exclusion { .. } => {}
             }
         }
         Ok(())
@@ -236,7 +256,9 @@ impl Run {
                 PendingCheck::Trigger { .. } => true,
                 PendingCheck::Children { values, .. } => missing.contains(&HashKey(values.clone())),
                 PendingCheck::Restrict { values, .. } => referenced.contains(&HashKey(values.clone())),
-                PendingCheck::Parent { .. } | PendingCheck::Unique { .. } => true,
+                PendingCheck::Parent { .. }
+                | PendingCheck::Unique { .. }
+                | PendingCheck::Exclusion { .. } => true,
             });
         }
         Ok(checks)

@@ -10,6 +10,7 @@
 //! | `stream`, `batches` | batches of limited size, and their memory |
 //! | `operators` | starts operators; filters and projections |
 //! | `scan`, `rows` | reads tables; rows as keys and values |
+//! | `items` | the entries of inverted indexes |
 //! | `pushdown` | scans whose rows storage nodes filter, project and aggregate |
 //! | `point` | point queries, without a transaction |
 //! | `join`, `group`, `window`, `sort`, `set`, `cte`, `functions` | the other operators |
@@ -23,6 +24,7 @@
 //! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
 //! | `large`, `limits` | values that are stored beside their rows; how much may be written |
 //! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
+//! | `exclusion` | exclusion constraints |
 //! | `checks` | the queues of these checks |
 //! | `parents`, `referring` | find the rows on the two sides of a foreign key |
 //! | `locks` | the row and table locks of a transaction |
@@ -45,11 +47,13 @@ mod cte;
 mod deferrable;
 mod duplicates;
 mod eval;
+mod exclusion;
 mod foreign_keys;
 mod functions;
 mod group;
 mod hash_join;
 mod hash_lookup;
+mod items;
 mod join;
 mod key_types;
 mod large;
@@ -96,6 +100,7 @@ pub use deferrable::deferrable_prefix;
 pub use duplicates::constraint_names;
 pub use duplicates::{not_unique, shown};
 pub use foreign_keys::PendingCheck;
+pub use items::index_entries;
 pub use large::{chunks_of, load_row};
 pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
@@ -106,7 +111,7 @@ pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
 pub use routines::Routines;
-pub use rows::{Entry, add_labels, entries, entry, rest_of_key, row_key};
+pub use rows::{Entry, add_labels, entries, rest_of_key, row_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
 pub use signals::{Signal, Signals};

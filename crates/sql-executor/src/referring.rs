@@ -288,7 +288,7 @@ impl Run {
 
     /// Reads ascending ranges, and lets the commit check them: too many as one. READ COMMITTED
     /// watches them instead until the statement has its locks, and reads them again at the commit.
-    async fn checked_pages(
+    pub(super) async fn checked_pages(
         &self,
         ranges: Vec<Range>,
         view: Option<&dyn Transaction>,

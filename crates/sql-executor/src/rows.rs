@@ -14,6 +14,7 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::{key, row};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
+use crate::items::index_entries;
 use crate::large::LARGE_BYTES;
 
 /// An entry of an index.
@@ -86,6 +87,23 @@ pub(crate) fn missing_row(table: &Table) -> SqlError {
 
 /// All entries for a row. The first one still has its large values.
 pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> SqlResult<Vec<Entry>> {
+    let mut entries = ordered_entries(table, rules, values, env)?;
+    for (position, index) in table.indexes.iter().enumerate() {
+        if let Some(row) = entries.first().filter(|_| index.is_inverted()) {
+            let rest = rest_of_key(&row.key);
+            entries.extend(index_entries(table, rules, position, &rest, values, env)?);
+        }
+    }
+    Ok(entries)
+}
+
+/// The same without those of inverted indexes.
+pub(crate) fn ordered_entries(
+    table: &Table,
+    rules: &TableRules,
+    values: &Row,
+    env: &Env,
+) -> SqlResult<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
     let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
     let key = row_key(table, &eval_all(primary.unwrap_or_default(), values, env)?);
@@ -112,9 +130,9 @@ pub fn rest_of_key(key: &Bytes) -> Bytes {
     key.slice(keys::index(0, 0).len().min(key.len())..)
 }
 
-/// The entry for a row in an index that does not hold the rows. `None`: it lacks this row. `rest`:
-/// the end of the row's key.
-pub fn entry(
+/// The entry for a row in an index that does not hold the rows. `None`: it lacks this row, or is
+/// inverted. `rest`: the end of the row's key.
+pub(crate) fn entry(
     table: &Table,
     rules: &TableRules,
     position: usize,
@@ -127,6 +145,9 @@ pub fn entry(
     else {
         return Ok(None);
     };
+    if index.is_inverted() {
+        return Ok(None);
+    }
     if let Some(predicate) = predicate
         && !predicate.holds(values, env)?
     {

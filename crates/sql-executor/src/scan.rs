@@ -1,6 +1,7 @@
 //! Reads tables through their indexes.
 
 mod entries;
+mod inverted;
 mod spans;
 
 use std::sync::Arc;
@@ -114,6 +115,9 @@ impl Run {
             reader.env = Some(&env);
             if let Some(offset) = &scan.offset {
                 reader.skipped = self.offset(Some(offset), &env).await?;
+            }
+            if bounded.is_inverted() {
+                return Box::pin(self.search_items(bounded, &mut reader, &env)).await;
             }
             let spans = match bounded.union.as_slice() {
                 [] => spans(bounded, &env)?,

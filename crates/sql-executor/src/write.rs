@@ -118,7 +118,7 @@ impl<'r> Writer<'r> {
     }
 
     /// Writes an entry. `is_new`: its row did not have this key.
-    async fn put(&self, entry: Entry, is_new: bool) -> SqlResult<()> {
+    pub(crate) async fn put(&self, entry: Entry, is_new: bool) -> SqlResult<()> {
         check_entry(&self.table, &entry)?;
         // A row that keeps its key is locked together with its other changes.
         if entry.is_unique && (entry.index > 0 || is_new) {
@@ -128,7 +128,7 @@ impl<'r> Writer<'r> {
         self.run.txn.put(entry.key, entry.value).await
     }
 
-    async fn remove(&self, entry: Entry) -> SqlResult<()> {
+    pub(crate) async fn remove(&self, entry: Entry) -> SqlResult<()> {
         if entry.is_unique && entry.index > 0 {
             self.run.want_lock(&entry.key, LockMode::ForUpdate);
         }

@@ -212,6 +212,7 @@ async fn an_index_has_all_entries_though_others_write_and_builders_die() {
             "(a, c) WHERE b > 2",
             "((a + b), lower(c))",
             "(a) INCLUDE (b, c)",
+            "USING gin ((ARRAY[a, b, 0]), (ARRAY[c]))",
         ] {
             assert!(build(seed, "", columns, false).await);
         }

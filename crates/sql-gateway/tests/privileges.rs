@@ -120,6 +120,29 @@ async fn run(client: &Client, text: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_materialized_view_is_refreshed_as_its_owner() {
+    let server = Server::open().await;
+    let admin = server.log_in("admin", "admin").await.unwrap();
+    let bob = server.log_in("bob", "bob").await.unwrap();
+    let create = "CREATE TABLE secret AS SELECT 1 AS n; GRANT SELECT ON secret TO alice;
+        CREATE MATERIALIZED VIEW seen AS SELECT current_user::text, n FROM secret;
+        ALTER MATERIALIZED VIEW seen OWNER TO alice; GRANT SELECT ON seen TO bob";
+    assert_eq!(run(&admin, create).await, "");
+    let refresh = "REFRESH MATERIALIZED VIEW seen";
+    assert_eq!(
+        run(&bob, refresh).await,
+        "42501 must be owner of materialized view seen"
+    );
+    assert_eq!(run(&admin, refresh).await, "");
+    assert_eq!(run(&bob, "TABLE seen").await, "alice|1");
+    assert_eq!(run(&admin, "REVOKE SELECT ON secret FROM alice").await, "");
+    assert_eq!(
+        run(&admin, refresh).await,
+        "42501 permission denied for table secret"
+    );
+}
+
+#[tokio::test]
 async fn passwords_are_those_of_the_cluster() {
     let server = Server::open().await;
     let alice = server.log_in("alice", "alice").await.unwrap();

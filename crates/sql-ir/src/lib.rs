@@ -9,6 +9,7 @@ pub mod catalog;
 mod decoder;
 pub mod expr;
 pub mod function;
+pub mod inverted;
 pub mod logical;
 pub mod plan;
 pub mod privileges;

@@ -12,7 +12,7 @@ mod walk;
 
 use std::sync::Arc;
 
-pub use bounds::{KeyBound, KeyMatch, KeyRange};
+pub use bounds::{ItemSearch, KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::{Oid, Type};
 pub use modify::{ConflictUpdate, Modify, OnConflict, Operation};
 pub use pushdown::{PartialAggregate, Pushdown, TopRows};
@@ -149,6 +149,9 @@ pub struct TableScan {
     /// Instead of bounds: scans that each find some of the rows. These are read once each, in the
     /// order of the primary key.
     pub union: Vec<TableScan>,
+    /// For one of these scans, instead of bounds: what it searches an inverted index for. The union
+    /// then finds further rows, which a filter must refuse.
+    pub searches: Vec<ItemSearch>,
     /// Whether to read backwards.
     pub is_reverse: bool,
     /// Whether the NULLs of the key after the prefix come at the other end than in the index.
@@ -183,6 +186,7 @@ impl TableScan {
             prefix: Vec::new(),
             range: None,
             union: Vec::new(),
+            searches: Vec::new(),
             is_reverse: false,
             moves_nulls: false,
             filter: None,
@@ -218,6 +222,11 @@ impl TableScan {
         !self.prefix.is_empty() || self.range.is_some() || !self.union.is_empty()
     }
 
+    /// Whether it is a union with an inverted index.
+    pub fn is_inverted(&self) -> bool {
+        self.union.iter().any(|part| !part.searches.is_empty())
+    }
+
     /// Whether it reads the entries of a secondary index, and then their rows.
     pub fn fetches_rows(&self) -> bool {
         self.index > 0 && !self.is_index_only
@@ -234,7 +243,12 @@ impl TableScan {
     pub fn bounds(&self) -> impl Iterator<Item = &Expr> {
         std::iter::once(self).chain(&self.union).flat_map(|scan| {
             let range = scan.range.iter().flat_map(KeyRange::values);
-            scan.prefix.iter().filter_map(KeyMatch::value).chain(range)
+            let searched = scan.searches.iter().map(|search| &search.value);
+            scan.prefix
+                .iter()
+                .filter_map(KeyMatch::value)
+                .chain(range)
+                .chain(searched)
         })
     }
 
@@ -243,7 +257,8 @@ impl TableScan {
         let prefix = self.prefix.iter_mut().filter_map(KeyMatch::value_mut);
         let range = self.range.iter_mut().flat_map(KeyRange::values_mut);
         let union = self.union.iter_mut().flat_map(Self::bounds_mut);
-        prefix.chain(range).chain(union).collect()
+        let searched = self.searches.iter_mut().map(|search| &mut search.value);
+        prefix.chain(range).chain(searched).chain(union).collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Chooses the cheapest way to read a table: through which index, and which part of it.
 
 mod index;
+mod inverted;
 mod union;
 
 use meridian_sql_ir::expr::{Expr, Kind};
@@ -222,7 +223,8 @@ impl<'a> Planner<'a> {
             _ => 0,
         });
         path.work += path.scan.entries * count(arms.sum()) * cost::PROBE;
-        let fraction = if path.scan.union.is_empty() {
+        path.work += path.scan.entries * self.match_cost();
+        let fraction = if path.scan.union.is_empty() || path.scan.is_inverted() {
             read / rows
         } else {
             1.0

@@ -17,6 +17,8 @@ pub(crate) const SEEK: f64 = 4.5;
 pub(crate) const BUILD: f64 = 0.1;
 /// Searching a hash table, or testing a pair of rows.
 pub(crate) const PROBE: f64 = 0.04;
+/// Testing a document, an array or a text for some of its parts.
+pub(crate) const MATCH: f64 = 1.0;
 /// Handing on a row.
 pub(crate) const OUTPUT: f64 = 0.05;
 /// How many left rows of a join share the round trips of their lookups.

@@ -168,6 +168,8 @@ impl<'a> Ddl<'a> {
         match statement {
             ast::Ddl::CreateTable(create) => self.create_table(create).await,
             ast::Ddl::CreateTableAs(create) => self.create_table_as(create).await,
+            ast::Ddl::CreateMaterializedView(create) => self.create_materialized_view(create).await,
+            ast::Ddl::Refresh(refresh) => self.refresh(refresh).await,
             ast::Ddl::CreateIndex(create) => self.create_index(create).await,
             ast::Ddl::CreateView(create) => self.create_view(create).await,
             ast::Ddl::CreateTrigger(create) => self.create_trigger(create).await,

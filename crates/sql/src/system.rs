@@ -51,6 +51,7 @@ use meridian_sql_ir::function::{Descriptor, Registry};
 pub use meridian_sql_ir::system::{Builtins, Relation};
 use meridian_sql_types::Oid;
 
+pub(crate) use self::access_methods::family_name;
 pub(crate) use self::expressions::bound_text;
 pub(crate) use self::sequences::{is_identity_of, named_relations};
 

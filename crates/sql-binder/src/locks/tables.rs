@@ -59,6 +59,11 @@ impl Binder<'_> {
                         format!("permission denied for table {name}"),
                     ));
                 }
+                Found::Object(object) if object.is_materialized() => {
+                    let what = format!("cannot lock relation \"{name}\"");
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                        .detail("This operation is not supported for materialized views."));
+                }
                 Found::Object(object) if matches!(*object, Object::Table(_) | Object::View(_)) => {
                     self.tables_behind(&object, &self.context.user, any_of, &mut found)?;
                 }
@@ -97,7 +102,7 @@ impl Binder<'_> {
         if let Object::View(view) = object {
             let reader = self.user_within(view);
             for used in view.uses.iter().filter_map(|oid| self.catalog.object(*oid)) {
-                if matches!(**used, Object::Table(_) | Object::View(_)) {
+                if matches!(**used, Object::Table(_) | Object::View(_)) && !used.is_materialized() {
                     self.tables_behind(used, &reader, any_of, found)?;
                 }
             }

@@ -96,6 +96,11 @@ impl Binder<'_> {
             let what = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
             return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
         }
+        let mut all = target.table.indexes.iter().enumerate();
+        if update.is_some() && all.any(|(position, index)| index.is_exclusion() && is_arbiter(position)) {
+            let what = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+        }
         Ok(OnConflict { indexes, update })
     }
 

@@ -168,7 +168,7 @@ impl Binder<'_> {
             });
             let view = match &*object {
                 Object::View(view) if !command.is_taken_over_by(view) => view,
-                Object::Table(_) | Object::View(_) => {
+                Object::Table(_) | Object::View(_) if !object.is_materialized() => {
                     if let Some(privilege) = command.privilege() {
                         self.require_all(&accesses, privilege)?;
                     }

@@ -144,6 +144,11 @@ impl Binder<'_> {
             Ok((_, Found::System(_))) => {
                 return Ok(Err("Views of system catalogs are not automatically updatable."));
             }
+            Ok((_, Found::Object(base))) if base.is_materialized() => {
+                return Ok(Err(
+                    "Views of materialized views are not automatically updatable.",
+                ));
+            }
             Ok((layer, Found::Object(base))) => (layer, base),
             Err(why) => return Ok(Err(why)),
         };

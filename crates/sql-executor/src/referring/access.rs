@@ -40,7 +40,7 @@ impl Access {
             let mut ids = index.column_ids();
             ids.truncate(ids.iter().take_while(|id| searchable.contains(id)).count());
             let found = search.key.columns.iter().filter(|id| ids.contains(id)).count();
-            if found <= most || index.is_building {
+            if found <= most || index.is_building || index.is_inverted() {
                 continue;
             }
             if index.predicate.is_some() {

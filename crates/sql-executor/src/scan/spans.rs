@@ -19,6 +19,15 @@ pub(crate) enum Span {
     Range(Bytes, Bytes),
 }
 
+impl Span {
+    pub(crate) fn into_range(self) -> (Bytes, Bytes) {
+        match self {
+            Self::Key(key) => (key.clone(), [&key[..], &[0]].concat().into()),
+            Self::Range(start, end) => (start, end),
+        }
+    }
+}
+
 /// The parts of the index within the bounds, in the order of the scan. All are of one kind. They
 /// are in the order of their keys, or in the reverse one, unless the scan moves NULLs.
 pub(crate) fn spans(scan: &TableScan, env: &Env) -> SqlResult<Vec<Span>> {

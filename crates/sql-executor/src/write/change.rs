@@ -100,6 +100,11 @@ impl Writer<'_> {
                 self.put(row, false).await?;
             }
             for index in &indexes {
+                if self.is_inverted(*index) {
+                    let versions = [(&old_key, old), (&new_key, new)];
+                    Box::pin(self.compare_items(*index, versions, position, &mut difference)).await?;
+                    continue;
+                }
                 let before = self.entry(*index, &old_key, old)?;
                 let after = self.entry(*index, &new_key, new)?;
                 loses_key |= self.compare(before, after, position, &mut difference).await?;
@@ -205,6 +210,24 @@ impl Writer<'_> {
                 Ok(is_unique)
             }
         }
+    }
+
+    /// The same for an inverted index. Those of a row that moves wait like all others, because
+    /// another row may still have its new key.
+    async fn compare_items(
+        &self,
+        index: usize,
+        [old, new]: [(&Bytes, &Row); 2],
+        position: usize,
+        difference: &mut Difference,
+    ) -> SqlResult<()> {
+        if old.0 == new.0 {
+            return self.change_items(index, Some(old), Some(new)).await;
+        }
+        difference.removed.extend(self.item_entries(index, old)?);
+        let added = self.item_entries(index, new)?.into_iter();
+        difference.added.extend(added.map(|entry| (position, entry)));
+        Ok(())
     }
 
     /// Removes and adds entries, unless there are duplicates.
@@ -340,6 +363,9 @@ impl Writer<'_> {
                 match self.entry(index, &key, row)? {
                     Some(entry) if self.is_claim(&entry) => claims.leave(entry),
                     Some(entry) => self.remove(entry).await?,
+                    None if self.is_inverted(index) => {
+                        Box::pin(self.change_items(index, Some((&key, row)), None)).await?
+                    }
                     None => {}
                 }
             }

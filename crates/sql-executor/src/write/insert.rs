@@ -16,7 +16,7 @@ use meridian_types::limits::MAX_KEY_BYTES;
 use super::{Results, Writer};
 use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
-use crate::rows::{Entry, entries, missing_row, row_key, row_key_of};
+use crate::rows::{Entry, missing_row, ordered_entries, row_key, row_key_of};
 use crate::spill::{KeySet, Probe};
 use crate::{BATCH, check_entry};
 
@@ -72,7 +72,7 @@ impl Writer<'_> {
                 break;
             }
             held.add(size::stored_row(row))?;
-            let entries = entries(&self.table, &self.rules, row, &self.env)?;
+            let entries = ordered_entries(&self.table, &self.rules, row, &self.env)?;
             // The row itself has not lost its large values yet.
             let mut checked = entries
                 .iter()
@@ -116,9 +116,17 @@ impl Writer<'_> {
                 self.read_holders(unique.map(|entry| entry.key.clone()).collect(), &mut holders)
                     .await?;
             }
+            if let Some(conflict) = conflict.filter(|_| !self.rules.exclusions.is_empty())
+                && Box::pin(self.is_excluded(&row, conflict)).await?
+            {
+                continue;
+            }
             let written = match (self.conflicting_row(&row, &entries, conflict, &holders)?, update) {
                 (None, _) => {
                     self.add_row(entries, update.is_some(), &mut holders).await?;
+                    if self.table.indexes.iter().any(|index| index.is_inverted()) {
+                        Box::pin(self.add_items(&row)).await?;
+                    }
                     inserted += 1;
                     self.after_row(Event::Insert, None, Some(&row)).await?;
                     if conflict.is_some() {

@@ -14,7 +14,7 @@ use meridian_types::limits::MAX_KEY_BYTES;
 use super::{Results, Writer};
 use crate::batches::Fetch;
 use crate::referential_actions::is_identical;
-use crate::rows::entries;
+use crate::rows::ordered_entries;
 use crate::triggers::Triggers;
 
 /// `verb`: what the statement was about to do with the row.
@@ -147,7 +147,7 @@ impl Writer<'_> {
         // An error is raised when its row has its turn, if the triggers leave it so.
         let all = rows
             .iter()
-            .filter_map(|row| entries(&self.table, &self.rules, row, &self.env).ok());
+            .filter_map(|row| ordered_entries(&self.table, &self.rules, row, &self.env).ok());
         let unique = all
             .flatten()
             .filter(|entry| entry.is_unique && entry.key.len() <= MAX_KEY_BYTES);

@@ -14,6 +14,7 @@ mod dsql;
 mod encodings;
 mod explain;
 mod exported_snapshots;
+mod inverted;
 mod large_commits;
 mod large_values;
 mod limits;

@@ -4,6 +4,7 @@ mod advisory;
 mod builds;
 mod deadlocks;
 mod default_mode;
+mod exclusion;
 mod lost;
 mod migrations;
 mod read_committed;

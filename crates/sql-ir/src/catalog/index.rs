@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
 use super::{StorageParameters, is_legacy_definition};
+use crate::inverted::ItemKind;
 
 /// An index.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,7 +21,7 @@ pub struct Index {
     pub columns: Vec<IndexColumn>,
     /// Whether two rows never have the same values. False for a deferrable constraint.
     pub is_unique: bool,
-    /// Whether it belongs to a PRIMARY KEY or UNIQUE constraint of the same name.
+    /// Whether it belongs to a PRIMARY KEY, UNIQUE or EXCLUDE constraint of the same name.
     #[serde(default)]
     pub is_constraint: bool,
     /// Whether NULLs count as equal.
@@ -56,6 +57,12 @@ pub struct Index {
     /// USING hash. Its entries are ordered all the same.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_hash: bool,
+    /// The access method, if it has an entry for each [item](crate::inverted) of a row.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inverted: Option<InvertedMethod>,
+    /// EXCLUDE: the operator of each column. No two rows satisfy all of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclusion: Vec<String>,
     /// WITH (…): `reloptions`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: StorageParameters,
@@ -65,6 +72,20 @@ pub struct Index {
     /// REPLICA IDENTITY USING INDEX.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_replica_identity: bool,
+}
+
+/// The access methods whose indexes are inverted ones. They differ only in their operator classes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InvertedMethod {
+    /// GIN
+    Gin,
+    /// GiST
+    Gist,
+    /// SP-GiST
+    Spgist,
+    /// BRIN
+    Brin,
 }
 
 /// A column of an index. Of its options, only `is_descending` changes the order of the entries:
@@ -88,6 +109,12 @@ pub struct IndexColumn {
     /// The name of its operator class, unless that is the default of its type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator_class: Option<String>,
+    /// The parameters of its operator class, which are only hints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub class_options: StorageParameters,
+    /// In an inverted index, what the items of its values are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub items: Option<ItemKind>,
     /// SET STATISTICS, for an expression.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statistics_target: Option<i32>,
@@ -113,6 +140,8 @@ impl Index {
             is_deferrable: false,
             is_deferred: false,
             is_hash: false,
+            inverted: None,
+            exclusion: Vec::new(),
             options: Vec::new(),
             is_clustered: false,
             is_replica_identity: false,
@@ -146,12 +175,29 @@ impl Index {
 
     /// Whether committed rows have distinct values: `indisunique`.
     pub fn is_declared_unique(&self) -> bool {
-        self.is_unique || self.is_deferrable
+        self.is_unique || self.is_deferrable && self.exclusion.is_empty()
+    }
+
+    /// Whether it has an entry for each item of a row.
+    pub fn is_inverted(&self) -> bool {
+        self.inverted.is_some()
+    }
+
+    /// Whether it enforces an exclusion constraint.
+    pub fn is_exclusion(&self) -> bool {
+        self.is_constraint && !self.exclusion.is_empty()
     }
 
     /// The name of its access method.
     pub fn method(&self) -> &'static str {
-        if self.is_hash { "hash" } else { "btree" }
+        match self.inverted {
+            Some(InvertedMethod::Gin) => "gin",
+            Some(InvertedMethod::Gist) => "gist",
+            Some(InvertedMethod::Spgist) => "spgist",
+            Some(InvertedMethod::Brin) => "brin",
+            None if self.is_hash => "hash",
+            None => "btree",
+        }
     }
 
     /// The ids of its key columns; 0 for an expression.

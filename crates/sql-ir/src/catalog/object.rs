@@ -129,6 +129,7 @@ impl Object {
         match self {
             Self::Schema(_) => "schema",
             Self::Routine(found) => found.kind(),
+            Self::Table(_) if self.is_materialized() => "materialized view",
             Self::Table(_) => "table",
             Self::View(_) => "view",
             Self::Sequence(_) => "sequence",

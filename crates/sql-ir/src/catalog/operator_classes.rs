@@ -1,9 +1,12 @@
 //! The operator classes of the built-in types, with PostgreSQL's numbers.
 
+mod inverted;
+
 use meridian_sql_types::Oid;
 use meridian_sql_types::types::TypeKind;
 
-use super::Catalog;
+use super::{Catalog, IndexColumn, PG_CATALOG};
+use crate::inverted::ItemKind;
 
 /// How an index compares the values of a type.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,6 +23,10 @@ pub struct OperatorClass {
     pub family: Oid,
     /// Whether an index gets it without naming it.
     pub is_default: bool,
+    /// For an inverted index, what the items of a value are.
+    pub items: Option<ItemKind>,
+    /// The extension without which it does not exist.
+    pub extension: Option<&'static str>,
 }
 
 const fn btree(oid: u32, name: &'static str, input: Oid, family: u32, is_default: bool) -> OperatorClass {
@@ -30,6 +37,8 @@ const fn btree(oid: u32, name: &'static str, input: Oid, family: u32, is_default
         input,
         family: Oid(family),
         is_default,
+        items: None,
+        extension: None,
     }
 }
 
@@ -40,7 +49,7 @@ const fn hash(oid: u32, name: &'static str, input: Oid, family: u32, is_default:
     }
 }
 
-/// All of them.
+/// Those of `btree` and `hash`.
 pub static ALL: &[OperatorClass] = &[
     btree(10000, "array_ops", Oid::ANYARRAY, 397, true),
     btree(10002, "bit_ops", Oid::BIT, 423, true),
@@ -125,24 +134,50 @@ pub static ALL: &[OperatorClass] = &[
     hash(10051, "xid_ops", Oid::XID, 2225, true),
 ];
 
+/// Those of all access methods, also if their extension is not installed.
+pub fn all() -> impl Iterator<Item = &'static OperatorClass> {
+    ALL.iter().chain(inverted::ALL)
+}
+
 impl OperatorClass {
+    /// Its schema, and the number of its extension. `None`: that is not installed.
+    pub fn home(&self, catalog: &Catalog) -> Option<(Oid, Option<Oid>)> {
+        let Some(name) = self.extension else {
+            return Some((PG_CATALOG, None));
+        };
+        catalog.objects().find_map(|object| {
+            let schema = object.as_schema()?;
+            let extension = schema.extensions.iter().find(|found| found.name == name)?;
+            Some((schema.oid, Some(extension.oid)))
+        })
+    }
+
+    /// The class of an index's column, which has this type.
+    pub fn of_key(catalog: &Catalog, method: &str, key: &IndexColumn, ty: Oid) -> Option<&'static Self> {
+        match &key.operator_class {
+            Some(name) => Self::named(method, name),
+            None => Self::default_for(catalog, method, ty),
+        }
+    }
+
     /// The class of an access method with this name.
     pub fn named(method: &str, name: &str) -> Option<&'static Self> {
-        ALL.iter()
-            .find(|class| class.method == method && class.name == name)
+        all().find(|class| class.method == method && class.name == name)
     }
 
     /// The default class of an access method for a type.
     pub fn default_for(catalog: &Catalog, method: &str, ty: Oid) -> Option<&'static Self> {
         let input = input_type(catalog, ty);
-        ALL.iter()
+        all()
             .find(|class| class.method == method && class.is_default && class.input == input)
+            .filter(|class| class.home(catalog).is_some())
     }
 
     /// Whether it takes values of a type without converting them.
     pub fn accepts(&self, catalog: &Catalog, ty: Oid) -> bool {
         let input = input_type(catalog, ty);
         input == self.input
+            || input == Oid::CITEXT && self.items == Some(ItemKind::Trigrams)
             || matches!(
                 (input, self.input),
                 (Oid::TEXT, Oid::BPCHAR) | (Oid::INT4, Oid::OID) | (Oid::OID, Oid::INT4)

@@ -4,7 +4,7 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Check, Column, ForeignKey, Index, RowSecurity, stored_name};
+use super::{Check, Column, ForeignKey, Index, Materialized, RowSecurity, stored_name};
 use crate::acl::Acl;
 
 /// Names and values of tuning hints, in the order in which they were set.
@@ -47,6 +47,9 @@ pub struct Table {
     /// The comments on its indexes and constraints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub part_comments: Vec<PartComment>,
+    /// The query, if it is a materialized view.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub materialized: Option<Box<Materialized>>,
     /// What was granted to others.
     #[serde(default, skip_serializing_if = "Acl::is_empty")]
     pub acl: Acl,
@@ -99,6 +102,7 @@ impl Table {
             disabled_keys: Vec::new(),
             triggers: Vec::new(),
             part_comments: Vec::new(),
+            materialized: None,
             acl: Acl::default(),
             row_security: RowSecurity::default(),
             comment: None,
@@ -188,7 +192,8 @@ impl Table {
         self.indexes.retain(|index| index.replaces.is_none());
         for (position, index) in self.indexes.iter_mut().enumerate() {
             index.is_building = false;
-            index.stores_included = may_include && position > 0 && !index.included.is_empty();
+            index.stores_included =
+                may_include && position > 0 && !index.included.is_empty() && !index.is_inverted();
         }
     }
 

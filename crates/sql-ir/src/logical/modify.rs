@@ -178,6 +178,9 @@ pub struct TableRules {
     pub trigger_conditions: Vec<(Oid, Expr)>,
     /// For each index its columns, and the condition of the rows that are in it.
     pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,
+    /// The positions of the indexes of exclusion constraints. Each condition is over the index's
+    /// columns for one row and then for another, and is true if these conflict.
+    pub exclusions: Vec<(usize, Expr)>,
     /// The positions of the columns to which the statement gives values. Errors show only these to
     /// a user who may not read the table.
     pub assigned: Vec<usize>,

@@ -3,7 +3,10 @@
 //! The keys of an index are its columns. In an index that is not unique, the columns of the primary
 //! key follow them.
 
+use meridian_sql_types::{Context, Datum, SqlResult};
+
 use crate::expr::Expr;
+use crate::inverted::{ItemKind, ItemQuery};
 
 /// The values that one key of an index may have.
 #[derive(Clone, Debug)]
@@ -34,6 +37,36 @@ pub struct KeyBound {
     pub values: Vec<Expr>,
     /// Whether the range includes it.
     pub is_included: bool,
+}
+
+/// A condition on a column of an inverted index.
+#[derive(Clone, Debug)]
+pub struct ItemSearch {
+    /// The position of the column in the index.
+    pub column: usize,
+    /// One of the [operators](ItemKind::operators) of its items.
+    pub operator: &'static str,
+    /// The right operand.
+    pub value: Expr,
+    /// Whether that is `ANY` of an array.
+    pub is_any: bool,
+}
+
+impl ItemSearch {
+    /// What it asks for if its operand has this value.
+    pub fn query(&self, kind: ItemKind, value: &Datum, context: &Context) -> SqlResult<ItemQuery> {
+        let query = |value| kind.query(self.operator, value, context);
+        match value {
+            Datum::Array(array) if self.is_any => {
+                let present = array.values.iter().filter(|value| !value.is_null());
+                present
+                    .map(query)
+                    .collect::<SqlResult<Vec<_>>>()
+                    .map(ItemQuery::any)
+            }
+            value => query(value),
+        }
+    }
 }
 
 impl KeyMatch {

@@ -59,12 +59,13 @@ impl Planner<'_> {
                 }
             }
         }
+        paths.extend(self.inverted_paths());
         paths
     }
 
     /// Whether an index has all rows that pass the conditions. `Some(true)`: only thanks to the
     /// values of the parameters.
-    fn has_wanted_rows(&self, index: &IndexInfo) -> Option<bool> {
+    pub(super) fn has_wanted_rows(&self, index: &IndexInfo) -> Option<bool> {
         let Some(predicate) = &index.predicate else {
             return Some(false);
         };
@@ -192,7 +193,7 @@ impl Planner<'_> {
     }
 
     /// The fraction of the table's rows that have an entry within the bounds.
-    fn fraction(&self, index: &IndexInfo, used: &[&Restriction]) -> f64 {
+    pub(super) fn fraction(&self, index: &IndexInfo, used: &[&Restriction]) -> f64 {
         let (estimator, scan) = (self.estimator, self.request.scan);
         let Some(predicate) = &index.predicate else {
             return estimator.restricted(used);

@@ -4,7 +4,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 
 use super::{Path, Planner, Request};
 use crate::cost;
-use crate::ordering::{self, Wanted};
+use crate::ordering::Wanted;
 use crate::properties::{conjuncts_of, is_volatile};
 
 /// An OR with more arms is no union of scans.
@@ -47,18 +47,15 @@ impl Planner<'_> {
             union.work += part.work + part.scan.entries * f64::from(part.round_trips < 2.0) * cost::GET;
             union.is_custom |= part.is_custom;
             is_exact &= part.is_exact_lookup;
-            union.scan.union.push(part.scan);
+            match part.scan.is_inverted() {
+                true => union.scan.union.extend(part.scan.union),
+                false => union.scan.union.push(part.scan),
+            }
         }
         union.served.extend(is_exact.then_some(position));
         union.round_trips = 2.0;
         union.is_lookup = request.is_joining(position);
-        let primary = self.estimator.indexes(request.scan).first()?;
-        union.set_order(ordering::provided(
-            primary,
-            usize::MAX,
-            &self.restrictions,
-            &request.wanted.order,
-        ));
+        self.order_by_primary_key(&mut union)?;
         Some(union)
     }
 }

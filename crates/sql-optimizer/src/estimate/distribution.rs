@@ -93,6 +93,12 @@ impl<'a> Distribution<'a> {
         Some(self.common_where(&mut |known| is_below(known)) + self.rest() * share)
     }
 
+    /// Whether the sample has kept values that stand for most rows. It keeps no long ones.
+    pub(super) fn has_examples(&self) -> bool {
+        self.statistics
+            .is_some_and(|known| known.histogram.len() >= 10 || self.rest() < 0.1)
+    }
+
     /// The fraction of the rows whose values pass a test, which is tried on those of the sample.
     pub(super) fn passing(&self, test: &mut dyn FnMut(&Datum) -> bool) -> Option<f64> {
         let histogram = &self.statistics?.histogram;

@@ -3,6 +3,7 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_types::Datum;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 
 use super::distribution::Distribution;
@@ -15,6 +16,13 @@ use crate::restriction::{self, IsLocal, Restriction, Test, is_same_key};
 const CLOSED_RANGE: f64 = 0.005;
 /// A pattern, without statistics.
 const PATTERN: f64 = 0.02;
+/// The operators that look for a part of a value, and how many rows have it, without statistics.
+const CONTAINMENTS: [&str; 14] = [
+    "@>", "<@", "&&", "?", "?|", "?&", "@?", "@@", "@@@", "%", "<%", "%>", "<<%", "%>>",
+];
+const CONTAINMENT: f64 = 0.005;
+/// They are tried on the values of the sample with operands up to this size in memory.
+const MAX_OPERAND_BYTES: usize = 2_000;
 /// The elements of an array that is not known.
 const DEFAULT_ELEMENTS: f64 = 10.0;
 /// Patterns are tried on the values of the sample, which takes too long with longer ones.
@@ -150,6 +158,9 @@ impl Estimator<'_> {
                 };
                 self.sampled_pattern(condition).unwrap_or(default)
             }
+            (Kind::Call { function, .. }, _) if CONTAINMENTS.contains(&function.name) => {
+                self.sampled_containment(condition).unwrap_or(CONTAINMENT)
+            }
             (Kind::Subquery(_) | Kind::IsDistinct(..), _) => 0.5,
             _ => DEFAULT_SELECTIVITY,
         }
@@ -162,6 +173,26 @@ impl Estimator<'_> {
             (None, Some(column)) => column.equal(self.value(a).as_ref()),
             (None, None) => 1.0 / DEFAULT_DISTINCT,
         }
+    }
+
+    fn sampled_containment(&self, condition: &Expr) -> Option<f64> {
+        let Kind::Call { function, args } = &condition.kind else {
+            return None;
+        };
+        let (key, value, is_key_first) = match args.as_slice() {
+            [left, right] => match self.value(right) {
+                Some(value) => (left, value, true),
+                None => (right, self.value(left)?, false),
+            },
+            _ => return None,
+        };
+        let column = self.distribution(key).filter(Distribution::has_examples)?;
+        (size::heap(&value) <= MAX_OPERAND_BYTES).then_some(())?;
+        column.passing(&mut |example| {
+            let mut args = [example.clone(), value.clone()];
+            args.rotate_left(usize::from(!is_key_first));
+            matches!(function.invoke(&args, self.env), Ok(Datum::Bool(true)))
+        })
     }
 
     /// LIKE and its kin.

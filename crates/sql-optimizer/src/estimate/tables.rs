@@ -42,6 +42,7 @@ pub(crate) struct IndexInfo {
     /// How many of the keys are its own.
     pub(crate) width: usize,
     pub(crate) is_unique: bool,
+    is_inverted: bool,
     pub(crate) predicate: Option<Expr>,
 }
 
@@ -144,8 +145,20 @@ impl Estimator<'_> {
             .map_or(DEFAULT_ROWS, |statistics| statistics.rows.max(1.0))
     }
 
-    /// The indexes that can be read, the primary one first.
+    /// The ordered indexes that can be read, the primary one first.
     pub(crate) fn indexes<'s>(&self, scan: &'s ScanInfo) -> &'s [IndexInfo] {
+        let all = self.all_indexes(scan);
+        all.split_at(all.partition_point(|index| !index.is_inverted)).0
+    }
+
+    /// The inverted ones.
+    pub(crate) fn inverted_indexes<'s>(&self, scan: &'s ScanInfo) -> &'s [IndexInfo] {
+        let all = self.all_indexes(scan);
+        all.split_at(all.partition_point(|index| !index.is_inverted)).1
+    }
+
+    /// Both kinds, in this order.
+    fn all_indexes<'s>(&self, scan: &'s ScanInfo) -> &'s [IndexInfo] {
         scan.indexes.get_or_init(|| {
             let table = &scan.table;
             let has_expressions = |index: &Index| index.expressions().next().is_some();
@@ -153,8 +166,13 @@ impl Estimator<'_> {
                 .then(|| self.metadata.rules(table))
                 .flatten()
                 .unwrap_or_default();
-            let all = table.indexes.iter().enumerate();
-            all.filter(|(_, index)| index.is_readable())
+            let of_kind = |is_inverted: bool| {
+                let all = table.indexes.iter().enumerate();
+                all.filter(move |(_, index)| index.is_inverted() == is_inverted)
+            };
+            of_kind(false)
+                .chain(of_kind(true))
+                .filter(|(_, index)| index.is_readable())
                 .filter_map(|(position, index)| {
                     self.index(scan, position, index, rules.indexes.get(position))
                 })
@@ -192,6 +210,7 @@ impl Estimator<'_> {
             keys: index.columns.iter().chain(rest).enumerate().map(key).collect(),
             width: index.columns.len(),
             is_unique: index.is_unique,
+            is_inverted: index.is_inverted(),
             predicate: match index.predicate {
                 Some(_) => {
                     let mut predicate = self.over_scan(scan, rule?.1.as_ref()?)?;
@@ -222,7 +241,7 @@ impl Estimator<'_> {
             scan.table
                 .indexes
                 .iter()
-                .any(|index| index.is_readable() && leads(index))
+                .any(|index| index.is_readable() && !index.is_inverted() && leads(index))
         })
     }
 
@@ -256,7 +275,7 @@ impl Estimator<'_> {
         });
         let scan = self.scan(&[used?])?;
         let mut whole = self
-            .indexes(scan)
+            .all_indexes(scan)
             .iter()
             .filter(|index| index.predicate.is_none());
         let statistics = whole.find_map(|index| {

@@ -18,7 +18,7 @@ pub(super) struct IndexShape {
 }
 
 impl Rewriter<'_> {
-    /// The indexes that can be read.
+    /// The ordered indexes that can be read.
     pub(super) fn indexes(&self, table: &Table, ids: &[ColumnId]) -> Vec<IndexShape> {
         let has_expressions = table
             .indexes
@@ -26,7 +26,10 @@ impl Rewriter<'_> {
             .any(|index| index.expressions().next().is_some());
         let rules = has_expressions.then(|| self.metadata.rules(table)).flatten();
         let shape = |position: usize| {
-            let index = table.indexes.get(position).filter(|index| index.is_readable())?;
+            let index = table
+                .indexes
+                .get(position)
+                .filter(|index| index.is_readable() && !index.is_inverted())?;
             if index.expressions().next().is_some() {
                 return self.bound_shape(rules.as_ref()?.indexes.get(position)?.clone(), ids);
             }

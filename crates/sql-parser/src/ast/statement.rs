@@ -61,6 +61,9 @@ pub enum Statement {
 pub enum Ddl {
     CreateTable(CreateTable),
     CreateTableAs(CreateTableAs),
+    /// Its source is a query.
+    CreateMaterializedView(CreateTableAs),
+    Refresh(Refresh),
     CreateIndex(CreateIndex),
     CreateView(CreateView),
     CreateTrigger(CreateTrigger),
@@ -123,7 +126,7 @@ pub struct Unsupported {
 /// An object of a kind that Meridian lacks.
 #[derive(Debug, Clone, PartialEq)]
 pub struct UnsupportedObject {
-    /// In lower case, such as `materialized view`.
+    /// In lower case, such as `foreign table`.
     pub kind: &'static str,
     /// With its schema, and with the arguments of a routine.
     pub name: String,

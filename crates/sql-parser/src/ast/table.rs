@@ -50,6 +50,14 @@ pub struct CreateTableAs {
     pub with_data: bool,
 }
 
+/// `REFRESH MATERIALIZED VIEW`
+#[derive(Debug, Clone, PartialEq)]
+pub struct Refresh {
+    pub name: QualifiedName,
+    pub concurrently: bool,
+    pub with_data: bool,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub enum TableSource {
     Query(Box<Query>),
@@ -135,8 +143,18 @@ pub enum ConstraintKind {
         index: Ident,
     },
     ForeignKey(ForeignKey),
-    /// `EXCLUDE …`, which Meridian lacks.
-    Exclusion,
+    Exclusion(Box<Exclusion>),
+}
+
+/// `EXCLUDE [USING method] (element WITH operator, …) …`
+#[derive(Debug, Clone, PartialEq)]
+pub struct Exclusion {
+    pub access_method: Option<Ident>,
+    pub elements: Vec<(IndexElement, Operator)>,
+    pub include: Vec<Ident>,
+    pub parameters: Vec<Parameter>,
+    pub tablespace: Option<Ident>,
+    pub predicate: Option<Expr>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -21,13 +21,12 @@ impl Unsupported {
         let (code, name) = match *kind {
             "operator" => (state::UNDEFINED_FUNCTION, name.clone()),
             "cast" => (state::UNDEFINED_OBJECT, name.clone()),
-            "materialized view" | "foreign table" => (state::UNDEFINED_TABLE, format!("\"{name}\"")),
+            "foreign table" => (state::UNDEFINED_TABLE, format!("\"{name}\"")),
             _ => (state::UNDEFINED_OBJECT, format!("\"{name}\"")),
         };
         if self.tag.starts_with("CREATE") {
             let error = SqlError::unsupported(format!("the {kind} {name}"));
             return Err(match *kind {
-                "materialized view" => error.hint("Use a view, or CREATE TABLE AS."),
                 "collation" => error.hint("Use one of those in pg_collation."),
                 _ => error,
             });

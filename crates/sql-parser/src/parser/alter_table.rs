@@ -12,7 +12,9 @@ use crate::ast::*;
 impl Parser<'_> {
     pub(super) fn alter_relation(&mut self, kind: ObjectKind) -> SqlResult<Statement> {
         let is_table = kind == ObjectKind::Table;
-        if (is_table || kind == ObjectKind::Index) && self.eat_phrase("all in tablespace") {
+        if (is_table || matches!(kind, ObjectKind::Index | ObjectKind::MaterializedView))
+            && self.eat_phrase("all in tablespace")
+        {
             self.skip_statement()?;
             return Ok(feature("ALL IN TABLESPACE"));
         }

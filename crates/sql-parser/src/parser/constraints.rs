@@ -286,21 +286,21 @@ impl Parser<'_> {
     }
 
     fn exclusion(&mut self) -> SqlResult<ConstraintKind> {
-        self.after("using", Self::name)?;
-        self.tuple(|parser| {
-            parser.index_element()?;
-            parser.expect("with")?;
-            if parser.at_operator() {
-                parser.operator()
-            } else {
-                parser.operator_name()
-            }
-        })?;
-        self.tuple_after("include", Self::name)?;
-        self.storage_parameters()?;
-        self.after("using index tablespace", Self::name)?;
-        self.after("where", |parser| parser.enclosed(Self::expr))?;
-        Ok(ConstraintKind::Exclusion)
+        Ok(ConstraintKind::Exclusion(Box::new(Exclusion {
+            access_method: self.after("using", Self::name)?,
+            elements: self.tuple(|parser| {
+                let element = parser.index_element()?;
+                parser.expect("with")?;
+                match parser.at_operator() {
+                    true => Ok((element, parser.operator()?)),
+                    false => Ok((element, parser.operator_name()?)),
+                }
+            })?,
+            include: self.tuple_after("include", Self::name)?,
+            parameters: self.storage_parameters()?,
+            tablespace: self.after("using index tablespace", Self::name)?,
+            predicate: self.after("where", |parser| parser.enclosed(Self::expr))?,
+        })))
     }
 
     fn references(&mut self, columns: Vec<Ident>) -> SqlResult<ConstraintKind> {

@@ -68,7 +68,7 @@ impl Parser<'_> {
         } else {
             TableSource::Query(Box::new(self.query()?))
         };
-        let with_data = self.eat_phrase("with data") || !self.eat_phrase("with no data");
+        let with_data = self.with_data();
         Ok(Ddl::CreateTableAs(CreateTableAs {
             name,
             persistence,
@@ -78,6 +78,37 @@ impl Parser<'_> {
             source,
             with_data,
         }))
+    }
+
+    pub(super) fn create_materialized_view(&mut self, persistence: Persistence) -> SqlResult<Ddl> {
+        self.expect("materialized view")?;
+        Ok(Ddl::CreateMaterializedView(CreateTableAs {
+            persistence,
+            if_not_exists: self.eat_phrase("if not exists"),
+            name: self.qualified_name()?,
+            columns: self.optional_tuple(Self::name)?,
+            options: TableOptions {
+                access_method: self.after("using", Self::name)?,
+                parameters: self.storage_parameters()?,
+                on_commit: None,
+                tablespace: self.after("tablespace", Self::name)?,
+            },
+            source: TableSource::Query(Box::new(self.expect("as").and_then(|()| self.query())?)),
+            with_data: self.with_data(),
+        }))
+    }
+
+    pub(super) fn refresh(&mut self) -> SqlResult<Ddl> {
+        self.expect("refresh materialized view")?;
+        Ok(Ddl::Refresh(Refresh {
+            concurrently: self.eat("concurrently"),
+            name: self.qualified_name()?,
+            with_data: self.with_data(),
+        }))
+    }
+
+    fn with_data(&mut self) -> bool {
+        self.eat_phrase("with data") || !self.eat_phrase("with no data")
     }
 
     fn table_options(&mut self) -> SqlResult<TableOptions> {

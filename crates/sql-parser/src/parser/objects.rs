@@ -145,10 +145,19 @@ impl Parser<'_> {
     fn object_kind(&mut self) -> Option<ObjectKind> {
         use ObjectKind::*;
         [
-            Table, Index, View, Sequence, Type, Domain, Schema, Database, Extension,
+            Table,
+            Index,
+            View,
+            MaterializedView,
+            Sequence,
+            Type,
+            Domain,
+            Schema,
+            Database,
+            Extension,
         ]
         .into_iter()
-        .find(|kind| self.eat(kind.name()))
+        .find(|kind| self.eat_phrase(kind.name()))
     }
 
     /// The rule for the names of a kind of objects.
@@ -197,7 +206,12 @@ impl Parser<'_> {
         let Some(kind) = self.object_kind() else {
             return self.alter_unsupported();
         };
-        if let ObjectKind::Table | ObjectKind::Index | ObjectKind::View | ObjectKind::Sequence = kind {
+        if let ObjectKind::Table
+        | ObjectKind::Index
+        | ObjectKind::View
+        | ObjectKind::MaterializedView
+        | ObjectKind::Sequence = kind
+        {
             return self.alter_relation(kind);
         }
         let name = Self::name_rule(kind)(self)?;

@@ -26,6 +26,7 @@ impl Parser<'_> {
             "drop" => self.drop_statement(),
             "truncate" => self.truncate().map(ddl),
             "comment" => self.comment(),
+            "refresh" => self.refresh().map(ddl),
             "reindex" => self.reindex().map(ddl),
             "grant" | "revoke" => self.grant(),
             "reassign" => self.reassign_owned().map(ddl),
@@ -94,7 +95,9 @@ impl Parser<'_> {
             "view" | "recursive" => self.create_view(or_replace, persistence).map(ddl),
             "table" if !or_replace => self.create_table(persistence).map(ddl),
             "sequence" if !or_replace => self.create_sequence(persistence).map(ddl),
-            "materialized" if persistence == Persistence::Unlogged => self.create_unsupported(),
+            "materialized" if !or_replace && persistence != Persistence::Temporary => {
+                self.create_materialized_view(persistence).map(ddl)
+            }
             _ if persistence != Persistence::Permanent => Err(self.unexpected()),
             "trigger" | "constraint" => self.create_trigger(or_replace).map(ddl),
             "function" | "procedure" => self.create_routine(or_replace),

@@ -36,7 +36,6 @@ const KINDS: &[(&str, Naming)] = &[
     ("foreign table", Naming::Qualified),
     ("language", Naming::Plain),
     ("large object", Naming::Unread),
-    ("materialized view", Naming::Qualified),
     ("operator class", Naming::WithMethod),
     ("operator family", Naming::WithMethod),
     ("operator", Naming::Operator),
@@ -88,12 +87,6 @@ fn tag(verb: &str, kind: &str) -> String {
 
 impl Parser<'_> {
     pub(super) fn unsupported_statement(&mut self) -> SqlResult<Statement> {
-        if self.eat_phrase("refresh materialized view") {
-            self.eat("concurrently");
-            let name = self.qualified_name()?.dotted();
-            self.choice(&[("with data", true), ("with no data", false)]);
-            return Ok(about("REFRESH MATERIALIZED VIEW", "materialized view", name));
-        }
         let verbs = ["load", "security label", "import foreign schema"];
         let verb = verbs
             .into_iter()

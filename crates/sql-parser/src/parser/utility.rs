@@ -19,7 +19,10 @@ impl Parser<'_> {
         };
         let has_plan = match &statement {
             Statement::Unsupported(_) => return Ok(statement),
-            Statement::Ddl(ddl) => matches!(**ddl, Ddl::CreateTableAs(_)),
+            Statement::Ddl(ddl) => matches!(
+                **ddl,
+                Ddl::CreateTableAs(_) | Ddl::CreateMaterializedView(_) | Ddl::Refresh(_)
+            ),
             other => !matches!(other, Statement::CreateDatabase(_)),
         };
         if !has_plan {

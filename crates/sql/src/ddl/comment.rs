@@ -60,7 +60,7 @@ impl Ddl<'_> {
         text: Option<String>,
     ) -> SqlResult<()> {
         let oid = match kind {
-            ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence => {
+            ObjectKind::Table | ObjectKind::View | ObjectKind::MaterializedView | ObjectKind::Sequence => {
                 self.require_kind(self.relation_named(name)?, &name.name, kind)?;
                 self.owned_number(name)?
             }

@@ -1,6 +1,8 @@
 //! Rewrites the stored definitions whose objects a statement has renamed, or whose tables it has
 //! given other columns.
 
+use std::borrow::Cow;
+
 use meridian_sql_ir::catalog::{Column, Object, Table, TypeDefinition, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_types::error::state;
@@ -104,7 +106,7 @@ impl Ddl<'_> {
             if affects_all || renamed.contains(&old.oid()) || !renamed.is_empty() && may_have_subquery(old) {
                 self.rewrite_expressions(old);
             }
-            if let Object::View(old) = &**old
+            if let Some(old) = old.any_view()
                 && (affects_all
                     || old
                         .uses
@@ -122,14 +124,11 @@ impl Ddl<'_> {
         defining.try_for_each(|routine| self.rewrite_routine(routine))
     }
 
-    fn view(&self, oid: Oid) -> Option<&View> {
-        match &**self.catalog.object(oid)? {
-            Object::View(view) => Some(view),
-            _ => None,
-        }
+    fn view(&self, oid: Oid) -> Option<Cow<'_, View>> {
+        self.catalog.object(oid)?.any_view()
     }
 
-    fn rewrite_views(&mut self, views: &[&View]) -> SqlResult<()> {
+    fn rewrite_views(&mut self, views: &[Cow<'_, View>]) -> SqlResult<()> {
         let before = self.before.clone();
         let mut rewritten = Vec::new();
         for view in views {
@@ -166,11 +165,16 @@ impl Ddl<'_> {
     }
 
     fn set_query(&mut self, oid: Oid, query: String) {
-        if let Some(view) = self.view(oid).filter(|view| view.query != query) {
-            self.put(Object::View(View {
-                query,
-                ..view.clone()
-            }));
+        if self.view(oid).is_some_and(|view| view.query != query) {
+            self.change(oid, |object| {
+                if let Object::View(view) = object {
+                    view.query = query;
+                } else if let Object::Table(table) = object
+                    && let Some(view) = &mut table.materialized
+                {
+                    view.query = query;
+                }
+            });
         }
     }
 
@@ -184,7 +188,7 @@ impl Ddl<'_> {
                 .map(|column| column.ty.oid)
                 .collect::<Vec<_>>()
         };
-        match inspector(&self.catalog, self.context, &[]).view_definition(view) {
+        match inspector(&self.catalog, self.context, &[]).view_definition(&view) {
             Ok((_, query)) if types(&query) == types(expected) => Ok(()),
             Ok(_) => Err(SqlError::internal("the stored query returns other columns")),
             // Views may refer to each other. That is an error only when they are read.

@@ -44,6 +44,7 @@ impl Ddl<'_> {
         Ok(match kind {
             ObjectKind::Table => "DROP TABLE",
             ObjectKind::View => "DROP VIEW",
+            ObjectKind::MaterializedView => "DROP MATERIALIZED VIEW",
             ObjectKind::Index => "DROP INDEX",
             ObjectKind::Schema => "DROP SCHEMA",
             ObjectKind::Sequence => "DROP SEQUENCE",
@@ -90,7 +91,11 @@ impl Ddl<'_> {
                     }
                 }
             }
-            ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence | ObjectKind::Index => {
+            ObjectKind::Table
+            | ObjectKind::View
+            | ObjectKind::MaterializedView
+            | ObjectKind::Sequence
+            | ObjectKind::Index => {
                 let oid = self.relation_named(name).map_err(|error| {
                     if error.code != state::UNDEFINED_TABLE {
                         return error;

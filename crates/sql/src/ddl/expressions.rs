@@ -240,12 +240,13 @@ impl Ddl<'_> {
             )
         };
         for object in self.catalog.objects() {
-            if let Object::View(view) = &**object
+            if let Some(view) = object.any_view()
                 && view.uses.contains(&old.oid)
-                && views::dependencies(&self.before, self.context, view).contains(&(old.oid, id))
+                && views::dependencies(&self.before, self.context, &view).contains(&(old.oid, id))
             {
                 return Err(refused("a view or rule").detail(format!(
-                    "rule _RETURN on view {} depends on column \"{name}\"",
+                    "rule _RETURN on {} {} depends on column \"{name}\"",
+                    object.kind(),
                     view.name
                 )));
             }

@@ -203,9 +203,11 @@ impl Ddl<'_> {
                     false => Ok(oid),
                 }
             }
-            ObjectKind::Index | ObjectKind::View | ObjectKind::Database | ObjectKind::Extension => {
-                Err(SqlError::unsupported(format!("GRANT ON {}", kind.name())))
-            }
+            ObjectKind::Index
+            | ObjectKind::View
+            | ObjectKind::MaterializedView
+            | ObjectKind::Database
+            | ObjectKind::Extension => Err(SqlError::unsupported(format!("GRANT ON {}", kind.name()))),
         }
     }
 

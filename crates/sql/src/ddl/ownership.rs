@@ -148,9 +148,12 @@ impl Ddl<'_> {
         Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).hint(format!("It is {} {found}.", article(found))))
     }
 
-    /// The table with this name, which the user must own.
+    /// The table or materialized view with this name, which the user must own.
     pub(super) fn owned_table(&self, name: &QualifiedName) -> SqlResult<Arc<Table>> {
-        self.require_kind(self.owned_number(name)?, &name.name, ObjectKind::Table)?;
+        let oid = self.owned_number(name)?;
+        if self.catalog.table(oid).is_none() {
+            self.require_kind(oid, &name.name, ObjectKind::Table)?;
+        }
         self.binder().table(name)
     }
 

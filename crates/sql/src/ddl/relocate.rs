@@ -20,6 +20,7 @@ impl Ddl<'_> {
             ObjectKind::Table => "ALTER TABLE",
             ObjectKind::Index => "ALTER INDEX",
             ObjectKind::View => "ALTER VIEW",
+            ObjectKind::MaterializedView => "ALTER MATERIALIZED VIEW",
             ObjectKind::Sequence => "ALTER SEQUENCE",
             ObjectKind::Type => "ALTER TYPE",
             ObjectKind::Domain => "ALTER DOMAIN",
@@ -39,7 +40,14 @@ impl Ddl<'_> {
             }
             (ObjectKind::Schema, _) => self.owned_schema(name)?,
             (ObjectKind::Type | ObjectKind::Domain, _) => self.owned_type(name, *kind)?,
-            (ObjectKind::Table | ObjectKind::Index | ObjectKind::View | ObjectKind::Sequence, _) => {
+            (
+                ObjectKind::Table
+                | ObjectKind::Index
+                | ObjectKind::View
+                | ObjectKind::MaterializedView
+                | ObjectKind::Sequence,
+                _,
+            ) => {
                 let Some(oid) = self.owned_if_exists(name, *if_exists)? else {
                     return Ok(tag);
                 };

@@ -124,7 +124,11 @@ impl Ddl<'_> {
         if oid.0 < FIRST_OID {
             self.require_owner(oid)?;
         }
-        let table = self.catalog.object(oid).and_then(|object| object.written_table());
+        let object = self
+            .catalog
+            .object(oid)
+            .filter(|object| !object.is_materialized());
+        let table = object.and_then(|object| object.written_table());
         let Some(table) = table else {
             let what = format!("relation \"{}\" cannot have triggers", name.name);
             return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).detail("Only tables and views can."));

@@ -15,11 +15,11 @@ use super::table::{MAX_COLUMNS, stored_collation};
 use crate::system::views::inspector;
 
 /// The query of a new view.
-struct Resolved {
-    text: String,
-    bound: Query,
+pub(super) struct Resolved {
+    pub(super) text: String,
+    pub(super) bound: Query,
     columns: Vec<Column>,
-    uses: Vec<Oid>,
+    pub(super) uses: Vec<Oid>,
 }
 
 impl Ddl<'_> {
@@ -92,7 +92,7 @@ impl Ddl<'_> {
         Ok("CREATE VIEW")
     }
 
-    fn resolve_view(&self, query: &ast::Query, names: &[ast::Ident]) -> SqlResult<Resolved> {
+    pub(super) fn resolve_view(&self, query: &ast::Query, names: &[ast::Ident]) -> SqlResult<Resolved> {
         if matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some()) {
             return Err(SqlError::new(
                 state::FEATURE_NOT_SUPPORTED,

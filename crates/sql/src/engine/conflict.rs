@@ -111,7 +111,7 @@ fn row(table: &Table, key: &[u8], env: &Env) -> Option<String> {
     }
     let index = table.indexes.iter().find(|index| {
         let prefix = keys::index(table.storage, index.id);
-        key.starts_with(&prefix)
+        key.starts_with(&prefix) && !index.is_inverted()
     })?;
     let mut rest = key.get(keys::index(table.storage, index.id).len()..)?;
     let (mut names, mut values) = (Vec::new(), Vec::new());

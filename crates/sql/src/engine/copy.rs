@@ -78,6 +78,7 @@ fn table_query(
             let table = binder
                 .table(name)
                 .map_err(|error| error.hint("Use COPY (SELECT ...) TO."))?;
+            refuse_materialized(&table, "from").map_err(|error| error.hint("Use COPY (SELECT ...) TO."))?;
             let copied = positions(&binder, &table, columns)?
                 .into_iter()
                 .filter_map(|position| table.columns.get(position));
@@ -126,6 +127,14 @@ fn check_freeze(open: &TransactionState, table: &Table) -> SqlResult<()> {
     }
     let what = "COPY FREEZE needs a table that was created or truncated in the current subtransaction";
     Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what))
+}
+
+fn refuse_materialized(table: &Table, direction: &str) -> SqlResult<()> {
+    if table.materialized.is_none() {
+        return Ok(());
+    }
+    let what = format!("cannot copy {direction} materialized view \"{}\"", table.name);
+    Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
 }
 
 impl CopyTable {
@@ -270,6 +279,7 @@ impl EngineSession {
     ) -> SqlResult<Execution> {
         let table = frame.binder("").copied_table(name)?;
         frame.binder("").require_copy_into(&table, &[])?;
+        refuse_materialized(&table, "to")?;
         let positions = positions(&frame.binder(""), &table, columns)?;
         frame.binder("").require_copy_into(&table, &positions)?;
         if self.begin.read_only && Some(table.schema) != self.context.temporary_schema {
@@ -352,8 +362,11 @@ impl EngineSession {
         copy.plan = target.plan(&copy.frame)?;
         // The data is sent only once, so a replay could not check the rows again.
         let table = &target.table;
-        let needs_checks =
-            !table.foreign_keys.is_empty() || table.indexes.iter().any(|index| index.is_deferrable);
+        let needs_checks = !table.foreign_keys.is_empty()
+            || table
+                .indexes
+                .iter()
+                .any(|index| index.is_deferrable || index.is_exclusion());
         copy.bulk_load = Some(target.table).filter(|_| target.was_replayable && !needs_checks);
         Ok(())
     }

@@ -161,14 +161,21 @@ async fn plan(frame: &Frame, text: &str, statement: &ast::Statement, options: Op
     };
     match &**ddl {
         // Only its query has a plan.
-        ast::Ddl::CreateTableAs(create) if !options.is_analyzed => match &create.source {
-            ast::TableSource::Query(query) => frame.nest_query(text, query).await,
-            ast::TableSource::Execute(execute) => {
-                frame
-                    .nest(text, &ast::Statement::Execute(Box::new(execute.clone())))
-                    .await
+        ast::Ddl::CreateTableAs(create) | ast::Ddl::CreateMaterializedView(create)
+            if !options.is_analyzed =>
+        {
+            match &create.source {
+                ast::TableSource::Query(query) => frame.nest_query(text, query).await,
+                ast::TableSource::Execute(execute) => {
+                    frame
+                        .nest(text, &ast::Statement::Execute(Box::new(execute.clone())))
+                        .await
+                }
             }
-        },
+        }
+        ast::Ddl::Refresh(_) => {
+            Err(SqlError::unsupported("EXPLAIN of REFRESH").hint("Explain its query alone."))
+        }
         _ => {
             Err(SqlError::unsupported("EXPLAIN ANALYZE of CREATE TABLE AS").hint("Explain its query alone."))
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use meridian_sql_binder::{Binder, Clause, Variables};
 use meridian_sql_executor::{Measures, Rows, Run, produce};
+use meridian_sql_ir::catalog::View;
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::{Plan, QueryColumn};
 use meridian_sql_optimizer::optimize_expr;
@@ -105,6 +106,12 @@ impl Frame {
     /// Plans a query as a part of this statement.
     pub(crate) async fn nest_query(&self, text: &str, query: &ast::Query) -> SqlResult<Nested> {
         self.nest_for(text, Plannable::Query(query), Destination::Engine)
+            .await
+    }
+
+    /// The same for the query of a view.
+    pub(crate) async fn nest_view(&self, view: &View) -> SqlResult<Nested> {
+        self.nest_for("", Plannable::View(view), Destination::Engine)
             .await
     }
 

@@ -137,6 +137,7 @@ fn check_ddl(ddl: &Ddl) -> SqlResult<()> {
         Ddl::Truncate(_) => Err(refused("TRUNCATE")),
         Ddl::Reindex(_) => Err(refused("REINDEX")),
         Ddl::CreateTrigger(_) => Err(refused("triggers")),
+        Ddl::CreateMaterializedView(_) => Err(refused("materialized views")),
         Ddl::CreateExtension(_) => Err(refused("extensions")),
         Ddl::CreateEnum(_) => Err(refused("CREATE TYPE")),
         Ddl::Type(statement) if statement.command() == "CREATE TYPE" => Err(refused("CREATE TYPE")),

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use meridian_sql_binder::Binder;
 use meridian_sql_executor::{Definitions, is_lock_function};
-use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table};
+use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table, View};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical;
@@ -34,6 +34,8 @@ pub(super) enum Plannable<'a> {
     Cursor(&'a ast::Declare),
     Call(&'a ast::Call),
     Do(&'a ast::Do),
+    /// The query of a materialized view.
+    View(&'a View),
 }
 
 /// Where the rows of a plan go.
@@ -107,6 +109,7 @@ impl<'a> Plannable<'a> {
                 let routine = crate::plpgsql::anonymous(block, binder)?;
                 Ok(binder.anonymous_call(routine))
             }
+            Self::View(view) => binder.view_query(view),
         }
     }
 
@@ -116,7 +119,9 @@ impl<'a> Plannable<'a> {
             Self::Dml(ast::Dml::Update(_)) => Command::Update,
             Self::Dml(ast::Dml::Delete(_)) => Command::Delete,
             Self::Dml(ast::Dml::Merge(_)) => Command::Merge,
-            Self::Dml(ast::Dml::Query(_)) | Self::Query(_) | Self::Cursor(_) => Command::Select,
+            Self::Dml(ast::Dml::Query(_)) | Self::Query(_) | Self::Cursor(_) | Self::View(_) => {
+                Command::Select
+            }
             Self::Call(_) => Command::Utility("CALL"),
             Self::Do(_) => Command::Utility("DO"),
         }

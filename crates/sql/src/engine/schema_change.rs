@@ -54,7 +54,11 @@ impl EngineSession {
         }
         let needs_unused_table = matches!(
             ddl,
-            ast::Ddl::Drop(_) | ast::Ddl::Truncate(_) | ast::Ddl::AlterTable(_) | ast::Ddl::CreateIndex(_)
+            ast::Ddl::Drop(_)
+                | ast::Ddl::Truncate(_)
+                | ast::Ddl::AlterTable(_)
+                | ast::Ddl::CreateIndex(_)
+                | ast::Ddl::Refresh(_)
         );
         let before = self.open.as_ref().map(|open| open.catalog.clone());
         let execution = self.run_change_with(prepared, params).await?;
@@ -310,6 +314,8 @@ pub(super) fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::Routine(statement) => statement.tag(),
         ast::Ddl::CreateTable(_) => "CREATE TABLE",
         ast::Ddl::CreateTableAs(_) => "CREATE TABLE AS",
+        ast::Ddl::CreateMaterializedView(_) => "CREATE MATERIALIZED VIEW",
+        ast::Ddl::Refresh(_) => "REFRESH MATERIALIZED VIEW",
         ast::Ddl::CreateIndex(_) => "CREATE INDEX",
         ast::Ddl::CreateView(_) => "CREATE VIEW",
         ast::Ddl::CreateTrigger(_) => "CREATE TRIGGER",

@@ -65,12 +65,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid, lomowner: oid, lomacl: aclitem_array,
     },
     relation! {
-        PG_CATALOG.pg_matviews = 12038;
-        empty;
-        schemaname: name, matviewname: name, matviewowner: name, tablespace: name, hasindexes: bool,
-        ispopulated: bool, definition: text,
-    },
-    relation! {
         PG_CATALOG.pg_parameter_acl = 6243;
         empty;
         oid: oid, parname: text, paracl: aclitem_array,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{PG_CATALOG, operator_classes};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::Oid;
@@ -14,7 +15,8 @@ use crate::system::declare::{NO_OID, relation};
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_am = 2601;
-        |_| for (oid, name, kind) in [(HEAP, "heap", "t"), (BTREE, "btree", "i"), (HASH, "hash", "i")];
+        |_| for (oid, name, kind) in
+            [(HEAP, "heap", "t")].into_iter().chain(METHODS.map(|(oid, name)| (oid, name, "i")));
         oid: oid = oid,
         amname: name = name,
         amhandler: regproc = NO_OID,
@@ -22,7 +24,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_opclass = 2616;
-        |_| for class in operator_classes::ALL;
+        |env| for class in installed(env);
         oid: oid = class.oid,
         opcmethod: oid = method_oid(class.method),
         opcname: name = class.name,
@@ -35,7 +37,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_opfamily = 2753;
-        |_| for class in families();
+        |env| for class in families(env);
         oid: oid = class.family,
         opfmethod: oid = method_oid(class.method),
         opfname: name = family_name(class),
@@ -58,28 +60,42 @@ pub(super) static RELATIONS: &[Relation] = &[
 ];
 
 pub(super) const HEAP: Oid = Oid(2);
-const BTREE: Oid = Oid(403);
-const HASH: Oid = Oid(405);
+const METHODS: [(Oid, &str); 6] = [
+    (Oid(403), "btree"),
+    (Oid(405), "hash"),
+    (Oid(783), "gist"),
+    (Oid(2742), "gin"),
+    (Oid(4000), "spgist"),
+    (Oid(3580), "brin"),
+];
 
 pub(super) fn method_oid(name: &str) -> Oid {
-    if name == "hash" { HASH } else { BTREE }
+    let found = METHODS.iter().find(|(_, known)| *known == name);
+    found.map_or(NO_OID, |(oid, _)| *oid)
+}
+
+fn installed(env: &Env) -> impl Iterator<Item = &'static OperatorClass> {
+    operator_classes::all().filter(|class| class.home(&env.catalog).is_some())
 }
 
 /// One class of each family.
-fn families() -> impl Iterator<Item = &'static OperatorClass> {
+fn families(env: &Env) -> impl Iterator<Item = &'static OperatorClass> {
     let mut seen = BTreeSet::new();
-    operator_classes::ALL
-        .iter()
-        .filter(move |class| seen.insert(class.family))
+    installed(env).filter(move |class| seen.insert(class.family))
 }
 
-fn family_name(class: &OperatorClass) -> &'static str {
+pub(crate) fn family_name(class: &OperatorClass) -> &'static str {
     match class.family.0 {
         434 => "datetime_ops",
         1970 | 1971 => "float_ops",
         1974 | 1975 => "network_ops",
         1976 | 1977 => "integer_ops",
         1994 | 1995 => "text_ops",
+        3550 | 3794 => "network_ops",
+        4054 => "integer_minmax_ops",
+        4059 => "datetime_minmax_ops",
+        4070 => "float_minmax_ops",
+        4102 => "network_inclusion_ops",
         _ => class.name,
     }
 }

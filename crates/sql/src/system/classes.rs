@@ -49,12 +49,12 @@ pub(super) static RELATIONS: &[Relation] = &[
         relkind: char = class.kind(),
         relnatts: int2 = class.width(),
         relchecks: int2 = class.table().map_or(0, |table| table.checks.len()),
-        relhasrules: bool = class.view().is_some(),
+        relhasrules: bool = class.view().is_some() || class.kind() == "m",
         relhastriggers: bool = class.has_triggers(env),
         relhassubclass: bool = false,
         relrowsecurity: bool = class.table().is_some_and(|table| table.row_security.is_enabled),
         relforcerowsecurity: bool = class.table().is_some_and(|table| table.row_security.is_forced),
-        relispopulated: bool = true,
+        relispopulated: bool = class.table().is_none_or(Table::is_populated),
         relreplident: char =
             class.table().map_or('n', |table| table.replica_identity.unwrap_or('d')).to_string(),
         relispartition: bool = false,
@@ -88,8 +88,20 @@ pub(super) static RELATIONS: &[Relation] = &[
         definition: text = class.view().map(|view| query_text(env, view, false)),
     },
     relation! {
+        PG_CATALOG.pg_matviews = 12038, keys = &[keys::name("matviewname")];
+        |env, scope| for class in all(env, scope).filter(|class| class.kind() == "m");
+        schemaname: name = env.catalog.schema_name(class.schema),
+        matviewname: name = class.name,
+        matviewowner: name = class.owner(env),
+        tablespace: name = NULL,
+        hasindexes: bool = class.has_indexes(),
+        ispopulated: bool = class.table().is_some_and(Table::is_populated),
+        definition: text =
+            class.table().and_then(Table::source_view).map(|view| query_text(env, &view, false)),
+    },
+    relation! {
         PG_CATALOG.pg_rewrite = 2618, keys = &[keys::oid("ev_class"), keys::oid("oid")];
-        |env, scope| for view in scope.objects(&env.catalog).filter_map(|object| object.as_view());
+        |env, scope| for view in scope.objects(&env.catalog).filter_map(|object| object.any_view());
         oid: oid = view.oid,
         rulename: name = "_RETURN",
         ev_class: oid = view.oid,
@@ -281,11 +293,17 @@ impl<'a> Entry<'a> {
         match self.source {
             Source::View(_) => "v",
             Source::System(relation) if relation.is_view() => "v",
+            Source::Table(table) if table.materialized.is_some() => "m",
             Source::Table(_) | Source::System(_) => "r",
             Source::Index(..) => "i",
             Source::Sequence(_) => "S",
             Source::Composite(_) => "c",
         }
+    }
+
+    /// Whether it is a table or a materialized view.
+    pub(super) fn is_stored(&self) -> bool {
+        matches!(self.kind(), "r" | "m")
     }
 
     pub(super) fn owner(&self, env: &'a Env) -> &'a str {
@@ -301,7 +319,7 @@ impl<'a> Entry<'a> {
     fn access_method(&self) -> Oid {
         match self.source {
             Source::Index(_, index) => method_oid(index.method()),
-            _ if self.kind() == "r" => HEAP,
+            _ if self.is_stored() => HEAP,
             _ => NO_OID,
         }
     }
@@ -366,6 +384,7 @@ impl<'a> Entry<'a> {
     /// Whether each column can be assigned. `None`: not even DELETE is possible.
     pub(super) fn updatable_columns(&self, env: &Env) -> Option<Vec<bool>> {
         match self.source {
+            Source::Table(table) if table.materialized.is_some() => None,
             Source::Table(_) => Some(vec![true; self.width().max(1)]),
             Source::View(view) => names::inspector(env).view_updatability(view).ok()?.ok(),
             Source::Index(..) | Source::Sequence(_) | Source::Composite(_) | Source::System(_) => None,
@@ -404,17 +423,17 @@ fn view_definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let view = env
         .catalog
         .object(names::relation_of(env, args.first())?)
-        .and_then(|found| found.as_view());
+        .and_then(|found| found.any_view());
     // Instead of true, there may be the width of a line.
     let is_pretty = matches!(args.get(1), Some(Datum::Bool(true) | Datum::Int4(_)));
-    Ok(text_or_null(view.map(|view| query_text(env, view, is_pretty))))
+    Ok(text_or_null(view.map(|view| query_text(env, &view, is_pretty))))
 }
 
 fn rule_definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let view = env
         .catalog
         .object(oid_at(args, 0))
-        .and_then(|found| found.as_view());
+        .and_then(|found| found.any_view());
     let is_pretty = is_true_at(args, 1);
     Ok(text_or_null(view.map(|view| {
         let name = names::relation_name(env, view.oid)
@@ -422,7 +441,7 @@ fn rule_definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
             .unwrap_or_else(|| names::qualified(env, view.schema, &view.name));
         format!(
             "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {}",
-            query_text(env, view, is_pretty)
+            query_text(env, &view, is_pretty)
         )
     })))
 }

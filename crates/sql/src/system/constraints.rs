@@ -52,7 +52,7 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     conffeqop: oid_array = NULL,
     confdelsetcols: int2_array =
         constraint.foreign_key().and_then(|key| non_empty(key.on_delete_columns.clone())),
-    conexclop: oid_array = NULL,
+    conexclop: oid_array = constraint.operators(env),
     conbin: text = constraint.check().map(|check| check.condition.clone())
         .or_else(|| constraint.domain().map(|(domain, check)| node_tree(domain, &check.condition))),
 }];
@@ -132,11 +132,28 @@ impl<'a> Constraint<'a> {
     pub(super) fn kind(&self) -> (&'static str, &'static str) {
         match self.source {
             Source::Key { is_primary: true, .. } => ("p", "PRIMARY KEY"),
+            Source::Key { .. } if self.is_exclusion() => ("x", "EXCLUDE"),
             Source::Key { .. } => ("u", "UNIQUE"),
             Source::Check(_) | Source::Domain(..) => ("c", "CHECK"),
             Source::ForeignKey(_) => ("f", "FOREIGN KEY"),
             Source::Trigger => ("t", "TRIGGER"),
         }
+    }
+
+    pub(super) fn is_exclusion(&self) -> bool {
+        matches!(self.source, Source::Key { index, .. } if index.is_exclusion())
+    }
+
+    /// The operators of an exclusion constraint.
+    fn operators(&self, env: &'a Env) -> Option<Vec<Oid>> {
+        self.is_exclusion().then_some(())?;
+        let index = self.index(env)?;
+        let classes = super::indexes::operator_classes(env, self.table, index);
+        let operators = classes.into_iter().zip(&index.exclusion).map(|(class, symbol)| {
+            let found = class.and_then(|class| super::builtins().functions.exact(symbol, &[class.input; 2]));
+            found.map_or(NO_OID, |operator| Oid(operator.id.0))
+        });
+        Some(operators.collect())
     }
 
     pub(super) fn check(&self) -> Option<&'a Check> {
@@ -198,6 +215,9 @@ impl<'a> Constraint<'a> {
     /// Its definition after the keywords.
     pub(super) fn clauses(&self, env: &Env, is_pretty: bool) -> String {
         let mut text = match self.source {
+            Source::Key { index, .. } if index.is_exclusion() => {
+                super::indexes::clauses(env, self.table, index, &index.exclusion, is_pretty)
+            }
             Source::Key { index, .. } => {
                 let nulls = if index.nulls_not_distinct {
                     "NULLS NOT DISTINCT "

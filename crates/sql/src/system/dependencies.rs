@@ -150,6 +150,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             shown_indexes(table).for_each(|index| found.index(table, index));
             found.constraints(table);
             found.policies(table);
+            table.source_view().iter().for_each(|view| found.view(view));
         }
         Object::View(view) => found.view(view),
         Object::Routine(routine) => {
@@ -281,7 +282,7 @@ impl Collector<'_> {
         let (own, default) = (Target::Column(oid, column.id), Target::Default(oid, column.id));
         // A view cannot lose a column.
         self.uses_type(
-            self.object.as_view().map_or(own, |_| Target::Query(oid)),
+            self.object.any_view().map_or(own, |_| Target::Query(oid)),
             column.declared().oid,
         );
         if let Some(text) = super::attributes::expression_of(column) {
@@ -311,6 +312,20 @@ impl Collector<'_> {
             .map(|id| (table.oid, *id))
             .collect();
         self.uses(own, &columns, Kind::Automatic);
+        if index.is_inverted() {
+            for class in super::indexes::operator_classes(self.env, table, index)
+                .into_iter()
+                .flatten()
+            {
+                if let Some((_, Some(extension))) = class.home(&self.env.catalog) {
+                    self.add(
+                        Target::Index(index.oid),
+                        Target::Extension(extension),
+                        Kind::Normal,
+                    );
+                }
+            }
+        }
         for text in index_expressions(index) {
             self.uses(own, &self.used_by(text, None), Kind::Automatic);
         }

@@ -118,8 +118,8 @@ static AVAILABLE: &[Available] = &[
         "1.1",
         "generate universally unique identifiers (UUIDs)",
     ),
-    tolerated("btree_gin", "1.3"),
-    tolerated("btree_gist", "1.7"),
+    implemented("btree_gin", "1.3", "GIN operator classes for plain values"),
+    implemented("btree_gist", "1.7", "GiST operator classes for plain values"),
     implemented(
         "citext",
         "1.6",

@@ -27,7 +27,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         indisunique: bool = index.is_declared_unique(),
         indnullsnotdistinct: bool = index.nulls_not_distinct,
         indisprimary: bool = table.primary_key().is_some_and(|primary| primary.oid == index.oid),
-        indisexclusion: bool = false,
+        indisexclusion: bool = index.is_exclusion(),
         indimmediate: bool = !index.is_deferrable,
         indisclustered: bool = index.is_clustered,
         indisvalid: bool = !index.is_building,
@@ -37,7 +37,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         indisreplident: bool = index.is_replica_identity,
         indkey: int2vector = [index.column_ids(), index.included.clone()].concat(),
         indcollation: oidvector = each_key(index, |key| collation_of(&key_column(env, table, key))),
-        indclass: oidvector = each_key(index, |key| operator_class(env, table, index, key)),
+        indclass: oidvector =
+            each_key(index, |key| operator_class(env, table, index, key).map_or(NO_OID, |class| class.oid)),
         indoption: int2vector =
             each_key(index, |key| i16::from(key.is_descending) + 2 * i16::from(nulls_first(key))),
         indexprs: text = key_expressions(index, str::to_owned),
@@ -130,12 +131,53 @@ pub(super) fn columns_of(env: &Env, table: &Table, index: &Index) -> Vec<Column>
     all
 }
 
-fn operator_class(env: &Env, table: &Table, index: &Index, key: &IndexColumn) -> Oid {
-    let found = match &key.operator_class {
-        Some(name) => OperatorClass::named(index.method(), name),
-        None => OperatorClass::default_for(&env.catalog, index.method(), key_column(env, table, key).ty.oid),
+/// The operator class of each key.
+pub(super) fn operator_classes(
+    env: &Env,
+    table: &Table,
+    index: &Index,
+) -> Vec<Option<&'static OperatorClass>> {
+    each_key(index, |key| operator_class(env, table, index, key))
+}
+
+fn operator_class(
+    env: &Env,
+    table: &Table,
+    index: &Index,
+    key: &IndexColumn,
+) -> Option<&'static OperatorClass> {
+    OperatorClass::of_key(
+        &env.catalog,
+        index.method(),
+        key,
+        key_column(env, table, key).ty.oid,
+    )
+}
+
+/// The operator class of a key, unless it is the default and has no parameters.
+fn class_clause(env: &Env, table: &Table, index: &Index, key: &IndexColumn) -> Option<String> {
+    (key.operator_class.is_some() || !key.class_options.is_empty()).then_some(())?;
+    let class = operator_class(env, table, index, key)?;
+    let name = match class.home(&env.catalog) {
+        Some((schema, _)) if !names::is_visible(env, schema, class.name, |_, _, _| None) => {
+            names::qualified(env, schema, class.name)
+        }
+        _ => quoted(env, class.name),
     };
-    found.map_or(NO_OID, |class| class.oid)
+    Some(match options_list(env, &key.class_options) {
+        Some(options) => format!(" {name} ({options})"),
+        None => format!(" {name}"),
+    })
+}
+
+fn options_list(env: &Env, options: &[(String, String)]) -> Option<String> {
+    let shown = options
+        .iter()
+        .map(|(name, value)| match quoted(env, value) == *value {
+            true => format!("{name}={value}"),
+            false => format!("{name}={}", meridian_sql_functions::quote::literal(value)),
+        });
+    shown.reduce(|all, next| all + ", " + &next)
 }
 
 pub(super) fn key_expressions(index: &Index, text: impl Fn(&str) -> String) -> Option<String> {
@@ -188,50 +230,53 @@ pub(super) fn include_clause(env: &Env, table: &Table, index: &Index) -> String 
 
 /// The pretty form names the schema of the table only if it must.
 fn create_statement(env: &Env, table: &Table, index: &Index, is_pretty: bool) -> String {
-    let keys = each_key(index, |key| {
+    let on = names::relation_name(env, table.oid)
+        .filter(|_| is_pretty)
+        .unwrap_or_else(|| names::qualified(env, table.schema, &table.name));
+    let unique = if index.is_declared_unique() { "UNIQUE " } else { "" };
+    let clauses = clauses(env, table, index, &[], is_pretty);
+    format!(
+        "CREATE {unique}INDEX {} ON {on} {clauses}",
+        quoted(env, &index.name)
+    )
+}
+
+/// The definition from USING on. `operators`: those of the keys, for an exclusion constraint.
+pub(super) fn clauses(
+    env: &Env,
+    table: &Table,
+    index: &Index,
+    operators: &[String],
+    is_pretty: bool,
+) -> String {
+    let keys = index.columns.iter().enumerate().map(|(at, key)| {
         let mut text = key_text(env, table, key, is_pretty);
         text.extend(
             key.collation
                 .as_ref()
                 .map(|name| format!(" COLLATE {}", quoted(env, name))),
         );
-        text.extend(
-            key.operator_class
-                .as_ref()
-                .map(|name| format!(" {}", quoted(env, name))),
-        );
-        text + match (key.is_descending, nulls_first(key)) {
+        text.extend(class_clause(env, table, index, key));
+        text += match (key.is_descending, nulls_first(key)) {
             (false, false) => "",
             (false, true) => " NULLS FIRST",
             (true, true) => " DESC",
             (true, false) => " DESC NULLS LAST",
-        }
+        };
+        text.extend(operators.get(at).map(|operator| format!(" WITH {operator}")));
+        text
     });
-    let on = names::relation_name(env, table.oid)
-        .filter(|_| is_pretty)
-        .unwrap_or_else(|| names::qualified(env, table.schema, &table.name));
-    let unique = if index.is_declared_unique() { "UNIQUE " } else { "" };
-    let mut text = format!(
-        "CREATE {unique}INDEX {} ON {on} USING {} ({})",
-        quoted(env, &index.name),
-        quoted(env, index.method()),
-        keys.join(", ")
-    );
+    let keys: Vec<String> = keys.collect();
+    let mut text = format!("USING {} ({})", quoted(env, index.method()), keys.join(", "));
     text += &include_clause(env, table, index);
     text.extend(index.nulls_not_distinct.then_some(" NULLS NOT DISTINCT"));
-    let options = index
-        .options
-        .iter()
-        .map(|(name, value)| match quoted(env, value) == *value {
-            true => format!("{name}={value}"),
-            false => format!("{name}={}", meridian_sql_functions::quote::literal(value)),
-        });
+    text.extend(options_list(env, &index.options).map(|all| format!(" WITH ({all})")));
     text.extend(
-        options
-            .reduce(|all, next| all + ", " + &next)
-            .map(|all| format!(" WITH ({all})")),
+        predicate(env, table, index, is_pretty).map(|condition| match operators {
+            [] => format!(" WHERE {condition}"),
+            _ => format!(" WHERE ({condition})"),
+        }),
     );
-    text.extend(predicate(env, table, index, is_pretty).map(|condition| format!(" WHERE {condition}")));
     text
 }
 
@@ -262,5 +307,5 @@ fn column_property(env: &Env, args: &[Datum]) -> Option<bool> {
         "distance_orderable" => false,
         _ => return None,
     };
-    Some(in_btree && !index.is_hash)
+    Some(in_btree && index.method() == "btree")
 }

@@ -157,7 +157,7 @@ fn of_column(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let own = (1..)
         .zip(&columns)
         .map(|(number, found)| (number, found.name.as_str(), found.ty.oid));
-    let mut all = own.chain(SYSTEM_COLUMNS.into_iter().filter(|_| class.kind() == "r"));
+    let mut all = own.chain(SYSTEM_COLUMNS.into_iter().filter(|_| class.is_stored()));
     let found = match column.as_text() {
         Some(name) => Some(
             all.find(|(_, known, _)| *known == name)

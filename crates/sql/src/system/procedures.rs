@@ -158,16 +158,12 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     }),
     Descriptor::catalog("pg_opclass_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
         Ok(visibility(
-            operator_classes::ALL
-                .iter()
-                .any(|class| class.oid == oid_at(args, 0)),
+            operator_classes::all().any(|class| class.oid == oid_at(args, 0)),
         ))
     }),
     Descriptor::catalog("pg_opfamily_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
         Ok(visibility(
-            operator_classes::ALL
-                .iter()
-                .any(|class| class.family == oid_at(args, 0)),
+            operator_classes::all().any(|class| class.family == oid_at(args, 0)),
         ))
     }),
 ];

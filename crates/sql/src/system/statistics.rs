@@ -14,7 +14,7 @@ use crate::system::{classes, indexes, sequences};
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_stat_all_tables = 12142, keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for table in classes::all(env, scope).filter(|class| class.kind() == "r");
+        |env, scope| for table in classes::all(env, scope).filter(|class| class.is_stored());
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,
@@ -69,7 +69,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_statio_all_tables = 12170,
             keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for table in classes::all(env, scope).filter(|class| class.kind() == "r");
+        |env, scope| for table in classes::all(env, scope).filter(|class| class.is_stored());
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,

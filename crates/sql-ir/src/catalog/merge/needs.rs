@@ -17,6 +17,7 @@ pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentione
     match object {
         Object::Table(table) => {
             all.extend(table.foreign_keys.iter().map(|key| key.to));
+            all.extend(table.materialized.iter().flat_map(|view| &view.uses));
             all.extend(catalog.sequences_of(table.oid).map(|sequence| sequence.oid));
         }
         Object::Routine(routine) => all.extend(routine.types().filter_map(|ty| catalog.type_holder(ty))),
@@ -78,6 +79,7 @@ fn table_serves(dependent: &Object, old: &Table, new: &Table) -> bool {
     let suits_dependent = match dependent {
         // A further column can change the meaning of USING and of whole rows.
         Object::View(_) => old.columns.len() == new.columns.len(),
+        _ if dependent.is_materialized() => old.columns.len() == new.columns.len(),
         // TRUNCATE, SET UNLOGGED and DISABLE TRIGGER look at foreign keys and sequences.
         _ => {
             old.storage == new.storage

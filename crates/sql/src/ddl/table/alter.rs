@@ -71,6 +71,7 @@ impl Ddl<'_> {
         let tag = match kind {
             ObjectKind::Index => "ALTER INDEX",
             ObjectKind::View => "ALTER VIEW",
+            ObjectKind::MaterializedView => "ALTER MATERIALIZED VIEW",
             ObjectKind::Sequence => "ALTER SEQUENCE",
             _ => "ALTER TABLE",
         };
@@ -105,6 +106,9 @@ impl Ddl<'_> {
                 "cannot alter temporary tables of other sessions",
             ));
         }
+        actions
+            .iter()
+            .try_for_each(|action| super::materialized::check_action(&old, action))?;
         let is_rename = matches!(
             actions,
             [TableAction::RenameColumn { .. } | TableAction::RenameConstraint { .. }]
@@ -244,6 +248,10 @@ impl Ddl<'_> {
         }
         for constraints in &alteration.constraints {
             for index in self.key_indexes(&table, &constraints.keys)? {
+                self.attach_index(&mut table, index).await?;
+            }
+            for (attributes, exclusion) in &constraints.exclusions {
+                let index = self.exclusion_index(&table, *attributes, exclusion)?;
                 self.attach_index(&mut table, index).await?;
             }
         }

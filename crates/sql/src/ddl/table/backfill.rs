@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{
-    Entry, KeySet, Run, Writer, check_entry, deferrable_prefix, entries, entry, not_unique, rest_of_key,
-    row_key,
+    Entry, KeySet, Run, Writer, check_entry, deferrable_prefix, entries, index_entries, not_unique,
+    rest_of_key, row_key,
 };
 use meridian_sql_ir::catalog::{Job, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
@@ -20,6 +20,9 @@ use crate::ddl::Ddl;
 
 /// Entries for more rows might not fit into the transaction.
 const MANY_ROWS: usize = 2_000;
+
+/// The same for the entries of inverted indexes.
+const MANY_ENTRIES: usize = 20_000;
 
 /// The values that a rewrite gives to columns, by id, as expressions over the old row.
 pub(super) type NewValues = BTreeMap<u32, Expr>;
@@ -50,8 +53,11 @@ impl IndexLoader<'_> {
             return entries(table, rules, row, env);
         };
         let rest = rest_of_key(&row_key(table, &eval_all(primary, row, env)?));
-        let new = (self.first..table.indexes.len()).map(|index| entry(table, rules, index, &rest, row, env));
-        new.filter_map(Result::transpose).collect()
+        let mut new = Vec::new();
+        for index in self.first..table.indexes.len() {
+            new.extend(index_entries(table, rules, index, &rest, row, env)?);
+        }
+        Ok(new)
     }
 
     async fn add(&mut self, run: &Run, row: &Row) -> SqlResult<()> {
@@ -112,6 +118,7 @@ impl Ddl<'_> {
             }
         }
         self.put_table(table.clone());
+        self.validate_exclusions(old, &table, !values.is_empty()).await?;
         self.validate_constraints(old, &table, &retyped).await
     }
 
@@ -160,7 +167,7 @@ impl Ddl<'_> {
                     bytes += entry.key.len() + entry.value.len();
                 }
             }
-            if read > MANY_ROWS || self.run.txn.may_overflow(count, bytes) {
+            if read > MANY_ROWS || count > MANY_ENTRIES || self.run.txn.may_overflow(count, bytes) {
                 return Ok(true);
             }
         }

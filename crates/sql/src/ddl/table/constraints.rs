@@ -2,8 +2,8 @@
 
 use meridian_sql_ir::catalog::{Check, Table};
 use meridian_sql_parser::ast::{self, ConstraintKind, Location};
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
 
 use super::names::require_unused_constraint;
 use super::{constraint_error, target_constraint};
@@ -27,6 +27,7 @@ pub(super) struct Constraints<'t> {
     pub(super) adopted: Vec<(Attributes<'t>, &'t str, bool)>,
     /// The condition, and whether it is NO INHERIT.
     pub(super) checks: Vec<(Attributes<'t>, &'t ast::Expr, bool)>,
+    pub(super) exclusions: Vec<(Attributes<'t>, &'t ast::Exclusion)>,
     pub(super) foreign_keys: Vec<(Attributes<'t>, &'t ast::ForeignKey)>,
 }
 
@@ -54,13 +55,7 @@ impl<'t> Constraints<'t> {
                 self.adopted.push((attributes, &index.value, *primary))
             }
             ConstraintKind::ForeignKey(key) => self.foreign_keys.push((attributes, key)),
-            ConstraintKind::Exclusion => {
-                let name = attributes
-                    .name
-                    .map(|name| format!(" \"{name}\""))
-                    .unwrap_or_default();
-                return Err(SqlError::unsupported(format!("the exclusion constraint{name}")));
-            }
+            ConstraintKind::Exclusion(exclusion) => self.exclusions.push((attributes, exclusion)),
         }
         Ok(())
     }

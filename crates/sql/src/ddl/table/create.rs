@@ -107,6 +107,7 @@ impl Ddl<'_> {
             keys,
             adopted,
             checks,
+            exclusions,
             foreign_keys,
         } = constraints;
         if let Some((attributes, ..)) = adopted.first() {
@@ -124,6 +125,9 @@ impl Ddl<'_> {
             attributes.not_valid = false;
             self.add_check(&mut table, attributes, condition, no_inherit)
                 .await?;
+        }
+        for (attributes, exclusion) in exclusions {
+            indexes.push(self.exclusion_index(&table, attributes, exclusion)?);
         }
         for source in &sources {
             self.copy_checks(&mut table, source).await?;

@@ -69,7 +69,7 @@ impl Ddl<'_> {
             .columns)
     }
 
-    fn add_result_columns(
+    pub(super) fn add_result_columns(
         &self,
         table: &mut Table,
         results: &[QueryColumn],
@@ -92,7 +92,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    async fn load_result(&mut self, mut table: Table, query: &Nested) -> SqlResult<()> {
+    pub(super) async fn load_result(&mut self, mut table: Table, query: &Nested) -> SqlResult<()> {
         if let Some(number) = self.run.txn.write_ahead().await? {
             table.storage = number;
         }

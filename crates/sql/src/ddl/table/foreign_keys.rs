@@ -81,6 +81,14 @@ impl Ddl<'_> {
             true => table.oid,
             false => self.binder().table(name)?.oid,
         };
+        if self
+            .catalog
+            .object(parent)
+            .is_some_and(|object| object.is_materialized())
+        {
+            let what = format!("referenced relation \"{}\" is not a table", name.name);
+            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+        }
         self.require_references(parent, None)?;
         // A table that refers to itself may have keys that are not in the catalog yet.
         match parent == table.oid {
@@ -214,7 +222,7 @@ fn referenced_key(parent: &Table, names: &[Ident]) -> SqlResult<Vec<u32>> {
     } else if parent
         .indexes
         .iter()
-        .any(|index| index.is_deferrable && index.is_over(&ids))
+        .any(|index| index.is_declared_unique() && index.is_deferrable && index.is_over(&ids))
     {
         refuse(
             state::OBJECT_NOT_IN_PREREQUISITE_STATE,

@@ -133,9 +133,9 @@ impl Ddl<'_> {
     /// CLUSTER ON and SET WITHOUT CLUSTER. Rows stay in the order of their primary key.
     pub(super) fn cluster_on(&self, table: &mut Table, name: Option<&Ident>) -> SqlResult<()> {
         let chosen = name.map(|name| self.index_of(table, &name.value)).transpose()?;
-        if let Some(index) = chosen.filter(|index| index.is_hash || !index.has_all_rows()) {
+        if let Some(index) = chosen.filter(|index| !can_cluster(index) || !index.has_all_rows()) {
             let name = &index.name;
-            let what = match (index.is_hash, index.is_building) {
+            let what = match (!can_cluster(index), index.is_building) {
                 (true, _) => format!("index \"{name}\" because access method does not support clustering"),
                 (_, true) => format!("invalid index \"{name}\""),
                 _ => format!("partial index \"{name}\""),
@@ -188,6 +188,10 @@ impl Ddl<'_> {
                 SqlError::new(state::WRONG_OBJECT_TYPE, what)
             })
     }
+}
+
+fn can_cluster(index: &Index) -> bool {
+    matches!(index.method(), "btree" | "gist")
 }
 
 /// Refuses an index that does not identify every row at all times.

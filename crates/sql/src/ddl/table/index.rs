@@ -1,7 +1,7 @@
 //! CREATE INDEX.
 
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
-use meridian_sql_ir::catalog::{Column, Index, IndexColumn, PG_CATALOG, Table};
+use meridian_sql_ir::catalog::{Column, Index, IndexColumn, InvertedMethod, PG_CATALOG, Table};
 use meridian_sql_ir::expr::Kind;
 use meridian_sql_parser::ast::{self, ExprKind, Ident, IndexElement, IndexKey, Literal, QualifiedName};
 use meridian_sql_types::encoding::key::is_indexable;
@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::columns::stored_collation;
-use super::hints::{INDEX_METHODS, check_tablespace, no_method};
+use super::hints::{check_tablespace, no_method};
 use super::parameters::{self, Subject, invalid};
 use super::{SYSTEM_COLUMNS, find_column};
 use crate::ddl::Ddl;
@@ -46,11 +46,8 @@ impl Ddl<'_> {
         self.refuse_pending_checks(&table, "CREATE INDEX")?;
         check_tablespace(tablespace.as_ref())?;
         let mut index = unattached(name.as_ref().map(|name| name.value.as_str()));
-        index.is_hash = is_hash(access_method.as_ref(), name.as_ref())?;
-        refuse_for_hash(&index, *unique, "unique indexes")?;
-        refuse_for_hash(&index, !include.is_empty(), "included columns")?;
-        refuse_for_hash(&index, elements.len() > 1, "multicolumn indexes")?;
         (index.is_unique, index.nulls_not_distinct) = (*unique, *nulls_not_distinct);
+        set_method(&mut index, access_method.as_ref(), elements.len(), include.len())?;
         index.predicate = predicate
             .as_ref()
             .map(|predicate| self.stored_predicate(predicate, &table))
@@ -76,7 +73,12 @@ impl Ddl<'_> {
         Ok("CREATE INDEX")
     }
 
-    fn index_column(&self, table: &Table, index: &Index, element: &IndexElement) -> SqlResult<IndexColumn> {
+    pub(super) fn index_column(
+        &self,
+        table: &Table,
+        index: &Index,
+        element: &IndexElement,
+    ) -> SqlResult<IndexColumn> {
         let IndexElement {
             key,
             collation,
@@ -114,17 +116,25 @@ impl Ddl<'_> {
         }
         let name = operator_class
             .as_ref()
-            .map(|name| self.operator_class_name(name))
+            .map(|name| self.operator_class_name(index.method(), name))
             .transpose()?;
         column.operator_class = self.operator_class(index.method(), name.as_deref(), ty)?;
-        if !operator_class_parameters.is_empty() {
+        let class = OperatorClass::of_key(&self.catalog, index.method(), &column, ty);
+        column.items = class.and_then(|class| class.items);
+        if !operator_class_parameters.is_empty() && class.is_some_and(OperatorClass::has_signatures) {
+            parameters::set(
+                &mut column.class_options,
+                Subject::Signatures,
+                operator_class_parameters,
+            )?;
+        } else if !operator_class_parameters.is_empty() {
             return Err(invalid(format!(
                 "operator class {} has no options",
                 name.unwrap_or_default()
             )));
         }
-        refuse_for_hash(index, descending.is_some(), "ASC/DESC options")?;
-        refuse_for_hash(index, nulls_first.is_some(), "NULLS FIRST/LAST options")?;
+        refuse_for_method(index, descending.is_some(), "ASC/DESC options")?;
+        refuse_for_method(index, nulls_first.is_some(), "NULLS FIRST/LAST options")?;
         column.is_descending = *descending == Some(true);
         column.nulls_first = nulls_first.filter(|first| *first != column.is_descending);
         Ok(column)
@@ -162,21 +172,26 @@ impl Ddl<'_> {
         }
     }
 
-    /// All operator classes are in `pg_catalog`, so a name with another schema matches none.
-    fn operator_class_name(&self, name: &QualifiedName) -> SqlResult<String> {
-        let schema = name
+    /// The name of the operator class that a statement means. That of an extension is in its schema.
+    fn operator_class_name(&self, method: &str, name: &QualifiedName) -> SqlResult<String> {
+        let home = OperatorClass::named(method, &name.name).and_then(|class| class.home(&self.catalog));
+        let named = name
             .schema
             .as_deref()
-            .map_or(Ok(PG_CATALOG), |schema| self.catalog.schema(schema))?;
+            .map(|schema| self.catalog.schema(schema))
+            .transpose()?;
+        let is_found = home.is_some_and(|(schema, _)| match named {
+            Some(named) => named == schema,
+            None => schema == PG_CATALOG || self.search_path.contains(&schema),
+        });
         let is_local = name
             .database
             .as_ref()
             .is_none_or(|database| *database == self.context.database);
-        Ok(if schema == PG_CATALOG && is_local {
-            name.name.clone()
-        } else {
-            name.dotted()
-        })
+        match is_found && is_local {
+            true => Ok(name.name.clone()),
+            false => Err(no_class(&name.dotted(), method)),
+        }
     }
 
     /// Checks the operator class of a key. Returns its name, unless it is the default.
@@ -196,12 +211,14 @@ impl Ddl<'_> {
                     shown()
                 );
                 SqlError::new(state::UNDEFINED_OBJECT, what)
-                    .hint("Index a cast of the value to a type that has an order.")
+                    .hint(match method {
+    "gin" | "gist" => "Name an operator class. The extensions btree_gin and btree_gist have those for plain values.",
+    _ => "Index a cast of the value to a type that has an order.",
+})
             });
         };
         let Some(class) = OperatorClass::named(method, name) else {
-            let what = format!("operator class \"{name}\" does not exist for access method \"{method}\"");
-            return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+            return Err(no_class(name, method));
         };
         if !class.accepts(&self.catalog, ty) || !is_indexable(ty) {
             let what = format!("operator class \"{name}\" does not accept data type {}", shown());
@@ -209,6 +226,11 @@ impl Ddl<'_> {
         }
         Ok((Some(class) != default).then(|| name.to_owned()))
     }
+}
+
+fn no_class(name: &str, method: &str) -> SqlError {
+    let what = format!("operator class \"{name}\" does not exist for access method \"{method}\"");
+    SqlError::new(state::UNDEFINED_OBJECT, what)
 }
 
 /// An index without columns, for [`Ddl::attach_index`].
@@ -258,30 +280,44 @@ fn included_column(table: &Table, element: &IndexElement) -> SqlResult<u32> {
     }
 }
 
-fn is_hash(method: Option<&Ident>, index: Option<&Ident>) -> SqlResult<bool> {
-    match method.map_or("btree", |method| &method.value) {
-        "btree" => Ok(false),
-        "hash" => Ok(true),
+/// Sets the access method of a new index that has so many key columns and included ones.
+pub(super) fn set_method(
+    index: &mut Index,
+    method: Option<&Ident>,
+    keys: usize,
+    included: usize,
+) -> SqlResult<()> {
+    let method = method.map_or("btree", |method| &method.value);
+    index.is_hash = method == "hash";
+    index.inverted = match method {
+        "btree" | "hash" => None,
+        "gin" => Some(InvertedMethod::Gin),
         // PostgreSQL takes rtree for gist.
-        method if method == "rtree" || INDEX_METHODS.contains(&method) => {
-            let name = index
-                .map(|name| format!(" \"{}\"", name.value))
-                .unwrap_or_default();
-            Err(
-                SqlError::unsupported(format!("the index{name} with the method {method}"))
-                    .hint("Leave out USING: all indexes are ordered, like btree."),
-            )
-        }
-        method => Err(no_method(method)),
-    }
+        "gist" | "rtree" => Some(InvertedMethod::Gist),
+        "spgist" => Some(InvertedMethod::Spgist),
+        "brin" => Some(InvertedMethod::Brin),
+        _ => return Err(no_method(method)),
+    };
+    refuse_for_method(index, index.is_unique, "unique indexes")?;
+    refuse_for_method(
+        index,
+        included > 0 && matches!(method, "hash" | "gin" | "brin"),
+        "included columns",
+    )?;
+    refuse_for_method(
+        index,
+        keys > 1 && matches!(method, "hash" | "spgist"),
+        "multicolumn indexes",
+    )
 }
 
-fn refuse_for_hash(index: &Index, is_used: bool, feature: &str) -> SqlResult<()> {
-    match index.is_hash && is_used {
-        true => Err(SqlError::new(
+/// Refuses a feature, unless the index is a B-tree.
+pub(super) fn refuse_for_method(index: &Index, is_used: bool, feature: &str) -> SqlResult<()> {
+    match index.method() {
+        method if is_used && method != "btree" => Err(SqlError::new(
             state::FEATURE_NOT_SUPPORTED,
-            format!("access method \"hash\" does not support {feature}"),
+            format!("access method \"{method}\" does not support {feature}"),
         )),
-        false => Ok(()),
+        _ => Ok(()),
     }
 }

@@ -86,6 +86,11 @@ impl Ddl<'_> {
             let what = format!("cannot use more than {MAX_INDEX_COLUMNS} columns in an index");
             return Err(SqlError::new(state::TOO_MANY_COLUMNS, what));
         }
+        if !index.exclusion.is_empty() {
+            self.require_extended_sql("an exclusion constraint")?;
+        } else if index.is_inverted() {
+            self.require_extended_sql(&format!("an index with the method {}", index.method()))?;
+        }
         if index.is_primary {
             prepare_primary_key(table, &index)?;
         }
@@ -98,7 +103,8 @@ impl Ddl<'_> {
         }
         let oid = self.oid().await?;
         (index.oid, index.id) = (oid, next_index_id(table));
-        index.stores_included = !index.included.is_empty() && !holds_rows(&index) && self.may_include();
+        index.stores_included =
+            !index.included.is_empty() && !holds_rows(&index) && !index.is_inverted() && self.may_include();
         if holds_rows(&index) {
             remove_hidden_key(table);
             // The position says so.

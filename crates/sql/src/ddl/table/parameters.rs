@@ -1,7 +1,7 @@
 //! Storage parameters. They tune what Meridian does not have, so they are only validated, and kept
 //! for the catalog and for dumps.
 
-use meridian_sql_ir::catalog::{Index, StorageParameters};
+use meridian_sql_ir::catalog::{Index, InvertedMethod, StorageParameters};
 use meridian_sql_parser::ast::{Parameter, Value};
 use meridian_sql_types::error::state;
 use meridian_sql_types::settings::boolean;
@@ -15,6 +15,9 @@ pub(super) enum Subject {
     Column,
     Btree,
     Hash,
+    Inverted(InvertedMethod),
+    /// An operator class of GiST that has signatures.
+    Signatures,
 }
 
 /// The values that a parameter can have.
@@ -27,11 +30,22 @@ enum Domain {
 
 impl Subject {
     pub(super) fn of(index: &Index) -> Self {
-        if index.is_hash { Self::Hash } else { Self::Btree }
+        match index.inverted {
+            Some(method) => Self::Inverted(method),
+            None if index.is_hash => Self::Hash,
+            None => Self::Btree,
+        }
     }
 
     fn domain(self, name: &str) -> Option<Domain> {
+        use InvertedMethod::{Brin, Gin, Gist, Spgist};
         Some(match (self, name) {
+            (Self::Inverted(Gist | Spgist), "fillfactor") => Domain::Integer(10, 100),
+            (Self::Inverted(Gist), "buffering") => Domain::BooleanOrAuto,
+            (Self::Inverted(Gin), "fastupdate") | (Self::Inverted(Brin), "autosummarize") => Domain::Boolean,
+            (Self::Inverted(Gin), "gin_pending_list_limit") => Domain::Integer(64, i32::MAX),
+            (Self::Inverted(Brin), "pages_per_range") => Domain::Integer(1, 131_072),
+            (Self::Signatures, "siglen") => Domain::Integer(1, 2_024),
             (Self::Table | Self::Btree | Self::Hash, "fillfactor") => Domain::Integer(10, 100),
             (Self::Btree, "deduplicate_items") | (Self::Table, "user_catalog_table") => Domain::Boolean,
             (Self::Btree, "vacuum_cleanup_index_scale_factor") => Domain::Real(0.0, 1e10),

@@ -1,5 +1,6 @@
 //! ALTER COLUMN … TYPE.
 
+use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Column, Index, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_optimizer::optimize_expr;
@@ -106,9 +107,9 @@ impl Ddl<'_> {
             self.check_retyped(&alteration.old, &mut table, *id)?;
         }
         let mut indexes = table.indexes.clone();
-        for index in &mut indexes {
+        for (index, old) in indexes.iter_mut().zip(&table.indexes) {
             let method = index.method();
-            for key in &mut index.columns {
+            for (at, key) in index.columns.iter_mut().enumerate() {
                 let reads = |id: &u32| match &key.expression {
                     Some(text) => self.columns_read(&table, text).contains(id),
                     None => key.column == *id,
@@ -122,6 +123,11 @@ impl Ddl<'_> {
                     self.column_collation(Some(&QualifiedName::new(None, name)), ty)?;
                 }
                 key.operator_class = self.operator_class(method, key.operator_class.as_deref(), ty)?;
+                key.items =
+                    OperatorClass::of_key(&self.catalog, method, key, ty).and_then(|class| class.items);
+                if let Some(operator) = old.exclusion.get(at) {
+                    self.check_exclusion_operator(&table, old, key, operator)?;
+                }
             }
         }
         table.indexes = indexes;

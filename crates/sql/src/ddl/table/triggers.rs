@@ -68,9 +68,12 @@ impl Ddl<'_> {
             .unwrap_or_else(PoisonError::into_inner);
         let has_events = pending.triggered_tables().any(|oid| oid == table.oid);
         // PostgreSQL has no trigger event for a unique key unless it has found a duplicate.
-        let mut pending = pending
-            .examples()
-            .filter(|check| !matches!(check, PendingCheck::Unique { .. }));
+        let mut pending = pending.examples().filter(|check| {
+            !matches!(
+                check,
+                PendingCheck::Unique { .. } | PendingCheck::Exclusion { .. }
+            )
+        });
         if !has_events && pending.all(|check| check.changed_table(&self.catalog) != Some(table.oid)) {
             return Ok(());
         }

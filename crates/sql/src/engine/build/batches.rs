@@ -77,11 +77,11 @@ impl Engine {
         if open.catalog.table(table.oid) != Some(table) {
             return Ok(None);
         }
-        let rows = next_rows(&*open.txn, table, position, limit).await?;
+        let mut rows = next_rows(&*open.txn, table, position, limit).await?;
+        let entries = self.missing_entries(open, table, index, &mut rows).await?;
         let Some((last, _)) = rows.last() else {
             return Ok(None);
         };
-        let entries = self.missing_entries(open, table, index, &rows).await?;
         open.txn
             .check_at_commit(keys::table_version(table.storage))
             .await?;

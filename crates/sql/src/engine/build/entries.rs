@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Entry, check_entry, decode, entry, load_row, not_unique, rest_of_key};
+use meridian_sql_executor::{Entry, check_entry, decode, index_entries, load_row, not_unique, rest_of_key};
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
@@ -18,14 +18,18 @@ use super::super::transaction::TransactionState;
 /// Reading ends with the row that brings the rows to so many bytes.
 const MAX_BYTES: usize = 4 << 20;
 
+/// A row of an inverted index has many entries. So many fit into one commit of the store.
+const MAX_ENTRIES: usize = 8_000;
+
 impl Engine {
-    /// The entries to write for these rows. The inner error is about the rows, and lasts.
+    /// The entries to write for these rows. Leaves those rows out that would make them too many for
+    /// one commit of the store. The inner error is about the rows, and lasts.
     pub(super) async fn missing_entries(
         &self,
         open: &TransactionState,
         table: &Table,
         index: Oid,
-        rows: &[KeyValue],
+        rows: &mut Vec<KeyValue>,
     ) -> SqlResult<Result<Vec<KeyValue>, SqlError>> {
         let context = Arc::new(Context {
             database: self.options.database.clone(),
@@ -49,17 +53,32 @@ impl Engine {
         let decoder = RowDecoder::of_index(table, 0, Some(&needed), &env.catalog);
         let (mut loaded, is_used) = (self.memory().hold(), |at| used.contains(&at));
         let (mut wanted, mut row) = (Vec::with_capacity(rows.len()), Row::new());
-        for (key, stored) in rows {
+        let mut taken = 0;
+        for (key, stored) in rows.iter() {
             loaded.clear();
             let plain = load_row(&*open.txn, table, stored.clone(), &is_used, &mut loaded).await?;
             let found = decoder
                 .decode(key, &plain, &mut row)
-                .and_then(|()| entry(table, &rules, position, &rest_of_key(key), &row, &env))
-                .and_then(|found| found.map(|it| check_entry(table, &it).map(|()| it)).transpose());
-            match found {
-                Ok(found) => wanted.extend(found.map(|found| (found, stored))),
+                .and_then(|()| index_entries(table, &rules, position, &rest_of_key(key), &row, &env))
+                .and_then(|found| {
+                    found
+                        .iter()
+                        .try_for_each(|it| check_entry(table, it))
+                        .map(|()| found)
+                });
+            let found = match found {
+                Ok(found) => found,
                 Err(error) => return Ok(Err(error)),
+            };
+            if wanted.len() + found.len() > MAX_ENTRIES {
+                if taken > 0 {
+                    break;
+                }
+                // A large commit does not check the entries of such an index.
+                open.txn.check_at_commit(key.clone()).await?;
             }
+            wanted.extend(found.into_iter().map(|found| (found, stored)));
+            taken += 1;
         }
         let mut holders = holders(&*open.txn, &wanted).await?;
         let mut missing = Vec::with_capacity(wanted.len());
@@ -78,6 +97,7 @@ impl Engine {
             }
             missing.push((entry.key, entry.value));
         }
+        rows.truncate(taken);
         Ok(Ok(missing))
     }
 }

@@ -145,8 +145,8 @@ impl Engine {
         let txn = &*open.txn;
         // Like writers: the commit fails if the descriptor is no longer this one.
         txn.get(vec![keys::table_version(table.storage)], true).await?;
-        let rows = next_rows(txn, table, &job.position, limit).await?;
-        let Some((last, _)) = rows.last() else {
+        let mut rows = next_rows(txn, table, &job.position, limit).await?;
+        if rows.is_empty() {
             job.state = JobState::Done;
             let mut table = table.clone();
             if let Some(unused) = table.complete(job.index) {
@@ -154,12 +154,12 @@ impl Engine {
                     .await?;
             }
             return change(txn, table).await;
-        };
-        match self.missing_entries(open, table, job.index, &rows).await? {
+        }
+        match self.missing_entries(open, table, job.index, &mut rows).await? {
             Ok(entries) => put_all(txn, entries).await?,
             Err(error) => return give_up(txn, table, job, &error).await,
         }
-        job.position = last.to_vec();
+        job.position = rows.last().map(|(key, _)| key.to_vec()).unwrap_or_default();
         job.rows_done += u64::try_from(rows.len()).unwrap_or_default();
         Ok(())
     }

@@ -127,6 +127,7 @@ fn scan(scan: &TableScan) -> Node {
     let kind = match scan.union.is_empty() {
         true if scan.is_index_only => "Index Only Scan",
         true => "Index Scan",
+        false if scan.union.len() == 1 && scan.is_inverted() => "Inverted Index Scan",
         false => "Index Union Scan",
     };
     let (backward, direction) = if scan.is_reverse {

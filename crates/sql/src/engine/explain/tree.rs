@@ -281,6 +281,11 @@ impl Describer<'_> {
             KeyMatch::Null => format!("({key} IS NULL)"),
         });
         let mut bounds: Vec<_> = matches.collect();
+        bounds.extend(scan.searches.iter().filter_map(|search| {
+            let (key, value) = (keys.get(search.column)?, self.text(&search.value, &[]));
+            let any = if search.is_any { " ANY" } else { "" };
+            Some(format!("({key} {}{any} {value})", search.operator))
+        }));
         let rest = keys.get(scan.prefix.len()..).unwrap_or_default();
         let (Some(range), Some(key)) = (&scan.range, rest.first()) else {
             return bounds;

@@ -91,6 +91,7 @@ pub(crate) fn may_name_type(object: &Object, on: &Object) -> bool {
     let of_table = object.as_table().into_iter().flat_map(|table| {
         let checks = table.checks.iter().map(|check| &check.condition);
         checks
+            .chain(table.materialized.as_ref().map(|view| &view.query))
             .chain(table.row_security.conditions())
             .chain(table.indexes.iter().flat_map(index_expressions))
     });
@@ -131,6 +132,10 @@ pub(crate) fn may_depend(object: &Object, on: &Object) -> bool {
         (Object::Table(table), _) => {
             table.oid == oid
                 || table.foreign_keys.iter().any(|key| key.to == oid)
+                || table
+                    .materialized
+                    .iter()
+                    .any(|view| view.uses.contains(&oid) || mentions(&view.query))
                 || in_columns()
                 || table.checks.iter().any(|check| mentions(&check.condition))
                 || table.row_security.conditions().any(mentions)

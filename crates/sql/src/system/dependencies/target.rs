@@ -160,7 +160,7 @@ impl Target {
                 .iter()
                 .any(|(_, found)| found.oid == oid)
                 .then_some(Self::Extension(oid))?,
-            (PG_REWRITE, object) => Self::Query(object?.as_view()?.oid),
+            (PG_REWRITE, object) => Self::Query(object?.any_view()?.oid),
             (_, Some(_)) if id == 0 => Self::Object(oid),
             (_, Some(object)) => Self::Column(oid, object.columns().find(|column| column.id == id)?.id),
             (_, None) if oid.0 < FIRST_OID => builtins().relation_by_oid(oid).map(|_| Self::Object(oid))?,

@@ -6,7 +6,7 @@ use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::Oid;
 
 use super::{BEYOND_SELECT, FOR_COLUMNS, NONE, Needed, is_shown};
-use crate::system::constraints::{Constraint, action, of_table};
+use crate::system::constraints::{self, Constraint, action};
 use crate::system::declare::relation;
 use crate::system::keys;
 
@@ -143,6 +143,11 @@ fn checks(env: &Env, scope: &Scope) -> Vec<(Oid, String, String)> {
         }
     }
     all
+}
+
+/// The standard has no exclusion constraints.
+fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
+    constraints::of_table(table).filter(|found| !found.is_exclusion())
 }
 
 fn tables<'a>(env: &'a Env, scope: &Scope, needed: Needed) -> impl Iterator<Item = &'a Table> {

@@ -96,6 +96,14 @@ impl Run {
         Ok(inner)
     }
 
+    /// For a procedure that had the `earlier` run, and goes on in the transaction of this one.
+    #[must_use]
+    pub fn continuing(&self, earlier: &Self) -> Self {
+        let mut inner = self.nested();
+        inner.nesting.depth = earlier.nesting.depth;
+        inner
+    }
+
     /// For a statement in the body of a routine, whose run this is.
     #[must_use]
     pub fn for_statement(&self, is_volatile: bool) -> Self {

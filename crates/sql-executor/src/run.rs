@@ -191,6 +191,8 @@ pub struct Run {
     pub(crate) frozen: OnceLock<Arc<dyn Transaction>>,
     pub(crate) has_met_large: AtomicBool,
     pub(crate) nesting: Nesting,
+    /// For CALL and DO: the engine's means by which the procedure may end transactions.
+    pub control: OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
     pub(crate) targets: Mutex<Targets>,
     pub(crate) ctes: Ctes,
     pub(crate) results: ResultCache,
@@ -273,6 +275,7 @@ impl Run {
             frozen: OnceLock::new(),
             has_met_large: AtomicBool::new(false),
             nesting: Nesting::default(),
+            control: OnceLock::new(),
             targets: Mutex::default(),
             ctes: Ctes::default(),
             results: ResultCache::default(),

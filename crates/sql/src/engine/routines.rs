@@ -13,6 +13,7 @@
 //! | `utility` | those that have no plan |
 //! | `subtransaction`, `cursors` | blocks that handle errors; OPEN |
 //! | `sql` | bodies in SQL |
+//! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
 //! A body runs within the client's statement, so a restart or a replay of that repeats it. What it
@@ -25,10 +26,11 @@ mod spi;
 pub(crate) mod sql;
 mod statements;
 mod subtransaction;
+mod transactions;
 mod utility;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::{ConstraintModes, Routines, Rows, Run, TriggerCall, produce};
@@ -48,6 +50,7 @@ pub(crate) use self::embedded::Embedded;
 pub(crate) use self::spi::{Spi, guarded};
 pub(crate) use self::statements::{Opened, Results};
 pub(crate) use self::subtransaction::Subtransaction;
+pub(super) use self::transactions::Progress;
 use super::client::EngineSession;
 use super::lock;
 use super::statistics::TransactionStatistics;
@@ -62,7 +65,7 @@ pub(crate) struct Host {
     numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Mutex<Cursors>,
-    calls: CallStack,
+    calls: OnceLock<Arc<CallStack>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
     /// Counts the steps of all bodies, for their pauses.
@@ -124,7 +127,7 @@ impl Host {
             numbers,
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
             cursors: Mutex::default(),
-            calls: CallStack::default(),
+            calls: OnceLock::new(),
             changing: AtomicUsize::new(0),
             steps: AtomicUsize::new(0),
         }

@@ -17,6 +17,7 @@ use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan};
 use super::portal::{OpenPortal, sendable};
 use super::replay::{Step, checksum_of};
+use super::routines::Progress;
 use super::transaction::TransactionState;
 use crate::syntax;
 
@@ -239,14 +240,31 @@ impl EngineSession {
             self.read_ahead().await;
         }
         let start = self.statement_start().await?;
-        let (mut result, mut is_load) = (self.start_plan(&frame, &plan).await, false);
+        let is_procedure = matches!(plan.properties.command, Command::Utility(_));
+        let started = if is_procedure && self.is_autocommit && self.portals.is_empty() {
+            match Box::pin(self.run_procedure(&frame, &plan, contender)).await? {
+                Progress::Atomic(started) => started,
+                Progress::Divided(outcome) => {
+                    let execution = self.finish_plan(&frame, &plan, outcome, false)?;
+                    return Ok(Some((plan, execution)));
+                }
+                Progress::Refused => {
+                    *earlier = frame.run.take_effects();
+                    return Ok(None);
+                }
+            }
+        } else {
+            frame.start(&plan).await
+        };
+        let (mut result, mut is_load) = (self.lock_changes(&frame, started).await, false);
         if matches!(&result, Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED)
             && let Some(again) = Box::pin(self.retry_as_bulk_load(&frame, body)).await?
         {
             // Frees the memory of the first attempt.
             frame = again;
             plan = self.plan(&frame, body).await?;
-            (result, is_load) = (self.start_plan(&frame, &plan).await, true);
+            let started = frame.start(&plan).await;
+            (result, is_load) = (self.lock_changes(&frame, started).await, true);
         }
         // An error may be due to an outdated row, unless it has ended a wait.
         let may_restart = result.as_ref().err().is_none_or(|error| {
@@ -281,9 +299,9 @@ impl EngineSession {
         Ok(Some((plan, execution)))
     }
 
-    /// Starts a plan, and takes the locks for what it has written.
-    async fn start_plan(&mut self, frame: &Frame, plan: &StatementPlan) -> SqlResult<Outcome> {
-        let outcome = frame.start(plan).await?;
+    /// Takes the locks for what a plan has written.
+    async fn lock_changes(&mut self, frame: &Frame, started: SqlResult<Outcome>) -> SqlResult<Outcome> {
+        let outcome = started?;
         if let Some(open) = &mut self.open
             && let Some(before) = open.take_nested_changes()
         {

@@ -179,21 +179,6 @@ impl<'a> Results<'a> {
         }
         locals.converted((value, shape), &self.shape).await
     }
-
-    /// The error for COMMIT or ROLLBACK.
-    pub(super) fn refuse_ending(&self, is_commit: bool) -> SqlError {
-        match self.routine.is_procedure {
-            true => {
-                let command = if is_commit { "COMMIT" } else { "ROLLBACK" };
-                SqlError::unsupported(format!("{command} in a procedure or a DO block"))
-                    .hint("Let the client call it once for each transaction.")
-            }
-            false => SqlError::new(
-                state::INVALID_TRANSACTION_TERMINATION,
-                "invalid transaction termination",
-            ),
-        }
-    }
 }
 
 /// Refuses columns that differ from the expected ones. `has_types`: their types are exact.

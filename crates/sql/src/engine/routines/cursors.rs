@@ -112,8 +112,9 @@ impl Spi {
         results: Results,
         is_scrollable: bool,
     ) -> SqlResult<String> {
+        let level = self.level();
         let context = self.env()?.context.clone();
-        let Cursors { state: all, names } = &mut *lock(&self.host.cursors);
+        let Cursors { state: all, names } = &mut *lock(&level.host.cursors);
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", all.count + 1));
         let declaration = CursorDeclaration {
             statement: query.prepared.statement.clone(),
@@ -123,7 +124,7 @@ impl Spi {
             created_at: context.statement_time,
         };
         // The run that this one repeats may still have the name.
-        let is_again = self.run.is_repeated || self.run.attempt > 0;
+        let is_again = level.run.is_repeated || level.run.attempt > 0;
         let taken = context.objects.add_cursor(&name, declaration).ok();
         if all.open.contains_key(&name) || taken.is_none() && !is_again {
             let what = format!("cursor \"{name}\" already in use");
@@ -142,7 +143,8 @@ impl Spi {
     }
 
     pub(crate) fn fetch(&self, name: &str, direction: Direction) -> SqlResult<Fetched> {
-        let passed = lock(&self.host.cursors).step(name, direction);
+        let level = self.level();
+        let passed = lock(&level.host.cursors).step(name, direction);
         let (results, numbers) = passed.unwrap_or_else(|| Err(self.no_cursor(name)))?;
         Ok(Fetched {
             count: numbers.len() as u64,
@@ -152,7 +154,8 @@ impl Spi {
     }
 
     pub(crate) fn close_cursor(&self, name: &str) -> SqlResult<()> {
-        let was_open = lock(&self.host.cursors).close(Some(name));
+        let level = self.level();
+        let was_open = lock(&level.host.cursors).close(Some(name));
         if was_open {
             Ok(())
         } else {

@@ -13,6 +13,7 @@ use std::task::Poll;
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::{Run, pause};
+use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
@@ -26,6 +27,8 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::Host;
 use super::detached::Sandbox;
+use super::transactions::Control;
+use crate::engine::frame::Frame;
 use crate::engine::client::search_path_of;
 use crate::engine::lock;
 use crate::plpgsql::CallStack;
@@ -37,18 +40,30 @@ const MAX_BODIES: usize = 500;
 
 /// The environment of the body of a routine.
 pub(crate) struct Spi {
-    pub(in crate::engine) host: Arc<Host>,
-    pub(in crate::engine) run: Run,
+    level: Mutex<Arc<Level>>,
+    calls: Arc<CallStack>,
+    /// If it may end transactions.
+    pub(super) control: Option<Arc<Control>>,
+    /// How many of its blocks with handlers are running.
+    pub(super) subtransactions: AtomicUsize,
     /// Whether its statements may write, and see all earlier writes.
     pub(super) is_volatile: bool,
     /// Its statements name all objects with their schemas.
     has_standard_body: bool,
-    /// The context without the requests.
+    /// The context in which it began. Later ones share its requests and objects.
     base: Arc<Context>,
     /// If it has a user or settings of its own: the caller's context, and the names of those.
     caller: Option<(Arc<Context>, Vec<String>)>,
     present: Mutex<Present>,
     casts: Mutex<Vec<(Type, Type, Arc<Expr>)>>,
+}
+
+/// What a call has of its present transaction.
+pub(super) struct Level {
+    pub(super) host: Arc<Host>,
+    pub(super) run: Run,
+    /// The context without the requests.
+    context: Arc<Context>,
 }
 
 /// What the next statement runs with.
@@ -104,6 +119,9 @@ pub(super) fn apply_settings(context: &mut Context, routine: &Routine) -> SqlRes
 impl Spi {
     /// Begins a call from a statement with this run.
     pub(crate) fn enter(host: Arc<Host>, run: &Run, env: &Env, routine: &Routine) -> SqlResult<Self> {
+        let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
+        let control = run.control.get().filter(|_| is_plain && routine.language == Language::PlPgSql);
+        let control = control.and_then(|control| control.clone().downcast().ok());
         let run = run.for_routine()?;
         let (mut base, mut caller) = (env.context.clone(), None);
         if routine.is_security_definer || !routine.settings.is_empty() {
@@ -124,8 +142,10 @@ impl Spi {
         };
         let has_standard_body = routine.standard_body.is_some();
         Ok(Self {
-            host,
-            run,
+            calls: host.calls.get_or_init(Arc::default).clone(),
+            level: Mutex::new(Arc::new(Level { host, run, context: base.clone() })),
+            control,
+            subtransactions: AtomicUsize::new(0),
             is_volatile: routine.volatility == Volatility::Volatile,
             has_standard_body,
             base,
@@ -133,6 +153,18 @@ impl Spi {
             present: Mutex::new(Present::new(env, Vec::new(), has_standard_body)),
             casts: Mutex::default(),
         })
+    }
+
+    pub(super) fn level(&self) -> Arc<Level> {
+        lock(&self.level).clone()
+    }
+
+    /// Goes on in the transaction of this frame.
+    pub(super) fn move_to(&self, host: Arc<Host>, frame: &Frame) {
+        host.calls.get_or_init(|| self.calls.clone());
+        let (run, context) = (frame.run.continuing(&self.level().run), frame.env.context.clone());
+        *lock(&self.level) = Arc::new(Level { host, run, context });
+        *lock(&self.present) = Present::new((*frame.env).clone(), Vec::new(), self.has_standard_body);
     }
 
     /// Ends a call that has succeeded. What it has set stays, except that SET LOCAL ends with the
@@ -147,14 +179,15 @@ impl Spi {
     }
 
     pub(super) fn present(&self) -> SqlResult<Present> {
-        let (mut present, pending) = (lock(&self.present), lock(&self.host.pending));
+        let level = self.level();
+        let (mut present, pending) = (lock(&self.present), lock(&level.host.pending));
         let requests = lock(&self.base.requests);
-        let catalog = match self.host.is_changing() {
+        let catalog = match level.host.is_changing() {
             true => &present.env.catalog,
             false => &pending.catalog,
         };
         if !Arc::ptr_eq(catalog, &present.env.catalog) || *requests != present.requests {
-            let mut context = with_requests(&self.base, &requests)?;
+            let mut context = with_requests(&level.context, &requests)?;
             let mut created = pending.temporary.iter();
             let schema = created.find_map(|(oid, _)| Some(catalog.object(*oid)?.schema()));
             let known = present.env.context.temporary_schema;
@@ -188,17 +221,18 @@ impl Spi {
 
     /// Starts to count memory of the body.
     pub(crate) fn hold(&self) -> Held {
-        self.run.memory.hold()
+        self.level().run.memory.hold()
     }
 
     /// The bodies that are running.
     pub(crate) fn call_stack(&self) -> &CallStack {
-        &self.host.calls
+        &self.calls
     }
 
     /// Counts a step, and pauses if it is time.
     pub(crate) async fn pace(&self) {
-        if self.host.steps.fetch_add(1, Ordering::Relaxed) % PAUSE_STEPS == PAUSE_STEPS - 1 {
+        let steps = lock(&self.level).host.steps.fetch_add(1, Ordering::Relaxed);
+        if steps % PAUSE_STEPS == PAUSE_STEPS - 1 {
             pause().await;
         }
     }
@@ -215,7 +249,7 @@ impl Spi {
             .base
             .current_setting("client_min_messages")
             .unwrap_or_default();
-        if !self.run.is_repeated && level(notice.severity) >= level(&least) {
+        if !self.level().run.is_repeated && level(notice.severity) >= level(&least) {
             self.base.objects.notify(notice);
         }
     }
@@ -257,7 +291,7 @@ impl Spi {
             params: Arc::new([value]),
             ..(*env).clone()
         });
-        self.run.eval(&cast, &[], &env).await
+        self.level().run.eval(&cast, &[], &env).await
     }
 
     /// The compiled body of a routine, which the session keeps. `key`: what else it depends on.

@@ -59,8 +59,9 @@ impl Spi {
     }
 
     pub(super) fn frame_for(&self, prepared: &Arc<Prepared>, present: Present) -> Frame {
-        let mut run = self.run.for_statement(self.is_volatile);
-        let pending = lock(&self.host.pending);
+        let level = self.level();
+        let mut run = level.run.for_statement(self.is_volatile);
+        let pending = lock(&level.host.pending);
         if pending.has_changed {
             run.committed = Some(pending.committed.clone());
             run.locking.has_new_parents |= pending.has_new_parents;
@@ -69,7 +70,7 @@ impl Spi {
             run: Arc::new(run),
             env: present.env,
             search_path: present.search_path,
-            statistics: self.host.statistics.clone(),
+            statistics: level.host.statistics.clone(),
             prepared: prepared.clone(),
             variables: None,
             depth: 0,
@@ -83,12 +84,13 @@ impl Spi {
         variables: &dyn Variables,
         limit: Option<usize>,
     ) -> SqlResult<Results> {
+        let level = self.level();
         let Opened {
             columns,
             rows: mut stream,
             changed,
         } = self.begin(statement, variables, false).await?.0;
-        let (mut rows, mut held, limit) = (Vec::new(), self.run.memory.hold(), limit.unwrap_or(usize::MAX));
+        let (mut rows, mut held, limit) = (Vec::new(), level.run.memory.hold(), limit.unwrap_or(usize::MAX));
         while rows.len() < limit
             && let Some(mut batch) = stream.try_next().await?
         {
@@ -179,9 +181,13 @@ impl Spi {
         {
             self.require_volatile(name)?;
         }
+        self.share_control(&frame);
         let mut rows = frame.open(&planned.statement).await?;
-        if is_change || !is_query {
-            rows = frame.run.buffered(rows, &frame.env).await?;
+        // The rows of a loop outlast a transaction that its body ends.
+        if is_change || !is_query || is_kept && self.control.is_some() {
+            let all = frame.run.buffered(rows, &frame.env).await;
+            self.follow_transaction();
+            rows = all?;
         } else if is_kept {
             frame.run.freeze()?;
         }
@@ -200,10 +206,11 @@ impl Spi {
         body: Plannable<'_>,
         variables: &dyn Variables,
     ) -> SqlResult<(Arc<Planned>, Frame)> {
+        let level = self.level();
         let present = self.present()?;
         let frame_with = |planned: &Planned| {
             let reads = self.is_volatile && planned.bound.reads_tables;
-            self.run.note_nested(reads);
+            level.run.note_nested(reads);
             let mut frame = self.frame_for(&statement.prepared, present.clone());
             Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
             frame

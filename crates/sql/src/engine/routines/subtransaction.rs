@@ -3,6 +3,8 @@
 //! They begin and end within one statement of the client, so a restart or a replay repeats them
 //! like everything else that the statement does.
 
+use std::sync::atomic::Ordering;
+
 use meridian_sql_executor::ConstraintModes;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::settings::SettingRequest;
@@ -22,12 +24,14 @@ pub(crate) struct Subtransaction {
 
 impl Spi {
     pub(crate) async fn begin_subtransaction(&self) -> SqlResult<Subtransaction> {
-        let scope = &self.run.transaction;
+        let level = self.level();
+        let scope = &level.run.transaction;
         // The newest savepoint with a name is the one that counts, and these end innermost first.
-        let mark = Mark::new("block".to_owned(), &*self.run.txn, scope, &self.host).await?;
+        let mark = Mark::new("block".to_owned(), &*level.run.txn, scope, &level.host).await?;
+        self.subtransactions.fetch_add(1, Ordering::Relaxed);
         Ok(Subtransaction {
             mark,
-            pending: lock(&self.host.pending).clone(),
+            pending: lock(&level.host.pending).clone(),
             requests: lock(self.requests()).clone(),
             constraints: lock(&scope.constraints).clone(),
             next_lock: scope.held.mark(),
@@ -36,11 +40,14 @@ impl Spi {
 
     /// Ends a subtransaction, and keeps what it has done.
     pub(crate) fn release(&self, subtransaction: &Subtransaction) -> SqlResult<()> {
-        self.host.workspace.release(&subtransaction.mark.id)
+        let level = self.level();
+        self.subtransactions.fetch_sub(1, Ordering::Relaxed);
+        level.host.workspace.release(&subtransaction.mark.id)
     }
 
     /// Ends a subtransaction, and undoes what it has done.
     pub(crate) async fn roll_back(&self, subtransaction: Subtransaction) -> SqlResult<()> {
+        let level = self.level();
         let Subtransaction {
             mark,
             pending,
@@ -48,23 +55,24 @@ impl Spi {
             constraints,
             next_lock,
         } = subtransaction;
-        let scope = &self.run.transaction;
+        self.subtransactions.fetch_sub(1, Ordering::Relaxed);
+        let scope = &level.run.transaction;
         mark.undo(
-            &*self.run.txn,
+            &*level.run.txn,
             scope,
-            &self.host,
+            &level.host,
             &pending.committed,
             &pending.catalog,
         )
         .await?;
-        self.host.workspace.release(&mark.id)?;
-        *lock(&self.host.pending) = pending;
+        level.host.workspace.release(&mark.id)?;
+        *lock(&level.host.pending) = pending;
         *lock(self.requests()) = requests;
         *lock(&scope.constraints) = constraints;
         // A statement that runs again needs its locks, or it could be outdated for ever.
         match scope.held.take_outdated() {
             Some(newest) => scope.held.note_outdated(newest),
-            None if self.run.attempt == 0 && !self.run.is_repeated => {
+            None if level.run.attempt == 0 && !level.run.is_repeated => {
                 scope.held.release_since(next_lock).await
             }
             None => {}

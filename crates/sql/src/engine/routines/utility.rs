@@ -25,6 +25,7 @@ use crate::syntax;
 
 impl Spi {
     pub(super) async fn utility(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
+        let level = self.level();
         let Some(tree) = statement.tree() else {
             return Ok(Opened::done(None));
         };
@@ -40,7 +41,7 @@ impl Spi {
         }
         let mut frame = self.frame_for(&statement.prepared, self.present()?);
         if let Some(body) = analyzed_part(tree) {
-            self.run
+            level.run
                 .note_nested(capture(&mut frame, body, variables)?.reads_tables);
         }
         if let Some(signalled) = frame.signal(tree) {
@@ -90,24 +91,24 @@ impl Spi {
 
     /// Returns the number of rows of CREATE TABLE AS.
     async fn change_schema(&self, frame: &Frame, tree: &ast::Ddl) -> SqlResult<Option<u64>> {
+        let level = self.level();
         let (statement, name) = (&frame.prepared.statement, command_name(tree));
-        if self.run.is_read_only {
+        if level.run.is_read_only {
             return Err(read_only(&name));
         }
         if let Some(command) = nontransactional(tree)? {
             return Err(nested(command));
         }
-        if self.host.is_changing() {
+        if level.host.is_changing() {
             return Err(SqlError::unsupported(format!(
                 "{name} in a function that a change of the schema calls"
             )));
         }
-        let changing = self.host.begin_change();
-        let done = Ddl::run(frame, &self.host.numbers, statement, tree, false).await?;
+        let changing = level.host.begin_change();
+        let done = Ddl::run(frame, &level.host.numbers, statement, tree, false).await?;
         drop(changing);
         // Their writers would go on with the old indexes and constraints.
-        for old in self
-            .run
+        for old in level.run
             .busy_tables()
             .iter()
             .filter_map(|oid| frame.env.catalog.object(*oid))
@@ -121,7 +122,7 @@ impl Spi {
             }
         }
         done.notices.into_iter().for_each(|notice| self.notice(notice));
-        let mut pending = lock(&self.host.pending);
+        let mut pending = lock(&level.host.pending);
         pending
             .changes
             .extend(done.has_changed.then(|| syntax::redacted(statement)));
@@ -138,7 +139,8 @@ impl Spi {
         names: &[ast::QualifiedName],
         is_deferred: bool,
     ) -> SqlResult<()> {
-        let mut modes = lock(&self.run.transaction.constraints).clone();
+        let level = self.level();
+        let mut modes = lock(&level.run.transaction.constraints).clone();
         if names.is_empty() {
             modes.set_all(is_deferred);
         }
@@ -148,8 +150,8 @@ impl Spi {
                 modes.set(constraint, is_deferred);
             }
         }
-        lock(&self.run.transaction.constraints).clone_from(&modes);
-        lock(&self.host.pending).constraints = Some(modes.clone());
+        lock(&level.run.transaction.constraints).clone_from(&modes);
+        lock(&level.host.pending).constraints = Some(modes.clone());
         match is_deferred {
             true => Ok(()),
             // The statement may yet be undone, so the checks stay in their queue.
@@ -158,12 +160,13 @@ impl Spi {
     }
 
     async fn lock_tables(&self, frame: &Frame, locking: &ast::Lock) -> SqlResult<()> {
+        let level = self.level();
         let TableLocks {
             tables,
             mode,
             is_nowait,
         } = frame.binder("").table_locks(locking)?;
-        let committed = Arc::clone(&lock(&self.host.pending).committed);
+        let committed = Arc::clone(&lock(&level.host.pending).committed);
         let shared: Vec<(u32, &str)> = tables
             .iter()
             .filter(|table| {
@@ -178,9 +181,9 @@ impl Spi {
             .run
             .lock_tables(&shared, mode, is_nowait, &frame.env)
             .await?;
-        for table in tables.iter().filter(|_| !self.run.is_read_only) {
-            let since = self.host.workspace.snapshot().unwrap_or_default();
-            self.run.transaction.locks.lock_table(table.storage, mode, since);
+        for table in tables.iter().filter(|_| !level.run.is_read_only) {
+            let since = level.host.workspace.snapshot().unwrap_or_default();
+            level.run.transaction.locks.lock_table(table.storage, mode, since);
         }
         Ok(())
     }

@@ -192,8 +192,8 @@ pub(crate) const FUNCTIONS: &[&[Function]] = &[
         Function::new("tsquery_phrase", &[QUERY, QUERY, INT4], QUERY, queries::phrase),
         Function::new("ts_rewrite", &[QUERY, QUERY, QUERY], QUERY, queries::rewrite),
         Function::new("ts_lexize", &[Oid::REGDICTIONARY, TEXT], TEXTS, |_, args| {
-            let lexemes = inspection::lexemes(args)?;
-            Ok(lexemes.map_or(Datum::Null, |all| {
+            let found = lexemes(args)?;
+            Ok(found.map_or(Datum::Null, |all| {
                 texts_of(all.iter().map(|lexeme| Some(lexeme.as_str())))
             }))
         }),

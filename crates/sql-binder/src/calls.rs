@@ -1,6 +1,7 @@
 //! Function calls: their clauses, and what each kind of function allows.
 
 mod aggregates;
+mod built_in_routines;
 mod hypothetical;
 mod intrinsics;
 mod lookup;

@@ -219,7 +219,11 @@ impl Binder<'_> {
         let of = |expr: &Expr| with_stack(|| self.domain_of(expr));
         let found = match &expr.kind {
             Kind::Var(id) => self.column_info(*id).domain,
-            Kind::Param(index) => self.params.get(*index).copied(),
+            Kind::Param(index) => match self.used_variables.get(*index) {
+                Some((_, shape)) => Some(shape.ty.oid),
+                None => self.params.get(*index).copied(),
+            },
+            Kind::Routine { callee, args: _ } => Some(callee.result),
             Kind::Call { .. } => marked_domain(expr),
             Kind::Let { body: input, .. } | Kind::Collate(input, _) => of(input),
             Kind::Field(record, index) => self.catalog.attributes(record.ty.oid)?.nth(*index)?.domain,

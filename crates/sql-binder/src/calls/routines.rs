@@ -258,7 +258,7 @@ impl Binder<'_> {
                 .positions
                 .iter()
                 .map(|position| self.argument_type(&found, *position));
-            let types: Vec<Oid> = types.map(|ty| self.base_of(ty)).collect();
+            let types: Vec<Oid> = types.collect();
             ranked.push((
                 (place, found.is_expanded),
                 Candidate {
@@ -276,7 +276,15 @@ impl Binder<'_> {
                 None => visible.push((rank, next)),
             }
         }
-        let given: Vec<Oid> = args.values.iter().map(|value| value.ty.oid).collect();
+        // A domain counts as its base type, unless a routine takes just these types.
+        let mut given: Vec<Oid> = args
+            .values
+            .iter()
+            .map(|value| self.declared_type(value))
+            .collect();
+        if visible.iter().all(|(_, found)| *found.args != *given) {
+            given = args.values.iter().map(|value| value.ty.oid).collect();
+        }
         let chosen = self.choose(visible.into_iter().map(|(_, found)| found).collect(), &given);
         Ok(chosen.and_then(|chosen| match chosen.function {
             Meaning::BuiltIn => Ok(None),

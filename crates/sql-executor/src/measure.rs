@@ -1,11 +1,12 @@
 //! Measures the operators of a plan, for EXPLAIN ANALYZE.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Mutex;
 
 use futures::{StreamExt, stream};
 
 use super::{Rows, Run};
+use crate::run::lock;
 
 /// What an operator has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,7 +24,11 @@ pub struct Measure {
 /// What the operators of a running statement have done. They are known by their addresses, because
 /// a plan does not move while it runs.
 #[derive(Debug, Default)]
-pub struct Measures(Mutex<HashMap<usize, Measure>>);
+pub struct Measures {
+    operators: Mutex<HashMap<usize, Measure>>,
+    /// By the names of the relation and of the trigger. A call is a loop.
+    triggers: Mutex<BTreeMap<(String, String), Measure>>,
+}
 
 /// The key of an operator.
 pub fn key<T>(operator: &T) -> usize {
@@ -33,8 +38,13 @@ pub fn key<T>(operator: &T) -> usize {
 impl Measures {
     /// What an operator has done; `None` if it has not run.
     pub fn of(&self, key: usize) -> Option<Measure> {
-        let operators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let operators = lock(&self.operators);
         operators.get(&key).copied()
+    }
+
+    /// The triggers that have fired, each with the names of its relation and of itself.
+    pub fn triggers(&self) -> BTreeMap<(String, String), Measure> {
+        lock(&self.triggers).clone()
     }
 
     /// Counts rows of a part of an operator.
@@ -43,7 +53,7 @@ impl Measures {
     }
 
     fn change(&self, key: usize, change: impl FnOnce(&mut Measure)) {
-        let mut operators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut operators = lock(&self.operators);
         change(operators.entry(key).or_default());
     }
 }
@@ -59,6 +69,20 @@ impl Run {
             measure.first_micros += micros;
             measure.total_micros += micros;
         });
+    }
+
+    /// Awaits a call of a trigger, which is counted for EXPLAIN ANALYZE.
+    pub(crate) async fn measured_trigger<T>(&self, names: (&str, &str), call: impl Future<Output = T>) -> T {
+        let Some(measures) = &self.measures else {
+            return call.await;
+        };
+        let began = self.now();
+        let result = call.await;
+        let mut triggers = lock(&measures.triggers);
+        let measure = triggers.entry((names.0.into(), names.1.into())).or_default();
+        measure.loops += 1;
+        measure.total_micros += (self.now() - began).max(0);
+        result
     }
 
     /// The rows of an operator, which are counted for EXPLAIN ANALYZE.

@@ -179,7 +179,10 @@ impl Triggers {
             }
             let call = self.call(trigger, event, old, new.as_deref());
             let returned = match &trigger.function {
-                TriggerFunction::BuiltIn(name) => built_in::call(name, call, &self.assigned, &self.env)?,
+                TriggerFunction::BuiltIn(name) => {
+                    let result = async { built_in::call(name, call, &self.assigned, &self.env) };
+                    run.measured_trigger((&self.table.name, &trigger.name), result).await?
+                }
                 TriggerFunction::Routine(_) => run.call_trigger(call, None, &self.env).await?,
             };
             let Some(returned) = returned else {
@@ -268,11 +271,9 @@ impl Run {
         let mut targets = lock(&self.targets).clone();
         targets.add(call.relation.oid());
         run.targets = targets.into();
-        self.session
-            .routines
-            .clone()
-            .call_trigger(&run, env, routine, call)
-            .await
+        let (relation, trigger, routines) = (call.relation, call.trigger, self.session.routines.clone());
+        let result = routines.call_trigger(&run, env, routine, call);
+        self.measured_trigger((relation.name(), &trigger.name), result).await
     }
 
     /// The transition tables that its statement may name.

@@ -71,7 +71,7 @@ impl Binder<'_> {
         clauses: &[ast::MergeClause],
     ) -> SqlResult<Target> {
         if let Found::Object(object) = self.existing_relation(name)?
-            && !matches!(*object, Object::Table(_))
+            && (!matches!(*object, Object::Table(_)) || object.is_materialized())
         {
             let what = format!("cannot execute MERGE on relation \"{}\"", name.name);
             return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)

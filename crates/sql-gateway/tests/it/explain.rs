@@ -88,3 +88,18 @@ async fn explain_shows_estimates_and_a_plan_follows_its_parameters() {
     let all = client.query(&statement, &[&1, &0]).await.unwrap();
     assert_eq!(all[299].get::<_, i32>(0), 300);
 }
+
+#[tokio::test]
+async fn explain_analyze_counts_the_calls_of_triggers() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE TABLE t (id int PRIMARY KEY);
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+        CREATE TRIGGER a BEFORE INSERT ON t FOR EACH ROW WHEN (NEW.id > 1) EXECUTE FUNCTION f();
+        CREATE TRIGGER b AFTER INSERT ON t EXECUTE FUNCTION f()";
+    client.batch_execute(create).await.unwrap();
+    let insert = "EXPLAIN (ANALYZE, TIMING OFF, SUMMARY OFF) INSERT INTO t VALUES (1), (2), (3)";
+    let mut lines = rows(&client, insert).await;
+    lines.retain(|line| line.starts_with("Trigger"));
+    assert_eq!(lines, ["Trigger a: calls=2", "Trigger b: calls=1"]);
+}

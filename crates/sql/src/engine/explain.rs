@@ -139,6 +139,9 @@ pub(super) async fn within(frame: &Frame, explain: &ast::Explain) -> SqlResult<V
 
 fn rows(mut explained: Explained, nested: &Nested, options: Options) -> Vec<Row> {
     let Frame { run, env, .. } = &nested.frame;
+    if let Some(measures) = &run.measures {
+        explained.triggers = measures.triggers();
+    }
     explained.root = Some(tree::describe(
         &nested.plan,
         env,

@@ -1,5 +1,7 @@
 //! The forms of EXPLAIN: lines as `psql` shows them, and JSON with the names that PostgreSQL uses.
 
+use std::collections::BTreeMap;
+
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Options;
@@ -16,6 +18,8 @@ pub(super) struct Explained {
     /// The names and values for the option SETTINGS.
     pub(super) settings: Vec<(&'static str, String)>,
     pub(super) planning_micros: i64,
+    /// The calls of triggers, by the names of the relation and of the trigger.
+    pub(super) triggers: BTreeMap<(String, String), Measure>,
     /// `None`: the statement did not run.
     pub(super) execution_micros: Option<i64>,
     /// The way of its transaction through the cluster.
@@ -39,9 +43,22 @@ impl Explained {
         }
         if options.has_summary {
             lines.push(format!("Planning Time: {} ms", millis(self.planning_micros)));
-            if let Some(micros) = self.execution_micros {
-                lines.push(format!("Execution Time: {} ms", millis(micros)));
+        }
+        let relations = || self.triggers.keys().map(|(relation, _)| relation);
+        let has_several = relations().min() != relations().max();
+        for ((relation, name), measure) in &self.triggers {
+            let mut line = format!("Trigger {name}");
+            if has_several {
+                line += &format!(" on {relation}");
             }
+            let time = match options.has_timing {
+                true => format!("time={} ", millis(measure.total_micros)),
+                false => String::new(),
+            };
+            lines.push(format!("{line}: {time}calls={}", measure.loops));
+        }
+        if let Some(micros) = self.execution_micros.filter(|_| options.has_summary) {
+            lines.push(format!("Execution Time: {} ms", millis(micros)));
         }
         if options.has_timing && !self.hops.is_empty() {
             lines.push("Hops:".to_owned());
@@ -75,9 +92,22 @@ impl Explained {
         }
         if options.has_summary {
             whole.add("Planning Time", Value::Millis(self.planning_micros));
-            if let Some(micros) = self.execution_micros {
-                whole.add("Execution Time", Value::Millis(micros));
-            }
+        }
+        if !self.triggers.is_empty() {
+            let trigger = |((relation, name), measure): (&(String, String), &Measure)| {
+                let mut object = Object::default();
+                object.add("Trigger Name", Value::Text(name.clone()));
+                object.add("Relation", Value::Text(relation.clone()));
+                if options.has_timing {
+                    object.add("Time", Value::Millis(measure.total_micros));
+                }
+                object.add("Calls", Value::Number(measure.loops));
+                Value::Object(object)
+            };
+            whole.add("Triggers", Value::List(self.triggers.iter().map(trigger).collect()));
+        }
+        if let Some(micros) = self.execution_micros.filter(|_| options.has_summary) {
+            whole.add("Execution Time", Value::Millis(micros));
         }
         if options.has_timing && !self.hops.is_empty() {
             let hop = |hop: &Hop| {

@@ -87,7 +87,7 @@ impl Ddl<'_> {
             clauses::name_transition(&mut trigger, &table, transition, !columns.is_empty())?;
         }
         if let Some(when) = when {
-            trigger.condition = Some(self.stored_condition(when, &trigger, &table)?);
+            trigger.condition = Some(self.trigger_condition(when, &trigger, &table)?);
         }
         trigger.function = self.trigger_function(function)?;
         match table.triggers.iter().find(|old| old.name == trigger.name) {
@@ -179,7 +179,7 @@ impl Ddl<'_> {
         Ok(function)
     }
 
-    fn stored_condition(&self, when: &ast::Expr, trigger: &Trigger, table: &Table) -> SqlResult<String> {
+    fn trigger_condition(&self, when: &ast::Expr, trigger: &Trigger, table: &Table) -> SqlResult<String> {
         let mut binder = self.binder().checking(Checks::Names);
         let (definition, value) = binder.define_condition(when, table)?;
         clauses::check_condition(trigger, table, &value.columns())

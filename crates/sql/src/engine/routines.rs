@@ -154,7 +154,7 @@ impl Routines for Host {
     ) -> BoxFuture<'a, SqlResult<Option<Row>>> {
         Box::pin(guarded(async move {
             let spi = Spi::enter(self, run, env, routine)?;
-            let row = crate::plpgsql::call_trigger(&spi, routine, call).await;
+            let row = plpgsql::call_trigger(&spi, routine, call).await;
             row.inspect(|_| spi.leave()).map_err(|mut error| {
                 error.position = None;
                 error

@@ -2,7 +2,7 @@
 
 use meridian_sql_binder::definitions::{Definition, parse_stored};
 use meridian_sql_binder::{Binder, Checks, output_name};
-use meridian_sql_ir::catalog::{Column, Object, Table, is_legacy_definition};
+use meridian_sql_ir::catalog::{Column, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_parser::ast;

@@ -3,7 +3,6 @@
 
 use std::sync::{Arc, LazyLock};
 
-use meridian_sql_ir::acl::Acl;
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parallel, Parameter};
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::function::Volatility;
@@ -48,7 +47,7 @@ fn routine(oid: u32, name: &str, inputs: &[(&str, Oid)], outputs: &[(&str, Oid)]
         schema: PG_CATALOG,
         name: name.to_owned(),
         owner: ADMINISTRATOR.to_owned(),
-        acl: Acl::default(),
+        acl: Default::default(),
         comment: None,
         is_procedure: false,
         language: Language::PlPgSql,

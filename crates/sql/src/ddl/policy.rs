@@ -19,6 +19,7 @@ impl Ddl<'_> {
             Ok(table) => (*table).clone(),
             Err(error) => return self.skip_missing(error, if_exists).map(|()| statement.tag()),
         };
+        self.require_kind(table.oid, &table.name, ast::ObjectKind::Table)?;
         let policies = &mut table.row_security.policies;
         let found = policies.iter().position(|policy| policy.name == *name);
         let policy = match (action, found.map(|position| policies.remove(position))) {

@@ -25,6 +25,7 @@ mod nodes;
 mod notifications;
 mod ordered_sequences;
 mod orphans;
+mod plpgsql;
 mod progress;
 mod reference;
 mod round_trips;

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout)] // says how to connect
 
+use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use tokio_util::sync::CancellationToken;
 
@@ -17,6 +18,6 @@ async fn main() -> std::io::Result<()> {
         socket.local_addr()?.ip(),
         socket.local_addr()?.port()
     );
-    let cluster = FakeCluster::new();
-    meridian_sql_gateway::serve(socket, cluster.client(), None, None, CancellationToken::new()).await
+    let client = FakeCluster::new().client_with(Builder::default().changes_tables());
+    meridian_sql_gateway::serve(socket, client, None, None, CancellationToken::new()).await
 }

@@ -119,6 +119,7 @@ impl Binder<'_> {
             "procedure"
         };
         let what = match types {
+            Some([]) if kind == "aggregate" => format!("{kind} {}(*) does not exist", name.dotted()),
             Some(types) => format!("{kind} {} does not exist", self.signature_text(name, types)),
             None => format!("could not find a {kind} named \"{}\"", name.dotted()),
         };

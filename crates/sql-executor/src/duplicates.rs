@@ -37,7 +37,7 @@ pub(super) fn key_text(table: &Table, rules: &TableRules, position: usize, row: 
         let name = table
             .column(part.column)
             .map(|column| quote_identifier(&column.name).to_string());
-        let name = name.or_else(|| Some(expression_name(part.expression.as_ref()?, expr)));
+        let name = name.or_else(|| Some(expression_name(part.expression.as_ref()?, expr, env)));
         names.push(name.unwrap_or_default());
         values.push(
             expr.eval(row, env)
@@ -62,7 +62,7 @@ pub fn shown(value: &Datum, ty: meridian_sql_types::Type, env: &Env) -> String {
 
 /// An index expression as CREATE INDEX writes it: in parentheses, unless it looks like a call.
 /// Legacy definitions were stored that way.
-fn expression_name(stored: &str, expr: &Expr) -> String {
+fn expression_name(stored: &str, expr: &Expr, env: &Env) -> String {
     let is_call = match &expr.kind {
         Kind::Call { function, .. } => !function.is_operator,
         kind => matches!(
@@ -70,7 +70,18 @@ fn expression_name(stored: &str, expr: &Expr) -> String {
             Kind::VariadicCall { .. } | Kind::Routine { .. } | Kind::Coalesce(_) | Kind::Extreme(..)
         ),
     };
-    let text = definition_text(stored);
+    let mut text = definition_text(stored);
+    if let Kind::Routine { callee, args: _ } = &expr.kind {
+        let (schema, path) = (
+            env.catalog.schema_name(callee.routine.schema),
+            env.context.settings.search_path(),
+        );
+        if path.iter().any(|name| name == schema) {
+            text = text
+                .strip_prefix(&format!("{}.", quote_identifier(schema)))
+                .unwrap_or(text);
+        }
+    }
     if is_call || is_legacy_definition(stored) {
         text.to_owned()
     } else {

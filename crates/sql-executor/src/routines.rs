@@ -32,6 +32,9 @@ pub trait Routines: Any + Send + Sync {
         args: Vec<Datum>,
     ) -> SqlResult<Rows<'static>>;
 
+    /// The result of a function, if it takes no statement to compute it.
+    fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>>;
+
     /// The row that the function of a trigger returns.
     fn call_trigger<'a>(
         self: Arc<Self>,
@@ -144,6 +147,9 @@ impl Run {
         }
         if callee.is_skipped(&args) {
             return Ok(Datum::Null);
+        }
+        if let Some(result) = self.session.routines.direct_result(env, callee, &args) {
+            return result;
         }
         let mut rows = self.session.routines.clone().call(self, env, callee, args)?;
         let mut result = None;

@@ -85,7 +85,8 @@ impl Binder<'_> {
     ) -> SqlResult<Option<Expr>> {
         // Stored definitions qualify routines, so a new one cannot take over a built-in call.
         if self.is_stored() && name.schema.is_none()
-            || self.catalog.routines_named(&name.name).next().is_none() && built_in_routines::named(&name.name).is_empty()
+            || self.catalog.routines_named(&name.name).next().is_none()
+                && built_in_routines::named(&name.name).is_empty()
         {
             return Ok(None);
         }
@@ -249,7 +250,11 @@ impl Binder<'_> {
                 },
             ));
         }
-        for routine in self.catalog.routines_named(&name.name).chain(built_in_routines::named(&name.name)) {
+        for routine in self
+            .catalog
+            .routines_named(&name.name)
+            .chain(built_in_routines::named(&name.name))
+        {
             let (Some(place), Some(found)) = (place(routine.schema), Match::of(routine, args, with_outputs))
             else {
                 continue;

@@ -65,7 +65,8 @@ impl Deparser<'_> {
             query,
             Outputs {
                 names,
-                ..Outputs::VISIBLE
+                are_visible: self.routine.is_none() || self.is_stored(),
+                are_combined: false,
             },
         );
         let is_renamed = outputs

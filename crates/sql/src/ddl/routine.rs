@@ -112,7 +112,7 @@ impl Ddl<'_> {
         if kind == RoutineKind::Aggregate && routine.aggregate.is_none() {
             let what = format!(
                 "function {} is not an aggregate",
-                signature_text(&self.env(), &routine)
+                signature_text(&self.env(), &routine).replace(',', ", ")
             );
             return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
         }

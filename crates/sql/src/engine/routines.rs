@@ -12,7 +12,7 @@
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `utility` | those that have no plan |
 //! | `subtransaction`, `cursors` | blocks that handle errors; OPEN |
-//! | `sql` | bodies in SQL |
+//! | `sql`, `formulas` | bodies in SQL; those of one expression |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
@@ -22,6 +22,7 @@
 mod cursors;
 mod detached;
 mod embedded;
+mod formulas;
 mod spi;
 pub(crate) mod sql;
 mod statements;
@@ -66,6 +67,7 @@ pub(crate) struct Host {
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Mutex<Cursors>,
     calls: OnceLock<Arc<CallStack>>,
+    formulas: Mutex<Vec<formulas::Formula>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
     /// Counts the steps of all bodies, for their pauses.
@@ -128,6 +130,7 @@ impl Host {
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
             cursors: Mutex::default(),
             calls: OnceLock::new(),
+            formulas: Mutex::default(),
             changing: AtomicUsize::new(0),
             steps: AtomicUsize::new(0),
         }
@@ -144,6 +147,10 @@ impl Host {
 }
 
 impl Routines for Host {
+    fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>> {
+        self.by_formula(env, callee, args)
+    }
+
     /// EXECUTE was checked when the trigger was created.
     fn call_trigger<'a>(
         self: Arc<Self>,

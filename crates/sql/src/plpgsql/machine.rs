@@ -162,7 +162,9 @@ impl<'a> Machine<'a> {
             }
             Op::Raise(raise) => return Box::pin(locals.raise(raise)).await,
             Op::Assert { condition, message } => return Box::pin(locals.assert(*condition, *message)).await,
-            Op::EndTransaction { is_commit, chain } => return locals.spi.end_transaction(*is_commit, *chain).await,
+            Op::EndTransaction { is_commit, chain } => {
+                return locals.spi.end_transaction(*is_commit, *chain).await;
+            }
             Op::Assign { .. }
             | Op::Jump { .. }
             | Op::JumpUnless { .. }

@@ -90,12 +90,15 @@ pub(super) static RELATIONS: &[Relation] = &[
         lanowner: oid = BOOTSTRAP,
         lanispl: bool = oid == PLPGSQL.0,
         lanpltrusted: bool = oid != INTERNAL.0,
-        lanplcallfoid: oid = NO_OID,
+        lanplcallfoid: oid = if oid == PLPGSQL.0 { PLPGSQL_HANDLER } else { NO_OID },
         laninline: oid = NO_OID,
         lanvalidator: oid = NO_OID,
         lanacl: aclitem_array = NULL,
     },
 ];
+
+/// psql lists only languages that have a handler.
+const PLPGSQL_HANDLER: Oid = Oid(13560);
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog(

@@ -56,14 +56,20 @@ async fn call(kept: &Kept, env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) ->
         None => Box::pin(Sandbox::new(env)).await?,
     };
     let Sandbox { engine, open } = &sandbox;
-    let run = engine.new_run(open, &Arc::default(), Effects::default());
     // The catalog of the caller counts, and stays as it is.
     let changing = open.host.begin_change();
-    let spi = Spi::enter(open.host.clone(), &run, env, &callee.routine)?;
-    let rows: Vec<_> = results(spi, callee.clone(), args).try_concat().await?;
+    let value = match open.host.by_formula(env, callee, &args) {
+        Some(result) => result?,
+        None => {
+            let run = engine.new_run(open, &Arc::default(), Effects::default());
+            let spi = Spi::enter(open.host.clone(), &run, env, &callee.routine)?;
+            let rows: Vec<_> = results(spi, callee.clone(), args).try_concat().await?;
+            rows.into_iter().flatten().next().unwrap_or_default()
+        }
+    };
     drop(changing);
     lock(&kept.sandboxes).push(sandbox);
-    Ok(rows.into_iter().flatten().next().unwrap_or_default())
+    Ok(value)
 }
 
 fn finish(mut call: BoxFuture<'_, SqlResult<Datum>>) -> SqlResult<Datum> {

@@ -155,6 +155,14 @@ impl Planned {
 }
 
 impl Bound {
+    /// The values of the parameters, given those of all variables.
+    pub(super) fn among(&self, all: &[Datum]) -> Arc<[Datum]> {
+        let slots = self.variables.iter().map(|(slot, _)| *slot);
+        slots
+            .map(|slot| all.get(slot).cloned().unwrap_or_default())
+            .collect()
+    }
+
     /// The values of the parameters.
     pub(super) fn values(&self, variables: &dyn Variables) -> Arc<[Datum]> {
         self.variables

@@ -28,8 +28,8 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 use super::Host;
 use super::detached::Sandbox;
 use super::transactions::Control;
-use crate::engine::frame::Frame;
 use crate::engine::client::search_path_of;
+use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::plpgsql::CallStack;
 
@@ -120,7 +120,10 @@ impl Spi {
     /// Begins a call from a statement with this run.
     pub(crate) fn enter(host: Arc<Host>, run: &Run, env: &Env, routine: &Routine) -> SqlResult<Self> {
         let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
-        let control = run.control.get().filter(|_| is_plain && routine.language == Language::PlPgSql);
+        let control = run
+            .control
+            .get()
+            .filter(|_| is_plain && routine.language == Language::PlPgSql);
         let control = control.and_then(|control| control.clone().downcast().ok());
         let run = run.for_routine()?;
         let (mut base, mut caller) = (env.context.clone(), None);
@@ -143,7 +146,11 @@ impl Spi {
         let has_standard_body = routine.standard_body.is_some();
         Ok(Self {
             calls: host.calls.get_or_init(Arc::default).clone(),
-            level: Mutex::new(Arc::new(Level { host, run, context: base.clone() })),
+            level: Mutex::new(Arc::new(Level {
+                host,
+                run,
+                context: base.clone(),
+            })),
             control,
             subtransactions: AtomicUsize::new(0),
             is_volatile: routine.volatility == Volatility::Volatile,

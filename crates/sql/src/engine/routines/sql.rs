@@ -132,15 +132,28 @@ fn form(binder: &Binder<'_>, callee: &Callee, columns: Option<&Fields>) -> SqlRe
     }
 }
 
-pub(super) async fn call(spi: &Spi, callee: &Callee, args: Vec<Datum>, out: &mut Output) -> SqlResult<()> {
+pub(super) async fn call(
+    spi: &Spi,
+    callee: &Arc<Callee>,
+    args: Vec<Datum>,
+    out: &mut Output,
+) -> SqlResult<()> {
     let routine = &callee.routine;
     let all = spi.compiled(routine, &callee.parameters, || statements(routine))?;
     let inputs = Inputs::new(routine, &callee.parameters, args);
     let is_void = callee.result == Oid::VOID;
     let (others, last) = all.split_at(all.len().saturating_sub(usize::from(!is_void)));
-    for statement in others {
-        spi.drain(statement, &inputs).await?;
+    let place = |number: usize| {
+        let text = all.get(number - 1).map_or("", Embedded::text);
+        move |error: SqlError| {
+            let line = format!("SQL function \"{}\" statement {number}", routine.name);
+            error.in_query(text).within(&line)
+        }
+    };
+    for (statement, number) in others.iter().zip(1..) {
+        spi.drain(statement, &inputs).await.map_err(place(number))?;
     }
+    let at_end = place(all.len().max(1));
     let form_of = |columns: Option<&Fields>| {
         let env = spi.env()?;
         form(
@@ -153,20 +166,23 @@ pub(super) async fn call(spi: &Spi, callee: &Callee, args: Vec<Datum>, out: &mut
         return if is_void { Ok(()) } else { form_of(None).map(drop) };
     };
     if !routine.returns_set {
-        let results = spi.run(last, &inputs, Some(1)).await?;
+        let results = spi.run(last, &inputs, Some(1)).await.map_err(at_end)?;
         let form = form_of(results.columns.as_ref())?;
         let columns = results.columns.unwrap_or_default();
         let value = match results.rows.into_iter().next() {
             Some(row) => result(spi, callee, form, &columns, row).await?,
             None => Datum::Null,
         };
+        if others.is_empty() {
+            spi.note_formula(callee, last, &inputs)?;
+        }
         out.send(vec![vec![value]]).await;
         return Ok(());
     }
-    let mut opened = spi.open(last, &inputs).await?;
+    let mut opened = spi.open(last, &inputs).await.map_err(at_end)?;
     let form = form_of(opened.columns.as_ref())?;
     let columns = opened.columns.unwrap_or_default();
-    while let Some(rows) = opened.rows.try_next().await? {
+    while let Some(rows) = opened.rows.try_next().await.map_err(at_end)? {
         let mut results = Vec::with_capacity(rows.len());
         for row in rows {
             results.push(vec![result(spi, callee, form, &columns, row).await?]);

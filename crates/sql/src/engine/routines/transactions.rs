@@ -58,13 +58,25 @@ impl Spi {
     /// Ends the transaction, and goes on in a new one.
     pub(crate) async fn end_transaction(&self, is_commit: bool, is_chained: bool) -> SqlResult<()> {
         let refused = |what: &str| SqlError::new(state::INVALID_TRANSACTION_TERMINATION, what);
-        let control = self.control.as_ref().ok_or_else(|| refused("invalid transaction termination"))?;
+        let control = self
+            .control
+            .as_ref()
+            .ok_or_else(|| refused("invalid transaction termination"))?;
         if self.subtransactions.load(Ordering::Relaxed) > 0 {
             let verb = if is_commit { "commit" } else { "roll back" };
-            return Err(refused(&format!("cannot {verb} while a subtransaction is active")));
+            return Err(refused(&format!(
+                "cannot {verb} while a subtransaction is active"
+            )));
         }
         let (done, has_ended) = oneshot::channel();
-        let is_sent = control.endings.unbounded_send(Ending { is_commit, is_chained, done }).is_ok();
+        let is_sent = control
+            .endings
+            .unbounded_send(Ending {
+                is_commit,
+                is_chained,
+                done,
+            })
+            .is_ok();
         if !is_sent || has_ended.await.is_err() {
             return Err(SqlError::internal("the session has left a procedure"));
         }
@@ -82,7 +94,10 @@ impl Spi {
 
     /// Moves to the present transaction, after this procedure or one that it called has ended one.
     pub(super) fn follow_transaction(&self) {
-        let present = self.control.as_ref().and_then(|control| lock(&control.present).clone());
+        let present = self
+            .control
+            .as_ref()
+            .and_then(|control| lock(&control.present).clone());
         if let Some((host, frame)) = present.filter(|(host, _)| !Arc::ptr_eq(host, &self.level().host)) {
             self.move_to(host, &frame);
         }
@@ -98,14 +113,23 @@ impl EngineSession {
         contender: &mut Contender,
     ) -> SqlResult<Progress> {
         let (endings, mut wanted) = mpsc::unbounded();
-        let control = Arc::new(Control { endings, present: Mutex::default() });
+        let control = Arc::new(Control {
+            endings,
+            present: Mutex::default(),
+        });
         frame.run.control.get_or_init(|| control.clone());
         let (mut running, mut is_divided) = (pin!(frame.start(plan)), false);
         loop {
-            let Ending { is_commit, is_chained, done } = match select(running.as_mut(), wanted.next()).await {
+            let Ending {
+                is_commit,
+                is_chained,
+                done,
+            } = match select(running.as_mut(), wanted.next()).await {
                 Either::Left((result, _)) if is_divided => return result.map(Progress::Divided),
                 Either::Left((result, _)) => return Ok(Progress::Atomic(result)),
-                Either::Right((ending, _)) => ending.ok_or_else(|| SqlError::internal("a procedure is gone"))?,
+                Either::Right((ending, _)) => {
+                    ending.ok_or_else(|| SqlError::internal("a procedure is gone"))?
+                }
             };
             let ((modes, _), open) = (self.chained_modes(), self.transaction().await?);
             let (old, may_run_again) = (open.host.clone(), open.can_run_again() && open.is_redoable);

@@ -41,7 +41,8 @@ impl Spi {
         }
         let mut frame = self.frame_for(&statement.prepared, self.present()?);
         if let Some(body) = analyzed_part(tree) {
-            level.run
+            level
+                .run
                 .note_nested(capture(&mut frame, body, variables)?.reads_tables);
         }
         if let Some(signalled) = frame.signal(tree) {
@@ -108,7 +109,8 @@ impl Spi {
         let done = Ddl::run(frame, &level.host.numbers, statement, tree, false).await?;
         drop(changing);
         // Their writers would go on with the old indexes and constraints.
-        for old in level.run
+        for old in level
+            .run
             .busy_tables()
             .iter()
             .filter_map(|oid| frame.env.catalog.object(*oid))

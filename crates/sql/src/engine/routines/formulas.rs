@@ -1,0 +1,90 @@
+//! A short cut for functions in SQL that compute one expression from their arguments.
+//!
+//! The first call takes the usual way, which checks rights and makes the plan. Further calls from
+//! the same place evaluate its expression directly, while nothing has changed that it depends on.
+
+use std::sync::{Arc, Weak};
+
+use meridian_sql_binder::Variables;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::{Callee, Env};
+use meridian_sql_types::{Context, Datum, Oid, SqlResult};
+
+use super::embedded::Planned;
+use super::{Embedded, Host, Spi};
+use crate::engine::lock;
+
+/// The most that a transaction keeps.
+const MAX_FORMULAS: usize = 16;
+
+/// The plan of a function, for one place that calls it.
+pub(super) struct Formula {
+    callee: Weak<Callee>,
+    context: Weak<Context>,
+    catalog: Weak<Catalog>,
+    planned: Arc<Planned>,
+}
+
+fn is<T>(known: &Weak<T>, present: &Arc<T>) -> bool {
+    std::ptr::eq(known.as_ptr(), Arc::as_ptr(present))
+}
+
+impl Spi {
+    /// Keeps the plan of the only statement of a body, if its value is the result as it is.
+    pub(super) fn note_formula(
+        &self,
+        callee: &Arc<Callee>,
+        only: &Embedded,
+        inputs: &dyn Variables,
+    ) -> SqlResult<()> {
+        let (routine, present) = (&callee.routine, self.present()?);
+        if routine.is_security_definer || !routine.settings.is_empty() || routine.is_procedure {
+            return Ok(());
+        }
+        let is_result = |ty: Oid| ty == callee.result && callee.columns.is_none() && !ty.is_row();
+        let planned = only.planned(&present, inputs);
+        if let Some(planned) =
+            planned.filter(|found| found.simple().is_some_and(|expr| is_result(expr.ty.oid)))
+        {
+            let level = self.level();
+            let mut formulas = lock(&level.host.formulas);
+            formulas.retain(|known| known.callee.strong_count() > 0 && !is(&known.callee, callee));
+            if formulas.len() == MAX_FORMULAS {
+                formulas.remove(0);
+            }
+            formulas.push(Formula {
+                callee: Arc::downgrade(callee),
+                context: Arc::downgrade(&present.env.context),
+                catalog: Arc::downgrade(&present.env.catalog),
+                planned,
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Host {
+    /// The result of a call, if the short cut applies.
+    pub(super) fn by_formula(
+        &self,
+        env: &Env,
+        callee: &Arc<Callee>,
+        args: &[Datum],
+    ) -> Option<SqlResult<Datum>> {
+        let is_same = |known: &&Formula| {
+            is(&known.callee, callee) && is(&known.context, &env.context) && is(&known.catalog, &env.catalog)
+        };
+        let planned = lock(&self.formulas).iter().find(is_same)?.planned.clone();
+        let is_current = self.is_changing() || Arc::ptr_eq(&lock(&self.pending).catalog, &env.catalog);
+        if !is_current || !lock(&env.context.requests).is_empty() {
+            return None;
+        }
+        let env = Env {
+            context: env.context.clone(),
+            catalog: env.catalog.clone(),
+            params: planned.bound.among(args),
+            outer: Vec::new(),
+        };
+        Some(planned.simple()?.eval(&[], &env))
+    }
+}

@@ -65,6 +65,8 @@ pub struct Context {
     pub user: String,
     /// Whether that is the owner of the running code: [`Self::run_as`].
     pub is_definer: bool,
+    /// Whether that code may leave nothing behind that would act as its caller.
+    pub is_restricted: bool,
     /// The address from which the user connects.
     pub client_address: String,
     /// The users and roles of the cluster.
@@ -133,6 +135,7 @@ impl Default for Context {
             session_id: 1,
             user: "meridian".to_owned(),
             is_definer: false,
+            is_restricted: false,
             client_address: String::new(),
             roles: Arc::default(),
             directory: SharedDirectory::default(),

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use meridian_sql_ir::catalog::{Event, Object, Timing};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::logical::{CteId, TransitionTables};
+use meridian_sql_types::error::state::INSUFFICIENT_PRIVILEGE;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::{TriggerCall, Triggers};
@@ -202,6 +203,10 @@ impl Run {
             for (check, position) in checks.into_iter().zip(&mut positions) {
                 pace.step(1).await;
                 if lock(&self.transaction.constraints).defers(&check, &env.catalog) {
+                    if env.context.is_restricted {
+                        let what = "cannot fire deferred trigger within security-restricted operation";
+                        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, what));
+                    }
                     let mut deferred = lock(&self.transaction.deferred);
                     deferred.push(check);
                     deferred.limit(self, env)?;

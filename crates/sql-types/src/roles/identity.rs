@@ -9,6 +9,8 @@
 //! The first two are values of the setting `session_authorization`, so they follow rollbacks, SET
 //! LOCAL and replays like every setting.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use crate::error::state;
 use crate::{Context, SqlError, SqlResult};
 
@@ -39,6 +41,19 @@ impl Context {
     pub fn run_as(&mut self, owner: &str) {
         owner.clone_into(&mut self.user);
         self.is_definer = true;
+    }
+
+    /// As [`Self::run_as`], for a caller who has not chosen to trust the code. What it sets ends with
+    /// it, and it cannot defer triggers.
+    pub fn run_restricted(&mut self, owner: &str) {
+        self.run_as(owner);
+        self.is_restricted = true;
+        let requests = self
+            .requests
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        self.requests = Arc::new(Mutex::new(requests));
     }
 
     /// Refuses a session that acts as a role which is gone, or which it may no longer become.

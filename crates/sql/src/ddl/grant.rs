@@ -281,6 +281,9 @@ impl Ddl<'_> {
         } = change;
         let grantee = |role: &Role| match role {
             Role::Public => Ok(PUBLIC.to_owned()),
+            Role::Named(name) if on_relations && name.value == DATABASE_OWNER => {
+                Err(misplaced_database_owner())
+            }
             role => self.role_named(role),
         };
         Ok(Change {
@@ -307,16 +310,18 @@ impl Ddl<'_> {
     }
 }
 
+fn misplaced_database_owner() -> SqlError {
+    SqlError::unsupported("pg_database_owner other than as the owner of a schema")
+        .hint("Name the owner of the database.")
+}
+
 pub(super) fn existing_role(context: &Context, name: &str) -> SqlResult<String> {
     // Dumps name the owners that removals have left.
     if context.roles.is_open() || context.roles.exists(name) || name.ends_with(REMOVED_SUFFIX) {
         return Ok(name.to_owned());
     }
     if name == DATABASE_OWNER {
-        return Err(
-            SqlError::unsupported("pg_database_owner other than as the owner of a schema")
-                .hint("Name the owner of the database."),
-        );
+        return Err(misplaced_database_owner());
     }
     let what = format!("role \"{name}\" does not exist");
     Err(SqlError::new(state::UNDEFINED_OBJECT, what).hint("Create it with CREATE ROLE, or with kv-cli."))

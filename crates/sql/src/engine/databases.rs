@@ -53,6 +53,10 @@ impl Engines {
             .collect()
     }
 
+    /// The name under which the first database is read-only. Scripts of `pg_dumpall` connect to it,
+    /// and what they have for new databases must not end up in the first one.
+    pub const TEMPLATE: &'static str = "template1";
+
     /// The engine of the database to which a user connects. Without a database of the user's name,
     /// that is the first one: many programs use that name if none is given.
     pub async fn find(&self, name: &str, user: &str) -> SqlResult<Arc<Engine>> {
@@ -68,7 +72,7 @@ impl Engines {
         txn.rollback().await;
         match found? {
             Some(database) => Ok(self.engine(&database)),
-            None if [MAINTENANCE, user].contains(&name) => Ok(self.first.clone()),
+            None if [MAINTENANCE, Self::TEMPLATE, user].contains(&name) => Ok(self.first.clone()),
             None => Err(unknown(name).hint(format!(
                 "Connect to {} and use CREATE DATABASE.",
                 self.first.database()

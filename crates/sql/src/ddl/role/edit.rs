@@ -9,6 +9,16 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::{dropped_name, unknown};
 
+/// PostgreSQL's predefined roles for features that Meridian lacks.
+const UNSUPPORTED: [&str; 6] = [
+    "pg_execute_server_program",
+    "pg_read_all_settings",
+    "pg_read_server_files",
+    "pg_signal_backend",
+    "pg_stat_scan_tables",
+    "pg_write_server_files",
+];
+
 pub(super) struct Edit<'a> {
     pub(super) context: &'a Context,
     pub(super) record: &'a dyn Record,
@@ -114,6 +124,9 @@ impl<'a> Edit<'a> {
     fn find(&mut self, name: &str) -> SqlResult<()> {
         if self.roles.exists(name) || name == DATABASE_OWNER {
             return Ok(());
+        }
+        if UNSUPPORTED.contains(&name) {
+            return Err(SqlError::unsupported(format!("the role {name}")));
         }
         if !self.roles.is_open() || name != self.context.login_user() {
             return Err(unknown(name));

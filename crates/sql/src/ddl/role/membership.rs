@@ -1,22 +1,12 @@
 //! GRANT and REVOKE of roles.
 
 use meridian_sql_ir::privileges::DATABASE_OWNER;
-use meridian_sql_parser::ast::{self, MembershipChange};
+use meridian_sql_parser::ast::MembershipChange;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::is_predefined;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::edit::Edit;
-
-/// PostgreSQL's predefined roles for features that Meridian lacks.
-const UNSUPPORTED: [&str; 6] = [
-    "pg_execute_server_program",
-    "pg_read_all_settings",
-    "pg_read_server_files",
-    "pg_signal_backend",
-    "pg_stat_scan_tables",
-    "pg_write_server_files",
-];
 
 impl Edit<'_> {
     pub(super) fn change_membership(&mut self, change: &MembershipChange) -> SqlResult<()> {
@@ -30,17 +20,12 @@ impl Edit<'_> {
             is_alter_group: _,
         } = change;
         let grantor = match granted_by {
-            Some(grantor) => self.named(grantor)?,
-            None => self.context.user.clone(),
+            Some(grantor) if *is_grant => self.named(grantor)?,
+            _ => self.context.user.clone(),
         };
         let members = members.iter().map(|member| self.named(member));
         let members: Vec<String> = members.collect::<SqlResult<_>>()?;
         for role in roles {
-            if let ast::Role::Named(name) = role
-                && UNSUPPORTED.contains(&name.value.as_str())
-            {
-                return Err(SqlError::unsupported(format!("the role {}", name.value)));
-            }
             let role = self.named(role)?;
             for member in &members {
                 match is_grant {

@@ -139,7 +139,7 @@ impl Ddl<'_> {
         let view = view.ok_or_else(|| SqlError::internal("a materialized view has no query"))?;
         let mut frame = self.frame.clone();
         let context = &mut Arc::make_mut(&mut frame.env).context;
-        Arc::make_mut(context).run_as(&table.owner);
+        Arc::make_mut(context).run_restricted(&table.owner);
         let query = frame.nest_view(&view).await?;
         self.load_result(table, &query).await
     }

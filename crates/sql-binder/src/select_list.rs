@@ -83,11 +83,14 @@ impl Binder<'_> {
 
     /// The columns for which `*`, `t.*` or `(row).*` stands; `None` for other expressions.
     pub(crate) fn expand_star(&mut self, expr: &ast::Expr) -> SqlResult<Option<Vec<ScopeColumn>>> {
-        let ast::ExprKind::Star(qualifier) = &expr.kind else {
-            let column = |(name, value)| ScopeColumn::new(name, value);
-            return Ok(self
-                .expanded(expr)?
-                .map(|fields| fields.into_iter().map(column).collect()));
+        let qualifier = match &expr.kind {
+            ast::ExprKind::Star(parts) if self.named_variable(parts, true, expr.location)?.is_none() => parts,
+            _ => {
+                let column = |(name, value)| ScopeColumn::new(name, value);
+                return Ok(self
+                    .expanded(expr)?
+                    .map(|fields| fields.into_iter().map(column).collect()));
+            }
         };
         let columns: Vec<ScopeColumn> = if qualifier.is_empty() {
             if self.level.scope.entries.is_empty() {

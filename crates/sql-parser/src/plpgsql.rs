@@ -8,8 +8,10 @@
 //! | `program`, `names` | the result: instructions, variables, and the scopes of their names |
 //! | `reader` | tokens, and the SQL between them |
 //! | `declarations`, `control`, `statements`, `cursors`, `messages` | the grammar |
+//! | `appends` | assignments that append to an array |
 //! | `conditions` | the names of SQLSTATEs |
 
+mod appends;
 mod conditions;
 mod control;
 mod cursors;

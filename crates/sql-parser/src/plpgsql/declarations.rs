@@ -8,6 +8,9 @@ use super::{Compiler, Op, Variable};
 use crate::ast::{Location, QualifiedName};
 use crate::parser::Parser;
 
+/// Looking up a name takes time for each of them.
+const MAX_VARIABLES: usize = 10_000;
+
 impl Compiler<'_> {
     pub(super) fn declarations(&mut self) -> SqlResult<()> {
         while !self.at("begin") {
@@ -28,6 +31,10 @@ impl Compiler<'_> {
         let name = self.peeking(Self::name)?;
         if self.program.names.is_local(self.scope, &name) {
             return Err(self.near("duplicate declaration"));
+        }
+        if self.program.variables.len() >= MAX_VARIABLES {
+            let what = format!("a routine may have at most {MAX_VARIABLES} variables");
+            return Err(self.error(self.offset(), state::PROGRAM_LIMIT_EXCEEDED, what));
         }
         self.name()
     }

@@ -126,6 +126,13 @@ pub enum Op {
         path: Vec<Step>,
         value: Sql,
     },
+    /// Appends the value of the variable `element` to an array. Unless it has the type of the
+    /// elements, the array gets the value of `otherwise`.
+    Append {
+        slot: Slot,
+        element: Slot,
+        otherwise: Sql,
+    },
     /// Ends all controls but so many, and jumps. A *control* is what lasts while a part of the code
     /// runs: the state of a FOR loop, a block, or the error that is being handled.
     Jump {

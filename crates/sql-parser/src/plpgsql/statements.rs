@@ -71,7 +71,9 @@ impl<'a> Compiler<'a> {
             path.push(Step::Subscripts(subscripts));
         }
         let value = self.expression(&[";"])?;
-        self.emit(Op::Assign { target, path, value });
+        if target.field.is_some() || !path.is_empty() || self.append(target.slot, value).is_none() {
+            self.emit(Op::Assign { target, path, value });
+        }
         Ok(())
     }
 

@@ -160,6 +160,21 @@ impl Locals<'_> {
         self.set(slot, new)
     }
 
+    pub(super) async fn append(&mut self, slot: Slot, element: Slot, otherwise: Sql) -> SqlResult<()> {
+        let (local, new) = (self.local(slot)?, self.local(element)?);
+        if let Datum::Array(array) = &local.value
+            && let [(1, length)] = *array.dimensions
+            && local.shape.ty.oid.element() == Some(new.shape.ty.oid)
+            && local.shape.ty.modifier < 0
+            && self.env.catalog.routines_named("array_append").next().is_none()
+        {
+            let new = new.value.clone();
+            return self.set_in_place(slot, length, new, 0);
+        }
+        let value = self.evaluate(otherwise).await?;
+        self.assign(slot, value).await
+    }
+
     /// Replaces an element of an array with one dimension, or appends one.
     fn set_in_place(&mut self, slot: Slot, offset: usize, new: Datum, freed: usize) -> SqlResult<()> {
         let added = size_of::<Datum>() + size::heap(&new);

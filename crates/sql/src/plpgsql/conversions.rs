@@ -128,8 +128,27 @@ impl Locals<'_> {
     }
 
     /// The text that the output function of its type gives for a value.
-    pub(super) async fn printed(&self, mut value: Datum, mut ty: Type) -> SqlResult<Option<String>> {
-        let env = self.spi.env()?;
+    pub(super) async fn printed(&self, mut value: Datum, shape: &Shape) -> SqlResult<Option<String>> {
+        let (env, mut ty) = (self.spi.env()?, shape.ty);
+        // Only the catalog knows the names of objects.
+        if let Datum::Record(record) = &value {
+            let fields = self.with_fields(&value, shape)?.fields.unwrap_or_default();
+            if fields.iter().any(|(_, ty)| names_objects(ty.oid)) {
+                let field = |(name, ty): &(String, Type)| {
+                    (
+                        name.clone(),
+                        if names_objects(ty.oid) {
+                            Oid::TEXT.into()
+                        } else {
+                            *ty
+                        },
+                    )
+                };
+                let shown = Shape::record(fields.iter().map(field).collect());
+                value = self.converted_row(record.to_vec(), &fields, &shown).await?;
+                ty = shown.ty;
+            }
+        }
         if names_objects(ty.oid) {
             value = self.spi.cast(value, ty, Oid::TEXT.into()).await?;
             ty = Oid::TEXT.into();

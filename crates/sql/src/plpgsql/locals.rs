@@ -154,7 +154,7 @@ impl<'a> Locals<'a> {
     /// The value of an expression as its type prints it.
     pub(super) async fn text(&self, sql: Sql) -> SqlResult<Option<String>> {
         let (value, shape) = self.evaluate(sql).await?;
-        self.printed(value, shape.ty).await
+        self.printed(value, &shape).await
     }
 }
 

@@ -119,6 +119,11 @@ impl<'a> Machine<'a> {
         let locals = &mut self.locals;
         let (count, sets_found) = match op {
             Op::Initialize { slot, default } => return locals.initialize(*slot, *default).await,
+            Op::Append {
+                slot,
+                element,
+                otherwise,
+            } => return locals.append(*slot, *element, *otherwise).await,
             Op::Block(Some(handlers)) => {
                 let begun = Box::new(locals.spi.begin_subtransaction().await?);
                 self.controls.push(Control::Guarded(begun, handlers));

@@ -99,6 +99,10 @@ impl<'a> Results<'a> {
             Some(value) => self.converted(locals, locals.evaluate(value).await?).await?,
             None => self.of_outputs(locals)?,
         };
+        let value = match (value, &self.shape.fields) {
+            (Datum::Null, Some(fields)) => locals.record(vec![Datum::Null; fields.len()], fields),
+            (value, _) => value,
+        };
         self.add(value).await;
         Ok(())
     }

@@ -222,7 +222,7 @@ impl Locals<'_> {
             };
             shown.push(
                 match self
-                    .printed(variables.value(slot), variables.shape(slot).ty)
+                    .printed(variables.value(slot), &variables.shape(slot))
                     .await?
                 {
                     Some(value) => format!("{name} = '{}'", value.replace('\'', "''")),

@@ -10,6 +10,7 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::SqlResult;
 
 use crate::exclusion;
+use crate::foreign_keys::is_same;
 use crate::rows::{Entry, entry, rest_of_key};
 use crate::stream::Pace;
 use crate::write::Writer;
@@ -103,6 +104,23 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Whether the index at this position has an exclusion constraint, and other values for the new
+    /// version of a row.
+    fn changes_excluded_values(
+        &self,
+        position: usize,
+        old: Option<Keyed<'_>>,
+        new: Option<Keyed<'_>>,
+    ) -> SqlResult<bool> {
+        let is_exclusion = self.table.indexes.get(position).is_some_and(Index::is_exclusion);
+        let Some(((_, old), (_, new))) = old.zip(new).filter(|_| is_exclusion) else {
+            return Ok(false);
+        };
+        let old = indexed_values(&self.rules, position, old, &self.env)?;
+        let new = indexed_values(&self.rules, position, new, &self.env)?;
+        Ok(old.zip(new).is_none_or(|(old, new)| !is_same(&old, &new)))
+    }
+
     /// Writes the entries of one inverted index in which two versions of a row differ.
     pub(crate) async fn change_items(
         &self,
@@ -115,7 +133,13 @@ impl Writer<'_> {
         let (mut removed, mut added) = (entries(old)?, entries(new)?);
         if !removed.is_empty() && !added.is_empty() {
             let mut gone: HashSet<Bytes> = removed.iter().map(|entry| entry.key.clone()).collect();
-            added.retain(|entry| !gone.remove(&entry.key));
+            // Other values may have the same entry for an exclusion constraint, which is the last.
+            // It is written all the same, for those who have compared their rows with the old ones.
+            let renewed = match self.changes_excluded_values(position, old, new)? {
+                true => added.last().map(|entry| entry.key.clone()),
+                false => None,
+            };
+            added.retain(|entry| !gone.remove(&entry.key) || renewed.as_ref() == Some(&entry.key));
             removed.retain(|entry| gone.contains(&entry.key));
         }
         let mut pace = Pace::default();

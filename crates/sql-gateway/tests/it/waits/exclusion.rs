@@ -24,6 +24,19 @@ async fn the_second_of_two_overlapping_rows_cannot_commit() {
 }
 
 #[tokio::test]
+async fn an_update_that_keeps_its_entry_conflicts_too() {
+    // Both ranges have the same start, and lengths of the same magnitude.
+    let script = "
+        a: CREATE TABLE span (r int4range, EXCLUDE USING gist (r WITH &&))
+        a: INSERT INTO span VALUES ('[1000,1600)')
+        b: BEGIN; INSERT INTO span VALUES ('[1650,1660)')
+        a: UPDATE span SET r = '[1000,1700)'
+        b: COMMIT => error 40001
+        c: SELECT count(*) FROM span => 1";
+    by_default(script).await;
+}
+
+#[tokio::test]
 async fn read_committed_waits_for_a_row_with_the_same_values() {
     let script = format!(
         "

@@ -192,7 +192,9 @@ pub(super) fn check_action(table: &Table, action: &TableAction) -> SqlResult<()>
         A::DropConstraint { .. } => "DROP CONSTRAINT",
         A::SetLogged(true) => "SET LOGGED",
         A::SetLogged(false) => "SET UNLOGGED",
-        _ => "for tables",
+        A::RowSecurity(true) => "ENABLE ROW SECURITY",
+        A::RowSecurity(false) => "DISABLE ROW SECURITY",
+        _ => "of this kind",
     };
     let what = format!(
         "ALTER action {name} cannot be performed on relation \"{}\"",

@@ -182,8 +182,10 @@ impl Binder<'_> {
         let table = self.catalog.value_table(domain);
         let table = table.ok_or_else(|| SqlError::internal("a constraint has no domain"))?;
         let operand = Expr::new(Kind::Operand, value.ty);
+        // VALUE has the underlying type, also with its collation.
+        let over = domain.as_domain().map_or(value.ty, |found| found.over);
         let properties = Properties {
-            collation: Derivation::of_column(self.domain_collation(domain.oid)),
+            collation: Derivation::of_column(self.domain_collation(over.oid)),
             fields: None,
         };
         let condition = self.with_operand(properties, |binder| {

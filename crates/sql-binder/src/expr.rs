@@ -241,8 +241,9 @@ impl Binder<'_> {
         };
         // A cast to the same type without a modifier drops that of the value, and its domain.
         Ok(match value.kind {
+            _ if value.ty.oid != ty.oid => value,
             _ if base == ty && self.domain_of(&value).is_some() => cast_node(value, ty, true),
-            _ if value.ty.oid != ty.oid || value.ty == ty => value,
+            _ if value.ty == ty => value,
             Kind::Var(_) | Kind::Column(_) | Kind::Const(_) => Expr::new(value.kind, ty),
             _ => cast_node(value, ty, true),
         })

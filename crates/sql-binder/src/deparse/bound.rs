@@ -143,7 +143,14 @@ impl Printer<'_> {
                 is_all,
             } => STYLE.quantified(self.side(left)?, function.name, *is_all, self.expr(array)?),
             Kind::Subscript { array, indexes } => self.subscript(array, indexes)?,
-            Kind::Field(row, index) => Fragment::atom(format!("({}).f{}", self.expr(row)?.text, index + 1)),
+            Kind::Field(row, index) => {
+                let attributes = self.names.catalog.attributes(row.ty.oid);
+                let name = match attributes.and_then(|mut all| all.nth(*index)) {
+                    Some(attribute) => self.names.quoted(&attribute.name),
+                    None => format!("f{}", index + 1),
+                };
+                Fragment::atom(format!("({}).{name}", self.expr(row)?.text))
+            }
         })
     }
 

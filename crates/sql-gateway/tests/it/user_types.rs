@@ -57,6 +57,16 @@ async fn a_new_constraint_of_a_domain_misses_no_row_that_commits_first() {
 }
 
 #[tokio::test]
+async fn a_variable_is_not_stored_with_the_former_attributes_of_its_type() {
+    run("
+        a: CREATE TYPE c AS (x int, y text); CREATE TABLE t (v c[])
+        a: DO $$ DECLARE v c[] = '{\"(1,a)\"}'; BEGIN ALTER TYPE c DROP ATTRIBUTE x; INSERT INTO t VALUES (v); END $$ => error 0A000
+        a: DO $$ DECLARE v c = '(1,a)'; BEGIN ALTER TABLE t ADD n int; INSERT INTO t VALUES (ARRAY[v]); END $$
+    ")
+    .await;
+}
+
+#[tokio::test]
 async fn no_value_keeps_the_former_attributes_of_its_type() {
     run("
         a: CREATE TYPE c AS (x int, y int); CREATE TABLE t (v c)

@@ -161,8 +161,12 @@ impl Catalog {
 
     /// The table over whose row the conditions of a domain are bound.
     pub fn value_table(&self, of: &UserType) -> Option<Table> {
-        let domain = of.as_domain()?;
-        Some(domain.value_table(of, self.base_type(domain.over)))
+        let over = of.as_domain()?.over;
+        let value = Column {
+            collation: self.domain(over.oid).and_then(|found| found.collation.clone()),
+            ..Column::new(1, "value".to_owned(), self.base_type(over))
+        };
+        Some(Domain::value_table(of, value))
     }
 
     /// The type that values of a domain have, or those of an array of one. Other types stay.
@@ -211,6 +215,16 @@ impl Catalog {
             }
         }
         found
+    }
+
+    /// A composite type within these types whose values had other fields in an earlier catalog.
+    pub fn reshaped_since(&self, earlier: &Self, types: impl IntoIterator<Item = Oid>) -> Option<Oid> {
+        let layout = |catalog: &Self, ty: Oid| -> Option<Vec<(u32, Oid)>> {
+            let attributes = catalog.attributes(ty)?;
+            Some(attributes.map(|column| (column.id, column.ty.oid)).collect())
+        };
+        let mut nested = earlier.nested_types(types).into_iter();
+        nested.find(|ty| layout(self, *ty) != layout(earlier, *ty))
     }
 
     /// The columns of tables whose values contain values of a type.

@@ -153,12 +153,9 @@ impl Domain {
     pub const VALUE_TABLE: Oid = Oid(0);
 
     /// A table whose one column is `VALUE`, so that conditions are bound like those of tables.
-    pub(super) fn value_table(&self, of: &UserType, base: Type) -> Table {
+    pub(super) fn value_table(of: &UserType, value: Column) -> Table {
         let mut table = Table::new(Self::VALUE_TABLE, of.schema, String::new(), of.owner.clone());
-        table.columns.push(Column {
-            collation: self.collation.clone(),
-            ..Column::new(1, "value".to_owned(), base)
-        });
+        table.columns.push(value);
         table
     }
 }

@@ -122,7 +122,15 @@ impl Ddl<'_> {
             location: _,
         } = constraint;
         let ConstraintKind::Check { expr, no_inherit } = kind else {
-            return Err(syntax_error("only check constraints are possible for domains"));
+            let kind = match kind {
+                ConstraintKind::ForeignKey(_) => "foreign key",
+                ConstraintKind::Exclusion(_) => "exclusion",
+                ConstraintKind::Key(key) if key.primary => "primary key",
+                _ => "unique",
+            };
+            return Err(syntax_error(&format!(
+                "{kind} constraints not possible for domains"
+            )));
         };
         if *no_inherit {
             let what = "check constraints for domains cannot be marked NO INHERIT";

@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, Trigger
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Relation, Scope};
+use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
 pub(crate) use self::graph::{Graph, may_depend, may_name_type};
@@ -79,6 +80,16 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
                 .objects(&env.catalog)
                 .filter_map(|object| of_row_type(object)),
         )
+        .chain(extension_types(env))
+}
+
+/// The types that extensions bring. Dumps leave them to CREATE EXTENSION.
+fn extension_types(env: &Env) -> impl Iterator<Item = (Address, Address, &'static str)> {
+    let types = BUILT_IN.iter().filter(|ty| ty.oid.extension().is_some());
+    types.filter_map(|ty| {
+        let extension = Target::Extension(env.catalog.type_holder(ty.oid)?);
+        Some(((target::PG_TYPE, ty.oid, 0), extension.address(&env.catalog), "e"))
+    })
 }
 
 /// A row type is a part of its table or view, and the relation of a composite type a part of that.

@@ -11,7 +11,7 @@ use meridian_sql_parser::{Options, ast};
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::{Prepared, Statement};
 use meridian_sql_types::settings::Settings;
-use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::spi::Present;
 use crate::engine::frame::Frame;
@@ -121,8 +121,9 @@ impl Embedded {
         mut frame: Frame,
         body: Plannable<'_>,
         variables: &dyn Variables,
+        first: &Catalog,
     ) -> SqlResult<Arc<Planned>> {
-        let bound = capture(&mut frame, body, variables)?;
+        let bound = capture(&mut frame, body, variables, first)?;
         let statement = frame.plan(self.text(), body, Destination::Routine).await?;
         let columns = statement
             .columns
@@ -185,7 +186,13 @@ fn only_value(plan: &Plan) -> Option<&Expr> {
 
 /// Gives a frame the variables that a statement uses, and their values as its parameters. The
 /// optimizer reads those, so they must be known before the frame binds the statement itself.
-pub(super) fn capture(frame: &mut Frame, body: Plannable<'_>, variables: &dyn Variables) -> SqlResult<Bound> {
+/// `first`: the catalog with which the call began.
+pub(super) fn capture(
+    frame: &mut Frame,
+    body: Plannable<'_>,
+    variables: &dyn Variables,
+    first: &Catalog,
+) -> SqlResult<Bound> {
     let recorder = Recorder {
         variables,
         names: Mutex::default(),
@@ -205,6 +212,17 @@ pub(super) fn capture(frame: &mut Frame, body: Plannable<'_>, variables: &dyn Va
         reads_tables: !scanned_tables(&query.plan).is_empty(),
         variables: std::mem::take(&mut binder.used_variables),
     };
+    // Stored rows are rewritten when their type gets other fields, but variables are not.
+    let types = bound.variables.iter().flat_map(|(_, shape)| {
+        let fields = shape.fields.iter().flat_map(|fields| fields.iter());
+        fields.map(|(_, ty)| ty.oid).chain([shape.ty.oid])
+    });
+    if let Some(ty) = frame.env.catalog.reshaped_since(first, types) {
+        let name = first.type_name(ty).map_or("", |(_, name)| name);
+        return Err(SqlError::unsupported(format!(
+            "using a variable after its type {name} has changed"
+        )));
+    }
     drop(binder);
     let names = std::mem::take(&mut *lock(&recorder.names));
     let numbers = std::mem::take(&mut *lock(&recorder.numbers));

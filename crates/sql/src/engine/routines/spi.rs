@@ -14,7 +14,7 @@ use std::task::Poll;
 use futures::future::BoxFuture;
 use meridian_sql_executor::{Run, pause};
 use meridian_sql_ir::catalog::routine::Language;
-use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
+use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_optimizer::optimize_expr;
@@ -50,6 +50,8 @@ pub(crate) struct Spi {
     pub(super) is_volatile: bool,
     /// Its statements name all objects with their schemas.
     has_standard_body: bool,
+    /// The catalog with which it began, and which gave its variables their fields.
+    pub(super) first_catalog: Arc<Catalog>,
     /// The context in which it began. Later ones share its requests and objects.
     base: Arc<Context>,
     /// If it has a user or settings of its own: the caller's context, and the names of those.
@@ -155,6 +157,7 @@ impl Spi {
             subtransactions: AtomicUsize::new(0),
             is_volatile: routine.volatility == Volatility::Volatile,
             has_standard_body,
+            first_catalog: env.catalog.clone(),
             base,
             caller,
             present: Mutex::new(Present::new(env, Vec::new(), has_standard_body)),

@@ -222,7 +222,7 @@ impl Spi {
             }
         }
         let frame = self.frame_for(&statement.prepared, present.clone());
-        let planned = Box::pin(statement.plan(frame, body, variables)).await?;
+        let planned = Box::pin(statement.plan(frame, body, variables, &self.first_catalog)).await?;
         let frame = frame_with(&planned);
         Ok((planned, frame))
     }

@@ -43,7 +43,7 @@ impl Spi {
         if let Some(body) = analyzed_part(tree) {
             level
                 .run
-                .note_nested(capture(&mut frame, body, variables)?.reads_tables);
+                .note_nested(capture(&mut frame, body, variables, &self.first_catalog)?.reads_tables);
         }
         if let Some(signalled) = frame.signal(tree) {
             return signalled.map(|_| Opened::done(None));

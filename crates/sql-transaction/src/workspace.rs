@@ -281,6 +281,11 @@ impl Workspace {
         self.state().is_read_only = is_read_only || self.begin.read_only;
     }
 
+    /// Allows writes even if it began read-only. Only its commit may follow.
+    pub fn allow_last_writes(&self) {
+        self.state().is_read_only = false;
+    }
+
     fn set_savepoint(&self, name: String) {
         let mark = self.buffer.mark();
         self.state().savepoints.push((name, mark));

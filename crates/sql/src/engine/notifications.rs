@@ -117,6 +117,8 @@ impl Engine {
         if notifications.is_empty() {
             return Ok(None);
         }
+        // As in PostgreSQL, a read-only transaction can notify.
+        open.workspace.allow_last_writes();
         let written = Box::pin(self.queue.append(&*open.workspace, &notifications));
         written.await.map(Some)
     }

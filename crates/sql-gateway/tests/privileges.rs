@@ -200,6 +200,19 @@ async fn functions_run_as_their_callers_or_their_owners() {
         run(&bob, "CALL later()").await,
         "42501 permission denied for procedure later"
     );
+    let create = "CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE RETURN n * 2";
+    assert_eq!(run(&alice, create).await, "");
+    assert_eq!(run(&bob, "CREATE TEMP TABLE own (n int)").await, "");
+    for statement in [
+        "ALTER TABLE own ADD m int GENERATED ALWAYS AS (twice(n)) STORED",
+        "CREATE INDEX ON own (twice(n))",
+        "CREATE INDEX ON own (n) WHERE twice(n) > 0",
+    ] {
+        assert_eq!(
+            run(&bob, statement).await,
+            "42501 permission denied for function twice"
+        );
+    }
 }
 
 #[tokio::test]

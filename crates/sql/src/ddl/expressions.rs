@@ -5,6 +5,7 @@ use meridian_sql_binder::{Binder, Checks, output_name};
 use meridian_sql_ir::catalog::{Column, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
+use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
@@ -85,6 +86,7 @@ impl Ddl<'_> {
                 .hint("Repeat its expression instead."));
         }
         require_immutable(&value, "generation expression is not immutable")?;
+        self.require_executable(&value)?;
         self.require_assignable(value.ty, column)?;
         stored(&definition)
     }
@@ -113,6 +115,7 @@ impl Ddl<'_> {
         let (definition, value) =
             self.definer()
                 .define_expression(expr, Some(table), None, "index expressions")?;
+        self.require_executable(&value)?;
         indexable(&definition, &value, MUTABLE_KEY)
     }
 
@@ -123,7 +126,20 @@ impl Ddl<'_> {
         let value = binder
             .condition(value, "WHERE")
             .map_err(|error| binder.at(error, expr.start()))?;
+        self.require_executable(&value)?;
         indexable(&definition, &value, MUTABLE_PREDICATE)
+    }
+
+    /// Indexes and generated columns call functions for any user, so their author must be allowed to.
+    fn require_executable(&self, value: &Expr) -> SqlResult<()> {
+        let mut called = Vec::new();
+        value.walk(&mut |node| {
+            if let Kind::Routine { callee, args: _ } = &node.kind {
+                called.extend(self.catalog.object(callee.routine.oid));
+            }
+        });
+        let (context, mut called) = (self.context, called.into_iter());
+        called.try_for_each(|routine| require(context, &context.user, routine, Privilege::Execute))
     }
 
     fn is_assignable(&self, from: Type, to: Type) -> bool {

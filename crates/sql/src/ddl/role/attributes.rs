@@ -2,7 +2,7 @@
 
 use meridian_sql_parser::ast::{self, RoleAttribute, RoleOption};
 use meridian_sql_types::error::state;
-use meridian_sql_types::roles::{Role, Verifier};
+use meridian_sql_types::roles::{Role, Verifier, is_predefined};
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -55,6 +55,13 @@ impl Edit<'_> {
             if name != self.context.user || !matches!(options, [RoleOption::Password(_)]) {
                 self.require(self.can_create_roles(), "permission denied")?;
                 self.require_unprivileged(&name, "alter")?;
+                // It cannot grant these, so it must not log in as one of their members either.
+                let has_predefined = self.roles.reachable(&name).into_iter().any(is_predefined);
+                let sets_password = |option| matches!(option, &RoleOption::Password(_));
+                self.require(
+                    !has_predefined || !options.iter().any(sets_password),
+                    "must be superuser to set the password of a member of a predefined role",
+                )?;
             } else if name != self.context.login_user() {
                 // A member would otherwise get the password of a user, and so its permissions.
                 self.require_unprivileged(&name, "alter")?;
